@@ -1,4 +1,4 @@
-"""An etcd for all tests that only need one, each with a prefix of its own."""
+"""A shared etcd server. Each test uses its own key prefix."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The default end of a process: at once, with a message and a status."""
+"""The default handler for fatal errors."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ finally:
 """
 
 
-def test_it_ends_at_once_and_says_why() -> None:
+def test_exit_process_exits_immediately_with_the_reason() -> None:
     done = subprocess.run(
         [sys.executable, "-c", PROGRAM], check=False, capture_output=True, text=True
     )

@@ -1,4 +1,4 @@
-"""Members of a log and agents in one process, which talk over real TLS sockets."""
+"""Raft members and agents in one process, connected by real TLS sockets."""
 
 from __future__ import annotations
 
@@ -29,16 +29,16 @@ MEMBERS = (1, 2, 3)
 
 @dataclass
 class Host:
-    """A node that runs."""
+    """A running node."""
 
     engine: RaftEngine
-    wire: PeerNetwork
+    network: PeerNetwork
     machine: Ledger
 
 
 @dataclass
 class Hosts:
-    """Nodes by number, each over its directory."""
+    """Nodes by ID, each with its own data directory."""
 
     root: Path
     options: Options = field(default_factory=Options)
@@ -49,65 +49,65 @@ class Hosts:
     removed: set[int] = field(default_factory=set)
     fatal: list[str] = field(default_factory=list)
 
-    def found(self) -> None:
-        """Make the files of the members."""
+    def bootstrap_members(self) -> None:
+        """Create the data directories of the initial members."""
         for number in MEMBERS:
             create_for_bootstrap(
                 self._directory(number), identity(number), ConfState(voters=MEMBERS), ()
             )
 
     async def join(self, *numbers: int, known: Iterable[int] = MEMBERS) -> None:
-        """Make the files of agents, which know some members, and start them."""
+        """Create and start agents that know the members in `known`."""
         for number in numbers:
             create_for_join(self._directory(number), identity(number, agent=True), known)
         await self.start(*numbers)
 
     async def start(self, *numbers: int) -> None:
-        """Start nodes over the files that they have."""
+        """Start nodes from their existing data directories."""
         await asyncio.gather(*map(self._start, numbers))
 
     async def stop(self, *numbers: int) -> None:
-        """Stop nodes in an orderly way."""
+        """Stop nodes gracefully."""
         for number in numbers:
             host = self.running.pop(number)
             await host.engine.stop()
-            await host.wire.close(0)
+            await host.network.close(0)
 
     async def kill(self, number: int) -> None:
-        """End a node without another word."""
+        """Halt a node without a graceful shutdown."""
         host = self.running.pop(number)
         assert host.engine._member is not None
         host.engine._member.halt()
-        await host.wire.close(0)
+        await host.network.close(0)
         await host.engine.stop()
 
     def engine(self, number: int) -> RaftEngine:
         return self.running[number].engine
 
     def followed(self, agent: int) -> int:
-        """The member that an agent follows now; 0 for none."""
+        """Return the member that an agent follows, or 0."""
         following: int = self.engine(agent)._member._follower.member  # type: ignore[union-attr]
         return following
 
-    async def until(self, holds: Callable[[], bool]) -> None:
+    async def until(self, condition: Callable[[], bool]) -> None:
         async with asyncio.timeout(SECONDS):
-            while not holds():
-                await asyncio.sleep(0.02)  # nobody announces what tests look at
+            while not condition():
+                await asyncio.sleep(0.02)  # there is no event to wait for
 
     async def leader(self) -> int:
-        """Who leads, as soon as somebody does."""
+        """Wait for a leader and return its ID."""
         found = 0
 
-        def led() -> bool:
+        def has_leader() -> bool:
             nonlocal found
             found = next((n for n, h in self.running.items() if h.engine.status().is_leader), 0)
             return found != 0
 
-        await self.until(led)
+        await self.until(has_leader)
         return found
 
     async def request(self, request: str, text: str, *, at: int) -> int:
-        """Have a request carried out once, as a client that does not give up."""
+        """Propose an idempotent request, retrying until it is applied."""
         async with asyncio.timeout(SECONDS):
             while True:
                 try:
@@ -120,7 +120,7 @@ class Hosts:
                     return result
 
     async def agree(self) -> Ledger:
-        """Wait until all nodes have the same state; returns it."""
+        """Wait until all nodes have the same state, and return that state."""
         async with asyncio.timeout(SECONDS):
             index = await self.engine(await self.leader()).read_index()
             for host in self.running.values():
@@ -131,10 +131,10 @@ class Hosts:
 
     async def _start(self, number: int) -> None:
         port = self.ports.setdefault(number, free_port())
-        who = member(number)
-        wire = PeerNetwork(
-            who,
-            authority().issue(who),
+        peer = member(number)
+        network = PeerNetwork(
+            peer,
+            authority().issue(peer),
             PeerCallbacks(
                 is_member=lambda _, other: other not in self.removed,
                 address=lambda to: self._address(number, to),
@@ -145,7 +145,7 @@ class Hosts:
         machine = Ledger()
         engine = RaftEngine(
             machine,
-            wire,
+            network,
             open_store=partial(
                 RaftStore.open, self._directory(number), options=StoreOptions(segment_bytes=20_000)
             ),
@@ -153,9 +153,9 @@ class Hosts:
             options=self.options,
             on_fatal=self.fatal.append,
         )
-        await wire.listen(f"127.0.0.1:{port}", engine)
+        await network.listen(f"127.0.0.1:{port}", engine)
         await engine.start()
-        self.running[number] = Host(engine, wire, machine)
+        self.running[number] = Host(engine, network, machine)
 
     def _address(self, number: int, to: int) -> str:
         port = (number not in MEMBERS and self.via.get(to)) or self.ports.get(to)
@@ -173,9 +173,9 @@ def identity(number: int, *, agent: bool = False) -> Identity:
 async def running(
     root: Path, agents: Iterable[int] = (), options: Options | None = None
 ) -> AsyncIterator[Hosts]:
-    """Three members that have a leader, and agents."""
+    """Run three members with an elected leader, and the given agents."""
     hosts = Hosts(root, options or Options(leader_wait_seconds=60))
-    hosts.found()
+    hosts.bootstrap_members()
     await hosts.start(*MEMBERS)
     try:
         await hosts.leader()

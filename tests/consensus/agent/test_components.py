@@ -1,4 +1,4 @@
-"""The parts of agents without a network: frames, shared batches, and which member to follow."""
+"""Agent components without a network: framing, the batch cache and member selection."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from blixard.model.errors import BlixardError
 
 
 class Log:
-    """Entries of 1000 bytes from `first` on, without end."""
+    """An unbounded log of 1000-byte entries that starts at `first`."""
 
     def __init__(self) -> None:
         self.first = 1
@@ -31,25 +31,25 @@ class Log:
         return [Entry(1, lo + at, EntryKind.NORMAL, bytes(1000)) for at in range(count)]
 
 
-def made(log: Log) -> BatchCache:
+def make_cache(log: Log) -> BatchCache:
     return BatchCache(log, lambda: Update(leader=1, term=1))  # type: ignore[arg-type]
 
 
-def test_news_are_cut_and_joined_whatever_their_length() -> None:
-    joiner = UpdateAssembler()
+def test_updates_of_any_size_are_split_into_frames_and_reassembled() -> None:
+    assembler = UpdateAssembler()
     for size in (0, 1, FRAME_BYTES, 3 * FRAME_BYTES):
-        news = Update(1, 2, 3, (Entry(1, 1, EntryKind.NORMAL, bytes(size)),))
-        *first, last = encode_frames(news)
+        update = Update(1, 2, 3, (Entry(1, 1, EntryKind.NORMAL, bytes(size)),))
+        *first, last = encode_frames(update)
         assert all(len(frame) <= FRAME_BYTES + 1 for frame in (*first, last))
-        assert [joiner.add(frame) for frame in first] == [None] * len(first)
-        assert joiner.add(last) == news
-    with pytest.raises(BlixardError, match="no news"):
-        joiner.add(b"\0what")
+        assert [assembler.add(frame) for frame in first] == [None] * len(first)
+        assert assembler.add(last) == update
+    with pytest.raises(BlixardError, match="failed to decode an update"):
+        assembler.add(b"\0what")
 
 
-async def test_all_who_are_at_the_same_place_get_the_same_bytes() -> None:
+async def test_agents_at_the_same_index_share_a_batch() -> None:
     log = Log()
-    batches = made(log)
+    batches = make_cache(log)
     batches.reset(10)
     batches.add_batch(20)
     assert (batches.end, log.reads) == (20, 1)
@@ -60,9 +60,9 @@ async def test_all_who_are_at_the_same_place_get_the_same_bytes() -> None:
     assert (old[0].first, log.reads) == (4, 2)
 
 
-async def test_what_is_kept_is_bounded_and_the_rest_is_read_again() -> None:
+async def test_cache_is_bounded_and_rereads_evicted_entries() -> None:
     log = Log()
-    batches = made(log)
+    batches = make_cache(log)
     batches.reset(0)
     while batches.end < 2 * RECENT_BYTES // 1000:
         batches.add_batch(10**9)
@@ -78,9 +78,9 @@ async def test_what_is_kept_is_bounded_and_the_rest_is_read_again() -> None:
         await batches.batch_after(4000)
 
 
-async def test_a_state_that_came_by_a_snapshot_leaves_a_gap_that_agents_are_told_of() -> None:
+async def test_gap_left_by_a_snapshot_is_reported_as_compacted() -> None:
     log = Log()
-    batches = made(log)
+    batches = make_cache(log)
     batches.reset(10)
     log.first = 100
     batches.add_batch(150)
@@ -89,7 +89,7 @@ async def test_a_state_that_came_by_a_snapshot_leaves_a_gap_that_agents_are_told
         await batches.batch_after(10)
 
 
-def test_the_leader_comes_after_its_followers_and_who_was_left_last() -> None:
+def test_candidate_order_prefers_followers_and_puts_the_previous_member_last() -> None:
     configuration = ConfState(voters=(1, 2, 3), learners=(4,))
     for seed in range(20):
         chosen = candidate_order(configuration, 2, 3, random.Random(seed).randrange)

@@ -1,6 +1,6 @@
-"""The engines that the contract is held against, each as a cluster of members.
+"""Clusters of each consensus engine that the contract tests run against.
 
-A further engine is a subclass of `Cluster` and a line in `conftest.FACTORIES`.
+To add an engine, subclass `Cluster` and add an entry to `conftest.FACTORIES`.
 """
 
 from __future__ import annotations
@@ -33,20 +33,20 @@ from tests.consensus.raft.state_machines import Recorder
 
 @dataclass(frozen=True)
 class Member:
-    """A running engine and the state machine that follows it."""
+    """A running engine and its state machine."""
 
     engine: Consensus
     machine: Recorder
 
-    async def has(self, count: int) -> None:
-        """Wait until so many commands are applied."""
+    async def wait_for_entries(self, count: int) -> None:
+        """Wait until `count` commands are applied."""
         async for _ in self.engine.watch():
             if len(self.machine.entries) >= count:
                 return
 
 
 class Cluster(ABC):
-    """Members by name, whose data outlive their engines."""
+    """Members by name. Their data persists when their engines stop."""
 
     names: tuple[str, ...]
     payload_bytes_max: int
@@ -55,11 +55,11 @@ class Cluster(ABC):
     def engine(
         self, name: str, machine: StateMachine, on_fatal: Callable[[str], None]
     ) -> Consensus:
-        """A new engine on the member's data, not started."""
+        """Return a new, unstarted engine on the member's data."""
 
     @abstractmethod
     def writer(self, name: str) -> Sequence[str]:
-        """The command of a process that runs the member alone and does as `writer` says."""
+        """Return the command that runs the member in a `writer` process."""
 
     @asynccontextmanager
     async def running(
@@ -68,8 +68,10 @@ class Cluster(ABC):
         machine: Callable[[], Recorder] = Recorder,
         fatal: list[str] | None = None,
     ) -> AsyncIterator[list[Member]]:
-        """Members that serve, all of them by default; a fatal error is collected in ``fatal``, or
-        fails the test."""
+        """Run the named members, or all members by default.
+
+        Fatal errors are collected in ``fatal`` if it is given, and otherwise fail the test.
+        """
         reasons: list[str] = [] if fatal is None else fatal
         async with AsyncExitStack() as stack:
             members = []
@@ -84,7 +86,7 @@ class Cluster(ABC):
 
 
 class Raft(Cluster):
-    """Voters of the embedded engine, with a network in the process between them."""
+    """Voters of the embedded Raft engine, connected by an in-process network."""
 
     payload_bytes_max = PAYLOAD_BYTES_MAX
 
@@ -101,7 +103,7 @@ class Raft(Cluster):
 
         def open_store() -> RaftStore:
             store = self._open(number)
-            self._wires.inboxes[number] = engine  # now, not before: the directory has one owner
+            self._wires.inboxes[number] = engine  # only once the directory is locked
             return store
 
         engine = RaftEngine(
@@ -145,13 +147,15 @@ class OnEtcd(Cluster):
         self, name: str, machine: StateMachine, on_fatal: Callable[[str], None]
     ) -> Consensus:
         return EtcdEngine(
-            joined(self.directory, name),
+            member_directory(self.directory, name),
             machine,
             member=name,
             client_config=self.access,
             prefix=self.prefix,
             options=self.options,
-            bootstrap_identity=partial(draw, name),  # of whom the first one to start is the founder
+            bootstrap_identity=partial(
+                identity_of, name
+            ),  # the first node to start bootstraps the log
             configuration=lambda _: ConfState(voters=tuple(map(ord, self.names))),
             name_of=chr,
             on_fatal=on_fatal,
@@ -161,25 +165,25 @@ class OnEtcd(Cluster):
         return _writer("etcd", name, str(self.directory), self.prefix, *self.access.endpoints)
 
 
-def draw(name: str) -> Identity:
-    """A member of the cluster that all of these tests found."""
+def identity_of(name: str) -> Identity:
+    """Return the identity of a member of the test cluster."""
     return Identity(cluster_id="c", node_id=ord(name[0]), incarnation=1)
 
 
-def joined(root: Path, name: str) -> Path:
-    """The directory of a member of that cluster, made where it is not there."""
+def member_directory(root: Path, name: str) -> Path:
+    """Return a member's data directory, creating it if necessary."""
     directory = root / name
     if read_identity(directory) is None:
-        create(directory, draw(name))
+        create(directory, identity_of(name))
     return directory
 
 
-def _writer(*words: str) -> Sequence[str]:
-    return [sys.executable, "-m", "tests.consensus.contract.writer", *words]
+def _writer(*arguments: str) -> Sequence[str]:
+    return [sys.executable, "-m", "tests.consensus.contract.writer", *arguments]
 
 
 def attach(kind: str, directory: str, *rest: str) -> Cluster:
-    """The cluster that a process was told of by `writer`."""
+    """Rebuild the cluster from the arguments that `Cluster.writer` produced."""
     if kind == "raft":
         return Raft(Path(directory), rest)
     prefix, *endpoints = rest

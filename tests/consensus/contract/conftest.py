@@ -11,7 +11,7 @@ import pytest
 from tests.consensus.contract.clusters import Cluster, OnEtcd, Raft
 
 
-def _alone(request: pytest.FixtureRequest, directory: Path) -> Cluster:
+def _single_raft(request: pytest.FixtureRequest, directory: Path) -> Cluster:
     return Raft(directory, ("a",))
 
 
@@ -25,7 +25,7 @@ def _etcd(request: pytest.FixtureRequest, directory: Path) -> Cluster:
 
 
 FACTORIES: dict[str, Callable[[pytest.FixtureRequest, Path], Cluster]] = {
-    "raft alone": _alone,
+    "raft alone": _single_raft,
     "raft": _raft,
     "etcd": _etcd,
 }

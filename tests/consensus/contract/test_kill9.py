@@ -1,4 +1,4 @@
-"""Members as processes, killed at any instant: nothing is lost, nothing comes twice."""
+"""Members are killed at random times. No acknowledged command is lost or duplicated."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ import pytest
 from tests.consensus.contract.clusters import Cluster
 
 ROOT = Path(__file__).parents[3]
-# A voter of three decides nothing by itself.
-ALONE = pytest.mark.parametrize("cluster", ["raft alone", "etcd"], indirect=True)
+# One voter of three has no quorum, so the three-voter cluster is excluded.
+SINGLE_PROCESS = pytest.mark.parametrize("cluster", ["raft alone", "etcd"], indirect=True)
 MARKER = re.compile(rb"^[a-z]-\d{6}\.$", re.MULTILINE)
 
 
 def kill_after(cluster: Cluster, name: str, seconds: float) -> set[bytes]:
-    """Let a member work for that long after its first answer, kill -9, return its answers."""
+    """SIGKILL a writer `seconds` after its first acknowledgement. Return the acknowledgements."""
     with subprocess.Popen(cluster.writer(name), cwd=ROOT, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
         head = b""
@@ -27,7 +27,7 @@ def kill_after(cluster: Cluster, name: str, seconds: float) -> set[bytes]:
             line = process.stdout.readline()
             assert line, "the member ended by itself"
             head += line
-        time.sleep(seconds)  # not a wait for something: the random instant is the test
+        time.sleep(seconds)  # randomizes the time of the kill
         process.kill()
         return set(MARKER.findall(head + process.stdout.read()))
 
@@ -48,13 +48,13 @@ async def kill_and_compare(cluster: Cluster, rounds: int, seed: int) -> None:
         before = entries
 
 
-@ALONE
+@SINGLE_PROCESS
 @pytest.mark.slow
-async def test_what_was_acknowledged_survives_kill_9(cluster: Cluster) -> None:
+async def test_acknowledged_commands_survive_sigkill(cluster: Cluster) -> None:
     await kill_and_compare(cluster, rounds=3, seed=1)
 
 
-@ALONE
+@SINGLE_PROCESS
 @pytest.mark.long
-async def test_what_was_acknowledged_survives_many_kills(cluster: Cluster) -> None:
+async def test_acknowledged_commands_survive_many_kills(cluster: Cluster) -> None:
     await kill_and_compare(cluster, rounds=20, seed=2)

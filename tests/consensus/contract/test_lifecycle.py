@@ -1,4 +1,4 @@
-"""Start and stop, snapshots, and those who wait for an index."""
+"""Starting, stopping, snapshots and waiting for an index."""
 
 from __future__ import annotations
 
@@ -8,12 +8,12 @@ import pytest
 
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.contract.clusters import Cluster
-from tests.consensus.raft.state_machines import Recorder, event_loop_goes_on
+from tests.consensus.raft.state_machines import Recorder, assert_event_loop_responsive
 from tests.support.tasks import start_task
 
 
 @pytest.mark.parametrize("which", [0, -1])
-async def test_stop_finishes_what_was_accepted_and_refuses_the_rest(
+async def test_stop_finishes_accepted_proposals_and_rejects_new_ones(
     cluster: Cluster, which: int
 ) -> None:
     async with cluster.running() as members:
@@ -34,7 +34,7 @@ async def test_stop_finishes_what_was_accepted_and_refuses_the_rest(
                 await call
 
 
-async def test_a_data_directory_has_one_engine_and_an_engine_one_life(cluster: Cluster) -> None:
+async def test_start_fails_on_a_used_directory_or_a_started_engine(cluster: Cluster) -> None:
     async with cluster.running() as members:
         second = cluster.engine(cluster.names[0], Recorder(), pytest.fail)
         for engine in (second, members[0].engine):
@@ -44,7 +44,9 @@ async def test_a_data_directory_has_one_engine_and_an_engine_one_life(cluster: C
         await members[0].engine.propose(b"still there")
 
 
-async def test_waiting_for_an_index_ends_with_the_entry_or_the_engine(cluster: Cluster) -> None:
+async def test_wait_applied_ends_when_the_entry_is_applied_or_the_engine_stops(
+    cluster: Cluster,
+) -> None:
     async with cluster.running() as members:
         first, last = members[0].engine, members[-1].engine
         await first.propose(b"one")
@@ -62,7 +64,7 @@ async def test_waiting_for_an_index_ends_with_the_entry_or_the_engine(cluster: C
     assert caught.value.code is Code.UNAVAILABLE
 
 
-async def test_a_watcher_sees_the_newest_index_and_the_end(cluster: Cluster) -> None:
+async def test_watch_yields_the_latest_index_and_ends_on_stop(cluster: Cluster) -> None:
     async with cluster.running() as members:
         writer, watched = members[0].engine, members[-1]
         await writer.propose(b"first")
@@ -71,7 +73,7 @@ async def test_a_watcher_sees_the_newest_index_and_the_end(cluster: Cluster) -> 
         assert await anext(watch) == watched.engine.applied_index
         for number in range(20):
             await writer.propose(b"%d" % number)
-        await watched.has(21)
+        await watched.wait_for_entries(21)
         assert await anext(watch) == (seen := watched.engine.applied_index)
         waiting = start_task(anext(watch))
         await writer.propose(b"more")
@@ -81,7 +83,7 @@ async def test_a_watcher_sees_the_newest_index_and_the_end(cluster: Cluster) -> 
 
 
 class _Restored(Recorder):
-    """Remembers how many commands each snapshot gave it."""
+    """Records the number of commands in each restored snapshot."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -89,7 +91,7 @@ class _Restored(Recorder):
         self.loop = asyncio.get_running_loop()
 
     def decode(self, data: bytes) -> bytes:
-        event_loop_goes_on(self.loop)
+        assert_event_loop_responsive(self.loop)
         return super().decode(data)
 
     def restore(self, data: bytes, index: int) -> None:
@@ -97,9 +99,9 @@ class _Restored(Recorder):
         self.restored.append(len(self.entries))
 
 
-async def test_a_snapshot_takes_the_place_of_the_log_for_who_starts_later(cluster: Cluster) -> None:
+async def test_restart_restores_the_snapshot_and_replays_later_entries(cluster: Cluster) -> None:
     async with cluster.running() as members:
-        await members[0].engine.snapshot()  # of nothing
+        await members[0].engine.snapshot()  # of the empty state
         for number in range(20):
             await members[0].engine.propose(b"%d" % number)
         await members[0].engine.snapshot()
@@ -113,7 +115,7 @@ async def test_a_snapshot_takes_the_place_of_the_log_for_who_starts_later(cluste
         assert await members[0].engine.propose(b"next") == (22, b"next")
 
 
-async def test_snapshots_and_proposals_do_not_disturb_each_other(cluster: Cluster) -> None:
+async def test_snapshots_and_proposals_run_concurrently(cluster: Cluster) -> None:
     async with cluster.running() as members:
 
         async def write(number: int) -> None:
@@ -124,7 +126,7 @@ async def test_snapshots_and_proposals_do_not_disturb_each_other(cluster: Cluste
         while not writers.done():
             await asyncio.gather(*(member.engine.snapshot() for member in members))
         await writers
-        await members[0].engine.read_index()  # it may not have applied the others' last entries
+        await members[0].engine.read_index()  # catch up with the other writers
         before = members[0].machine.entries
         assert len(before) == 50 * len(members)
     async with cluster.running() as members:

@@ -1,4 +1,4 @@
-"""One log for all: order, results, durability, and reads that miss nothing."""
+"""The replicated log: order, results, durability and linearizable reads."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from tests.consensus.raft.state_machines import Recorder
 from tests.support.tasks import start_task
 
 
-async def test_a_new_log_is_empty_and_names_its_members(cluster: Cluster) -> None:
+async def test_new_log_is_empty_and_lists_its_members(cluster: Cluster) -> None:
     async with cluster.running() as members:
         first = members[0].engine
         assert await first.read_index() <= first.applied_index
@@ -21,7 +21,7 @@ async def test_a_new_log_is_empty_and_names_its_members(cluster: Cluster) -> Non
         assert list(first.members()) == sorted(first.members())
 
 
-async def test_what_one_member_proposes_is_applied_in_its_order_and_answered(
+async def test_proposals_of_a_member_are_applied_in_order(
     cluster: Cluster,
 ) -> None:
     payloads = [b"%d" % number for number in range(1500)]
@@ -47,7 +47,7 @@ async def test_all_members_apply_the_same_log_and_get_their_own_results(cluster:
         assert results == [(log.index(payload) + 1, payload) for _, payload in sent]
 
 
-async def test_a_read_sees_what_was_acknowledged_anywhere(cluster: Cluster) -> None:
+async def test_read_sees_writes_acknowledged_by_any_member(cluster: Cluster) -> None:
     async with cluster.running() as members:
         for number in range(30):
             writer, reader = members[number % len(members)], members[(number + 1) % len(members)]
@@ -56,10 +56,11 @@ async def test_a_read_sees_what_was_acknowledged_anywhere(cluster: Cluster) -> N
             assert reader.machine.entries[number] == b"%d" % number
 
 
-async def test_the_log_survives_a_restart_of_all_and_goes_on(cluster: Cluster) -> None:
+async def test_log_survives_a_restart_of_all_members(cluster: Cluster) -> None:
     async with cluster.running() as members:
         for number, member in enumerate(members):
             await member.engine.propose(b"%d" % number)
+        await members[0].engine.read_index()  # catch up with the other members' proposals
         before = members[0].machine.entries
     async with cluster.running() as members:
         for member in members:
@@ -68,7 +69,7 @@ async def test_the_log_survives_a_restart_of_all_and_goes_on(cluster: Cluster) -
         assert await members[-1].engine.propose(b"next") == (len(before) + 1, b"next")
 
 
-async def test_a_cancelled_proposer_does_not_take_the_command_back(cluster: Cluster) -> None:
+async def test_cancelled_proposal_is_still_applied(cluster: Cluster) -> None:
     async with cluster.running() as members:
         for member in members:
             await member.engine.read_index()
@@ -77,11 +78,11 @@ async def test_a_cancelled_proposer_does_not_take_the_command_back(cluster: Clus
             await asyncio.sleep(0)
             for proposal in proposals:
                 proposal.cancel()
-            await member.has(before + 3)
+            await member.wait_for_entries(before + 3)
             assert member.machine.entries[before:] == [b"0", b"1", b"2"]
 
 
-async def test_a_command_may_have_the_stated_size_and_no_more(cluster: Cluster) -> None:
+async def test_empty_and_oversized_payloads_are_rejected(cluster: Cluster) -> None:
     async with cluster.running() as members:
         engine, largest = members[-1].engine, bytes(cluster.payload_bytes_max)
         assert await engine.propose(largest) == (1, largest)
@@ -93,7 +94,7 @@ async def test_a_command_may_have_the_stated_size_and_no_more(cluster: Cluster) 
         assert await engine.propose(b"small") == (2, b"small")
 
 
-async def test_a_command_that_cannot_be_applied_halts_the_node(cluster: Cluster) -> None:
+async def test_failure_to_apply_a_command_halts_the_node(cluster: Cluster) -> None:
     class Faulty(Recorder):
         def apply(self, index: int, payload: bytes) -> object:
             if payload == b"bad":
@@ -111,4 +112,4 @@ async def test_a_command_that_cannot_be_applied_halts_the_node(cluster: Cluster)
             await engine.propose(b"after")
         assert members[0].machine.entries == [b"good"]
     assert fatal
-    assert all("cannot be applied" in reason and "KeyError" in reason for reason in fatal)
+    assert all("failed to apply entry" in reason and "KeyError" in reason for reason in fatal)

@@ -1,6 +1,6 @@
-"""A process that runs one member, proposes markers, and prints each one that is acknowledged.
+"""A process that runs one member, proposes markers and prints each acknowledged marker.
 
-``python -m tests.consensus.contract.writer KIND NAME PLACE...``, until it is killed.
+``python -m tests.consensus.contract.writer KIND NAME PLACE...`` runs until it is killed.
 """
 
 from __future__ import annotations

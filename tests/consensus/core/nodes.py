@@ -1,4 +1,4 @@
-"""One node without a cluster, and its work done."""
+"""Helpers that drive a single Raft core without a cluster."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def config(**changed: object) -> Config:
 
 
 def drain(node: RawNode, storage: MemoryStorage) -> list[Ready]:
-    """Do all the work there is; messages get lost."""
+    """Process every Ready. Messages are dropped."""
     done = []
     while node.has_ready():
         ready = node.ready()
@@ -43,7 +43,7 @@ def drain(node: RawNode, storage: MemoryStorage) -> list[Ready]:
     return done
 
 
-def leader_alone(**changed: object) -> tuple[RawNode, MemoryStorage]:
+def single_leader(**changed: object) -> tuple[RawNode, MemoryStorage]:
     storage = storage_of(1)
     node = RawNode(config(**changed), storage)
     node.campaign()
@@ -56,7 +56,7 @@ def leader_of_three(**changed: object) -> tuple[RawNode, MemoryStorage]:
 
 
 def leader_of(*voters: int, **changed: object) -> tuple[RawNode, MemoryStorage]:
-    """Node 1, elected with the help of node 2."""
+    """Return node 1, elected with the vote of node 2."""
     storage = storage_of(*voters)
     node = RawNode(config(pre_vote=False, **changed), storage)
     node.campaign()
@@ -68,8 +68,8 @@ def leader_of(*voters: int, **changed: object) -> tuple[RawNode, MemoryStorage]:
     return node, storage
 
 
-def work(node: RawNode, storage: MemoryStorage) -> list[Ready]:
-    """`drain`, with changes of the configuration carried out."""
+def drain_and_apply(node: RawNode, storage: MemoryStorage) -> list[Ready]:
+    """Like `drain`, but also apply configuration changes."""
     done = []
     while node.has_ready():
         ready = node.ready()

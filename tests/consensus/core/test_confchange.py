@@ -1,4 +1,4 @@
-"""Changes of the configuration: what must hold after any sequence of them."""
+"""Invariants that hold after any sequence of configuration changes."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def tracker_of(state: ConfState) -> Tracker:
 
 
 @given(st.lists(changes, max_size=12))
-def test_every_sequence_keeps_the_configuration_sound(sequence: list[ConfChange]) -> None:
+def test_any_sequence_of_changes_keeps_the_configuration_valid(sequence: list[ConfChange]) -> None:
     tracker = tracker_of(ConfState(voters=(1, 2)))
     for change in sequence:
         before = tracker.conf_state
@@ -70,14 +70,14 @@ def _check(tracker: Tracker) -> None:
     if not state.voters_outgoing:
         assert not state.learners_next
         assert not state.auto_leave
-    # A node that starts from this configuration has it.
+    # Restoring the configuration gives the same result.
     assert tracker_of(state).conf_state == state
     assert {n: p.learner for n, p in tracker_of(state).progress.items()} == {
         n: p.learner for n, p in tracker.progress.items()
     }
 
 
-def test_who_stays_keeps_its_progress() -> None:
+def test_remaining_member_keeps_its_progress() -> None:
     tracker = tracker_of(ConfState(voters=(1, 2, 3)))
     tracker.progress[2].match = 5
     change = ConfChange(
@@ -95,16 +95,18 @@ def test_who_stays_keeps_its_progress() -> None:
 
 
 @given(changes)
-def test_a_change_is_read_as_it_was_written(change: ConfChange) -> None:
+def test_conf_change_round_trips(change: ConfChange) -> None:
     assert decode_conf_change(encode_conf_change(change)) == change
 
 
-def test_leaving_is_written_as_nothing() -> None:
+def test_leave_joint_change_is_encoded_as_empty_bytes() -> None:
     assert encode_conf_change(ConfChange()) == b""
     assert decode_conf_change(b"").leaves_joint
 
 
 @pytest.mark.parametrize("data", [b"\xc1", b"\x93\x09\x90\xc4\x00", b"\x01", b"\x93"])
-def test_data_that_is_no_change_is_refused(data: bytes) -> None:
-    with pytest.raises(BlixardError, match=r"entry\.data: \d bytes are no ConfChange"):
+def test_malformed_conf_change_is_rejected(data: bytes) -> None:
+    with pytest.raises(
+        BlixardError, match=r"entry\.data: failed to decode \d bytes as a ConfChange"
+    ):
         decode_conf_change(data)

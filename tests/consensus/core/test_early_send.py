@@ -1,4 +1,4 @@
-"""What need not wait for the Ready under way, and what is taken back of it."""
+"""Work that can proceed while a Ready is being stored, and withdrawal of a Ready."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from blixard.consensus.core.messages import (
     Message,
     MessageKind,
 )
-from tests.consensus.core.nodes import drain, leader_alone, leader_of_three
+from tests.consensus.core.nodes import drain, leader_of_three, single_leader
 
 ADD = ConfChange(changes=(ConfChangeSingle(ConfChangeOp.ADD_LEARNER, 4),))
 
@@ -33,7 +33,7 @@ def test_heartbeats_and_reads_do_not_wait_for_the_disk() -> None:
     node.advance(ready)
 
 
-def test_an_answer_about_the_log_waits() -> None:
+def test_append_response_waits_for_the_disk() -> None:
     node, _ = leader_of_three()
     node.propose(b"a")
     node.ready()
@@ -41,15 +41,15 @@ def test_an_answer_about_the_log_waits() -> None:
     assert node.early_messages() == []
 
 
-def test_what_is_agreed_on_meanwhile_is_given_up_to_a_change_of_the_members() -> None:
+def test_early_entries_stop_at_a_configuration_change() -> None:
     node, storage = leader_of_three()
     node.step(Message(MessageKind.APP_RESP, 1, 2, 1, index=2))
     drain(node, storage)
     node.propose_many([b"a", b"b"])
     node.propose_conf_change(ADD)
-    drain_one = node.ready()
-    storage.append(drain_one.entries)
-    node.advance(drain_one)
+    first_ready = node.ready()
+    storage.append(first_ready.entries)
+    node.advance(first_ready)
     node.propose(b"c")
     ready = node.ready()
     assert not ready.committed_entries
@@ -64,8 +64,8 @@ def test_what_is_agreed_on_meanwhile_is_given_up_to_a_change_of_the_members() ->
     assert [entry.index for entry in node.ready().committed_entries] == [5, 6]
 
 
-def test_the_only_member_takes_back_what_it_cannot_store() -> None:
-    node, storage = leader_alone(max_uncommitted_size=10)
+def test_single_voter_withdraws_entries_that_it_cannot_store() -> None:
+    node, storage = single_leader(max_uncommitted_size=10)
     node.propose(b"kept")
     drain(node, storage)
     node.propose_many([b"12345", b"67890"])
@@ -78,7 +78,7 @@ def test_the_only_member_takes_back_what_it_cannot_store() -> None:
     assert [entry.data for entry in storage.entries(3, 5, 100)] == [b"kept", b"1234567890"]
 
 
-def test_what_others_may_have_is_not_taken_back() -> None:
+def test_entries_that_may_be_replicated_are_not_withdrawn() -> None:
     node, _ = leader_of_three()
     node.propose(b"a")
     assert node.withdraw(node.ready()) is None

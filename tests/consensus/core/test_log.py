@@ -1,4 +1,4 @@
-"""The log, against a plain list."""
+"""Compares `RaftLog` with a plain list."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def log_of(increments: list[int], *, stored: int, first: int = 1) -> tuple[RaftL
 
 
 @given(terms, st.integers(0, 14), st.integers(1, 5), st.integers(0, 100))
-def test_entries_come_from_storage_and_from_memory_alike(
+def test_entries_are_read_from_both_storage_and_memory(
     increments: list[int], stored: int, first: int, limit: int
 ) -> None:
     log, found = log_of(increments, stored=min(stored, len(increments)), first=first)
@@ -54,7 +54,7 @@ def test_entries_come_from_storage_and_from_memory_alike(
 
 
 @given(terms, st.integers(0, 14), st.integers(0, 20), st.integers(0, 25))
-def test_the_hint_is_the_last_place_that_may_agree(
+def test_conflict_hint_is_the_last_index_that_may_match(
     increments: list[int], stored: int, index: int, term: int
 ) -> None:
     log, found = log_of(increments, stored=min(stored, len(increments)))
@@ -66,7 +66,7 @@ def test_the_hint_is_the_last_place_that_may_agree(
     assert log.find_conflict_by_term(index, term) == (place, own[place])
 
 
-def test_the_hint_ends_where_the_log_is_compacted() -> None:
+def test_conflict_hint_stops_at_the_compacted_prefix() -> None:
     log, _ = log_of([4, 0, 1], stored=2, first=5)
     assert log.find_conflict_by_term(7, 0) == (3, 0)
     assert log.find_conflict_by_term(2, 9) == (2, 0)
@@ -74,11 +74,11 @@ def test_the_hint_ends_where_the_log_is_compacted() -> None:
 
 
 @given(terms, terms, st.integers(0, 14), st.data())
-def test_appending_cuts_off_only_what_conflicts(
+def test_append_truncates_only_conflicting_entries(
     mine: list[int], theirs: list[int], stored: int, data: st.DataObject
 ) -> None:
     log, own = log_of(mine, stored=min(stored, len(mine)))
-    # The other log has the same beginning, and then entries of terms that this one lacks.
+    # The other log shares a prefix, followed by entries of terms that this log lacks.
     same = data.draw(st.integers(0, len(own)))
     other, term = own[:same], 100
     for index, more in enumerate(theirs, same + 1):
@@ -95,7 +95,7 @@ def test_appending_cuts_off_only_what_conflicts(
         assert got == own
 
 
-def test_the_commit_index_moves_only_forward_and_not_beyond_the_log() -> None:
+def test_commit_index_only_advances_within_the_log() -> None:
     log, _ = log_of([0, 0, 0], stored=3)
     log.commit_to(2)
     log.commit_to(1)
@@ -104,7 +104,7 @@ def test_the_commit_index_moves_only_forward_and_not_beyond_the_log() -> None:
         log.commit_to(4)
 
 
-def test_what_is_committed_is_applied_in_pieces() -> None:
+def test_committed_entries_are_applied_in_batches() -> None:
     log, found = log_of([0, 0, 0, 1], stored=2)
     assert not log.has_entries_to_apply()
     log.commit_to(4)
@@ -116,7 +116,7 @@ def test_what_is_committed_is_applied_in_pieces() -> None:
     assert log.entries_to_apply(NO_LIMIT) == ()
 
 
-def test_what_was_compacted_before_advance_is_in_force() -> None:
+def test_entries_compacted_before_advance_count_as_applied() -> None:
     log, _ = log_of([0, 0, 0, 1], stored=4)
     log.commit_to(4)
     log._storage.compact(3)
@@ -141,7 +141,7 @@ def test_a_snapshot_replaces_the_log_until_it_is_stored() -> None:
     assert log.pending_snapshot is None
 
 
-def test_entries_that_were_replaced_meanwhile_are_not_stored() -> None:
+def test_replaced_entries_are_not_marked_stable() -> None:
     log, found = log_of([0, 0, 0], stored=0)
     log.append([Entry(7, 2), Entry(7, 3)])
     log.stable_to(3, found[2].term)

@@ -1,4 +1,4 @@
-"""What the node's face promises beyond the scenarios."""
+"""`RawNode` behaviour that the scenarios do not cover."""
 
 from __future__ import annotations
 
@@ -27,10 +27,10 @@ from blixard.model.errors import BlixardError, Code
 from tests.consensus.core.nodes import (
     config,
     drain,
-    leader_alone,
+    drain_and_apply,
     leader_of_three,
+    single_leader,
     storage_of,
-    work,
 )
 
 
@@ -44,13 +44,13 @@ from tests.consensus.core.nodes import (
         ({"max_uncommitted_size": 0}, "max_uncommitted_size"),
     ],
 )
-def test_settings_that_cannot_work_are_refused(changed: dict[str, object], field: str) -> None:
+def test_invalid_config_is_rejected(changed: dict[str, object], field: str) -> None:
     with pytest.raises(BlixardError) as caught:
         RawNode(config(**changed), storage_of(1))
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, field)
 
 
-def test_one_call_makes_one_batch_and_one_message_a_node() -> None:
+def test_propose_many_makes_one_batch_and_one_message_per_follower() -> None:
     node, storage = leader_of_three()
     node.step(Message(MessageKind.APP_RESP, 1, 2, 1, index=2))
     drain(node, storage)
@@ -73,26 +73,26 @@ def test_nodes_that_need_the_same_entries_share_them() -> None:
 
 
 @pytest.mark.parametrize("reject", [False, True])
-def test_an_answer_for_more_than_the_log_has_is_refused(reject: bool) -> None:
+def test_response_beyond_the_last_index_is_rejected(reject: bool) -> None:
     node, storage = leader_of_three()
-    with pytest.raises(InvalidMessage, match=r"entry 3 in term 1, whose log ends at 2"):
+    with pytest.raises(InvalidMessage, match=r"entry 3 in term 1, but the leader's log ends at 2"):
         node.step(Message(MessageKind.APP_RESP, 1, 2, node.term, index=3, reject=reject))
     assert node.status().progress[2].match == 0
     node.propose(b"a")
     node.step(Message(MessageKind.APP_RESP, 1, 2, node.term, index=3))
-    work(node, storage)
+    drain_and_apply(node, storage)
     assert node.basic_status().hard_state.commit == 3
 
 
-def test_nothing_is_no_proposal() -> None:
-    node, _ = leader_alone()
+def test_empty_proposal_is_rejected() -> None:
+    node, _ = single_leader()
     with pytest.raises(InvalidMessage):
         node.propose_many([])
     with pytest.raises(InvalidMessage):
         node.step(Message(MessageKind.PROP))
 
 
-def test_a_proposal_over_the_limit_leaves_no_trace() -> None:
+def test_proposal_over_the_limit_is_dropped_without_side_effects() -> None:
     node, storage = leader_of_three(max_uncommitted_size=10)
     node.propose(b"123456")
     with pytest.raises(ProposalDropped) as caught:
@@ -105,8 +105,8 @@ def test_a_proposal_over_the_limit_leaves_no_trace() -> None:
     assert node.propose_many([b"123456789", b"0"]) == 5
 
 
-def test_ready_and_advance_take_turns() -> None:
-    node, storage = leader_alone()
+def test_ready_and_advance_must_alternate() -> None:
+    node, storage = single_leader()
     node.propose(b"a")
     ready = node.ready()
     assert not node.has_ready()
@@ -120,8 +120,8 @@ def test_ready_and_advance_take_turns() -> None:
     assert [entry.data for entry in node.ready().entries] == [b"b"]
 
 
-def test_a_change_that_no_member_can_carry_out_changes_nothing() -> None:
-    node, storage = leader_alone()
+def test_removing_all_voters_is_rejected() -> None:
+    node, storage = single_leader()
     remove = ConfChange(changes=(ConfChangeSingle(ConfChangeOp.REMOVE, 1),))
     node.propose_conf_change(remove)
     drain(node, storage)
@@ -130,8 +130,8 @@ def test_a_change_that_no_member_can_carry_out_changes_nothing() -> None:
     assert node.status().conf_state == ConfState(voters=(1,))
 
 
-def test_a_forwarded_change_that_is_none_is_refused() -> None:
-    node, _ = leader_alone()
+def test_invalid_conf_changes_are_rejected_or_emptied() -> None:
+    node, _ = single_leader()
     broken = Message(MessageKind.PROP, entries=(Entry(0, 0, EntryKind.CONF_CHANGE_V2, b"\xc1"),))
     with pytest.raises(BlixardError, match=r"entry\.data"):
         node.step(broken)
@@ -145,11 +145,11 @@ def test_a_forwarded_change_that_is_none_is_refused() -> None:
     assert node.ready().entries[-1] == Entry(1, index)
 
 
-def test_a_joint_configuration_is_left_once_handing_over_is_given_up() -> None:
+def test_joint_configuration_is_left_after_a_transfer_is_aborted() -> None:
     node, storage = leader_of_three()
     for other in (2, 3):
         node.step(Message(MessageKind.APP_RESP, 1, other, node.term, index=2))
-    work(node, storage)
+    drain_and_apply(node, storage)
     enter = ConfChange(
         ConfChangeTransition.JOINT_IMPLICIT, (ConfChangeSingle(ConfChangeOp.REMOVE, 3),)
     )
@@ -157,21 +157,21 @@ def test_a_joint_configuration_is_left_once_handing_over_is_given_up() -> None:
     node.transfer_leader(3)
     for other in (2, 3):
         node.step(Message(MessageKind.APP_RESP, 1, other, node.term, index=index))
-    work(node, storage)
+    drain_and_apply(node, storage)
     assert node.status().conf_state.auto_leave
     assert node.basic_status().last_index == index
     for _ in range(10):
         node.step(Message(MessageKind.HEARTBEAT_RESP, 1, 2, node.term))
         node.tick()
     assert node.role is Role.LEADER
-    work(node, storage)
+    drain_and_apply(node, storage)
     (leave,) = storage.entries(index + 1, index + 2, 1)
     assert leave == Entry(node.term, index + 1, EntryKind.CONF_CHANGE_V2)
 
 
-def test_the_election_timeout_is_drawn_anew() -> None:
-    drawn = iter([0, 4, 9, 2])
-    node = RawNode(config(random=lambda n: next(drawn), pre_vote=False), storage_of(1, 2, 3))
+def test_election_timeout_is_randomized_for_each_election() -> None:
+    offsets = iter([0, 4, 9, 2])
+    node = RawNode(config(random=lambda n: next(offsets), pre_vote=False), storage_of(1, 2, 3))
     for term, more in enumerate((0, 4, 9), start=1):
         for _ in range(10 + more - 1):
             node.tick()
@@ -180,7 +180,7 @@ def test_the_election_timeout_is_drawn_anew() -> None:
         assert (node.term, node.role) == (term, Role.CANDIDATE)
 
 
-def test_status_shows_the_others_only_at_the_leader() -> None:
+def test_status_has_progress_only_on_the_leader() -> None:
     node, _ = leader_of_three()
     status = node.status()
     assert sorted(status.progress) == [1, 2, 3]
@@ -189,33 +189,33 @@ def test_status_shows_the_others_only_at_the_leader() -> None:
     assert node.status().progress == {}
 
 
-def test_messages_survive_their_wire_form() -> None:
+def test_messages_round_trip_through_msgpack() -> None:
     entry = Entry(2, 3, EntryKind.CONF_CHANGE_V2, encode_conf_change(ConfChange()))
     snapshot = Snapshot(SnapshotMeta(3, 2, ConfState(voters=(1, 2**64 - 1))), b"s")
     for kind in MessageKind:
         sent = Message(kind, 1, 2**64 - 1, 5, 6, 7, (entry,), 8, snapshot, True, 9, b"c", 10, 11)
         data = msgspec.msgpack.encode(sent)
         assert msgspec.msgpack.decode(data, type=Message) == sent
-    # What an older node sends has fewer fields.
+    # A message from an older node has fewer fields.
     short = msgspec.msgpack.encode([1, 1, 2, 5])
     assert msgspec.msgpack.decode(short, type=Message) == Message(MessageKind.APP, 1, 2, 5)
 
 
-def test_who_answers_does_so_over_the_leaders_looks_for_a_quorum() -> None:
+def test_responsive_flag_persists_across_quorum_checks() -> None:
     node, storage = leader_of_three(check_quorum=True)
     term = node.basic_status().hard_state.term
     timeout = config().election_tick
 
-    def answers() -> list[bool]:
+    def responsive() -> list[bool]:
         return [node.status().progress[other].responsive for other in (2, 3)]
 
-    assert answers() == [False, False], "nobody was heard by this leader"
+    assert responsive() == [False, False], "no follower has responded yet"
     for _ in range(3):
         node.step(Message(MessageKind.HEARTBEAT_RESP, 1, 2, term))
         for _ in range(timeout):
             node.tick()
             drain(node, storage)
-            assert answers() == [True, False]
+            assert responsive() == [True, False]
     for _ in range(timeout):
         node.tick()
         drain(node, storage)

@@ -1,4 +1,4 @@
-"""The flow of entries to one node."""
+"""Flow control of replication to one follower."""
 
 from __future__ import annotations
 
@@ -30,18 +30,18 @@ def test_inflights_are_full_by_count_or_by_bytes() -> None:
 
 
 def test_a_copy_is_independent() -> None:
-    one = progress(match=3)
-    one.become_replicate()
-    one.record_sent(2, 10)
-    other = one.copy()
-    one.record_sent(1, 10)
-    assert one.is_paused
-    one.update(4)
-    assert (other.match, other.next, len(other.inflights)) == (3, 6, 1)
-    assert not other.is_paused
+    original = progress(match=3)
+    original.become_replicate()
+    original.record_sent(2, 10)
+    copy = original.copy()
+    original.record_sent(1, 10)
+    assert original.is_paused
+    original.update(4)
+    assert (copy.match, copy.next, len(copy.inflights)) == (3, 6, 1)
+    assert not copy.is_paused
 
 
-def test_a_probe_waits_for_its_answer() -> None:
+def test_probe_pauses_until_it_gets_a_response() -> None:
     probe = progress()
     probe.record_sent(0, 0)
     assert not probe.is_paused
@@ -49,16 +49,16 @@ def test_a_probe_waits_for_its_answer() -> None:
     assert probe.is_paused
     assert probe.next == 5
     assert probe.decrease_to(4, 2)
-    assert (probe.next, probe.paused) == (3, False)
+    assert (probe.next, probe.is_paused) == (3, False)
     assert not probe.decrease_to(4, 2)
-    # Never below what is known to match, and never to nothing.
+    # The next index never falls to the match index or to 0.
     assert progress(match=3, next_index=5).decrease_to(4, 0)
     bottom = progress(next_index=2)
     assert bottom.decrease_to(1, 0)
     assert bottom.next == 1
 
 
-def test_replication_runs_ahead_up_to_its_limit() -> None:
+def test_replication_is_pipelined_up_to_the_inflight_limit() -> None:
     node = progress(match=4)
     node.become_replicate()
     for _ in range(2):
@@ -74,7 +74,7 @@ def test_replication_runs_ahead_up_to_its_limit() -> None:
     assert node.next == 8
 
 
-def test_after_a_snapshot_sending_goes_on_behind_it() -> None:
+def test_replication_resumes_after_the_snapshot_index() -> None:
     node = progress(match=2)
     node.become_snapshot(9)
     assert (node.state, node.is_paused, node.next, node.sent_commit) == (
@@ -92,7 +92,7 @@ def test_after_a_snapshot_sending_goes_on_behind_it() -> None:
     assert (failed.next, failed.sent_commit) == (3, 2)
 
 
-def test_a_new_leader_knows_nothing() -> None:
+def test_reset_clears_the_progress() -> None:
     node = progress(match=4)
     node.become_replicate()
     node.record_sent(3, 30)

@@ -1,4 +1,4 @@
-"""Quorums, against their definition."""
+"""Compares the quorum functions with their definitions."""
 
 from __future__ import annotations
 
@@ -26,8 +26,10 @@ def test_a_majority_has_the_index_and_no_higher_one(reached: list[int]) -> None:
 
 
 @given(st.lists(st.integers(0, 20), max_size=5), st.lists(st.integers(0, 20), max_size=5))
-def test_a_joint_index_is_reached_by_both_halves(one: list[int], other: list[int]) -> None:
-    assert joint_index(one, other) == min(majority_index(one), majority_index(other))
+def test_a_joint_index_is_reached_by_both_halves(incoming: list[int], outgoing: list[int]) -> None:
+    assert joint_index(incoming, outgoing) == min(
+        majority_index(incoming), majority_index(outgoing)
+    )
     assert joint_index([], []) == UNBOUNDED
 
 
@@ -36,25 +38,27 @@ def test_a_joint_index_is_reached_by_both_halves(one: list[int], other: list[int
     st.lists(st.integers(1, 7), max_size=5, unique=True),
     st.dictionaries(st.integers(1, 9), st.booleans()),
 )
-def test_a_vote_is_decided_when_nothing_to_come_can_change_it(
-    one: list[int], other: list[int], votes: dict[int, bool]
+def test_vote_is_decided_when_the_missing_votes_cannot_change_it(
+    incoming: list[int], outgoing: list[int], votes: dict[int, bool]
 ) -> None:
-    open_voters = [v for v in sorted({*one, *other}) if v not in votes]
-    ends = set()
+    open_voters = [v for v in sorted({*incoming, *outgoing}) if v not in votes]
+    outcomes = set()
     for answers in product((True, False), repeat=len(open_voters)):
         complete = {**votes, **dict(zip(open_voters, answers, strict=True))}
-        ends.add(all(2 * sum(complete[v] for v in h) > len(h) for h in (one, other) if h))
-    result = joint_vote(one, other, votes)
-    if ends == {True}:
+        outcomes.add(
+            all(2 * sum(complete[v] for v in h) > len(h) for h in (incoming, outgoing) if h)
+        )
+    result = joint_vote(incoming, outgoing, votes)
+    if outcomes == {True}:
         assert result is VoteResult.WON
-    elif ends == {True, False}:
+    elif outcomes == {True, False}:
         assert result is VoteResult.PENDING
     else:
-        # Each half may still be open for itself while both together are not: then it is called
-        # pending, which costs a wait and is never wrong.
+        # Each half can still be undecided when the joint vote is already lost. Reporting PENDING
+        # then only delays the result.
         assert result in (VoteResult.LOST, VoteResult.PENDING)
-    assert result is not VoteResult.LOST or ends == {False}
+    assert result is not VoteResult.LOST or outcomes == {False}
 
 
-def test_nobody_wins_every_vote() -> None:
+def test_empty_voter_set_wins_every_vote() -> None:
     assert majority_vote([], {}) is VoteResult.WON

@@ -1,4 +1,4 @@
-"""Reads whose quorum is this node, or becomes smaller."""
+"""Reads when the leader is the only voter, or when the quorum shrinks."""
 
 from __future__ import annotations
 
@@ -11,28 +11,28 @@ from blixard.consensus.core.messages import (
     MessageKind,
     ReadState,
 )
-from tests.consensus.core.nodes import leader_alone, leader_of, reads_in, work
+from tests.consensus.core.nodes import drain_and_apply, leader_of, reads_in, single_leader
 
 
-def test_a_read_passes_where_both_halves_are_the_leader_alone() -> None:
-    node, storage = leader_alone()
+def test_read_succeeds_when_both_joint_halves_contain_only_the_leader() -> None:
+    node, storage = single_leader()
     add = ConfChange(
         ConfChangeTransition.JOINT_EXPLICIT, (ConfChangeSingle(ConfChangeOp.ADD_LEARNER, 2),)
     )
     index = node.propose_conf_change(add)
-    work(node, storage)
+    drain_and_apply(node, storage)
     assert node.status().conf_state.voters_outgoing == (1,)
     node.read_index(b"r")
-    assert reads_in(work(node, storage)) == [ReadState(index, b"r")]
+    assert reads_in(drain_and_apply(node, storage)) == [ReadState(index, b"r")]
 
 
-def test_a_read_passes_once_a_change_leaves_a_quorum_that_has_answered() -> None:
+def test_pending_read_succeeds_once_a_conf_change_shrinks_the_quorum() -> None:
     node, storage = leader_of(1, 2)
     node.step(Message(MessageKind.APP_RESP, 1, 2, node.term, index=2))
-    work(node, storage)
+    drain_and_apply(node, storage)
     node.read_index(b"r")
     remove = ConfChange(changes=(ConfChangeSingle(ConfChangeOp.REMOVE, 2),))
     index = node.propose_conf_change(remove)
-    assert not reads_in(work(node, storage))
+    assert not reads_in(drain_and_apply(node, storage))
     node.step(Message(MessageKind.APP_RESP, 1, 2, node.term, index=index))
-    assert reads_in(work(node, storage)) == [ReadState(2, b"r")]
+    assert reads_in(drain_and_apply(node, storage)) == [ReadState(2, b"r")]

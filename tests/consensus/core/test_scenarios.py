@@ -1,4 +1,4 @@
-"""The scenarios in tests/scenarios, to the letter."""
+"""The Raft core's output matches the scenarios in tests/scenarios exactly."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ def test_scenario(path: Path) -> None:
     assert first_difference(path) == ""
 
 
-def test_what_is_rewritten_is_what_is_expected() -> None:
+def test_regenerating_a_scenario_reproduces_it() -> None:
     path = SCENARIOS / "figure_8.txt"
     assert regenerate(path) == path.read_text()
 
 
-def test_a_difference_is_seen(tmp_path: Path) -> None:
+def test_changed_scenario_is_reported(tmp_path: Path) -> None:
     text = (SCENARIOS / "one_vote_a_term.txt").read_text()
     changed = tmp_path / "changed.txt"
     changed.write_text(text.replace("1: StateLeader", "1: StateFollower"))

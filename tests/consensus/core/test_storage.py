@@ -1,4 +1,4 @@
-"""The log in memory, against a model; and what every storage has to refuse."""
+"""Compares `MemoryStorage` with a model, and checks the errors that every storage must raise."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def test_a_new_log_is_empty() -> None:
         storage.term(1)
 
 
-def test_what_a_snapshot_covers_is_compacted_away() -> None:
+def test_entries_covered_by_a_snapshot_are_compacted() -> None:
     storage = storage_from(5, term=3)
     storage.append(entries(6, 9, term=4))
     assert storage.term(5) == 3
@@ -57,7 +57,7 @@ def test_what_a_snapshot_covers_is_compacted_away() -> None:
 
 
 @given(st.lists(st.integers(0, 50), max_size=12), st.integers(0, 200), st.data())
-def test_a_limit_in_bytes_lets_the_first_entry_pass(
+def test_size_limit_always_admits_the_first_entry(
     sizes: list[int], limit: int, data: st.DataObject
 ) -> None:
     log = [Entry(1, i, EntryKind.NORMAL, bytes(size)) for i, size in enumerate(sizes, 1)]
@@ -91,7 +91,7 @@ def test_appending_replaces_from_the_first_index_on(writes: list[tuple[int, int]
     assert [storage.term(entry.index) for entry in model] == [entry.term for entry in model]
 
 
-def test_compaction_keeps_the_rest() -> None:
+def test_compaction_keeps_later_entries() -> None:
     storage = MemoryStorage()
     storage.append(entries(1, 11, size=10))
     storage.compact(6)

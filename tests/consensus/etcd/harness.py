@@ -1,4 +1,4 @@
-"""Nodes on one etcd, work for them, and the checks after it."""
+"""Nodes that share an etcd, a workload for them, and consistency checks."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from blixard.consensus.etcd.errors import EtcdError, UncertainOutcome
 from blixard.consensus.etcd.options import Options
 from blixard.consensus.ports import OutcomeUnknown
 from blixard.consensus.storage.raft.identity import Identity
-from tests.consensus.contract.clusters import draw, joined
+from tests.consensus.contract.clusters import identity_of, member_directory
 from tests.consensus.raft.state_machines import Recorder
 from tests.support.tasks import start_task
 
@@ -26,7 +26,7 @@ A = ord("a")
 
 
 class Follower(Recorder):
-    """Remembers also at which entries it was given a snapshot."""
+    """Also records the index of each restored snapshot."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -39,7 +39,7 @@ class Follower(Recorder):
 
 @dataclass(frozen=True)
 class Node:
-    """`fatal` has the reasons for which it halted."""
+    """A node under test. `fatal` collects the reasons for which it halted."""
 
     name: str
     engine: EtcdEngine
@@ -52,21 +52,21 @@ def make(
     name: str,
     access: ClientConfig,
     *,
-    founder: Callable[[], Identity] | None = None,
+    bootstrap_identity: Callable[[], Identity] | None = None,
     configuration: Callable[[int], ConfState] = lambda _: ConfState(voters=(A, A + 1, A + 2)),
     **options: Any,
 ) -> Node:
-    """A node that is not started, of the voters a, b and c by default."""
+    """Return an unstarted node. The default voters are a, b and c."""
     machine, fatal = Follower(), list[str]()
     limits = Options(**{"lease_seconds": 2, **options})
     engine = EtcdEngine(
-        joined(directory, name),
+        member_directory(directory, name),
         machine,
         member=name,
         client_config=access,
         prefix=f"/test/{directory}",
         options=limits,
-        bootstrap_identity=founder or partial(draw, name),
+        bootstrap_identity=bootstrap_identity or partial(identity_of, name),
         configuration=configuration,
         on_fatal=fatal.append,
     )
@@ -83,10 +83,10 @@ async def running(*nodes: Node) -> AsyncIterator[None]:
         yield
 
 
-class Work:
-    """Clients that propose one thing after the other at each node, until `end`.
+class Workload:
+    """Clients that propose commands sequentially on each node until `end` is called.
 
-    What became of one may stay unknown: where a node was so far behind that it took a snapshot.
+    A proposal's outcome can stay unknown if its node fell behind and restored a snapshot.
     """
 
     def __init__(self, nodes: Sequence[Node], clients: int = 3) -> None:
@@ -108,13 +108,13 @@ class Work:
             assert isinstance(result, tuple)
             self.acknowledged.append(result)
 
-    async def some(self, count: int = 30) -> None:
-        """Wait until so many more are acknowledged."""
+    async def wait_for_acks(self, count: int = 30) -> None:
+        """Wait until `count` more proposals are acknowledged."""
         wanted = len(self.acknowledged) + count
         while len(self.acknowledged) < wanted:
             for task in self._tasks:
                 if task.done():
-                    task.result()  # it has failed: say how
+                    task.result()  # raise the client's exception
             await asyncio.sleep(0.01)
 
     async def end(self) -> None:
@@ -124,8 +124,9 @@ class Work:
 
 
 async def check(nodes: Sequence[Node], acknowledged: Sequence[tuple[int, bytes]]) -> None:
-    """All nodes have one log; it has what was acknowledged where it was said to be, and nothing
-    twice."""
+    """Check that all nodes have the same log, with each acknowledged command at its reported index
+    and no duplicates.
+    """
     for node in nodes:
         await node.engine.read_index()
         assert node.machine.entries == nodes[0].machine.entries
@@ -135,22 +136,25 @@ async def check(nodes: Sequence[Node], acknowledged: Sequence[tuple[int, bytes]]
     assert all(log[index - 1] == payload for index, payload in acknowledged)
 
 
-def lose_some_answers(node: Node, rng: random.Random) -> list[asyncio.Task[None]]:
-    """A third of the node's transactions have no answer; some of these arrive only later, when the
-    node has long tried again. Returns them, to be awaited."""
+def drop_some_responses(node: Node, rng: random.Random) -> list[asyncio.Task[None]]:
+    """Drop the responses to a third of the node's transactions.
+
+    Some of those transactions reach etcd only after the node has retried. Returns the tasks that
+    deliver them, which the caller must await.
+    """
     connection = node.engine._client._connection
     real, late = connection.call, list[asyncio.Task[None]]()
 
     async def arrive_late(request: Any) -> None:
-        await asyncio.sleep(rng.uniform(0, 0.2))  # an order of arrival, not a wait for something
+        await asyncio.sleep(rng.uniform(0, 0.2))  # randomizes the order of arrival
         with suppress(EtcdError):
             await real("KV/Txn", request)
 
     async def call(method: str, request: Any, **rest: Any) -> Any:
-        fate = rng.choice(["arrives", "arrives", "arrives", "arrives", "no answer", "late"])
-        if method != "KV/Txn" or fate == "arrives":
+        outcome = rng.choice(["arrives", "arrives", "arrives", "arrives", "no answer", "late"])
+        if method != "KV/Txn" or outcome == "arrives":
             return await real(method, request, **rest)
-        if fate == "late":
+        if outcome == "late":
             late.append(start_task(arrive_late(request)))
         else:
             await real(method, request, **rest)

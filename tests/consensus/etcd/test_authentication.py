@@ -1,4 +1,4 @@
-"""An etcd that wants certificates, or a user and a password."""
+"""An etcd that requires client certificates, or a user and password."""
 
 from __future__ import annotations
 
@@ -15,14 +15,14 @@ from tests.support.clusters.etcd import Etcd, etcd
 from tests.support.security.certificates import certificates
 
 
-async def refused(directory: Path, access: ClientConfig) -> BlixardError:
+async def start_error(directory: Path, access: ClientConfig) -> BlixardError:
     node = make(directory, "refused", access, start_seconds=0.5)
     with pytest.raises(BlixardError) as caught:
         await node.engine.start()
     return caught.value
 
 
-async def test_both_sides_show_certificates(tmp_path: Path) -> None:
+async def test_mutual_tls(tmp_path: Path) -> None:
     pems, other = certificates(), certificates("Another CA")
     for name, pem in (
         ("ca", pems.ca), ("cert", pems.server), ("key", pems.key),
@@ -54,19 +54,19 @@ async def test_both_sides_show_certificates(tmp_path: Path) -> None:
                 key_file=key,
             ),
         ):
-            assert (await refused(tmp_path, wrong)).code is Code.UNAVAILABLE
+            assert (await start_error(tmp_path, wrong)).code is Code.UNAVAILABLE
         missing = ClientConfig(endpoints=server.endpoints, ca_file=tmp_path / "missing")
-        error = await refused(tmp_path, missing)
+        error = await start_error(tmp_path, missing)
         assert error.code is Code.FAILED_PRECONDITION
         assert "missing" in str(error)
 
 
 @pytest.fixture
-def guarded(tmp_path: Path) -> Iterator[Etcd]:
-    """An etcd where the user blixard may use the prefix of `make` alone."""
+def secured_etcd(tmp_path: Path) -> Iterator[Etcd]:
+    """An etcd in which the user blixard can access only the prefix that `make` uses."""
     prefix = f"/test/{tmp_path}/"
     with etcd(tmp_path) as server:
-        for words in (
+        for arguments in (
             ("user", "add", "root:secret"),
             ("user", "grant-role", "root", "root"),
             ("role", "add", "blixard"),
@@ -76,25 +76,27 @@ def guarded(tmp_path: Path) -> Iterator[Etcd]:
             ("user", "add", "nobody:open sesame"),
             ("auth", "enable"),
         ):  # fmt: skip
-            server.ctl(*words)
+            server.ctl(*arguments)
         yield server
 
 
-async def test_a_user_that_may_use_the_prefix_is_enough(guarded: Etcd, tmp_path: Path) -> None:
+async def test_user_with_access_to_the_prefix_is_sufficient(
+    secured_etcd: Etcd, tmp_path: Path
+) -> None:
     password = tmp_path / "password"
     password.write_text("open sesame\n")
-    access = ClientConfig(endpoints=guarded.endpoints, user="blixard", password_file=password)
+    access = ClientConfig(endpoints=secured_etcd.endpoints, user="blixard", password_file=password)
     nodes = [make(tmp_path, name, access) for name in ("a", "b")]
     async with running(*nodes):
         assert await nodes[0].engine.propose(b"one") == (1, b"one")
         assert await nodes[1].engine.propose(b"two") == (2, b"two")
         await nodes[1].engine.snapshot()
-        # Its tokens end with the process: everybody has to sign in again.
-        guarded.kill()
-        guarded.start()
+        # A restart invalidates etcd's tokens, so each node must authenticate again.
+        secured_etcd.kill()
+        secured_etcd.start()
         assert await nodes[1].engine.propose(b"three") == (3, b"three")
-        # Any change of users makes older tokens void as well.
-        await asyncio.to_thread(guarded.ctl, "user", "add", "more:more", user="root:secret")
+        # Any change to the users also invalidates older tokens.
+        await asyncio.to_thread(secured_etcd.ctl, "user", "add", "more:more", user="root:secret")
         assert await nodes[0].engine.propose(b"four") == (4, b"four")
 
 
@@ -106,15 +108,15 @@ async def test_a_user_that_may_use_the_prefix_is_enough(guarded: Etcd, tmp_path:
         ("nobody", "open sesame", "permission denied"),
     ],
 )
-async def test_who_may_not_is_told_why(
-    guarded: Etcd, tmp_path: Path, user: str, password: str, reason: str
+async def test_authentication_errors_give_the_reason(
+    secured_etcd: Etcd, tmp_path: Path, user: str, password: str, reason: str
 ) -> None:
     file = tmp_path / "password"
     file.write_text(password)
     access = ClientConfig(
-        endpoints=guarded.endpoints, user=user, password_file=file if user else None
+        endpoints=secured_etcd.endpoints, user=user, password_file=file if user else None
     )
-    error = await refused(tmp_path, access)
+    error = await start_error(tmp_path, access)
     assert error.code is Code.FAILED_PRECONDITION
     assert reason in str(error)
     assert "wrong" not in str(error)

@@ -1,4 +1,4 @@
-"""What etcd forgets, and what it has no room for."""
+"""Compaction, space quota and restore of etcd."""
 
 from __future__ import annotations
 
@@ -10,36 +10,36 @@ import pytest
 
 from blixard.consensus.etcd.client_config import ClientConfig
 from blixard.model.errors import BlixardError, Code
-from tests.consensus.etcd.harness import Node, Work, check, make, running
+from tests.consensus.etcd.harness import Node, Workload, check, make, running
 from tests.support.clusters.etcd import Etcd, etcd
 from tests.support.network.response_dropping_proxy import response_dropping_proxy
 from tests.support.tasks import start_task
 
 
 def compact(server: Etcd) -> None:
-    """Forget all history, and give the room back."""
+    """Discard all of etcd's history and reclaim the space."""
     revision = server.ctl("get", "none", "-w", "json").partition('"revision":')[2]
     server.ctl("compact", revision.partition(",")[0].rstrip("}\n"), "--physical")
     server.ctl("defrag")
 
 
-async def test_compaction_and_defragmentation_disturb_nobody(tmp_path: Path) -> None:
+async def test_compaction_and_defragmentation_do_not_disrupt_nodes(tmp_path: Path) -> None:
     with etcd(tmp_path) as server:
         nodes = [
             make(tmp_path, name, ClientConfig(endpoints=server.endpoints)) for name in ("a", "b")
         ]
         async with running(*nodes):
-            work = Work(nodes)
+            work = Workload(nodes)
             for node in nodes:
-                await work.some()
+                await work.wait_for_acks()
                 await node.engine.snapshot()
                 await asyncio.to_thread(compact, server)
-            await work.some()
+            await work.wait_for_acks()
             await work.end()
             await check(nodes, work.acknowledged)
 
 
-async def test_who_was_away_for_longer_than_etcd_remembers_gets_the_snapshot(
+async def test_node_behind_the_compacted_revision_restores_the_snapshot(
     tmp_path: Path,
 ) -> None:
     with etcd(tmp_path) as server:
@@ -51,8 +51,8 @@ async def test_who_was_away_for_longer_than_etcd_remembers_gets_the_snapshot(
             async with running(a, b):
                 await b.engine.propose(b"0")
                 proxy.drop_responses()
-                unheard = start_task(b.engine.propose(b"1"))
-                await a.engine.wait_applied(2)  # it arrived, and only b does not know
+                unanswered = start_task(b.engine.propose(b"1"))
+                await a.engine.wait_applied(2)  # committed, but b gets no response
                 for number in range(2, 10):
                     await a.engine.propose(b"%d" % number)
                 await a.engine.snapshot()
@@ -62,13 +62,13 @@ async def test_who_was_away_for_longer_than_etcd_remembers_gets_the_snapshot(
                 await b.engine.wait_applied(11)
                 assert b.machine.restored == [10]
                 with pytest.raises(BlixardError, match="the command is in the log") as caught:
-                    await unheard
+                    await unanswered
                 assert caught.value.code is Code.UNAVAILABLE
                 assert await b.engine.propose(b"11") == (12, b"11")
                 await check([a, b], [])
 
 
-async def test_an_etcd_without_room_refuses_in_words_and_goes_on_when_it_has_some(
+async def test_full_etcd_rejects_proposals_until_space_is_available(
     tmp_path: Path,
 ) -> None:
     with etcd(tmp_path, flags=("--quota-backend-bytes", str(8 << 20))) as server:
@@ -83,19 +83,19 @@ async def test_an_etcd_without_room_refuses_in_words_and_goes_on_when_it_has_som
             with pytest.raises(BlixardError, match="the snapshot at entry"):
                 await node.engine.snapshot()
             assert await node.engine.read_index() == len(acknowledged)
-            # What is in the log stays until there is a snapshot, and that needs more room: so the
-            # quota is raised, as etcd's handbook says.
+            # Entries stay until a snapshot covers them, and a snapshot needs more space. Raise the
+            # quota, as etcd's documentation advises.
             server.kill()
             server.flags = ("--quota-backend-bytes", str(64 << 20))
             server.start()
             await asyncio.to_thread(server.ctl, "alarm", "disarm")
             await node.engine.snapshot()
             await asyncio.to_thread(compact, server)
-            acknowledged.append(await proposed_in_the_end(node, b"more"))
+            acknowledged.append(await propose_with_retry(node, b"more"))
             await check([node], acknowledged)
 
 
-async def proposed_in_the_end(node: Node, payload: bytes) -> object:
+async def propose_with_retry(node: Node, payload: bytes) -> object:
     while True:
         try:
             return await node.engine.propose(payload)
@@ -104,7 +104,7 @@ async def proposed_in_the_end(node: Node, payload: bytes) -> object:
             await asyncio.sleep(0.1)
 
 
-async def test_an_etcd_that_was_put_back_to_an_earlier_state_halts_who_knows_better(
+async def test_node_halts_when_etcd_is_restored_to_an_earlier_state(
     tmp_path: Path,
 ) -> None:
     with etcd(tmp_path) as server:
@@ -121,7 +121,7 @@ async def test_an_etcd_that_was_put_back_to_an_earlier_state_halts_who_knows_bet
             with pytest.raises(BlixardError) as caught:
                 await node.engine.wait_applied(99)
             assert caught.value.code is Code.INTERNAL
-            assert "put back to an earlier state" in node.fatal[0]
+            assert "restored to an earlier state" in node.fatal[0]
         again = make(tmp_path, "a", ClientConfig(endpoints=server.endpoints))
         async with running(again):
             assert again.machine.entries == [b"old"]

@@ -1,4 +1,4 @@
-"""Lost answers, late arrivals, and more than one who believes to be the appender."""
+"""Lost responses, delayed transactions and competing appenders."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 from blixard.consensus.etcd.client import EtcdClient
 from blixard.consensus.etcd.client_config import ClientConfig
 from blixard.consensus.etcd.errors import DatabaseFull
-from tests.consensus.etcd.harness import Node, Work, check, lose_some_answers, make, running
+from tests.consensus.etcd.harness import Node, Workload, check, drop_some_responses, make, running
 from tests.support.clusters.etcd import Etcd
 
 
@@ -25,15 +25,15 @@ async def lose_and_check(access: ClientConfig, directory: Path, seed: int, count
     rng = random.Random(seed)
     nodes = [make(directory, name, access) for name in ("a", "b", "c")]
     async with running(*nodes):
-        late = [task for node in nodes for task in [lose_some_answers(node, rng)]]
-        work = Work(nodes)
-        await work.some(count)
+        late = [task for node in nodes for task in [drop_some_responses(node, rng)]]
+        work = Workload(nodes)
+        await work.wait_for_acks(count)
         await work.end()
         await asyncio.gather(*(task for tasks in late for task in tasks))
         await check(nodes, work.acknowledged)
 
 
-async def test_commands_whose_answers_are_lost_are_in_the_log_once(
+async def test_commands_with_lost_responses_are_appended_once(
     access: ClientConfig, tmp_path: Path
 ) -> None:
     await lose_and_check(access, tmp_path, seed=1, count=150)
@@ -41,16 +41,16 @@ async def test_commands_whose_answers_are_lost_are_in_the_log_once(
 
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2, 8))
-async def test_commands_whose_answers_are_lost_are_in_the_log_once_however_it_falls(
+async def test_commands_with_lost_responses_are_appended_once_for_more_seeds(
     access: ClientConfig, tmp_path: Path, seed: int
 ) -> None:
     await lose_and_check(access, tmp_path, seed=seed, count=400)
 
 
-async def test_a_command_that_a_full_etcd_carried_out_is_not_called_refused(
+async def test_command_committed_by_a_full_etcd_is_not_reported_as_rejected(
     access: ClientConfig, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """When etcd does so depends on when it last wrote its file, so the answer is changed here."""
+    """The error is injected, because real etcd's behaviour depends on when it last flushed."""
     commit = EtcdClient.commit
 
     async def filling(client: EtcdClient, *transaction: Any) -> None:
@@ -71,7 +71,7 @@ async def test_a_command_that_a_full_etcd_carried_out_is_not_called_refused(
 def appenders_lease(nodes: list[Node]) -> str:
     members = [node.engine._member for node in nodes]
     present = [member._session for member in members if member is not None]
-    return next(f"{one._lease:x}" for one in present if one.term is not None)
+    return next(f"{session._lease:x}" for session in present if session.term is not None)
 
 
 async def test_an_appender_that_lost_its_lease_appends_nothing_more(
@@ -79,11 +79,11 @@ async def test_an_appender_that_lost_its_lease_appends_nothing_more(
 ) -> None:
     nodes = [make(tmp_path, name, access) for name in ("a", "b")]
     async with running(*nodes):
-        work = Work(nodes)
+        work = Workload(nodes)
         for _ in range(6):
-            await work.some()
-            # The other one may be elected before this one hears of it: both go on proposing.
+            await work.wait_for_acks()
+            # The other node can be elected before this node notices. Both keep proposing.
             await asyncio.to_thread(shared_etcd.ctl, "lease", "revoke", appenders_lease(nodes))
-        await work.some()
+        await work.wait_for_acks()
         await work.end()
         await check(nodes, work.acknowledged)

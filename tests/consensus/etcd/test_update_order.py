@@ -1,4 +1,4 @@
-"""News of one key comes two ways, by answers and by a watch, and so not always in its order."""
+"""Updates of a key arrive both in responses and through a watch, so they can be reordered."""
 
 from __future__ import annotations
 
@@ -13,26 +13,26 @@ from blixard.consensus.etcd.session import AppenderTerm
 KEY = b"/offers/b"
 
 
-def found(revision: int, number: int, *payloads: bytes) -> Item:
+def offer_item(revision: int, number: int, *payloads: bytes) -> Item:
     return Item(KEY, pack(CommandBatch("b", number, payloads)), revision, 1, 0)
 
 
-def test_the_appender_keeps_a_parcel_that_came_before_the_answer_about_the_last_one() -> None:
-    office = AppenderTerm(elected=1)
-    office.record_offer(found(5, 1, b"one"))
-    office.record_offer(found(7, 2, b"two"))
-    office.mark_appended(KEY, 6)
-    assert office.offers == {KEY: (7, CommandBatch("b", 2, (b"two",)))}
+def test_appender_keeps_a_batch_that_overtakes_the_previous_response() -> None:
+    term = AppenderTerm(elected=1)
+    term.record_offer(offer_item(5, 1, b"one"))
+    term.record_offer(offer_item(7, 2, b"two"))
+    term.mark_appended(KEY, 6)
+    assert term.offers == {KEY: (7, CommandBatch("b", 2, (b"two",)))}
 
 
-def test_the_appender_does_not_take_a_parcel_for_new_that_it_has_taken() -> None:
-    office = AppenderTerm(elected=1)
-    office.mark_appended(KEY, 6)
-    office.record_offer(found(5, 1, b"one"))
-    assert office.offers == {}
+def test_appender_ignores_a_batch_that_it_has_already_appended() -> None:
+    term = AppenderTerm(elected=1)
+    term.mark_appended(KEY, 6)
+    term.record_offer(offer_item(5, 1, b"one"))
+    assert term.offers == {}
 
 
-async def test_a_node_does_not_believe_that_a_taken_parcel_still_lies_there() -> None:
+async def test_outbox_ignores_a_stale_read_of_an_appended_batch() -> None:
     woken = asyncio.Event()
     outbox = Outbox("b", Options(), woken.set)
     first, second = outbox.put(b"one"), None
@@ -40,7 +40,7 @@ async def test_a_node_does_not_believe_that_a_taken_parcel_still_lies_there() ->
     outbox.resolve(1, ["done"], 6)
     assert await first == "done"
     second = outbox.put(b"two")
-    outbox.sync_offer([found(5, 1, b"one")])  # asked before the log told of it
+    outbox.sync_offer([offer_item(5, 1, b"one")])  # read before the append was seen
     outbox.mark_offered(5)
     assert not outbox.offered
     assert outbox.current_batch() == CommandBatch("b", 2, (b"two",))

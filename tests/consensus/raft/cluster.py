@@ -1,4 +1,4 @@
-"""Engines of one process: their files, their network, and their crashes."""
+"""A cluster of Raft engines in one process, with data directories, a network and crashes."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from tests.consensus.raft.network import Wire, Wires
 from tests.consensus.raft.state_machines import Ledger
 
 SECONDS = 120
-"""How long anything may take on a busy machine."""
+"""Timeout for any step, generous enough for a busy machine."""
 
 QUICK = Options(tick_seconds=0.02, leader_wait_seconds=60)
 SMALL = StoreOptions(segment_bytes=20_000)
 
 
 class Cluster:
-    """Members by number, each over its directory; `start` and `crash` them."""
+    """Members by ID, each with its own data directory."""
 
     def __init__(
         self, root: Path, options: Options = QUICK, machine: Callable[[], Ledger] = Ledger
@@ -43,19 +43,19 @@ class Cluster:
         self.fatal: list[str] = []
 
     def found(self, *numbers: int) -> None:
-        """Make the files of the founders."""
+        """Create the data directories of the initial voters."""
         for number in numbers:
             create_for_bootstrap(
                 self._root / str(number), _identity(number), ConfState(voters=numbers), ()
             )
 
     async def join(self, number: int) -> None:
-        """Make the files of a member that joins, and start it."""
+        """Create and start a joining member."""
         create_for_join(self._root / str(number), _identity(number))
         await self.start(number)
 
     async def start(self, *numbers: int) -> None:
-        """Start members over the files that they have."""
+        """Start members from their existing data directories."""
         for number in numbers:
             self.machines[number] = self._machine()
             self.engines[number] = self.wires.inboxes[number] = RaftEngine(
@@ -69,13 +69,13 @@ class Cluster:
         await asyncio.gather(*(self.engines[number].start() for number in numbers))
 
     async def stop(self, *numbers: int) -> None:
-        """Stop members in an orderly way."""
+        """Stop members gracefully."""
         for number in numbers:
             await self.engines.pop(number).stop()
             del self.wires.inboxes[number]
 
     async def crash(self, number: int) -> None:
-        """Let a member end without another word."""
+        """Halt a member without a graceful shutdown."""
         del self.wires.inboxes[number]
         engine = self.engines.pop(number)
         assert engine._member is not None
@@ -83,29 +83,31 @@ class Cluster:
         await engine.stop()
 
     async def leader(self) -> int:
-        """Who leads, once a majority agrees on it."""
+        """Wait until a majority agrees on a leader, and return its ID."""
         async with asyncio.timeout(SECONDS):
             while True:
                 seen = [engine.status() for engine in self.engines.values()]
-                newest = max(standing.term for standing in seen)
-                leaders = [one.leader for one in seen if one.term == newest and one.leader]
+                newest = max(status.term for status in seen)
+                leaders = [
+                    status.leader for status in seen if status.term == newest and status.leader
+                ]
                 if leaders and len(leaders) > len(seen) // 2 and leaders[0] in self.engines:
                     return leaders[0]
                 await asyncio.sleep(self.options.tick_seconds)
 
     async def followers(self) -> list[int]:
-        """Who does not lead."""
+        """Return the IDs of all running members except the leader."""
         leader = await self.leader()
         return [number for number in self.engines if number != leader]
 
     async def request(self, request: str, text: str, *, at: int) -> int:
-        """Have a request carried out once, as a client of one member that does not give up."""
+        """Propose an idempotent request on member `at`, retrying until it is applied."""
         async with asyncio.timeout(SECONDS):
             while True:
                 try:
                     result = await self.engines[at].propose(f"{request}={text}".encode())
                 except KeyError:
-                    await asyncio.sleep(self.options.tick_seconds)  # it is down
+                    await asyncio.sleep(self.options.tick_seconds)  # the member is down
                 except OutcomeUnknown:
                     continue
                 except BlixardError as error:
@@ -116,7 +118,7 @@ class Cluster:
                     return result
 
     async def agree(self) -> Ledger:
-        """Wait until all members have the same state; returns it."""
+        """Wait until all members have the same state, and return that state."""
         async with asyncio.timeout(SECONDS):
             index = await self.engines[await self.leader()].read_index()
             for engine in self.engines.values():
@@ -137,7 +139,7 @@ async def running(
     options: Options = QUICK,
     machine: Callable[[], Ledger] = Ledger,
 ) -> AsyncIterator[Cluster]:
-    """A cluster of founders that have agreed on a leader."""
+    """Run a new cluster that has elected a leader."""
     cluster = Cluster(root, options, machine)
     cluster.found(*numbers)
     await cluster.start(*numbers)

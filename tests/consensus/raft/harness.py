@@ -1,4 +1,4 @@
-"""The engine of a cluster of one, and the faults that tests plant below it."""
+"""A single-node Raft engine, and fault injection for its system calls."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ IDENTITY = Identity(cluster_id="c", node_id=1, incarnation=1)
 
 
 def open_store(directory: Path, **options: int) -> RaftStore:
-    """Found a cluster of one in an empty directory; open it."""
+    """Open a store, bootstrapping a single-node cluster if the directory is empty."""
     if state_of(directory) is DirectoryState.EMPTY:
         create_for_bootstrap(directory, IDENTITY, ConfState(voters=(1,)), ())
     return RaftStore.open(directory, options=StoreOptions(**options))
@@ -44,7 +44,7 @@ def make(
     segment_bytes: int = SEGMENT_BYTES,
     **options: int,
 ) -> RaftEngine:
-    """An engine that has not started."""
+    """Return an unstarted engine."""
     return RaftEngine(
         machine,
         NoNetwork(),
@@ -64,7 +64,7 @@ async def running(
     fatal: list[str] | None = None,
     **options: int,
 ) -> AsyncIterator[RaftEngine]:
-    """A started engine; a fatal error is collected in ``fatal``, or fails the test."""
+    """Run an engine. Fatal errors are collected in ``fatal`` if given, or fail the test."""
     reasons: list[str] = [] if fatal is None else fatal
     engine = make(directory, machine or Recorder(), on_fatal=reasons.append, **options)
     await engine.start()
@@ -77,7 +77,7 @@ async def running(
 
 @contextmanager
 def held_syncs(monkeypatch: pytest.MonkeyPatch) -> Iterator[tuple[threading.Event, list[int]]]:
-    """Each fdatasync waits for the event (set at the end) and is counted as it begins."""
+    """Block each fdatasync until the event is set, and record each call as it begins."""
     release, begun = threading.Event(), list[int]()
     real = os.fdatasync
 

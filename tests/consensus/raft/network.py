@@ -1,4 +1,4 @@
-"""A network between engines of one process, which loses, delays, doubles and reorders."""
+"""An in-process network that drops, delays, duplicates and reorders messages."""
 
 from __future__ import annotations
 
@@ -19,28 +19,29 @@ from blixard.model.errors import BlixardError, Code
 
 @dataclass
 class Wires:
-    """What all members share. `cut` holds pairs (from, to) between which nothing arrives.
+    """Network state that all members share.
 
-    ``lossy`` is how often a batch of messages is lost, delayed or doubled, from 0 to 1.
+    `cut` holds the (from, to) pairs that are partitioned. ``lossy`` is the probability that a batch
+    of messages is dropped, delayed or duplicated.
     """
 
     rng: random.Random = field(default_factory=lambda: random.Random(1))
     inboxes: dict[int, Inbox] = field(default_factory=dict)
     cut: set[tuple[int, int]] = field(default_factory=set)
     lossy: float = 0.0
-    silent_proposals: bool = False
-    """Proposals reach the leader, and its answer is lost."""
+    drop_proposal_responses: bool = False
+    """Proposals reach the leader, but its responses are lost."""
     snapshots: int = 0
-    on_the_way: Callable[[], Awaitable[None]] | None = None
-    """Happens while a snapshot is on its way."""
+    during_snapshot: Callable[[], Awaitable[None]] | None = None
+    """Called while a snapshot is being transferred."""
 
     def isolate(self, node: int) -> None:
-        """Cut a member off, in both directions."""
+        """Partition a member from all others, in both directions."""
         others = set(self.inboxes) - {node}
         self.cut |= {(node, other) for other in others} | {(other, node) for other in others}
 
     def heal(self) -> None:
-        """Let everything through."""
+        """Remove all partitions."""
         self.cut.clear()
 
     def reachable(self, sender: int, to: int) -> bool:
@@ -77,8 +78,8 @@ class Wire:
             for piece in snapshot.read_raw(inbound.offset):
                 self._check(to)
                 await inbound.write(inbound.offset, piece)
-            if self._wires.on_the_way is not None:
-                await self._wires.on_the_way()
+            if self._wires.during_snapshot is not None:
+                await self._wires.during_snapshot()
             await inbound.finish()
         finally:
             await inbound.close()
@@ -86,10 +87,10 @@ class Wire:
 
     async def propose(self, to: int, payloads: Sequence[bytes]) -> LogPosition:
         self._check(to)
-        placed = await self._wires.inboxes[to].append_forwarded(payloads)
-        if self._wires.silent_proposals:
-            raise BlixardError(Code.UNAVAILABLE, "the answer did not come")
-        return placed
+        position = await self._wires.inboxes[to].append_forwarded(payloads)
+        if self._wires.drop_proposal_responses:
+            raise BlixardError(Code.UNAVAILABLE, "the response was lost")
+        return position
 
     async def follow(self, to: int, after: int) -> AsyncGenerator[bytes, None]:
         self._check(to)

@@ -1,4 +1,4 @@
-"""State machines that remember: what any engine test compares against."""
+"""State machines that record their commands, for comparison in engine tests."""
 
 from __future__ import annotations
 
@@ -9,16 +9,18 @@ import threading
 from collections.abc import Iterator
 
 
-def event_loop_goes_on(loop: asyncio.AbstractEventLoop) -> None:
-    """Called by what takes long for a large state: the loop has to do something meanwhile."""
-    did = threading.Event()
-    loop.call_soon_threadsafe(did.set)
-    assert did.wait(60), "the event loop waits for the state machine"
+def assert_event_loop_responsive(loop: asyncio.AbstractEventLoop) -> None:
+    """Assert that the event loop keeps running during a potentially slow call."""
+    ran = threading.Event()
+    loop.call_soon_threadsafe(ran.set)
+    assert ran.wait(60), "the state machine blocks the event loop"
 
 
 class Ledger:
-    """Commands are ``ID=TEXT``. The result is how many were carried out before; a repeated id is
-    answered as the first time."""
+    """Applies ``ID=TEXT`` commands idempotently.
+
+    The result is the number of commands applied before. A repeated ID gets its first result.
+    """
 
     def __init__(self) -> None:
         self.results: dict[str, int] = {}
@@ -50,7 +52,7 @@ class Ledger:
 
 
 class Recorder:
-    """Applies by remembering; the result is how many entries it has then, and the payload."""
+    """Records payloads. The result is the number of entries so far, and the payload."""
 
     def __init__(self) -> None:
         self.entries: list[bytes] = []

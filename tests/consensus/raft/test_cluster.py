@@ -1,4 +1,4 @@
-"""Three engines in one process: what one of them acknowledges, all of them have, once."""
+"""Three engines in one process. Every acknowledged command is applied once on all of them."""
 
 from __future__ import annotations
 
@@ -24,7 +24,8 @@ from blixard.consensus.ports import OutcomeUnknown
 from blixard.consensus.raft.ports import Inbox
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.raft.cluster import QUICK, SECONDS, Cluster, running
-from tests.consensus.raft.state_machines import Ledger, event_loop_goes_on
+from tests.consensus.raft.harness import until
+from tests.consensus.raft.state_machines import Ledger, assert_event_loop_responsive
 from tests.support.tasks import start_task
 
 
@@ -32,7 +33,7 @@ def change(op: ConfChangeOp, node: int) -> ConfChange:
     return ConfChange(changes=(ConfChangeSingle(op, node),))
 
 
-async def test_any_member_takes_proposals_and_answers_with_its_own_result(tmp_path: Path) -> None:
+async def test_any_member_accepts_proposals_and_returns_their_results(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         results = await asyncio.gather(
             *(cluster.request(f"{n}", f"text {n}", at=1 + n % 3) for n in range(300))
@@ -42,7 +43,7 @@ async def test_any_member_takes_proposals_and_answers_with_its_own_result(tmp_pa
         assert [state.texts[results[n]] for n in range(300)] == [f"text {n}" for n in range(300)]
 
 
-async def test_a_read_on_any_member_sees_what_was_acknowledged_before(tmp_path: Path) -> None:
+async def test_read_on_any_member_sees_acknowledged_writes(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         for n in range(60):
             writer, reader = 1 + n % 3, 1 + n // 3 % 3
@@ -63,16 +64,16 @@ async def isolate_the_leader(cluster: Cluster) -> None:
     cluster.wires.isolate(leader)
     others = [engine for number, engine in cluster.engines.items() if number != leader]
     async with asyncio.timeout(SECONDS):
-        async for standing in others[0].watch_status():
-            if standing.leader not in (0, leader):
+        async for status in others[0].watch_status():
+            if status.leader not in (0, leader):
                 break
     cluster.wires.heal()
 
 
-async def hand_over(cluster: Cluster) -> None:
-    heir = (await cluster.followers())[0]
+async def transfer_leadership(cluster: Cluster) -> None:
+    transferee = (await cluster.followers())[0]
     with suppress(BlixardError):
-        await cluster.engines[await cluster.leader()].transfer_leadership(heir)
+        await cluster.engines[await cluster.leader()].transfer_leadership(transferee)
 
 
 async def restart_a_follower(cluster: Cluster) -> None:
@@ -81,10 +82,10 @@ async def restart_a_follower(cluster: Cluster) -> None:
     await cluster.start(follower)
 
 
-async def lose_answers(cluster: Cluster) -> None:
-    cluster.wires.silent_proposals = True
+async def drop_responses(cluster: Cluster) -> None:
+    cluster.wires.drop_proposal_responses = True
     await asyncio.sleep(5 * QUICK.tick_seconds)
-    cluster.wires.silent_proposals = False
+    cluster.wires.drop_proposal_responses = False
 
 
 async def disturb_the_network(cluster: Cluster) -> None:
@@ -98,13 +99,13 @@ async def disturb_the_network(cluster: Cluster) -> None:
     [
         crash_the_leader,
         isolate_the_leader,
-        hand_over,
+        transfer_leadership,
         restart_a_follower,
-        lose_answers,
+        drop_responses,
         disturb_the_network,
     ],
 )
-async def test_requests_are_carried_out_once_whatever_happens(
+async def test_requests_are_applied_once_under_faults(
     tmp_path: Path, fault: Callable[[Cluster], Awaitable[None]]
 ) -> None:
     async with running(tmp_path, options=replace(QUICK, snapshot_entries=100)) as cluster:
@@ -131,10 +132,10 @@ async def test_requests_are_carried_out_once_whatever_happens(
         await asyncio.gather(*clients)
         state = await cluster.agree()
         assert sorted(state.texts) == sorted(acknowledged)
-        assert all(state.texts[place] == request for request, place in acknowledged.items())
+        assert all(state.texts[position] == request for request, position in acknowledged.items())
 
 
-async def test_a_leader_that_is_cut_off_answers_no_read_and_loses_what_it_took(
+async def test_partitioned_leader_fails_reads_and_loses_uncommitted_writes(
     tmp_path: Path,
 ) -> None:
     async with running(tmp_path, options=replace(QUICK, leader_wait_seconds=1)) as cluster:
@@ -153,7 +154,7 @@ async def test_a_leader_that_is_cut_off_answers_no_read_and_loses_what_it_took(
         assert (await cluster.agree()).texts == ["kept"]
 
 
-async def test_members_come_and_go(tmp_path: Path) -> None:
+async def test_members_can_be_added_and_removed(tmp_path: Path) -> None:
     async with running(tmp_path, (1,)) as cluster:
         await cluster.request("a", "a", at=1)
         for number in (2, 3):
@@ -178,6 +179,7 @@ async def test_members_come_and_go(tmp_path: Path) -> None:
             await cluster.engines[1].change_configuration(change(ConfChangeOp.REMOVE, 1))
         new = await cluster.leader()
         assert new == 2
+        await cluster.engines[new].read_index()  # a new leader first commits an entry of its term
         now = await cluster.engines[new].change_configuration(change(ConfChangeOp.REMOVE, 1))
         assert now == ConfState(voters=(2, 3))
         await cluster.crash(1)
@@ -185,9 +187,10 @@ async def test_members_come_and_go(tmp_path: Path) -> None:
         assert (await cluster.agree()).texts == ["a", "b", "c"]
 
 
-async def test_a_change_that_does_not_fit_is_a_conflict(tmp_path: Path) -> None:
+async def test_concurrent_configuration_change_is_a_conflict(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         leader = cluster.engines[await cluster.leader()]
+        await leader.read_index()  # a new leader first commits an entry of its term
         two = [
             start_task(leader.change_configuration(change(ConfChangeOp.ADD_LEARNER, number)))
             for number in (4, 5)
@@ -198,7 +201,7 @@ async def test_a_change_that_does_not_fit_is_a_conflict(tmp_path: Path) -> None:
         assert second.code is Code.CONFLICT
 
 
-async def test_all_members_may_end_at_once(tmp_path: Path) -> None:
+async def test_cluster_survives_a_crash_of_all_members(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         for round_ in range(3):
             results = await asyncio.gather(
@@ -222,7 +225,7 @@ async def test_a_member_that_is_far_behind_gets_a_snapshot(tmp_path: Path) -> No
         await cluster.start(behind)
         state = await cluster.agree()
         assert len(state.texts) == 300
-        assert cluster.wires.snapshots >= 1
+        await until(lambda: cluster.wires.snapshots >= 1)  # the sender may finish last
         await cluster.stop(behind)
         await cluster.start(behind)
         await cluster.request("after", "after", at=behind)
@@ -236,12 +239,12 @@ async def test_a_snapshot_is_acknowledged_once_the_state_is_restored(tmp_path: P
 
     class Watched(Ledger):
         def decode(self, data: bytes) -> bytes:
-            event_loop_goes_on(loop)
+            assert_event_loop_responsive(loop)
             return super().decode(data)
 
         def restore(self, data: bytes, index: int) -> None:
             seen = [engine.member_progress().get(behind) for engine in cluster.engines.values()]
-            acknowledged[index] = max(one.matched for one in seen if one is not None)
+            acknowledged[index] = max(item.matched for item in seen if item is not None)
             super().restore(data, index)
 
     async with running(tmp_path, options=options, machine=Watched) as cluster:
@@ -256,14 +259,16 @@ async def test_a_snapshot_is_acknowledged_once_the_state_is_restored(tmp_path: P
     assert all(matched < index for index, matched in acknowledged.items())
 
 
-async def test_a_snapshot_is_enough_though_newer_ones_are_made_on_its_way(tmp_path: Path) -> None:
-    steady = replace(QUICK, tick_seconds=0.2)  # another leader would send another one
+async def test_one_snapshot_suffices_when_newer_ones_are_taken_during_the_transfer(
+    tmp_path: Path,
+) -> None:
+    steady = replace(QUICK, tick_seconds=0.2)  # a new leader would send a second snapshot
     async with running(tmp_path, options=steady) as cluster:
         behind = (await cluster.followers())[0]
         await cluster.crash(behind)
         at = await cluster.leader()
 
-        async def more() -> None:
+        async def write_and_snapshot() -> None:
             for _ in range(4):
                 for _ in range(50):
                     await cluster.engines[at].propose(b"%d=%d" % (number := next(numbers), number))
@@ -271,21 +276,22 @@ async def test_a_snapshot_is_enough_though_newer_ones_are_made_on_its_way(tmp_pa
             made.set()
 
         numbers, made = itertools.count(), asyncio.Event()
-        await more()
+        await write_and_snapshot()
         made.clear()
-        cluster.wires.on_the_way = more
+        cluster.wires.during_snapshot = write_and_snapshot
         await cluster.start(behind)
         async with asyncio.timeout(SECONDS):
             await made.wait()
         await cluster.agree()
+        await until(lambda: cluster.wires.snapshots >= 1)  # the sender may finish last
         assert cluster.wires.snapshots == 1
-        # The log is trimmed again once the member has it.
-        await more()
+        # Compaction resumes once the member has caught up.
+        await write_and_snapshot()
         store = cluster.engines[at]._store
         assert store is not None and store.first_index() > store.last_index() - 100
 
 
-async def test_a_member_can_stop_while_a_snapshot_comes_in(tmp_path: Path) -> None:
+async def test_member_can_stop_while_receiving_a_snapshot(tmp_path: Path) -> None:
     async with running(tmp_path) as cluster:
         behind = (await cluster.followers())[0]
         await cluster.crash(behind)
@@ -298,11 +304,11 @@ async def test_a_member_can_stop_while_a_snapshot_comes_in(tmp_path: Path) -> No
         stopped = asyncio.Event()
 
         async def stop() -> None:
-            cluster.wires.on_the_way = None
+            cluster.wires.during_snapshot = None
             await cluster.stop(behind)
             stopped.set()
 
-        cluster.wires.on_the_way = stop
+        cluster.wires.during_snapshot = stop
         await cluster.start(behind)
         async with asyncio.timeout(SECONDS):
             await stopped.wait()
@@ -310,9 +316,11 @@ async def test_a_member_can_stop_while_a_snapshot_comes_in(tmp_path: Path) -> No
         await cluster.agree()
 
 
-async def test_a_read_ends_where_the_leader_is_lost_before_the_entry_came(tmp_path: Path) -> None:
-    class Silenced:
-        """Hears who leads and up to where to read, and gets no entry."""
+async def test_confirmed_read_fails_when_the_leader_is_lost_before_the_entry_arrives(
+    tmp_path: Path,
+) -> None:
+    class DropsAppends:
+        """Passes on heartbeats and the read index, but drops appends."""
 
         def __init__(self, engine: Inbox) -> None:
             self._engine = engine
@@ -321,18 +329,18 @@ async def test_a_read_ends_where_the_leader_is_lost_before_the_entry_came(tmp_pa
             return getattr(self._engine, name)
 
         def receive(self, sender: int, messages: Sequence[Message]) -> None:
-            passed = [one for one in messages if one.kind is not MessageKind.APP]
+            passed = [item for item in messages if item.kind is not MessageKind.APP]
             self._engine.receive(sender, passed)
-            if any(one.kind is MessageKind.READ_INDEX_RESP for one in passed):
+            if any(item.kind is MessageKind.READ_INDEX_RESP for item in passed):
                 cluster.wires.isolate(behind)
 
     async with running(tmp_path, options=replace(QUICK, leader_wait_seconds=0.5)) as cluster:
         behind = (await cluster.followers())[0]
         await cluster.agree()
-        cluster.wires.inboxes[behind] = cast("Inbox", Silenced(cluster.engines[behind]))
+        cluster.wires.inboxes[behind] = cast("Inbox", DropsAppends(cluster.engines[behind]))
         await cluster.request("1", "x", at=await cluster.leader())
         async with asyncio.timeout(SECONDS):
-            with pytest.raises(BlixardError, match="no leader") as caught:
+            with pytest.raises(BlixardError, match="cannot reach a leader") as caught:
                 await cluster.engines[behind].read_index()
         assert caught.value.code is Code.UNAVAILABLE
         cluster.wires.heal()

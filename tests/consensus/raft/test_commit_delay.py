@@ -1,4 +1,4 @@
-"""Which news a leader holds back, and what brings them along."""
+"""The leader delays messages that only advance the commit index."""
 
 from __future__ import annotations
 
@@ -13,34 +13,34 @@ def _append(to: int, commit: int, *, entries: int = 0) -> Message:
     return Message(MessageKind.APP, to, 1, 1, 1, commit, added, commit)
 
 
-def test_the_next_append_takes_news_along() -> None:
-    news = CommitDelay()
-    assert news.filter_messages([_append(2, 5), _append(3, 5)]) == []
+def test_next_append_replaces_the_held_commit_update() -> None:
+    delay = CommitDelay()
+    assert delay.filter_messages([_append(2, 5), _append(3, 5)]) == []
     append = _append(2, 5, entries=1)
-    assert news.filter_messages([append]) == [append]
-    assert news.take_held() == [_append(3, 5)]
-    assert not news
+    assert delay.filter_messages([append]) == [append]
+    assert delay.take_held() == [_append(3, 5)]
+    assert not delay
 
 
-def test_only_the_newest_are_kept() -> None:
-    news = CommitDelay()
-    news.filter_messages([_append(2, 5)])
-    news.filter_messages([_append(2, 6)])
-    assert news.take_held() == [_append(2, 6)]
+def test_only_the_newest_commit_update_is_held() -> None:
+    delay = CommitDelay()
+    delay.filter_messages([_append(2, 5)])
+    delay.filter_messages([_append(2, 6)])
+    assert delay.take_held() == [_append(2, 6)]
 
 
-def test_anything_else_comes_after_what_was_held() -> None:
-    news = CommitDelay()
-    news.filter_messages([_append(2, 5), _append(3, 5)])
-    answer = Message(MessageKind.READ_INDEX_RESP, 2, 1, 1, index=5)
-    assert news.filter_messages([answer]) == [_append(2, 5), answer]
-    assert news.take_held() == [_append(3, 5)]
+def test_other_messages_flush_the_held_update_first() -> None:
+    delay = CommitDelay()
+    delay.filter_messages([_append(2, 5), _append(3, 5)])
+    response = Message(MessageKind.READ_INDEX_RESP, 2, 1, 1, index=5)
+    assert delay.filter_messages([response]) == [_append(2, 5), response]
+    assert delay.take_held() == [_append(3, 5)]
 
 
-def test_news_that_a_caller_elsewhere_waits_for_leave_at_once() -> None:
-    news = CommitDelay()
-    news.mark_awaited(7)
+def test_awaited_commit_update_is_sent_immediately() -> None:
+    delay = CommitDelay()
+    delay.mark_awaited(7)
     for commit in (6, 8):
         now = [_append(2, commit), _append(3, commit)]
-        assert news.filter_messages(now) == now
-    assert news.filter_messages([_append(2, 9)]) == []
+        assert delay.filter_messages(now) == now
+    assert delay.filter_messages([_append(2, 9)]) == []

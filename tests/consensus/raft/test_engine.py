@@ -1,4 +1,4 @@
-"""The engine of a cluster of one: order, sharing of syncs, refusals, restarts, waiting."""
+"""A single-node engine: ordering, group commit, rejections, restarts and waiting."""
 
 from __future__ import annotations
 
@@ -16,10 +16,10 @@ from tests.consensus.raft.state_machines import Recorder
 from tests.support.tasks import start_task
 
 FIRST = 3
-"""Index of the first command: before it are the cluster's founding and the leader's own entry."""
+"""Index of the first command, after the bootstrap entry and the leader's empty entry."""
 
 
-async def test_it_is_a_consensus_of_one(tmp_path: Path) -> None:
+async def test_single_node_engine_implements_the_consensus_port(tmp_path: Path) -> None:
     async with running(tmp_path) as engine:
         port: Consensus = engine
         assert port.members() == ("node-1",)
@@ -27,7 +27,7 @@ async def test_it_is_a_consensus_of_one(tmp_path: Path) -> None:
         assert await port.read_index() == FIRST - 1
 
 
-async def test_proposals_are_applied_in_order_and_answered_with_their_own_result(
+async def test_proposals_are_applied_in_order_and_return_their_results(
     tmp_path: Path,
 ) -> None:
     machine = Recorder()
@@ -39,7 +39,7 @@ async def test_proposals_are_applied_in_order_and_answered_with_their_own_result
         assert await engine.read_index() == engine.applied_index == FIRST + 999
 
 
-async def test_entries_survive_a_restart_and_the_index_goes_on(tmp_path: Path) -> None:
+async def test_entries_survive_a_restart_and_the_index_continues(tmp_path: Path) -> None:
     async with running(tmp_path) as engine:
         await engine.propose(b"one")
     machine = Recorder()
@@ -49,7 +49,7 @@ async def test_entries_survive_a_restart_and_the_index_goes_on(tmp_path: Path) -
         assert await engine.propose(b"two") == (2, b"two")
 
 
-async def test_those_who_wait_share_one_sync(
+async def test_waiting_proposals_share_one_sync(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running(tmp_path) as engine:
@@ -68,10 +68,10 @@ async def test_a_batch_is_bounded_in_bytes(tmp_path: Path, monkeypatch: pytest.M
         with held_syncs(monkeypatch) as (release, begun):
             release.set()
             await asyncio.gather(*(engine.propose(b"x" * size) for size in (60, 40, 60, 500, 1)))
-        assert len(begun) == 4  # 60 + 40, 60, 500 alone, 1
+        assert len(begun) == 4  # batches: 60 + 40, 60, 500, 1
 
 
-async def test_nothing_is_applied_or_answered_before_the_sync(
+async def test_nothing_is_applied_or_acknowledged_before_the_sync(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     machine = Recorder()
@@ -133,7 +133,7 @@ async def test_a_payload_over_the_limit_is_refused(tmp_path: Path) -> None:
         assert caught.value.field == "payload"
 
 
-async def test_stop_finishes_what_was_accepted_and_refuses_the_rest(
+async def test_stop_finishes_accepted_proposals_and_rejects_new_ones(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     machine = Recorder()
@@ -165,7 +165,7 @@ async def test_a_second_engine_on_the_directory_is_refused(tmp_path: Path) -> No
         assert f"pid {os.getpid()}" in str(caught.value)
 
 
-async def test_a_failed_start_lets_the_directory_go(tmp_path: Path) -> None:
+async def test_failed_start_releases_the_directory(tmp_path: Path) -> None:
     async with running(tmp_path) as engine:
         await engine.propose(b"one")
 
@@ -173,7 +173,7 @@ async def test_a_failed_start_lets_the_directory_go(tmp_path: Path) -> None:
         def apply(self, index: int, payload: bytes) -> object:
             raise RuntimeError("no")
 
-    with pytest.raises(BlixardError, match=f"entry {FIRST} cannot be applied") as caught:
+    with pytest.raises(BlixardError, match=f"failed to apply entry {FIRST}") as caught:
         async with running(tmp_path, Refusing()):
             pass
     assert caught.value.code is Code.INTERNAL
@@ -181,7 +181,7 @@ async def test_a_failed_start_lets_the_directory_go(tmp_path: Path) -> None:
         assert engine.applied_index > FIRST
 
 
-async def test_a_cancelled_start_lets_the_directory_go(tmp_path: Path) -> None:
+async def test_cancelled_start_releases_the_directory(tmp_path: Path) -> None:
     engine = make(tmp_path, Recorder())
     starting = start_task(engine.start())
     await asyncio.sleep(0)
@@ -192,7 +192,7 @@ async def test_a_cancelled_start_lets_the_directory_go(tmp_path: Path) -> None:
         await engine.propose(b"one")
 
 
-async def test_a_directory_that_cannot_be_used_is_named(tmp_path: Path) -> None:
+async def test_unusable_directory_is_reported(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
     with pytest.raises(BlixardError, match="cannot be used") as caught:
         async with running(tmp_path / "file" / "data"):
@@ -200,7 +200,9 @@ async def test_a_directory_that_cannot_be_used_is_named(tmp_path: Path) -> None:
     assert caught.value.code is Code.FAILED_PRECONDITION
 
 
-async def test_waiting_for_an_index(tmp_path: Path) -> None:
+async def test_wait_applied_ends_when_the_entry_is_applied_or_the_engine_stops(
+    tmp_path: Path,
+) -> None:
     async with running(tmp_path) as engine:
         waiting = start_task(engine.wait_applied(FIRST + 1))
         await engine.propose(b"one")
@@ -214,7 +216,7 @@ async def test_waiting_for_an_index(tmp_path: Path) -> None:
         await never
 
 
-async def test_a_watcher_sees_the_newest_index_and_the_end(tmp_path: Path) -> None:
+async def test_watch_yields_the_latest_index_and_ends_on_stop(tmp_path: Path) -> None:
     async with running(tmp_path) as engine:
         watch = aiter(engine.watch())
         assert await anext(watch) == FIRST - 1
@@ -227,7 +229,9 @@ async def test_a_watcher_sees_the_newest_index_and_the_end(tmp_path: Path) -> No
     assert [index async for index in watch] == []
 
 
-async def test_many_waiting_are_answered_at_ten_times_the_rate_of_one(tmp_path: Path) -> None:
+async def test_group_commit_gives_64_clients_ten_times_the_throughput_of_one(
+    tmp_path: Path,
+) -> None:
     loop = asyncio.get_running_loop()
     async with running(tmp_path) as engine:
 

@@ -1,4 +1,4 @@
-"""The engine above a disk that fails or fills up, and a state machine with a defect."""
+"""The engine with a failing or full disk, or a faulty state machine."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.consensus.raft.state_machines import Recorder
 
 
 @pytest.mark.parametrize("step", ["write", "fdatasync"])
-async def test_a_disk_error_halts_acknowledges_nothing_and_is_not_tried_again(
+async def test_disk_error_halts_without_acknowledging_or_retrying(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
     machine, fatal = Recorder(), list[str]()
@@ -53,7 +53,7 @@ async def test_an_apply_that_raises_halts(tmp_path: Path) -> None:
         assert all(isinstance(result, BlixardError) for result in results[1:])
         assert machine.entries == [b"good"]
         assert len(fatal) == 1
-        assert "entry 4 cannot be applied" in fatal[0]
+        assert "failed to apply entry 4" in fatal[0]
         assert "KeyError" in fatal[0]
         with pytest.raises(BlixardError, match="halted"):
             await engine.wait_applied(9)
@@ -72,7 +72,7 @@ async def test_a_snapshot_that_raises_halts(tmp_path: Path) -> None:
         assert "KeyError" in fatal[0]
 
 
-async def test_without_space_proposals_are_refused_until_there_is_some(
+async def test_proposals_are_rejected_until_disk_space_is_freed(
     tmp_path: Path,
 ) -> None:
     mount = tmp_path / "small"

@@ -1,4 +1,4 @@
-"""Power lost at any step: everything acknowledged is there, and nothing is there in part."""
+"""After a power loss at any step, every acknowledged entry is present and none is partial."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from blixard.consensus.raft.engine import RaftEngine
 from blixard.model.errors import BlixardError
 from tests.consensus.raft.harness import make
 from tests.consensus.raft.state_machines import Recorder
-from tests.consensus.storage.raft.power_loss import lay_out, quick_directory
+from tests.consensus.storage.raft.power_loss import memory_directory, write_disk_image
 from tests.support.raft.log_replay import replay_log
 from tests.support.storage.power_loss import Disk
 
@@ -23,7 +23,7 @@ ROUNDS = 12
 async def run(
     root: Path, *, seed: int, lies: frozenset[str] = frozenset()
 ) -> tuple[Disk, list[bytes]]:
-    """Propose in uneven bursts under a watched disk; returns the disk and the order proposed."""
+    """Propose in uneven bursts on a recorded disk. Return the disk and the payloads in order."""
     rng = random.Random(seed)
     proposed: list[bytes] = []
     acknowledged = 0
@@ -50,7 +50,7 @@ async def run(
 
 
 async def recover(root: Path) -> list[bytes]:
-    """What the member finds; it adds an entry."""
+    """Start the member, append one entry, and return the entries that it had recovered."""
     machine = Recorder()
     engine = make(root, machine)
     await engine.start()
@@ -61,24 +61,26 @@ async def recover(root: Path) -> list[bytes]:
 
 
 async def violations(disk: Disk, proposed: list[bytes], *, seed: int) -> list[str]:
-    """Every way in which an image of the disk breaks the promise."""
+    """Return the durability violations of the disk images at all crash points."""
     rng = random.Random(seed)
     found: list[str] = []
-    with quick_directory() as place:
-        for moment in [*disk.crash_points, *[disk.final()] * 20]:
-            lay_out(moment.image(rng), place / "data")
+    with memory_directory() as scratch:
+        for crash_point in [*disk.crash_points, *[disk.final()] * 20]:
+            write_disk_image(crash_point.image(rng), scratch / "data")
             try:
-                entries = await recover(place / "data")
-                again = replay_log(place / "data", Recorder()).entries
+                entries = await recover(scratch / "data")
+                again = replay_log(scratch / "data", Recorder()).entries
             except BlixardError as error:
-                found.append(f"{moment.step}: does not open: {error}")
+                found.append(f"{crash_point.step}: does not open: {error}")
                 continue
             if entries != proposed[: len(entries)]:
-                found.append(f"{moment.step}: entries differ from those proposed")
-            elif len(entries) < moment.acknowledged:
-                found.append(f"{moment.step}: {len(entries)} of {moment.acknowledged} are there")
+                found.append(f"{crash_point.step}: entries differ from those proposed")
+            elif len(entries) < crash_point.acknowledged:
+                found.append(
+                    f"{crash_point.step}: {len(entries)} of {crash_point.acknowledged} are there"
+                )
             elif again != [*entries, f"after:{len(entries)}".encode()]:
-                found.append(f"{moment.step}: an entry added after the recovery is not there")
+                found.append(f"{crash_point.step}: an entry added after the recovery is missing")
     return found
 
 
@@ -86,8 +88,8 @@ async def violations(disk: Disk, proposed: list[bytes], *, seed: int) -> list[st
 @pytest.mark.slow
 async def test_every_acknowledged_entry_survives(tmp_path: Path, seed: int) -> None:
     disk, proposed = await run(tmp_path / "data", seed=seed)
-    steps = " ".join(moment.step for moment in disk.crash_points)
-    # Rotation, trimming and snapshots all took place, or this would prove little.
+    steps = " ".join(crash_point.step for crash_point in disk.crash_points)
+    # The run must include segment rotation, compaction and snapshots to be meaningful.
     assert "unlink entries/" in steps
     assert "unlink states/" in steps
     assert steps.count("fdatasync entries/") >= 2 * ROUNDS

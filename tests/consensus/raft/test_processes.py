@@ -1,4 +1,4 @@
-"""The engine as a real process: traced by strace, and killed at any instant."""
+"""The engine in a real process, traced by strace or killed at a random time."""
 
 from __future__ import annotations
 
@@ -44,7 +44,7 @@ def trace(strace: str, tmp_path: Path, clients: int, *rest: str) -> list[str]:
 
 @pytest.mark.parametrize("clients", [1, 16])
 @pytest.mark.slow
-def test_no_acknowledgement_leaves_before_its_sync(
+def test_no_acknowledgement_is_sent_before_its_sync(
     strace: str, tmp_path: Path, clients: int
 ) -> None:
     lines = trace(strace, tmp_path, clients)
@@ -54,7 +54,7 @@ def test_no_acknowledgement_leaves_before_its_sync(
 
 @pytest.mark.parametrize("clients", [1, 16])
 @pytest.mark.slow
-def test_a_missing_sync_is_seen(strace: str, tmp_path: Path, clients: int) -> None:
+def test_missing_sync_is_detected(strace: str, tmp_path: Path, clients: int) -> None:
     violations = check(trace(strace, tmp_path, clients, "--no-sync"), "/entries/", MARKER)
     assert len(violations) >= 200
 
@@ -64,14 +64,14 @@ def recover(directory: Path) -> list[bytes]:
 
 
 def kill_after(directory: Path, seconds: float) -> list[str]:
-    """Let the writer work for that long after its first answer, kill -9, return its answers."""
+    """SIGKILL a writer `seconds` after its first acknowledgement. Return the acknowledgements."""
     with subprocess.Popen(program(directory, 0, 4), cwd=ROOT, stdout=subprocess.PIPE) as process:
         assert process.stdout is not None
-        # The log's own lines share standard output; only markers are answers.
+        # Log lines share standard output. Only markers are acknowledgements.
         head = b""
         while not MARKER.search(head.decode()):
             head += process.stdout.readline()
-        time.sleep(seconds)  # not a wait for something: the random instant is the test
+        time.sleep(seconds)  # randomizes the time of the kill
         process.kill()
         rest = process.stdout.read()
     return MARKER.findall((head + rest).decode())
@@ -82,8 +82,8 @@ def kill_and_compare(directory: Path, rounds: int, seed: int) -> None:
     acknowledged: set[bytes] = set()
     before: list[bytes] = []
     for _ in range(rounds):
-        answers = kill_after(directory, rng.uniform(0, 0.12))
-        acknowledged |= {answer.encode() for answer in answers}
+        acks = kill_after(directory, rng.uniform(0, 0.12))
+        acknowledged |= {ack.encode() for ack in acks}
         entries = recover(directory)
         assert acknowledged <= set(entries)
         assert entries[: len(before)] == before
@@ -91,12 +91,12 @@ def kill_and_compare(directory: Path, rounds: int, seed: int) -> None:
         before = entries
 
 
-def test_what_was_acknowledged_survives_kill_9(tmp_path: Path) -> None:
+def test_acknowledged_entries_survive_sigkill(tmp_path: Path) -> None:
     kill_and_compare(tmp_path / "data", rounds=3, seed=1)
 
 
 @pytest.mark.long
-def test_what_was_acknowledged_survives_50_times_kill_9(tmp_path: Path) -> None:
+def test_acknowledged_entries_survive_50_kills(tmp_path: Path) -> None:
     kill_and_compare(tmp_path / "data", rounds=50, seed=2)
 
 
@@ -109,8 +109,8 @@ def test_a_failed_sync_ends_the_process_and_acknowledges_nothing_more(tmp_path: 
     assert "blixard: fatal: consensus: " in done.stderr
     assert "Input/output error" in done.stderr
     # The log shares standard output, and its traceback may quote a marker.
-    answers = [line for line in done.stdout.splitlines() if MARKER.fullmatch(line)]
-    assert 10 < len(answers) <= 20
-    assert answers == [f"mark-{number:06d}." for number in range(len(answers))]
+    acks = [line for line in done.stdout.splitlines() if MARKER.fullmatch(line)]
+    assert 10 < len(acks) <= 20
+    assert acks == [f"mark-{number:06d}." for number in range(len(acks))]
     found = [entry.decode() for entry in recover(tmp_path / "data")]
-    assert found[: len(answers)] == answers
+    assert found[: len(acks)] == acks

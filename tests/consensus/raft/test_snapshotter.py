@@ -1,4 +1,4 @@
-"""Snapshots that a member takes: when, at what cost, and what they save."""
+"""When a member takes snapshots, and how they affect the log and proposals."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.tasks import start_task
 
 
 def snapshots(directory: Path) -> list[int]:
-    """The indexes of the snapshots there; 1 is the founding's, 2 the leader's own entry."""
+    """Return the snapshot indexes. Entry 1 is the bootstrap, entry 2 the leader's empty entry."""
     return sorted(int(path.stem) for path in (directory / "states").glob("*.snapshot"))
 
 
@@ -38,7 +38,7 @@ async def test_a_snapshot_trims_the_log_and_restores_the_state(tmp_path: Path) -
         assert await engine.propose(b"next") == (31, b"next")
 
 
-async def test_snapshots_come_by_entries_and_by_bytes(tmp_path: Path) -> None:
+async def test_snapshots_are_triggered_by_entry_count_and_by_size(tmp_path: Path) -> None:
     a, b = tmp_path / "a", tmp_path / "b"
     async with running(a, snapshot_entries=5) as engine:
         for _ in range(3):
@@ -59,7 +59,7 @@ async def test_snapshots_come_by_entries_and_by_bytes(tmp_path: Path) -> None:
         await until(lambda: snapshots(b) == [1, 4])
 
 
-async def test_a_failed_snapshot_is_reported_and_costs_nothing(
+async def test_failed_snapshot_is_reported_and_loses_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     machine = Recorder()
@@ -91,13 +91,13 @@ async def test_a_snapshot_whose_sync_fails_halts(
                 await engine.snapshot()
             assert len(calls) == 1
         assert len(fatal) == 1
-        assert "could not be synced" in fatal[0]
+        assert "failed to sync" in fatal[0]
     again = Recorder()
     async with running(tmp_path, again):
         assert again.entries == [b"one"]
 
 
-async def test_proposals_go_on_while_a_snapshot_is_saved(
+async def test_proposals_continue_while_a_snapshot_is_saved(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     machine = Recorder()
@@ -116,7 +116,7 @@ async def test_proposals_go_on_while_a_snapshot_is_saved(
             snapshot = start_task(engine.snapshot())
             await until(lambda: len(begun) == 1)
             assert await engine.propose(b"two") == (2, b"two")
-            second = start_task(engine.snapshot())  # waits for its turn
+            second = start_task(engine.snapshot())  # queued behind the first snapshot
             assert await engine.propose(b"three") == (3, b"three")
             assert not snapshot.done()
             assert len(begun) == 1
@@ -126,7 +126,7 @@ async def test_proposals_go_on_while_a_snapshot_is_saved(
         assert snapshots(tmp_path) == [3, 5]
 
 
-async def test_a_damaged_newest_snapshot_costs_no_entry(tmp_path: Path) -> None:
+async def test_damaged_newest_snapshot_loses_no_entry(tmp_path: Path) -> None:
     machine = Recorder()
     async with running(tmp_path, machine, segment_bytes=200) as engine:
         for number in range(30):

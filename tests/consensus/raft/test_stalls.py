@@ -1,4 +1,4 @@
-"""What takes long costs no leader: a slow disk, a slow state machine, an event loop that stood."""
+"""A slow disk, a slow state machine or a stalled event loop does not cause an election."""
 
 from __future__ import annotations
 
@@ -17,19 +17,21 @@ from tests.consensus.raft.cluster import QUICK, SECONDS, running
 from tests.consensus.raft.state_machines import Ledger
 from tests.support.tasks import start_task
 
-LONGEST = 2 * QUICK.election_ticks * QUICK.tick_seconds
-"""Seconds after which any follower that hears nothing stands for election."""
+ELECTION_TIMEOUT_MAX = 2 * QUICK.election_ticks * QUICK.tick_seconds
+"""Seconds after which every follower without heartbeats has started an election."""
 
 
 @contextmanager
-def held(monkeypatch: pytest.MonkeyPatch, call: str, node: int) -> Iterator[threading.Event]:
-    """Each such call of one member's store waits for the event, which is set at the end."""
+def blocked_store_call(
+    monkeypatch: pytest.MonkeyPatch, call: str, node: int
+) -> Iterator[threading.Event]:
+    """Block the method `call` of one member's store until the event is set."""
     release, real = threading.Event(), getattr(RaftStore, call)
 
-    def wait(self: RaftStore, *args: object, **more: object) -> object:
+    def wait(self: RaftStore, *args: object, **kwargs: object) -> object:
         if self.identity.node_id == node:
             release.wait()
-        return real(self, *args, **more)
+        return real(self, *args, **kwargs)
 
     with monkeypatch.context() as planted:
         planted.setattr(RaftStore, call, wait)
@@ -40,18 +42,18 @@ def held(monkeypatch: pytest.MonkeyPatch, call: str, node: int) -> Iterator[thre
 
 
 async def outlast_an_election() -> None:
-    """Twice as long as any follower waits for a leader. The time itself is the test."""
-    await asyncio.sleep(2 * LONGEST)
+    """Sleep for twice the longest election timeout."""
+    await asyncio.sleep(2 * ELECTION_TIMEOUT_MAX)
 
 
-async def test_a_leaders_slow_disk_costs_no_lead_and_no_read_elsewhere(
+async def test_slow_leader_disk_keeps_the_leader_and_follower_reads(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running(tmp_path, options=replace(QUICK, stall_seconds=SECONDS)) as cluster:
         await cluster.request("before", "before", at=1)
         leader = await cluster.leader()
         term = cluster.engines[leader].status().term
-        with held(monkeypatch, "save", leader) as release:
+        with blocked_store_call(monkeypatch, "save", leader) as release:
             write = start_task(cluster.request("during", "during", at=leader))
             await outlast_an_election()
             for follower in await cluster.followers():
@@ -62,14 +64,14 @@ async def test_a_leaders_slow_disk_costs_no_lead_and_no_read_elsewhere(
         assert cluster.engines[leader].status().term == term
 
 
-async def test_a_disk_that_hangs_costs_the_lead(
+async def test_hung_leader_disk_causes_an_election(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with running(tmp_path, options=replace(QUICK, stall_seconds=0.1)) as cluster:
         await cluster.request("before", "before", at=1)
         old = await cluster.leader()
         other = next(engine for number, engine in cluster.engines.items() if number != old)
-        with held(monkeypatch, "save", old):
+        with blocked_store_call(monkeypatch, "save", old):
             write = start_task(cluster.request("during", "during", at=old))
             async with asyncio.timeout(SECONDS):
                 async for now in other.watch_status():
@@ -79,7 +81,7 @@ async def test_a_disk_that_hangs_costs_the_lead(
         assert (await cluster.agree()).texts == ["before", "during"]
 
 
-async def test_a_state_that_takes_long_to_encode_costs_no_leader(tmp_path: Path) -> None:
+async def test_slow_snapshot_encoding_causes_no_election(tmp_path: Path) -> None:
     release = threading.Event()
 
     class Large(Ledger):
@@ -103,12 +105,12 @@ async def test_a_state_that_takes_long_to_encode_costs_no_leader(tmp_path: Path)
         assert leader.status().term == term
 
 
-async def test_an_event_loop_that_stood_still_costs_no_leader(tmp_path: Path) -> None:
-    """The ticks that were missed do not come at once."""
+async def test_stalled_event_loop_causes_no_election(tmp_path: Path) -> None:
+    """Missed ticks must not be delivered in a burst."""
     async with running(tmp_path) as cluster:
         leader = await cluster.leader()
         term = cluster.engines[leader].status().term
         for _ in range(5):
-            time.sleep(2 * LONGEST)
+            time.sleep(2 * ELECTION_TIMEOUT_MAX)
             await cluster.request(f"{term}", "after", at=1)
         assert cluster.engines[leader].status().term == term

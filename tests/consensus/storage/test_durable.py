@@ -1,4 +1,4 @@
-"""Files published whole, and failures told apart."""
+"""Atomic file replacement, and classification of write errors."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def publish(path: Path, content: bytes) -> None:
         write_all(fd, content)
 
 
-def test_a_file_is_replaced_at_once_and_synced_before(
+def test_file_is_synced_and_then_replaced_atomically(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = tmp_path / "file"
@@ -51,7 +51,7 @@ def test_a_file_is_replaced_at_once_and_synced_before(
 
 @pytest.mark.parametrize("step", ["write", "fsync", "replace"])
 @pytest.mark.parametrize("number", [errno.ENOSPC, errno.EIO])
-def test_a_failure_leaves_what_was_there_and_no_other_file(
+def test_failed_write_keeps_the_old_file_and_leaves_no_temporary_file(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, step: str, number: int
 ) -> None:
     publish(tmp_path / "file", b"old")
@@ -63,7 +63,7 @@ def test_a_failure_leaves_what_was_there_and_no_other_file(
     assert [(path.name, path.read_bytes()) for path in tmp_path.iterdir()] == [("file", b"old")]
 
 
-def test_a_sync_that_lacks_space_can_be_told_from_one_that_failed(
+def test_full_disk_is_distinguished_from_a_failed_sync(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     fd = os.open(tmp_path / "file", os.O_CREAT | os.O_WRONLY)
@@ -71,7 +71,7 @@ def test_a_sync_that_lacks_space_can_be_told_from_one_that_failed(
     with pytest.raises(OSError, match="No space"):
         sync_data(fd, tmp_path / "file")
     monkeypatch.setattr(os, "fdatasync", fail(errno.EIO))
-    with pytest.raises(StorageError, match=r"file: it could not be synced: .*Input/output"):
+    with pytest.raises(StorageError, match=r"file: failed to sync: .*Input/output"):
         sync_data(fd, tmp_path / "file")
     monkeypatch.setattr(os, "fsync", fail(errno.EIO))
     with pytest.raises(StorageError):
@@ -80,15 +80,15 @@ def test_a_sync_that_lacks_space_can_be_told_from_one_that_failed(
 
 
 @pytest.mark.parametrize(
-    ("number", "said"), [(errno.EDQUOT, "no space"), (errno.EMFILE, "Too many")]
+    ("number", "message"), [(errno.EDQUOT, "no space"), (errno.EMFILE, "Too many")]
 )
-def test_what_can_be_tried_again_is_unavailable(tmp_path: Path, number: int, said: str) -> None:
-    with pytest.raises(BlixardError, match=said) as caught, translate_write_errors(tmp_path):
+def test_retryable_errors_become_unavailable(tmp_path: Path, number: int, message: str) -> None:
+    with pytest.raises(BlixardError, match=message) as caught, translate_write_errors(tmp_path):
         raise OSError(number, os.strerror(number))
     assert caught.value.code is Code.UNAVAILABLE
     assert caught.value.retry_after is not None
 
 
-def test_a_storage_error_passes(tmp_path: Path) -> None:
+def test_storage_error_is_not_translated(tmp_path: Path) -> None:
     with pytest.raises(StorageError), translate_write_errors(tmp_path):
         raise StorageError("gone")

@@ -22,7 +22,7 @@ sys.stdin.read()
 """
 
 
-def test_a_second_holder_is_told_the_pid(tmp_path: Path) -> None:
+def test_second_acquire_reports_the_pid_of_the_owner(tmp_path: Path) -> None:
     lock = DirectoryLock.acquire(tmp_path)
     with pytest.raises(BlixardError) as caught:
         DirectoryLock.acquire(tmp_path)
@@ -32,7 +32,7 @@ def test_a_second_holder_is_told_the_pid(tmp_path: Path) -> None:
     DirectoryLock.acquire(tmp_path).release()
 
 
-def test_it_ends_with_its_process_even_by_kill(tmp_path: Path) -> None:
+def test_lock_is_released_when_its_process_is_killed(tmp_path: Path) -> None:
     with subprocess.Popen(
         [sys.executable, "-c", HOLDER, str(tmp_path)],
         stdin=subprocess.PIPE,

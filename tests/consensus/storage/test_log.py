@@ -1,4 +1,4 @@
-"""The log directory: append, rotate, trim, recover, refuse."""
+"""The log directory: appending, rotation, trimming, recovery and corruption."""
 
 from __future__ import annotations
 
@@ -69,9 +69,7 @@ def test_entries_survive_reopening_in_order(directory: Path) -> None:
     log.close()
 
 
-def test_one_sync_an_append_on_the_segment_it_wrote(
-    directory: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_append_is_one_write_and_one_sync(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     log = Log.open(directory)
     steps: list[tuple[str, str]] = []
     real_write, real_sync = os.write, os.fdatasync
@@ -119,7 +117,7 @@ def test_segments_rotate_and_trim_by_whole_segments(directory: Path) -> None:
 
 
 @pytest.mark.parametrize("lost", [1, 5, RECORD_HEADER_BYTES + 3])
-def test_a_torn_last_record_is_cut_off_and_its_place_used_again(directory: Path, lost: int) -> None:
+def test_torn_last_record_is_truncated_and_its_space_reused(directory: Path, lost: int) -> None:
     written = fill(directory, batches=2, segment_bytes=10_000)
     path = segments(directory)[0]
     os.truncate(path, path.stat().st_size - lost)
@@ -132,7 +130,7 @@ def test_a_torn_last_record_is_cut_off_and_its_place_used_again(directory: Path,
     log.close()
 
 
-def test_damage_before_a_later_write_is_refused_and_left_alone(directory: Path) -> None:
+def test_corruption_before_a_later_write_is_rejected_and_left_unchanged(directory: Path) -> None:
     fill(directory, batches=3, segment_bytes=10_000)
     path = segments(directory)[0]
     offset = SEGMENT_HEADER_BYTES + RECORD_HEADER_BYTES + 2
@@ -167,7 +165,7 @@ def test_only_the_last_segment_may_be_torn(directory: Path, end: str) -> None:
 def test_a_missing_segment_is_refused(directory: Path) -> None:
     fill(directory, batches=3)
     segments(directory)[1].unlink()
-    with pytest.raises(BlixardError, match=r"begins with entry 5, but .* ends with 2"):
+    with pytest.raises(BlixardError, match=r"starts at entry 5, but .* ends at entry 2"):
         Log.open(directory)
 
 
@@ -175,18 +173,18 @@ def test_a_renamed_segment_is_refused(directory: Path) -> None:
     fill(directory, batches=1)
     path = segments(directory)[0]
     path.rename(path.with_name("00000000000000000009.log"))
-    with pytest.raises(BlixardError, match="names 1 as its first entry"):
+    with pytest.raises(BlixardError, match="gives 1 as the first entry"):
         Log.open(directory)
 
 
-def test_a_foreign_file_is_named(directory: Path) -> None:
+def test_foreign_file_is_reported(directory: Path) -> None:
     fill(directory, batches=1)
     (directory / "notes.log").write_text("hello")
     with pytest.raises(BlixardError, match=r"notes\.log is not a log segment"):
         Log.open(directory)
 
 
-def test_what_an_interrupted_rotation_left_is_removed(directory: Path) -> None:
+def test_leftover_of_an_interrupted_rotation_is_removed(directory: Path) -> None:
     written = fill(directory, batches=1)
     leftover = directory / "00000000000000000003.log.tmp"
     leftover.write_bytes(b"half a hea")
@@ -228,17 +226,17 @@ def test_without_space_nothing_is_written(
     log.close()
 
 
-def test_a_part_written_before_the_disk_was_full_is_taken_back(
+def test_partial_write_on_a_full_disk_is_rolled_back(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     log = Log.open(directory)
     log.append([b"kept"])
     size = segments(directory)[0].stat().st_size
     real = os.write
-    answers: Iterator[int] = iter([40])
+    lengths: Iterator[int] = iter([40])
 
     def write(fd: int, data: bytes) -> int:
-        for length in answers:
+        for length in lengths:
             return real(fd, bytes(data)[:length])
         raise OSError(errno.ENOSPC, "No space left on device")
 
@@ -249,13 +247,11 @@ def test_a_part_written_before_the_disk_was_full_is_taken_back(
     log.close()
 
 
-def test_space_that_cannot_be_taken_back_is_fatal(
-    directory: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_failed_rollback_is_fatal(directory: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     log = Log.open(directory)
     failing(monkeypatch, "write", errno.ENOSPC)
     failing(monkeypatch, "ftruncate", errno.EIO)
-    with pytest.raises(StorageError, match="could not be taken back"):
+    with pytest.raises(StorageError, match="failed to roll back an append"):
         log.append([b"x"])
     log.close()
 
@@ -304,7 +300,7 @@ def test_an_unsynced_tail_is_synced_before_it_is_used(
     assert str(segments(directory)[-1]) in synced
 
 
-def test_zeros_are_written_ahead_and_replaced(
+def test_zeros_are_preallocated_and_overwritten(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     log = Log.open(directory, zero_bytes=4096)
@@ -325,7 +321,7 @@ def test_zeros_are_written_ahead_and_replaced(
     assert steps == ["write", "fdatasync"] * 50
     assert len(lengths) == 1, "the file grows once"
     log.append([b"x" * 10_000])
-    assert path.stat().st_size == log.last_segment.size, "no zeros behind what is large itself"
+    assert path.stat().st_size == log.last_segment.size, "no zeros follow a large record"
     log.append([b"last"])
     assert path.stat().st_size == log.last_segment.size + 4096
     log.close()
@@ -335,12 +331,12 @@ def test_zeros_are_written_ahead_and_replaced(
     log.close()
 
 
-def test_zeros_left_by_a_stop_are_no_torn_write(directory: Path) -> None:
+def test_preallocated_zeros_are_not_a_torn_write(directory: Path) -> None:
     log = Log.open(directory, zero_bytes=4096)
     log.append([b"one"])
-    whole = segments(directory)[0].read_bytes()
+    unclosed = segments(directory)[0].read_bytes()
     log.close()
-    segments(directory)[0].write_bytes(whole)
+    segments(directory)[0].write_bytes(unclosed)
     log = Log.open(directory, zero_bytes=4096)
     assert log.append([b"two"]) == 2
     log.close()
@@ -362,7 +358,7 @@ def test_a_full_segment_has_no_zeros_at_its_end(directory: Path) -> None:
     log.close()
 
 
-def test_zeros_without_space_make_room_for_records(
+def test_preallocation_is_skipped_on_a_full_disk(
     directory: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     log = Log.open(directory, zero_bytes=4096)

@@ -1,4 +1,4 @@
-"""Power lost around the log's rare steps: taking back, cutting off, trimming."""
+"""Power loss during the log's rare operations: rollback, truncation and trimming."""
 
 from __future__ import annotations
 
@@ -15,23 +15,23 @@ from blixard.model.errors import BlixardError
 from tests.support.storage.power_loss import CrashPoint, Disk
 
 
-def images(moments: list[CrashPoint], workplace: Path, *, each: int) -> list[list[bytes]]:
-    """What the log holds after a power loss at each of the moments, ``each`` times over."""
+def images(crash_points: list[CrashPoint], scratch: Path, *, each: int) -> list[list[bytes]]:
+    """Return the log's entries after a power loss, ``each`` times per crash point."""
     rng = random.Random(1)
     found = []
-    for moment in moments:
+    for crash_point in crash_points:
         for _ in range(each):
-            shutil.rmtree(workplace, ignore_errors=True)
-            workplace.mkdir()
-            for path, content in moment.image(rng).items():
-                (workplace / path).write_bytes(content)
-            log = Log.open(workplace)
+            shutil.rmtree(scratch, ignore_errors=True)
+            scratch.mkdir()
+            for path, content in crash_point.image(rng).items():
+                (scratch / path).write_bytes(content)
+            log = Log.open(scratch)
             found.append([entry.payload for entry in log.entries(0)])
             log.close()
     return found
 
 
-def test_what_was_refused_for_want_of_space_does_not_come_back(
+def test_append_rejected_on_a_full_disk_does_not_reappear(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     root = tmp_path / "log"
@@ -56,8 +56,8 @@ def test_what_was_refused_for_want_of_space_does_not_come_back(
     assert images([refused], tmp_path / "image", each=100) == [[b"kept"]] * 100
 
 
-def test_a_torn_write_cut_off_does_not_come_back_inside_the_log(tmp_path: Path) -> None:
-    """The cut segment is over the limit, so the next append begins another one."""
+def test_truncated_torn_write_does_not_reappear(tmp_path: Path) -> None:
+    """The truncated segment is over the size limit, so the next append starts a new segment."""
     root = tmp_path / "log"
     disk = Disk(root, lambda: 0)
     with disk.watch():

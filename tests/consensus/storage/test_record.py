@@ -1,4 +1,4 @@
-"""The segment format: what is whole, what is torn, what has decayed."""
+"""The segment format, and how intact, torn and corrupt segments are distinguished."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from blixard.consensus.storage.record import (
     scan,
 )
 
-# A batch is the payloads of one write; a segment is some batches, each synced before the next.
+# A batch holds the payloads of one write. Each batch of a segment is synced before the next.
 batches = st.lists(st.lists(st.binary(max_size=60), min_size=1, max_size=4), min_size=1, max_size=5)
 headers = st.builds(
     SegmentHeader, salt=st.integers(0, 2**32 - 1), first_index=st.integers(1, 2**40)
@@ -52,28 +52,28 @@ def ends(records: list[Record]) -> list[int]:
 
 
 @given(headers, batches)
-def test_what_was_written_is_read(header: SegmentHeader, written: list[list[bytes]]) -> None:
+def test_segment_round_trips(header: SegmentHeader, written: list[list[bytes]]) -> None:
     data, records = build(header, written)
     assert decode_segment_header(data) == header
     assert scan(data, header) == ScanResult(tuple(records), len(data), ScanVerdict.CLEAN)
 
 
 @given(headers, batches, st.data())
-def test_a_cut_keeps_every_record_before_it(
+def test_truncation_keeps_every_earlier_record(
     header: SegmentHeader, written: list[list[bytes]], data: st.DataObject
 ) -> None:
     content, records = build(header, written)
     cut = data.draw(st.integers(SEGMENT_HEADER_BYTES, len(content)))
-    whole = sum(end <= cut for end in ends(records))
+    complete = sum(end <= cut for end in ends(records))
     found = scan(content[:cut], header)
-    assert found.records == tuple(records[:whole])
+    assert found.records == tuple(records[:complete])
     at_boundary = cut in (SEGMENT_HEADER_BYTES, *ends(records))
     assert found.verdict is (ScanVerdict.CLEAN if at_boundary else ScanVerdict.TORN)
 
 
 @settings(max_examples=400)
 @given(headers, batches, st.data())
-def test_a_flipped_byte_is_refused_unless_the_last_write_holds_it(
+def test_flipped_byte_is_corruption_unless_it_is_in_the_last_write(
     header: SegmentHeader, written: list[list[bytes]], data: st.DataObject
 ) -> None:
     content, records = build(header, written)
@@ -88,7 +88,7 @@ def test_a_flipped_byte_is_refused_unless_the_last_write_holds_it(
 
 
 @given(headers, st.integers(0, SEGMENT_HEADER_BYTES - 1), st.integers(1, 255))
-def test_a_flipped_byte_in_the_segment_header_is_seen(
+def test_flipped_byte_in_the_segment_header_is_detected(
     header: SegmentHeader, position: int, mask: int
 ) -> None:
     data = bytearray(encode_segment_header(header))
@@ -106,7 +106,7 @@ def test_pages_of_one_write_that_arrive_out_of_order_are_torn_not_corrupt() -> N
     )
 
 
-def test_a_payload_that_looks_like_a_later_record_is_no_witness() -> None:
+def test_payload_that_resembles_a_later_record_does_not_imply_corruption() -> None:
     header = SegmentHeader(salt=0xC0FFEE, first_index=1)
     disguised = encode_record(Record(index=9, synced=8, payload=b"x"), salt=0)
     assert disguised.startswith(MARKER)
@@ -129,10 +129,10 @@ def test_a_record_out_of_order_is_corrupt() -> None:
     assert scan(data, header).verdict is ScanVerdict.CORRUPT
 
 
-def test_another_format_version_is_named() -> None:
+def test_unknown_format_version_is_reported() -> None:
     import struct
     import zlib
 
     head = struct.pack("<8sHHIQ", b"BLXDLOG\n", 9, 0, 0, 1)
     found = decode_segment_header(head + struct.pack("<I", zlib.crc32(head)))
-    assert found == "format version 9 is not known (this program writes 1)"
+    assert found == "unknown format version 9 (this program writes 1)"

@@ -1,4 +1,4 @@
-"""Snapshots of the single-node engine: checked when read, an older one where they decay."""
+"""Snapshots of the single-node engine are verified on read, with a fallback to older snapshots."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.raft.legacy_log import encode_snapshot, write_snapshot
 
 
 @given(st.integers(0, 2**63), st.binary(max_size=200), st.data())
-def test_any_change_of_a_byte_or_the_length_is_seen(
+def test_any_change_of_a_byte_or_the_length_is_detected(
     index: int, content: bytes, data: st.DataObject
 ) -> None:
     encoded = encode_snapshot(Snapshot(index, content))
@@ -29,12 +29,14 @@ def test_any_change_of_a_byte_or_the_length_is_seen(
     assert isinstance(decode_snapshot(encoded + b"\0"), str)
 
 
-def test_without_any_there_is_none(tmp_path: Path) -> None:
+def test_missing_directory_has_no_snapshot(tmp_path: Path) -> None:
     assert newest_snapshot(tmp_path / "snapshots") is None
 
 
 @pytest.mark.parametrize("damage", ["flip", "cut", "empty"])
-def test_a_damaged_newest_gives_way_to_the_one_before(tmp_path: Path, damage: str) -> None:
+def test_damaged_newest_snapshot_falls_back_to_the_previous_snapshot(
+    tmp_path: Path, damage: str
+) -> None:
     write_snapshot(tmp_path, Snapshot(9, b"nine"))
     path = write_snapshot(tmp_path, Snapshot(10, b"ten" * 100))
     assert newest_snapshot(path.parent) == Snapshot(10, b"ten" * 100)
@@ -46,11 +48,11 @@ def test_a_damaged_newest_gives_way_to_the_one_before(tmp_path: Path, damage: st
     assert path.with_name(path.name + ".damaged").exists()
 
 
-def test_a_damaged_one_whose_new_name_cannot_be_synced_ends_the_process(
+def test_failed_sync_after_renaming_a_damaged_snapshot_is_fatal(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     path = write_snapshot(tmp_path, Snapshot(1, b"one"))
     path.write_bytes(b"")
     failing(monkeypatch, "fsync", errno.EIO)
-    with pytest.raises(StorageError, match="could not be synced"):
+    with pytest.raises(StorageError, match="failed to sync"):
         newest_snapshot(path.parent)

@@ -1,6 +1,6 @@
-"""The core against etcd-io/raft's public scenario files, read from where RAFT_TESTDATA says.
+"""Runs the Raft core against etcd-io/raft's public scenario files in RAFT_TESTDATA.
 
-Log lines are left out on both sides; everything else has to be the same to the letter.
+Log lines are ignored on both sides. All other output must match exactly.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from tests.support.raft.tables import ConfChangeRunner, QuorumRunner
 ROOT = Path(__file__).parents[3]
 TESTDATA = (ROOT / os.environ.get("RAFT_TESTDATA", "../shared/raft-testdata")).resolve()
 
-# What the core deliberately lacks.
+# Features that the core deliberately omits.
 _ASYNC = "the core has no asynchronous storage writes: a Ready is stored before the next is taken"
 _FORGET = "the core has no forget-leader: a driver that wants an election uses campaign"
 EXCLUDED = {
@@ -37,7 +37,7 @@ class _Runner(Protocol):
 def _files(folder: str) -> list[pytest.ParameterSet]:
     found = sorted((TESTDATA / folder).glob("*.txt"))
     if not found:
-        reason = f"no scenarios in {TESTDATA / folder}: RAFT_TESTDATA says where they are"
+        reason = f"no scenarios in {TESTDATA / folder}: set RAFT_TESTDATA to their directory"
         return [pytest.param(None, id="absent", marks=pytest.mark.skip(reason=reason))]
     return [
         pytest.param(
@@ -49,7 +49,7 @@ def _files(folder: str) -> list[pytest.ParameterSet]:
     ]
 
 
-def _judge(path: Path, runner: _Runner) -> None:
+def _check_scenario(path: Path, runner: _Runner) -> None:
     directives = list(read(path))
     assert directives
     for directive in directives:
@@ -59,14 +59,14 @@ def _judge(path: Path, runner: _Runner) -> None:
 
 @pytest.mark.parametrize("path", _files("quorum"))
 def test_quorum(path: Path) -> None:
-    _judge(path, QuorumRunner())
+    _check_scenario(path, QuorumRunner())
 
 
 @pytest.mark.parametrize("path", _files("confchange"))
 def test_confchange(path: Path) -> None:
-    _judge(path, ConfChangeRunner())
+    _check_scenario(path, ConfChangeRunner())
 
 
 @pytest.mark.parametrize("path", _files("interaction"))
 def test_interaction(path: Path) -> None:
-    _judge(path, Interaction())
+    _check_scenario(path, Interaction())

@@ -1,10 +1,10 @@
-"""Fuzzing of everything that takes bytes or text from outside.
+"""Fuzzes every component that accepts external bytes or text.
 
     python -m tests.system.fuzz --count 1000000 --seed 7
     python -m tests.system.fuzz --target frames --count 1000000
-    python -m tests.system.fuzz --seed 7 --only 123456        # one input again, with its traceback
+    python -m tests.system.fuzz --seed 7 --only 123456        # replay one input
 
-Input number N follows from the seed and N alone. Exit codes: 0 nothing found, 1 a finding.
+Input N depends only on the seed and N. The exit code is 1 if there is a finding, otherwise 0.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ STUCK_SECONDS = 120
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run the command; the exit code."""
+    """Run the command and return the exit code."""
     options = _parser().parse_args(arguments)
     seed = random.SystemRandom().randrange(2**32) if options.seed is None else options.seed
     if options.only is not None:
@@ -30,15 +30,15 @@ def main(arguments: list[str] | None = None) -> int:
         return 0
     print(f"{options.count} inputs, seed {seed}", flush=True)
     try:
-        report = fuzz(options.count, seed, target=options.target, progress=_say)
+        report = fuzz(options.count, seed, target=options.target, progress=_report_progress)
     finally:
         faulthandler.cancel_dump_traceback_later()
-    print(text(report))
+    print(format_report(report))
     return 1 if report.findings or report.grew else 0
 
 
-def text(report: Report) -> str:
-    """A report for people."""
+def format_report(report: Report) -> str:
+    """Format a report for the terminal."""
     lines = [
         f"{name:<10} {report.accepted[name]:>8} accepted {report.refused[name]:>8} refused"
         for name in report.accepted
@@ -53,8 +53,8 @@ def text(report: Report) -> str:
     return "\n".join(lines)
 
 
-def _say(done: int, count: int) -> None:
-    # A single input that takes this long hangs: end with a traceback that shows where.
+def _report_progress(done: int, count: int) -> None:
+    # If an input hangs, exit with a traceback that shows where.
     faulthandler.dump_traceback_later(STUCK_SECONDS, exit=True, file=sys.__stderr__)
     print(f"{done} of {count}", file=sys.stderr, flush=True)
 
@@ -64,9 +64,11 @@ def _parser() -> argparse.ArgumentParser:
         prog="python -m tests.system.fuzz", description="Fuzz Blixard."
     )
     parser.add_argument("--count", type=int, default=20_000, help="inputs (default: 20000)")
-    parser.add_argument("--seed", type=int, help="what the inputs follow from (default: drawn)")
-    parser.add_argument("--target", choices=sorted(TARGETS), default="", help="fuzz this alone")
-    parser.add_argument("--only", type=int, metavar="N", help="run input N alone")
+    parser.add_argument("--seed", type=int, help="random seed (default: random)")
+    parser.add_argument(
+        "--target", choices=sorted(TARGETS), default="", help="fuzz only this target"
+    )
+    parser.add_argument("--only", type=int, metavar="N", help="run only input N")
     return parser
 
 

@@ -1,4 +1,4 @@
-"""What a client of gRPC sends, mutated: the server answers, or ends the connection."""
+"""Sends mutated gRPC client traffic. The server must respond or close the connection."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ _STREAMS = (1, 3, 5)
 
 
 def http2(rng: random.Random) -> bool:
-    """Calls in pieces of any size, whose frames are mixed and damaged; some are answered."""
+    """Feed reordered and corrupted frames in pieces of any size, and respond to some calls."""
     frames = [*_frames(rng.randrange(6))]
     for _ in range(rng.randrange(4)):
         frames.insert(rng.randrange(len(frames)), rng.choice(_frames(rng.randrange(6))))
@@ -77,7 +77,7 @@ class _Server:
             self.session.receive(self._frame_buffer.take_frames(FRAMES_SHARED))
 
     def answer(self) -> None:
-        """Do what handlers may do at any time."""
+        """Perform random handler actions on the open streams."""
         for stream in tuple(self._open):
             draw = self._rng.random()
             if draw < 0.3:
@@ -107,12 +107,12 @@ class _Server:
         self._open.pop(stream, None)
 
     def on_drained(self, stream: Stream) -> None:
-        """Nobody waits."""
+        """No handler waits for a stream to drain."""
 
 
 @cache
 def _frames(number: int) -> tuple[bytes, ...]:
-    """Three calls of a method, in one of several ways."""
+    """Return the frames of three calls. `number` selects the method and the variant."""
     encoder = Encoder()
     frames: list[Frame] = [SettingsFrame(settings={4: 100 * number, 5: 16_384})]
     for stream in _STREAMS:

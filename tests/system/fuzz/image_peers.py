@@ -1,4 +1,4 @@
-"""What a node may be told by another one that gives or fetches images."""
+"""Fuzzes the messages that nodes exchange during an image transfer."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ _OLDER = bytes(range(256)) * 256
 
 
 def image_peer(rng: random.Random) -> bool:
-    """Mutated messages, manifests, sets of chunks and patches, into what reads them."""
-    samples, read = rng.choice(_doors())
+    """Feed mutated messages, manifests, bitmaps and patches to their decoders."""
+    samples, read = rng.choice(_decoders())
     data = bytes_mutated(rng, rng.choice(samples), rng.choice(samples))
     try:
         read(data)
@@ -51,14 +51,14 @@ def _from_fetching(data: bytes) -> None:
 
 
 def _manifest(data: bytes) -> None:
-    """Its digest is right: whoever makes one up can see to that."""
+    """Decode with the correct digest, because a malicious peer can compute it too."""
     found = manifest.decode(data, hashlib.sha256(data).hexdigest())
     assert all(0 < found.length(index) <= found.chunk_bytes for index in range(found.count))
     assert PieceLayout(found).piece_bytes <= 1 << 20
 
 
 def _bitmap(data: bytes) -> None:
-    assert all(0 <= one < _PIECES for one in Bitmap.decode(data, _PIECES))
+    assert all(0 <= index < _PIECES for index in Bitmap.decode(data, _PIECES))
 
 
 def _patch(data: bytes) -> None:
@@ -73,8 +73,8 @@ def _image() -> Manifest:
 
 
 @cache
-def _doors() -> tuple[tuple[tuple[bytes, ...], Callable[[bytes], None]], ...]:
-    """Valid samples, and what reads them."""
+def _decoders() -> tuple[tuple[tuple[bytes, ...], Callable[[bytes], None]], ...]:
+    """Return pairs of valid samples and their decoder."""
     serving = (
         m.ManifestPart("ab" * 32, 100),
         m.PieceData(3, 5, (1, 2)),

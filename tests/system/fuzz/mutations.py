@@ -1,4 +1,4 @@
-"""Changing valid input into input that is nearly valid: the kind that reaches deep."""
+"""Mutates valid input into almost valid input, which gets past the first checks."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ _DEPTHS = (1, 10, 100, 900)  # json.dumps recurses; deep_text goes deeper
 
 
 def bytes_mutated(rng: random.Random, data: bytes, other: bytes) -> bytes:
-    """Some of: bits flipped, a piece cut out, repeated, or taken over from `other`."""
+    """Flip bits, and delete, repeat or insert bytes, some of which come from `other`."""
     changed = bytearray(data)
     for _ in range(rng.choice((1, 1, 2, 8))):
         at = rng.randrange(len(changed) + 1)
@@ -34,7 +34,7 @@ def bytes_mutated(rng: random.Random, data: bytes, other: bytes) -> bytes:
 
 
 def json_mutated(rng: random.Random, data: bytes, other: bytes) -> bytes:
-    """A JSON text with one or two of its values, names or bytes made hostile."""
+    """Replace up to two values, keys or bytes of a JSON text with hostile data."""
     if rng.random() < 0.2:
         return bytes_mutated(rng, data, other)
     tree = json.loads(data)

@@ -1,4 +1,4 @@
-"""Running many inputs and watching the process while they run."""
+"""Runs many inputs and monitors the memory of the process."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ _WEIGHTS = [_MIX[name] for name in TARGETS]
 
 @dataclass(frozen=True, kw_only=True)
 class Report:
-    """What a run came to; `grown_mib` is the resident memory gained after the first tenth."""
+    """The result of a run. `grown_mib` is the growth of resident memory after the first tenth."""
 
     count: int
     seconds: float
@@ -40,9 +40,9 @@ class Report:
 
 
 def input_of(seed: int, number: int, target: str = "") -> tuple[str, bool]:
-    """Run one input: its target's name, and whether it was accepted. Raises what it found.
+    """Run one input. Return its target's name and whether it was accepted, or raise its finding.
 
-    :param target: the target to run; empty: one that is drawn.
+    :param target: the target to run. If empty, a target is chosen at random.
     """
     rng = random.Random(f"{seed}/{number}")
     name = target or rng.choices(list(TARGETS), weights=_WEIGHTS)[0]
@@ -56,8 +56,8 @@ def fuzz(
     target: str = "",
     progress: Callable[[int, int], None] = lambda _done, _count: None,
 ) -> Report:
-    """Run `count` inputs, all of one target where it is named; ends after FINDINGS_MAX findings."""
-    again = f"--target {target} " if target else ""
+    """Run `count` inputs, optionally of one target. Stop after FINDINGS_MAX findings."""
+    target_flag = f"--target {target} " if target else ""
     accepted = Counter(dict.fromkeys(TARGETS, 0))
     refused = Counter(dict.fromkeys(TARGETS, 0))
     findings: list[str] = []
@@ -70,13 +70,13 @@ def fuzz(
         if number == count // 10:
             warm = _resident_mib()
         try:
-            name, taken = input_of(seed, number, target)
+            name, was_accepted = input_of(seed, number, target)
         except Exception:
-            findings.append(f"{again}--seed {seed} --only {number}: {_last_lines()}")
+            findings.append(f"{target_flag}--seed {seed} --only {number}: {_last_lines()}")
             if len(findings) == FINDINGS_MAX:
                 break
         else:
-            (accepted if taken else refused)[name] += 1
+            (accepted if was_accepted else refused)[name] += 1
         done = number + 1
     return Report(
         count=done,

@@ -1,7 +1,7 @@
-"""What is fuzzed, and what must hold of each input whatever it is.
+"""The fuzz targets, and the properties that must hold for every input.
 
-A target is called with a random generator, makes one input of it, and says whether the input was
-accepted. It raises Finding, or lets through whatever the product raised: both are findings.
+A target builds one input from a random generator and returns whether the input was accepted. Any
+exception, whether `Finding` or an exception from the product, is a finding.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ _SHA256 = "ab" * 32
 
 
 class Finding(AssertionError):
-    """Something does not hold of an input."""
+    """An input violates a property."""
 
 
 def converter(rng: random.Random) -> bool:
@@ -82,7 +82,7 @@ def converter(rng: random.Random) -> bool:
     # NaN is not equal to itself: the bytes are compared, not the values.
     again = convert.encode(value)
     if convert.encode(convert.decode(cls, again)) != again:
-        raise Finding(f"{cls.__name__} does not survive the way through protobuf: {value!r:.500}")
+        raise Finding(f"{cls.__name__} does not round-trip through protobuf: {value!r:.500}")
     _validate(cls, value)
     return True
 
@@ -110,16 +110,16 @@ def body(rng: random.Random) -> bool:
         raise Finding(f"no digest of {value!r:.500}")
     again = decode_request(row.request, msgspec.json.encode(value))
     if msgspec.json.encode(again) != msgspec.json.encode(value):
-        raise Finding(f"{row.key} does not survive the way through JSON: {value!r:.500}")
+        raise Finding(f"{row.key} does not round-trip through JSON: {value!r:.500}")
     return True
 
 
 def frames(rng: random.Random) -> bool:
-    """Mutated calls as a QUIC stream brings them, in pieces of any size."""
+    """Feed mutated QUIC calls to the frame parser, in pieces of any size."""
     data = bytes_mutated(rng, _quic_call(rng.randrange(6)), _quic_call(rng.randrange(6)))
     if rng.random() < 0.1:
         data = bytes((framing.VERSION,)) + rng.randbytes(rng.choice((0, 5, 64)))
-    reader, size, came = (
+    reader, size, frame_count = (
         framing.FrameParser(FRAME_BYTES_MAX, versioned=True),
         rng.choice((7, 60, 999)),
         0,
@@ -128,7 +128,7 @@ def frames(rng: random.Random) -> bool:
         for at in range(0, len(data), size):
             reader.feed(data[at : at + size])
             while frame := reader.next_frame():
-                came += 1
+                frame_count += 1
                 if frame[0] == framing.FrameKind.HEAD:
                     framing.decode_head(frame[1])
                 elif frame[0] == framing.FrameKind.ERROR:
@@ -138,70 +138,73 @@ def frames(rng: random.Random) -> bool:
     except BlixardError as error:
         _check_error(error, error.code)
         return False
-    return came > 0
+    return frame_count > 0
 
 
 def seed(rng: random.Random) -> bool:
-    """Valid, hostile specs into the cloud-init seed, read back from the ISO image."""
-    wanted = _domain(rng).seed
-    assert wanted is not None
-    image = build_seed(wanted)
+    """Build a cloud-init seed from a valid but hostile spec, and read it back from the ISO."""
+    expected = _domain(rng).seed
+    assert expected is not None
+    image = build_seed(expected)
     meta = json.loads(_file(image, "meta-data"))
-    if meta != {"instance-id": wanted.instance_id, "local-hostname": wanted.hostname}:
+    if meta != {"instance-id": expected.instance_id, "local-hostname": expected.hostname}:
         raise Finding(f"meta-data became {meta}")
-    if _file(image, "user-data") != wanted.user_data.encode():
-        raise Finding(f"user-data became something else: {wanted.user_data!r:.500}")
-    if wanted.network_config and _file(image, "network-config") != wanted.network_config.encode():
-        raise Finding(f"network-config became something else: {wanted.network_config!r:.500}")
+    if _file(image, "user-data") != expected.user_data.encode():
+        raise Finding(f"user-data became something else: {expected.user_data!r:.500}")
+    if (
+        expected.network_config
+        and _file(image, "network-config") != expected.network_config.encode()
+    ):
+        raise Finding(f"network-config became something else: {expected.network_config!r:.500}")
     return True
 
 
 def xml(rng: random.Random) -> bool:
-    """Valid, hostile specs and paths into the domain's XML, held against libvirt's schema."""
-    wanted = _domain(rng)
+    """Build domain XML from valid but hostile specs and paths, and check libvirt's schema."""
+    expected = _domain(rng)
     accelerator, cache_mode = rng.choice(list(Accelerator)), rng.choice(list(CacheMode))
-    text = domain_xml(wanted, accelerator, cache_mode, owner="node-1")
+    text = domain_xml(expected, accelerator, cache_mode, owner="node-1")
     tree = etree.fromstring(text)
     schema = _schema()
     if not schema.validate(tree):
         raise Finding(f"libvirt's schema refuses it: {schema.error_log}\n{text}")
     counted = (len(tree.findall("devices/disk")), len(tree.findall("devices/interface")))
-    if counted != (3 + len(wanted.disks), len(wanted.nics)):
+    if counted != (3 + len(expected.disks), len(expected.nics)):
         raise Finding(f"a value became an element: {counted} disks and cards\n{text}")
     found = [node.get("file") for node in tree.iterfind("devices/disk/source")]
-    own = [wanted.overlay.path, wanted.seed.path if wanted.seed else None]
-    own += [disk.path for disk in wanted.disks]
-    if found != own + ([wanted.cdrom.path] if wanted.cdrom else []):
+    own = [expected.overlay.path, expected.seed.path if expected.seed else None]
+    own += [disk.path for disk in expected.disks]
+    if found != own + ([expected.cdrom.path] if expected.cdrom else []):
         raise Finding(f"the paths became {found}")
     read = read_definition(text)
     if read is None or (read.uuid, read.name, read.directory) != (
-        wanted.uuid,
-        wanted.name,
-        wanted.directory,
+        expected.uuid,
+        expected.name,
+        expected.directory,
     ):
         raise Finding(f"read back as {read}")
     return True
 
 
 def agent(rng: random.Random) -> bool:
-    """What a guest's agent answers, and the addresses that it tells."""
-    reply, cls = rng.choice(_AGENT_ANSWERS)
-    data = json_mutated(rng, reply, rng.choice(_AGENT_ANSWERS)[0])
+    """Parse mutated guest agent replies and addresses."""
+    reply, cls = rng.choice(_AGENT_REPLIES)
+    data = json_mutated(rng, reply, rng.choice(_AGENT_REPLIES)[0])
     text = (data if rng.random() < 0.95 else deep_text(rng)).decode(errors="replace")
-    told = valid_addresses([rng.choice(TEXTS), text[:40], "192.0.2.1"])
-    if not told or len(told) > ADDRESSES_MAX:
-        raise Finding(f"of {text[:40]!r} came the addresses {told}")
+    addresses = valid_addresses([rng.choice(TEXTS), text[:40], "192.0.2.1"])
+    if not addresses or len(addresses) > ADDRESSES_MAX:
+        raise Finding(f"{text[:40]!r} gave the addresses {addresses}")
     try:
         value = parse_reply("web1", "guest-exec", text, cls)
     except BlixardError as error:
         _check_error(error, Code.FAILED_PRECONDITION)
         return False
     if not isinstance(value, cls):
-        raise Finding(f"{value!r} is no {cls.__name__}")
+        raise Finding(f"{value!r} is not a {cls.__name__}")
     return True
 
 
-_AGENT_ANSWERS: tuple[tuple[bytes, type], ...] = (
+_AGENT_REPLIES: tuple[tuple[bytes, type], ...] = (
     (b'{"return": {"pid": 7}}', ExecReply),
     (b'{"return": {"exited": true, "exitcode": 1, "out-data": "QQ=="}}', ExecStatusReply),
     (b'{"return": {"count": 1, "buf-b64": "QQ==", "eof": true}}', FileReadReply),
@@ -222,7 +225,7 @@ TARGETS: dict[str, Callable[[random.Random], bool]] = {
 
 
 def _validate(cls: type[Value], value: Any) -> bool:
-    """The pipeline's syntax check: it passes or refuses, for any value that a wire lets in."""
+    """Run request validation, which must accept or reject any value that a transport decodes."""
     if cls not in _requests():
         return True
     try:
@@ -236,7 +239,7 @@ def _validate(cls: type[Value], value: Any) -> bool:
 
 
 def _check_error(error: BlixardError, code: Code) -> None:
-    """A refusal is the caller's fault, is short, and crosses every wire."""
+    """Check that an error has the expected code, is short, and survives every transport."""
     if error.code is not code:
         raise Finding(f"{error.code.value} instead of {code.value}: {error}") from error
     encoded = encode_error(error)
@@ -295,7 +298,7 @@ def _schema() -> Any:
 
 @cache
 def _messages() -> tuple[type[Value], ...]:
-    """Each request and reply once, in the table's order: a seed must mean the same everywhere."""
+    """Return each request and reply type once, in a fixed order so that seeds are reproducible."""
     both = [cls for row in METHODS for cls in (row.request, row.reply)]
     return tuple(dict.fromkeys(both))
 
@@ -315,10 +318,10 @@ def _quic_call(number: int) -> bytes:
     row = METHODS[number]
     head = framing.Head(row.key, "id", number / 2 or None, "fuzz", "Bearer blx_x", 1, b"\x90")
     error = BlixardError(Code.CONFLICT, "taken", field="name", retry_after=number)
-    asked = _protobuf(row.request, 1)
+    request = _protobuf(row.request, 1)
     return (
-        framing.encode_opening(head, asked)
-        + framing.encode_message(asked)
+        framing.encode_opening(head, request)
+        + framing.encode_message(request)
         + framing.encode_error(error)
     )
 
@@ -329,7 +332,7 @@ def _json(cls: type[Value], number: int) -> bytes:
 
 
 def _valid(cls: type[Value], number: int) -> Value:
-    """The value with nothing in it, ones that are acceptable, and one with everything set."""
+    """Return an empty value for 0, a fully populated value for 1, and otherwise a valid value."""
     if number == 0:
         return cls()
     if number == 1:
@@ -346,6 +349,6 @@ def _valid(cls: type[Value], number: int) -> Value:
         "role": Role.VIEWER,
         "conditions": (requests.WaitCondition.RUNNING,),
     }
-    # An `id` may be a number too, and a `role` a member's.
+    # In some messages `id` is a number and `role` is a Raft role.
     types = {name: type(getattr(sample(cls), name)) for name in cls.__struct_fields__}
     return cls(**{name: value for name, value in good.items() if types.get(name) is type(value)})

@@ -1,4 +1,4 @@
-"""A sample of the fuzzing, and that it can find something."""
+"""Runs a sample of the fuzzer, and checks that it finds planted bugs."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ pytest.importorskip("lxml.etree")
 from blixard.model.base import Value
 from blixard.model.errors import invalid
 from tests.system.fuzz import targets
-from tests.system.fuzz.__main__ import main, text
+from tests.system.fuzz.__main__ import format_report, main
 from tests.system.fuzz.run import fuzz
 from tests.system.fuzz.targets import SCHEMA
 
@@ -25,19 +25,19 @@ def _schema() -> None:
 
 
 @pytest.mark.slow
-def test_a_sample_finds_nothing(pytestconfig: pytest.Config) -> None:
+def test_random_sample_has_no_findings(pytestconfig: pytest.Config) -> None:
     seed = pytestconfig.getoption("--seed") or random.SystemRandom().randrange(2**32)
     report = fuzz(SAMPLE, seed)
-    assert not report.findings, text(report)
-    assert not report.grew, text(report)
-    # Input that is always refused, or always accepted, tests half of it.
+    assert not report.findings, format_report(report)
+    assert not report.grew, format_report(report)
+    # Each target must exercise both acceptance and rejection.
     for name in ("converter", "body", "agent", "frames", "http2"):
-        assert report.accepted[name] > SAMPLE / 100, text(report)
-        assert report.refused[name] > SAMPLE / 100, text(report)
-    assert report.accepted["seed"] + report.accepted["xml"] > SAMPLE / 30, text(report)
+        assert report.accepted[name] > SAMPLE / 100, format_report(report)
+        assert report.refused[name] > SAMPLE / 100, format_report(report)
+    assert report.accepted["seed"] + report.accepted["xml"] > SAMPLE / 30, format_report(report)
 
 
-def test_a_defect_is_found_and_can_be_repeated(
+def test_planted_bug_is_found_and_reproducible(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def broken(cls: type[Value], data: bytes) -> Value:
@@ -54,15 +54,15 @@ def test_a_defect_is_found_and_can_be_repeated(
     assert f"--only {number}" in capsys.readouterr().out
 
 
-def test_an_error_that_repeats_what_was_sent_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    def loud(cls: type[Value], data: bytes) -> Value:
+def test_oversized_error_message_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    def echoing(cls: type[Value], data: bytes) -> Value:
         raise invalid("name", repr(bytes(10_000)))
 
-    monkeypatch.setattr(targets, "decode_request", loud)
+    monkeypatch.setattr(targets, "decode_request", echoing)
     assert "an error of" in fuzz(200, 1).findings[0]
 
 
-def test_xml_that_a_value_broke_out_of_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_xml_injection_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
     real = targets.domain_xml
     monkeypatch.setattr(
         targets, "domain_xml", lambda *a, **k: real(*a, **k).replace("virtio", "<x/>")
@@ -71,6 +71,6 @@ def test_xml_that_a_value_broke_out_of_is_found(monkeypatch: pytest.MonkeyPatch)
 
 
 def test_the_same_seed_gives_the_same_inputs() -> None:
-    one, other = fuzz(500, 5), fuzz(500, 5)
-    assert (one.accepted, one.refused) == (other.accepted, other.refused)
-    assert fuzz(500, 6).accepted != one.accepted
+    first, second = fuzz(500, 5), fuzz(500, 5)
+    assert (first.accepted, first.refused) == (second.accepted, second.refused)
+    assert fuzz(500, 6).accepted != first.accepted

@@ -1,4 +1,4 @@
-"""Hostile values: text that breaks parsers, and VM specs that are valid all the same."""
+"""Hostile values: text that breaks parsers, and VM specs that are hostile but valid."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ TEXTS = (
     "#cloud-config\n",
     "---\n- *a\n",
 )
-"""Text that somebody will send, some of it lone surrogates, which UTF-8 cannot hold."""
+"""Hostile text. It includes lone surrogates, which UTF-8 cannot encode."""
 
 NUMBERS = (0, -1, 1, 2**31 - 1, 2**31, 2**32, 2**53 + 1, 2**63, 2**64, -(2**63) - 1, 10**400)
 
@@ -92,13 +92,13 @@ def _component(rng: random.Random) -> str:
 
 
 def _disk(rng: random.Random, at: int) -> DiskSpec:
-    name = f"{at:x}{label(rng, 62)}"  # each begins in its own way, as the guest tells them apart
+    name = f"{at:x}{label(rng, 62)}"  # a unique prefix, which the guest relies on
     size = rng.choice((0, 1, 64 * MIB))
     return DiskSpec(volume=name, size_mib=size, read_only=rng.random() < 0.5)
 
 
 def _mac(rng: random.Random, at: int) -> str:
-    # Even: unicast. Not fe, which libvirt keeps for the host's end; so never all zeros either.
+    # An even first byte means unicast. It excludes 00, and fe, which libvirt reserves for the host.
     return bytes((rng.randrange(2, 0xFE, 2), *rng.randbytes(4), at)).hex(":")
 
 

@@ -1,11 +1,11 @@
-"""Real daemons under kill -9, SIGSTOP, partitions and restarts: is what clients see linearizable?
+"""Checks that clients see a linearizable history under SIGKILL, SIGSTOP, partitions and restarts.
 
     python -m tests.system.linearizable --rounds 50
     python -m tests.system.linearizable --seed 7 --members 5 --seconds 20
 
-One line a round: its seed and the verdict. The history of a violation is kept in a file. Exit
-codes: 0 all rounds are linearizable, 1 one is not. A seed repeats the faults and the calls, not
-the moments at which they meet.
+Prints the seed and verdict of each round, and saves the history of a violation to a file. The exit
+code is 1 if a round is not linearizable, otherwise 0. A seed reproduces the faults and calls, but
+not their timing.
 """
 
 from __future__ import annotations
@@ -24,43 +24,43 @@ from tests.support.clusters.daemons import Cluster
 from tests.support.clusters.faultable import FaultableCluster
 from tests.support.programs.daemon import scratch_directory
 from tests.system.linearizable.objects import Calls, EngineCluster
-from tests.system.linearizable.rounds import Verdict, play
+from tests.system.linearizable.rounds import Verdict, run_round
 from tests.system.linearizable.vms import Vms, prepare
-from tests.system.linearizable.workload import Subject
+from tests.system.linearizable.workload import Workload
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run the command; the exit code."""
+    """Run the command and return the exit code."""
     options = _parser().parse_args(arguments)
     return asyncio.run(_rounds(options))
 
 
 async def _rounds(options: argparse.Namespace) -> int:
     first = random.SystemRandom().randrange(2**32) if options.seed is None else options.seed
-    say = (lambda line: print(f"    {line}", flush=True)) if options.verbose else _nothing
+    log_fault = (lambda line: print(f"    {line}", flush=True)) if options.verbose else _ignore
     violations = 0
     async with AsyncExitStack() as stack:
         root = stack.enter_context(scratch_directory())
-        subject: Callable[[Sequence[str]], Subject]
+        workload: Callable[[Sequence[str]], Workload]
         cluster: FaultableCluster
         if options.engine:
             engines = await stack.enter_async_context(EngineCluster(root, size=options.members))
-            cluster, subject = engines, partial(Calls, engines.addresses)
+            cluster, workload = engines, partial(Calls, engines.addresses)
         else:
             daemons = await stack.enter_async_context(Cluster(root, size=options.members))
             await prepare(daemons, root)
-            cluster, subject = daemons, partial(Vms, daemons.endpoints)
+            cluster, workload = daemons, partial(Vms, daemons.endpoints)
         for seed in range(first, first + options.rounds):
-            verdict = await play(cluster, subject, seed, options.seconds, say=say)
+            verdict = await run_round(cluster, workload, seed, options.seconds, log_fault=log_fault)
             print(verdict, flush=True)
-            if verdict.wrong:
+            if verdict.violations:
                 violations += 1
-                print(f"  its history is in {keep(verdict)}", flush=True)
+                print(f"  its history is in {save_history(verdict)}", flush=True)
     return 1 if violations else 0
 
 
-def keep(verdict: Verdict) -> Path:
-    """Write down what led to a violation."""
+def save_history(verdict: Verdict) -> Path:
+    """Save the history of a violation to a file and return its path."""
     with tempfile.NamedTemporaryFile(
         "w", prefix=f"history-{verdict.seed}-", suffix=".txt", delete=False
     ) as file:
@@ -68,7 +68,7 @@ def keep(verdict: Verdict) -> Path:
     return Path(file.name)
 
 
-def _nothing(line: str) -> None:
+def _ignore(line: str) -> None:
     pass
 
 
@@ -77,14 +77,16 @@ def _parser() -> argparse.ArgumentParser:
         prog="python -m tests.system.linearizable", description=__doc__
     )
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
-    parser.add_argument("--rounds", type=int, default=1, help="how many (default: 1)")
-    parser.add_argument("--seed", type=int, help="of the first round (default: drawn)")
-    parser.add_argument("--members", type=int, default=3, help="of the cluster (default: 3)")
-    parser.add_argument("--seconds", type=float, default=12, help="of faults a round (default: 12)")
+    parser.add_argument("--rounds", type=int, default=1, help="number of rounds (default: 1)")
+    parser.add_argument("--seed", type=int, help="seed of the first round (default: random)")
+    parser.add_argument("--members", type=int, default=3, help="cluster size (default: 3)")
     parser.add_argument(
-        "--engine", action="store_true", help="registers over the bare engine, without daemons"
+        "--seconds", type=float, default=12, help="duration of a round (default: 12)"
     )
-    parser.add_argument("--verbose", action="store_true", help="name each fault as it happens")
+    parser.add_argument(
+        "--engine", action="store_true", help="test registers on the Raft engine, without daemons"
+    )
+    parser.add_argument("--verbose", action="store_true", help="print each fault as it happens")
     return parser
 
 

@@ -1,4 +1,4 @@
-"""Clients that work on the same objects through different members, and note what they are told."""
+"""Clients that use the same objects through different members and record the responses."""
 
 from __future__ import annotations
 
@@ -12,40 +12,40 @@ from itertools import cycle
 from blixard.client.caller import draw_request_id
 from tests.support.consistency.linearizability import UNKNOWN, Model, Operation, Unknown
 from tests.support.consistency.models import Refusal
-from tests.system.linearizable.workload import Subject
+from tests.system.linearizable.workload import Workload
 
-PATIENCE_SECONDS = 180
+TIMEOUT_SECONDS = 180
 _PACE_SECONDS = 0.03
 
-REPEATED = 0.2
-"""How often a client asks again, under the same id, for what was answered already."""
+REPEAT_PROBABILITY = 0.2
+"""The probability that a client repeats a completed request with the same ID."""
 
 
 @dataclass
 class History:
-    """What all clients were told, on one clock.
+    """The responses of all clients, timed by one clock.
 
-    `contradictions`: requests that were answered twice, and not alike.
+    `contradictions` lists the requests that got two different responses.
     """
 
     operations: list[Operation] = field(default_factory=list)
     contradictions: list[str] = field(default_factory=list)
 
     def add(self, client: str, key: str, call: Hashable, answer: Hashable, begun: int) -> None:
-        """Note the end of a call."""
+        """Record a call that has just ended."""
         ended = time.monotonic_ns()
         self.operations.append(
             Operation(client=client, key=key, call=call, answer=answer, begun=begun, ended=ended)
         )
 
     def __str__(self) -> str:
-        """A line for each call, as they began."""
-        by_begin = sorted(self.operations, key=lambda one: one.begun)
+        """Return one line per call, ordered by start time."""
+        by_begin = sorted(self.operations, key=lambda op: op.begun)
         first = by_begin[0].begun if by_begin else 0
         return "".join(
-            f"{(one.begun - first) / 1e6:10.3f} {(one.ended - first) / 1e6:10.3f} ms  "
-            f"{one.client:<10} {one.key:<8} {one.call} -> {_text(one.answer)}\n"
-            for one in by_begin
+            f"{(op.begun - first) / 1e6:10.3f} {(op.ended - first) / 1e6:10.3f} ms  "
+            f"{op.client:<10} {op.key:<8} {op.call} -> {_text(op.answer)}\n"
+            for op in by_begin
         )
 
 
@@ -54,16 +54,16 @@ def _text(answer: Hashable) -> str:
 
 
 class Client:
-    """One client of one member, which asks the others when that one does not answer.
+    """A client of one member, which falls back to the other members.
 
-    :param members: all, its own first.
-    :param runs: whether a member runs, if only frozen or cut off.
+    :param members: all members, starting with the client's own.
+    :param runs: returns whether a member's process exists, even if frozen or partitioned.
     """
 
     def __init__(
         self,
         name: str,
-        subject: Subject,
+        workload: Workload,
         members: Sequence[str],
         *,
         runs: Callable[[str], bool],
@@ -72,7 +72,7 @@ class Client:
         history: History,
     ) -> None:
         self._name = name
-        self._subject = subject
+        self._workload = workload
         self._members = members
         self._runs = runs
         self._only_reads = only_reads
@@ -82,71 +82,72 @@ class Client:
 
     @property
     def model(self) -> Model:
-        """What its objects do."""
-        return self._subject.model
+        """The sequential model of the objects."""
+        return self._workload.model
 
     async def work(self, ending: asyncio.Event) -> None:
-        """Make one call after the other, until it is to end."""
+        """Make calls sequentially until `ending` is set."""
         while not ending.is_set():
             self._serial += 1
-            key = self._rng.choice(self._subject.keys)
-            call = self._subject.draw(self._rng, key, f"{self._name}-{self._serial}")
-            if self._subject.model.reads(call, UNKNOWN):
+            key = self._rng.choice(self._workload.keys)
+            call = self._workload.random_call(self._rng, key, f"{self._name}-{self._serial}")
+            if self._workload.model.reads(call, UNKNOWN):
                 await self._read(key, call)
             elif not self._only_reads:
                 await self._change(key, call, ending)
             await asyncio.sleep(self._rng.random() * 2 * _PACE_SECONDS)  # sets the load
 
-    async def look(self) -> None:
-        """Read every object from the client's own member, which runs and is not cut off."""
-        async with asyncio.timeout(PATIENCE_SECONDS):
-            for key in self._subject.keys:
-                while not await self._read(key, self._subject.look()):
+    async def read_all(self) -> None:
+        """Read every object from the client's own member, which must be healthy."""
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            for key in self._workload.keys:
+                while not await self._read(key, self._workload.read_all()):
                     await asyncio.sleep(_PACE_SECONDS)
 
     async def close(self) -> None:
         """Close the connections."""
-        await self._subject.close()
+        await self._workload.close()
 
     async def _read(self, key: str, call: Hashable) -> bool:
-        """One attempt, at its own member. Without an answer there is nothing to note."""
+        """Try one read on the client's own member. An unanswered read is not recorded."""
         begun = time.monotonic_ns()
-        answer = await self._subject.attempt(self._members[0], key, call, "")
+        answer = await self._workload.attempt(self._members[0], key, call, "")
         if answer is not UNKNOWN:
             self._history.add(self._name, key, call, answer, begun)
         return answer is not UNKNOWN
 
     async def _change(self, key: str, call: Hashable, ending: asyncio.Event) -> None:
-        """Make a call under one request id until it is answered, or the round ends.
+        """Retry a call with one request ID until it is answered or the round ends.
 
-        A refusal leaves no trace: an earlier attempt without an answer can still be carried out,
-        and so is a call of its own.
+        The cluster does not record rejections. An earlier unanswered attempt can therefore still be
+        applied, and is recorded as a separate call.
         """
         request_id, answer = draw_request_id(), UNKNOWN
         first = begun = time.monotonic_ns()
-        asked = 0
+        attempts = 0
         for member in cycle(self._members):
             if self._runs(member):
                 begun = time.monotonic_ns()
-                asked += 1
-                answer = await self._subject.attempt(member, key, call, request_id)
-            if answer is not UNKNOWN or (asked and ending.is_set()):
+                attempts += 1
+                answer = await self._workload.attempt(member, key, call, request_id)
+            if answer is not UNKNOWN or (attempts and ending.is_set()):
                 break
             await asyncio.sleep(_PACE_SECONDS)
-        if isinstance(answer, Refusal) and asked > 1:
+        if isinstance(answer, Refusal) and attempts > 1:
             self._history.add(self._name, key, call, UNKNOWN, first)
             first = begun
         self._history.add(self._name, key, call, answer, first)
-        done = not isinstance(answer, Refusal | Unknown) and self._subject.repeatable(call)
-        if done and self._rng.random() < REPEATED:
+        done = not isinstance(answer, Refusal | Unknown) and self._workload.repeatable(call)
+        if done and self._rng.random() < REPEAT_PROBABILITY:
             await self._repeat(key, call, request_id, answer)
 
     async def _repeat(self, key: str, call: Hashable, request_id: str, answer: Hashable) -> None:
-        """Ask a member again: the answer is the same, and if it did more, others will see."""
+        """Repeat a request. The response must be the same, and later calls expose any second
+        effect.
+        """
         member = self._rng.choice(self._members)
-        again = await self._subject.attempt(member, key, call, request_id)
+        again = await self._workload.attempt(member, key, call, request_id)
         if again not in (answer, UNKNOWN):
             self._history.contradictions.append(
-                f"{self._name} asked {key} for {call} ({request_id}) and was told {answer}, "
-                f"then {again}"
+                f"{self._name} asked {key} for {call} ({request_id}) and got {answer}, then {again}"
             )

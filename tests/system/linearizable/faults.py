@@ -1,4 +1,4 @@
-"""What goes wrong in a round, drawn from its seed."""
+"""The faults of a round, chosen from its seed."""
 
 from __future__ import annotations
 
@@ -10,40 +10,40 @@ from tests.support.clusters.faultable import FaultableCluster
 
 Fault = Callable[[FaultableCluster, random.Random], Awaitable[str]]
 
-SHORTEST, LONGEST = 0.2, 3.0
-"""Seconds between two faults: some are over before anybody has noticed, some cost the lead."""
+INTERVAL_MIN, INTERVAL_MAX = 0.2, 3.0
+"""Seconds between faults. Short faults go unnoticed, and long faults cause an election."""
 
-TWICE = 0.3
-"""How often a second fault comes before the first one is repaired."""
+SECOND_FAULT_PROBABILITY = 0.3
+"""The probability of a second fault before the first fault is repaired."""
 
 
 async def kill(cluster: FaultableCluster, rng: random.Random) -> str:
-    """kill -9 of one member."""
+    """SIGKILL one member."""
     name = rng.choice(cluster.names)
     await cluster.kill(name)
     return f"kill {name}"
 
 
 async def kill_leader(cluster: FaultableCluster, rng: random.Random) -> str:
-    """kill -9 of the one that matters most."""
+    """SIGKILL the leader."""
     return await _to_leader(cluster, "kill", cluster.kill)
 
 
 async def kill_all(cluster: FaultableCluster, rng: random.Random) -> str:
-    """As when the power fails, but that what was written stays."""
+    """SIGKILL all members. Unlike in a power loss, unsynced writes survive."""
     await asyncio.gather(*map(cluster.kill, cluster.names))
     return "kill all"
 
 
 async def freeze(cluster: FaultableCluster, rng: random.Random) -> str:
-    """SIGSTOP: the member wakes up later, and takes it for no time at all."""
+    """SIGSTOP one member, which does not notice the pause when it resumes."""
     name = rng.choice(cluster.names)
     cluster.freeze(name)
     return f"freeze {name}"
 
 
 async def freeze_leader(cluster: FaultableCluster, rng: random.Random) -> str:
-    """The one that believes to lead when it wakes up."""
+    """SIGSTOP the leader, which still considers itself the leader when it resumes."""
 
     async def stop(name: str) -> None:
         cluster.freeze(name)
@@ -52,14 +52,14 @@ async def freeze_leader(cluster: FaultableCluster, rng: random.Random) -> str:
 
 
 async def isolate(cluster: FaultableCluster, rng: random.Random) -> str:
-    """One member against the rest."""
+    """Partition one member from the others."""
     name = rng.choice(cluster.names)
     cluster.network.split([name], [other for other in cluster.names if other != name])
     return f"isolate {name}"
 
 
 async def isolate_leader(cluster: FaultableCluster, rng: random.Random) -> str:
-    """It goes on believing to lead for a while, and clients still reach it."""
+    """Partition the leader from the other members. Clients can still reach it."""
 
     async def cut(name: str) -> None:
         cluster.network.split([name], [other for other in cluster.names if other != name])
@@ -68,14 +68,14 @@ async def isolate_leader(cluster: FaultableCluster, rng: random.Random) -> str:
 
 
 async def cut_one_way(cluster: FaultableCluster, rng: random.Random) -> str:
-    """One member is no longer heard by another one, but hears it."""
+    """Drop the traffic between two members in one direction."""
     sender, receiver = rng.sample(cluster.names, 2)
     cluster.network.cut(sender, receiver)
     return f"cut {sender} -> {receiver}"
 
 
 async def repair(cluster: FaultableCluster, rng: random.Random) -> str:
-    """Everybody runs and hears the others, but nobody waits until they have caught up."""
+    """Clear all faults, without waiting for the members to catch up."""
     await cluster.clear_faults()
     return "repair"
 
@@ -87,22 +87,22 @@ async def _to_leader(
         async with asyncio.timeout(1):
             name = await cluster.leader()
     except TimeoutError:
-        return f"{what} nobody: none leads"
+        return f"{what} skipped: no leader"
     await do(name)
     return f"{what} leader {name}"
 
 
-BREAK: tuple[Fault, ...] = (
+FAULTS: tuple[Fault, ...] = (
     *(kill, kill_leader, kill_all, freeze, freeze_leader),
     *(isolate, isolate_leader, cut_one_way),
 )
 
 
-def drawn(rng: random.Random, alone: bool) -> Iterator[Fault]:
-    """One fault or two at a time, and repair, without end. One member alone has no network."""
-    possible = (kill_all, freeze) if alone else BREAK
+def random_faults(rng: random.Random, single_node: bool) -> Iterator[Fault]:
+    """Endlessly yield one or two faults and then a repair. A single node has no network faults."""
+    possible = (kill_all, freeze) if single_node else FAULTS
     while True:
         yield rng.choice(possible)
-        if rng.random() < TWICE:
+        if rng.random() < SECOND_FAULT_PROBABILITY:
             yield rng.choice(possible)
         yield repair

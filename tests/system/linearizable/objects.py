@@ -1,4 +1,4 @@
-"""Registers and counters over the bare Raft engine, without a daemon around it."""
+"""Registers and counters on the Raft engine, without a daemon."""
 
 from __future__ import annotations
 
@@ -22,10 +22,10 @@ from tests.support.network.partitions import Partitions
 from tests.support.raft.engines import Engines
 from tests.system.linearizable.workload import ATTEMPT_SECONDS
 
-CALL, STANDING = "/tests.Objects/Call", "/tests.Objects/Standing"
-PATIENCE_SECONDS = 120
+CALL, STATUS = "/tests.Objects/Call", "/tests.Objects/Standing"
+TIMEOUT_SECONDS = 120
 OPTIONS = Options(snapshot_entries=200)
-"""So that members who come back are sent snapshots too."""
+"""A low snapshot threshold, so that restarted members also receive snapshots."""
 
 
 class _Command(msgspec.Struct, frozen=True, array_like=True):
@@ -36,7 +36,7 @@ class _Command(msgspec.Struct, frozen=True, array_like=True):
 
 
 class Objects(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
-    """A tests.support.raft.engines.Service: values by key, and the answer to each request."""
+    """A tests.support.raft.engines.Service that stores values by key and each request's result."""
 
     engine: RaftEngine
 
@@ -45,28 +45,28 @@ class Objects(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
         self._answers: dict[str, Any] = {}
         self._handlers = {
             CALL: grpc.unary_unary_rpc_method_handler(self._call),
-            STANDING: grpc.unary_unary_rpc_method_handler(self._standing),
+            STATUS: grpc.unary_unary_rpc_method_handler(self._status),
         }
 
     def apply(self, index: int, payload: bytes) -> object:
         """See StateMachine."""
         command = msgspec.msgpack.decode(payload, type=_Command)
         if command.request_id not in self._answers:
-            self._answers[command.request_id] = self._carry_out(command)
+            self._answers[command.request_id] = self._execute(command)
         return self._answers[command.request_id]
 
-    def _carry_out(self, command: _Command) -> object:
-        held = self._values.get(command.key)
+    def _execute(self, command: _Command) -> object:
+        current = self._values.get(command.key)
         match command.kind, command.arguments:
             case "write", (value,):
                 self._values[command.key] = value
                 return "done"
             case "swap", (old, new):
-                if held == old:
+                if current == old:
                     self._values[command.key] = new
-                return held == old
+                return current == old
             case "add", (amount,):
-                self._values[command.key] = (held or 0) + amount
+                self._values[command.key] = (current or 0) + amount
                 return self._values[command.key]
         raise AssertionError(command)
 
@@ -87,7 +87,7 @@ class Objects(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
         return self._handlers.get(details.method)
 
     async def _call(self, frame: bytes, context: Any) -> bytes:
-        """Carry a command out, or read a value as of now."""
+        """Apply a command, or perform a linearizable read."""
         command = msgspec.msgpack.decode(frame, type=_Command)
         try:
             if command.kind == "read":
@@ -103,17 +103,17 @@ class Objects(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
         await self.engine.read_index()
         return self._values.get(key)
 
-    async def _standing(self, _: bytes, __: Any) -> bytes:
-        """Who leads, and up to where every member is known to have the log."""
-        standing, following = self.engine.status(), self.engine.member_progress()
-        matched = min((one.matched for one in following.values()), default=0)
-        return msgspec.msgpack.encode((standing.leader, standing.commit, matched))
+    async def _status(self, _: bytes, __: Any) -> bytes:
+        """Return the leader, the commit index and the lowest match index."""
+        status, progress = self.engine.status(), self.engine.member_progress()
+        matched = min((item.matched for item in progress.values()), default=0)
+        return msgspec.msgpack.encode((status.leader, status.commit, matched))
 
 
 class Calls:
-    """A Subject.
+    """A `Workload`.
 
-    :param addresses: of the members by name.
+    :param addresses: the address of each member, by name.
     """
 
     model: Model = Register()
@@ -123,26 +123,26 @@ class Calls:
         self._seen: dict[str, State] = {}
         self._channels = {name: _channel(address) for name, address in addresses.items()}
 
-    def draw(self, rng: random.Random, key: str, mark: str) -> Hashable:
-        """See Subject. Every value is written once."""
+    def random_call(self, rng: random.Random, key: str, mark: str) -> Hashable:
+        """See `Workload`. Every written value is unique."""
         value = rng.getrandbits(40)
         calls = (Read(), Write(value), Swap(self._seen.get(key), value), Add(1))
         return rng.choices(calls, weights=(4, 2, 2, 3))[0]
 
-    def look(self) -> Hashable:
-        """See Subject."""
+    def read_all(self) -> Hashable:
+        """See `Workload`."""
         return Read()
 
     def repeatable(self, call: Hashable) -> bool:
-        """See Subject."""
+        """See `Workload`."""
         return True
 
     async def attempt(self, member: str, key: str, call: Hashable, request_id: str) -> Hashable:
-        """See Subject."""
+        """See `Workload`."""
         command = _command(request_id, key, call)
-        ask = self._channels[member].unary_unary(CALL)
+        rpc = self._channels[member].unary_unary(CALL)
         try:
-            reply = await ask(msgspec.msgpack.encode(command), timeout=ATTEMPT_SECONDS)
+            reply = await rpc(msgspec.msgpack.encode(command), timeout=ATTEMPT_SECONDS)
         except grpc.aio.AioRpcError as error:
             lost = (grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.DEADLINE_EXCEEDED)
             assert error.code() in lost, error
@@ -153,7 +153,7 @@ class Calls:
         return answer
 
     async def close(self) -> None:
-        """See Subject."""
+        """See `Workload`."""
         for channel in self._channels.values():
             await channel.close()
 
@@ -170,7 +170,7 @@ def _command(request_id: str, key: str, call: Hashable) -> _Command:
 
 
 def _channel(address: str) -> Any:
-    # A member that is back is found at once.
+    # Reconnect quickly to a restarted member.
     options = (
         ("grpc.use_local_subchannel_pool", 1),
         ("grpc.initial_reconnect_backoff_ms", 100),
@@ -180,9 +180,7 @@ def _channel(address: str) -> Any:
 
 
 class EngineCluster(FaultableCluster):
-    """Engines that a test breaks, as tests.support.clusters.daemons.Cluster; an async context
-    manager.
-    """
+    """A cluster of Raft engine processes with fault injection. Use as an async context manager."""
 
     def __init__(self, root: Path, *, size: int = 3, service: type[Objects] = Objects) -> None:
         super().__init__()
@@ -211,46 +209,48 @@ class EngineCluster(FaultableCluster):
 
     @property
     def addresses(self) -> dict[str, str]:
-        """Where clients reach each member."""
+        """The client address of each member."""
         return {name: self._engines.address(number) for name, number in self._numbers.items()}
 
     def pids(self) -> dict[str, int]:
-        """See Breakable."""
+        """See `FaultableCluster`."""
         running = self._engines.pids
-        return {name: running[one] for name, one in self._numbers.items() if one in running}
+        return {name: running[item] for name, item in self._numbers.items() if item in running}
 
     async def kill_process(self, name: str) -> None:
-        """See Breakable."""
+        """See `FaultableCluster`."""
         await asyncio.to_thread(self._engines.kill, self._numbers[name])
 
     async def start_member(self, name: str) -> None:
-        """See Breakable. Returns at once: clients and `wait_converged` wait until it serves."""
+        """Start a member without waiting. Clients and `wait_converged` wait until it serves."""
         self._engines.start(self._numbers[name])
 
     async def leader(self) -> str:
-        """See Breakable."""
+        """See `FaultableCluster`."""
         while True:
             for name in self.names:
-                leader, _, _ = await self._standing(name)
+                leader, _, _ = await self._status(name)
                 if self._numbers[name] == leader:
                     return name
-            await asyncio.sleep(0.05)  # a member tells when it is asked
+            await asyncio.sleep(0.05)  # the status can only be polled
 
     async def wait_converged(self) -> None:
-        """See Breakable."""
-        async with asyncio.timeout(PATIENCE_SECONDS):
+        """See `FaultableCluster`."""
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             while True:
-                _, commit, matched = await self._standing(await self.leader())
+                _, commit, matched = await self._status(await self.leader())
                 if matched and matched >= commit:
                     return
                 await asyncio.sleep(0.05)
 
-    async def _standing(self, name: str) -> tuple[int, int, int]:
-        """Leader, commit index, and what all members have; zeros where it does not answer."""
+    async def _status(self, name: str) -> tuple[int, int, int]:
+        """Return the leader, commit index and lowest match index, or zeros if there is no
+        response.
+        """
         found = (0, 0, 0)
         if self.is_running(name) and name not in self.frozen:
             async with _channel(self.addresses[name]) as channel:
                 with suppress(grpc.aio.AioRpcError):
-                    reply = await channel.unary_unary(STANDING)(b"", timeout=ATTEMPT_SECONDS)
+                    reply = await channel.unary_unary(STATUS)(b"", timeout=ATTEMPT_SECONDS)
                     found = msgspec.msgpack.decode(reply, type=tuple[int, int, int])
         return found

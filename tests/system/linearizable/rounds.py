@@ -1,4 +1,4 @@
-"""One round: clients at every member, faults meanwhile, and what to make of the answers."""
+"""One round: run clients on every member, inject faults, and check the history."""
 
 from __future__ import annotations
 
@@ -11,58 +11,58 @@ from dataclasses import dataclass
 from tests.support.clusters.faultable import FaultableCluster
 from tests.support.consistency.linearizability import UNKNOWN, check
 from tests.system.linearizable.clients import Client, History
-from tests.system.linearizable.faults import LONGEST, SHORTEST, Fault, drawn
-from tests.system.linearizable.workload import Subject
+from tests.system.linearizable.faults import INTERVAL_MAX, INTERVAL_MIN, Fault, random_faults
+from tests.system.linearizable.workload import Workload
 
 KEYS = 4
 CLIENTS = ("changes", "reads")
-"""Of each member: one waits while its member cannot decide, the other goes on asking it."""
+"""The clients of each member. The reader continues while the writer is blocked without a quorum."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class Verdict:
-    """What one round came to. `faults` are in order; `wrong` is empty where all is well."""
+    """The result of a round. `faults` are in order, and `violations` is empty on success."""
 
     seed: int
     history: History
     faults: tuple[str, ...]
-    wrong: str
+    violations: str
 
     def __str__(self) -> str:
         operations = self.history.operations
-        lost = sum(one.answer is UNKNOWN for one in operations)
-        verdict = f"VIOLATION: {self.wrong}" if self.wrong else "linearizable"
+        lost = sum(op.answer is UNKNOWN for op in operations)
+        verdict = f"VIOLATION: {self.violations}" if self.violations else "linearizable"
         return (
             f"seed {self.seed}: {len(operations)} calls, {lost} without an answer, "
             f"{len(self.faults)} faults: {verdict}"
         )
 
 
-async def play(
+async def run_round(
     cluster: FaultableCluster,
-    subject: Callable[[Sequence[str]], Subject],
+    workload: Callable[[Sequence[str]], Workload],
     seed: int,
     seconds: float,
     *,
     faults: Iterator[Fault] | None = None,
-    say: Callable[[str], None] = lambda line: None,
+    log_fault: Callable[[str], None] = lambda line: None,
 ) -> Verdict:
-    """Play one round on a whole cluster, and leave it whole.
+    """Run one round on a healthy cluster, and leave the cluster healthy.
 
-    The seed decides on faults and calls; when each of them happens is up to the machine.
+    The seed determines the faults and calls, but not their timing.
 
-    :param subject: makes a client's way to the objects of some keys.
-    :param faults: instead of those that the seed draws.
+    :param workload: creates a client's workload for the given keys.
+    :param faults: replaces the faults that the seed would choose.
     """
     rng = random.Random(seed)
-    # Objects of this round alone: what earlier ones left does not matter.
+    # Each round uses new keys, so earlier rounds do not affect it.
     tag = rng.randbytes(4).hex()
     keys = [f"r{tag}-{number}" for number in range(KEYS)]
     history, ending = History(), asyncio.Event()
     clients = [
         Client(
             f"{home}-{kind}",
-            subject(keys),
+            workload(keys),
             [home, *(other for other in cluster.names if other != home)],
             runs=cluster.is_running,
             only_reads=kind == "reads",
@@ -78,19 +78,22 @@ async def play(
             for client in clients:
                 tasks.create_task(client.work(ending))
             until = time.monotonic() + seconds
-            for fault in faults or drawn(rng, alone=len(cluster.names) == 1):
-                await asyncio.sleep(rng.uniform(SHORTEST, LONGEST))  # random instants are the test
+            for fault in faults or random_faults(rng, single_node=len(cluster.names) == 1):
+                # Randomizes the time of the fault.
+                await asyncio.sleep(rng.uniform(INTERVAL_MIN, INTERVAL_MAX))
                 if time.monotonic() > until:
                     break
                 happened.append(await fault(cluster, rng))
-                say(happened[-1])
+                log_fault(happened[-1])
             ending.set()
             await cluster.recover()
         for client in clients[:: len(CLIENTS)]:
-            await client.look()
+            await client.read_all()
     finally:
         for client in clients:
             await client.close()
     violation = await asyncio.to_thread(check, history.operations, clients[0].model)
-    wrong = [*history.contradictions, *([str(violation)] if violation else [])]
-    return Verdict(seed=seed, history=history, faults=tuple(happened), wrong="; ".join(wrong))
+    violations = [*history.contradictions, *([str(violation)] if violation else [])]
+    return Verdict(
+        seed=seed, history=history, faults=tuple(happened), violations="; ".join(violations)
+    )

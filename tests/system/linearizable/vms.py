@@ -1,4 +1,4 @@
-"""VMs in groups, each selected by a label: the API of real daemons."""
+"""A workload on the API of real daemons: groups of VMs, each selected by a label."""
 
 from __future__ import annotations
 
@@ -34,14 +34,14 @@ LABEL = "group"
 
 _NAMES = ("a", "b", "c")
 _METHOD = {method.request: method for method in METHODS}
-_OPEN = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CONFLICT)
-"""After these it is not known whether the call was carried out, or it may be made again."""
+_INCONCLUSIVE = (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.CONFLICT)
+"""After these errors the outcome of the call is unknown, or the call can be retried."""
 
 _REFUSALS = {Code.ALREADY_EXISTS: Refusal.EXISTS, Code.NOT_FOUND: Refusal.NOT_FOUND}
 
 
 async def prepare(cluster: Cluster, scratch: Path) -> None:
-    """Bring the image that every VM is made from."""
+    """Upload the image that every VM uses."""
     disk = scratch / "base.raw"
     disk.write_bytes(bytes(2**20))
     async with AsyncClient(cluster.endpoint(cluster.names[0])) as client:
@@ -49,40 +49,42 @@ async def prepare(cluster: Cluster, scratch: Path) -> None:
 
 
 class Vms:
-    """A Subject.
+    """A `Workload`.
 
-    :param endpoints: of the members by name.
+    :param endpoints: the address of each member, by name.
     """
 
     model: Model = VmGroup()
 
     def __init__(self, endpoints: Mapping[str, str], keys: Sequence[str]) -> None:
         self.keys = keys
-        self._wires = {name: open_wire(parse(at), Credentials()) for name, at in endpoints.items()}
+        self._transports = {
+            name: open_wire(parse(at), Credentials()) for name, at in endpoints.items()
+        }
 
-    def draw(self, rng: random.Random, key: str, mark: str) -> Hashable:
-        """See Subject."""
+    def random_call(self, rng: random.Random, key: str, mark: str) -> Hashable:
+        """See `Workload`."""
         name = f"{key}-{rng.choice(_NAMES)}"
         calls = (Get(name), ListAll(), Create(name, mark), Update(name, mark), Delete(name))
         return rng.choices(calls, weights=(4, 2, 3, 4, 1))[0]
 
-    def look(self) -> Hashable:
-        """See Subject."""
+    def read_all(self) -> Hashable:
+        """See `Workload`."""
         return ListAll()
 
     def repeatable(self, call: Hashable) -> bool:
-        """See Subject. A VM that was being deleted already was not changed: nothing is kept."""
+        """See `Workload`. A delete of a VM that is already being deleted stores no result."""
         return not isinstance(call, Delete)
 
     async def attempt(self, member: str, key: str, call: Hashable, request_id: str) -> Hashable:
-        """See Subject."""
+        """See `Workload`."""
         request = _request(key, call)
         try:
-            reply = await self._wires[member].unary(
+            reply = await self._transports[member].unary(
                 _METHOD[type(request)], request, request_id=request_id, timeout=ATTEMPT_SECONDS
             )
         except BlixardError as error:
-            if error.code in _OPEN:
+            if error.code in _INCONCLUSIVE:
                 return UNKNOWN
             if error.code in _REFUSALS:
                 return _REFUSALS[error.code]
@@ -91,22 +93,22 @@ class Vms:
             raise
         match reply:
             case r.ListVmsReply(vms=vms):
-                return frozenset(map(_seen, vms))
+                return frozenset(map(_view, vms))
             case r.VmReply(vm=vm) if isinstance(request, r.GetVmStatusRequest):
                 assert vm is not None
-                return _seen(vm)
+                return _view(vm)
         return DONE
 
     async def close(self) -> None:
-        """See Subject."""
-        for wire in self._wires.values():
-            await wire.close()
+        """See `Workload`."""
+        for transport in self._transports.values():
+            await transport.close()
 
 
-def _seen(vm: Vm) -> VmView:
+def _view(vm: Vm) -> VmView:
     if vm.status.state is VmState.DELETING:
         return VmView(vm.spec.name, deleting=True)
-    assert vm.spec.labels["mark"] == vm.spec.description, f"half of a change: {vm}"
+    assert vm.spec.labels["mark"] == vm.spec.description, f"partially applied change: {vm}"
     return VmView(vm.spec.name, vm.spec.description, vm.revision)
 
 

@@ -1,4 +1,4 @@
-"""What the clients of a round work on."""
+"""The interface between a round's clients and the objects that they use."""
 
 from __future__ import annotations
 
@@ -9,32 +9,34 @@ from typing import Protocol
 from tests.support.consistency.linearizability import Model
 
 ATTEMPT_SECONDS = 5.0
-"""How long a client waits for one answer before it asks another member."""
+"""How long a client waits for a response before it tries another member."""
 
 
-class Subject(Protocol):
-    """One client's way to the objects of a round, through any member."""
+class Workload(Protocol):
+    """One client's access to the objects of a round, through any member."""
 
     model: Model
-    """What one object does when it does one thing at a time."""
+    """The sequential behaviour of one object."""
 
     keys: Sequence[str]
-    """The objects."""
+    """The keys of the objects."""
 
-    def draw(self, rng: random.Random, key: str, mark: str) -> Hashable:
-        """A call on an object; a change leaves the mark, which no other one does."""
+    def random_call(self, rng: random.Random, key: str, mark: str) -> Hashable:
+        """Return a random call on an object. A write stores the unique `mark`."""
         ...
 
-    def look(self) -> Hashable:
-        """The call that reads all of an object."""
+    def read_all(self) -> Hashable:
+        """Return the call that reads an entire object."""
         ...
 
     def repeatable(self, call: Hashable) -> bool:
-        """Whether it gets the same answer again, under the same request id, once it was done."""
+        """Return whether repeating the completed call with its request ID gives the same
+        response.
+        """
         ...
 
     async def attempt(self, member: str, key: str, call: Hashable, request_id: str) -> Hashable:
-        """Make a call once. UNKNOWN where no answer came, or it says to come again."""
+        """Make a call once. Return UNKNOWN if there is no response or the error is retryable."""
         ...
 
     async def close(self) -> None:

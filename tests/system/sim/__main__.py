@@ -1,11 +1,11 @@
-"""Deterministic simulation: faults drawn from a seed, invariants checked at every step.
+"""Deterministic simulation: faults are chosen from a seed, and invariants are checked at every
+step.
 
-    python -m tests.system.sim --seeds 100                    # whole nodes; the first seed is drawn
-    python -m tests.system.sim --seed 7                       # one seed again
-    python -m tests.system.sim --core --seeds 100             # the core of Raft alone, which is
-    quicker
+    python -m tests.system.sim --seeds 100           # complete nodes, from a random seed
+    python -m tests.system.sim --seed 7              # replay one seed
+    python -m tests.system.sim --core --seeds 100    # only the Raft core, which is faster
 
-A seed replays to the same end. Exit codes: 0 everything held, 1 an invariant was violated.
+A seed always gives the same run. The exit code is 1 if an invariant was violated, otherwise 0.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ from tests.system.sim.nodes import run as node_run
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run the command; the exit code."""
+    """Run the command and return the exit code."""
     options = _parser().parse_args(arguments)
     simulation = core_run if options.core else node_run
     events = options.events or simulation.EVENTS
-    again = (
+    replay_command = (
         "python -m tests.system.sim --core --seed"
         if options.core
         else "python -m tests.system.sim --seed"
@@ -33,29 +33,29 @@ def main(arguments: list[str] | None = None) -> int:
     first = options.seed
     if first is None:
         first = random.SystemRandom().randrange(2**31)
-    gc.freeze()  # after each run its garbage is looked for, and the program is none
+    gc.freeze()  # keeps the program's own objects out of the collection after each run
     outcomes = []
     for seed in range(first, first + options.seeds):
         outcome = simulation.run(seed, events)
         outcomes.append(outcome)
         if outcome.violation or options.seeds == 1 or options.verbose:
-            print(text(outcome), flush=True)
+            print(format_outcome(outcome), flush=True)
     failed = [outcome for outcome in outcomes if outcome.violation]
     print(
-        f"{len(outcomes)} seeds from {first}: {total(outcomes)}, {len(failed)} failed"
-        + "".join(f"\n  {again} {outcome.seed} --events {events}" for outcome in failed)
+        f"{len(outcomes)} seeds from {first}: {format_totals(outcomes)}, {len(failed)} failed"
+        + "".join(f"\n  {replay_command} {outcome.seed} --events {events}" for outcome in failed)
     )
     return 1 if failed else 0
 
 
-def text(outcome: Outcome) -> str:
-    """A run for people."""
+def format_outcome(outcome: Outcome) -> str:
+    """Format the outcome of one run."""
     verdict = f"FAIL {outcome.violation}" if outcome.violation else "held"
-    return f"seed {outcome.seed}: {total([outcome])}: {verdict}"
+    return f"seed {outcome.seed}: {format_totals([outcome])}: {verdict}"
 
 
-def total(outcomes: list[Outcome]) -> str:
-    """What several runs did, and how fast."""
+def format_totals(outcomes: list[Outcome]) -> str:
+    """Format the combined event counts and speed of several runs."""
     events = sum(outcome.events for outcome in outcomes)
     seconds = sum(outcome.seconds for outcome in outcomes)
     committed = sum(outcome.committed for outcome in outcomes)
@@ -69,15 +69,15 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(
         prog="python -m tests.system.sim", description="Simulate a cluster."
     )
-    parser.add_argument("--core", action="store_true", help="the core of Raft alone")
+    parser.add_argument("--core", action="store_true", help="simulate only the Raft core")
     parser.add_argument("--seeds", type=int, default=1, metavar="N", help="runs (default: 1)")
-    parser.add_argument("--seed", type=int, metavar="S", help="the first seed (default: drawn)")
+    parser.add_argument("--seed", type=int, metavar="S", help="the first seed (default: random)")
     parser.add_argument(
         "--events",
         type=int,
-        help=f"of each run (default: {node_run.EVENTS}, of the core {core_run.EVENTS})",
+        help=f"events per run (default: {node_run.EVENTS}, with --core {core_run.EVENTS})",
     )
-    parser.add_argument("--verbose", action="store_true", help="a line for each seed")
+    parser.add_argument("--verbose", action="store_true", help="print a line for each seed")
     return parser
 
 

@@ -1,4 +1,4 @@
-"""A disk that forgets, in a crash, what was not synced."""
+"""A simulated disk that loses unsynced writes in a crash."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.support.raft.log_storage import MemoryStorage
 
 
 class Disk:
-    """``live`` is what the node sees, ``synced`` what a crash leaves."""
+    """``live`` is what the node reads, and ``synced`` is what survives a crash."""
 
     def __init__(self, snapshot: Snapshot) -> None:
         self.live = MemoryStorage(snapshot)
@@ -18,13 +18,13 @@ class Disk:
         self._hard_state = HardState()
 
     def write(self, ready: Ready) -> None:
-        """Put what needs no sync into the cache."""
+        """Write the hard state to the cache, without a sync."""
         if ready.hard_state is not None:
             self._hard_state = ready.hard_state
             self.live.set_hard_state(ready.hard_state)
 
     def sync(self, ready: Ready) -> None:
-        """Everything written so far, and ``ready``, is durable now."""
+        """Make ``ready`` and all earlier writes durable."""
         for storage in (self.live, self.synced):
             if ready.snapshot is not None:
                 storage.apply_snapshot(ready.snapshot)
@@ -32,16 +32,16 @@ class Disk:
         self.synced.set_hard_state(self._hard_state)
 
     def take_snapshot(self, index: int, state: ConfState, data: bytes, keep: int) -> None:
-        """Replace applied entries by a snapshot, all but the last ``keep``."""
+        """Take a snapshot, and compact all applied entries except the last ``keep``."""
         for storage in (self.live, self.synced):
             storage.create_snapshot(index, state, data)
             if index - keep >= storage.first_index():
                 storage.compact(index - keep)
 
     def crash(self, unsynced: Ready | None, random: Callable[[], float]) -> None:
-        """The power fails, perhaps in the middle of writing ``unsynced``."""
+        """Simulate a power loss, possibly while ``unsynced`` is being written."""
         if unsynced is None:
-            # At most a commit index was in the cache: it may have been written or not.
+            # The cache held at most a commit index, which may or may not have reached the disk.
             if random() < 0.5:
                 self.synced.set_hard_state(self._hard_state)
         else:
@@ -49,21 +49,23 @@ class Disk:
         self._hard_state, _ = self.synced.initial_state()
         self.live = _copy(self.synced)
 
-    def _tear(self, ready: Ready, luck: float) -> None:
-        if luck < 0.3:
+    def _tear(self, ready: Ready, roll: float) -> None:
+        if roll < 0.3:
             return
-        if luck < 0.6 or ready.snapshot is not None:
+        if roll < 0.6 or ready.snapshot is not None:
             if ready.snapshot is not None:
                 self.synced.apply_snapshot(ready.snapshot)
             self.synced.append(ready.entries)
             self.synced.set_hard_state(self._hard_state)
             return
-        # A torn tail: some entries, and not the hard state after them.
-        count = int((luck - 0.6) / 0.4 * (len(ready.entries) + 1))
+        # A torn write: some entries survive, but not the hard state that follows them.
+        count = int((roll - 0.6) / 0.4 * (len(ready.entries) + 1))
         self.synced.append(ready.entries[:count])
 
     def term_on_disk(self, index: int) -> int | None:
-        """The term at ``index`` after a crash; 0 where a snapshot covers it, None for none."""
+        """Return the durable term at ``index``: 0 if a snapshot covers it, None if it is
+        missing.
+        """
         if index < self.synced.first_index():
             return 0
         return self.synced.term(index) if index <= self.synced.last_index() else None

@@ -1,4 +1,4 @@
-"""A simulated node: the core, its disk and its state machine, driven as `Ready` says."""
+"""A simulated node: the Raft core, its disk and its state machine, driven by `Ready`."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from blixard.consensus.core.messages import (
 from blixard.consensus.core.node import RawNode
 from blixard.consensus.core.ready import Ready
 from tests.system.sim.core_disk import Disk
-from tests.system.sim.core_observer import FIRST_INDEX, Invariants, Watch, term_in_log
+from tests.system.sim.core_observer import FIRST_INDEX, CoreObserver, Invariants, term_in_log
 from tests.system.sim.core_options import Options
 
 _NORMAL = EntryKind.NORMAL
@@ -30,7 +30,7 @@ _VOTE_RESP = MessageKind.VOTE_RESP
 
 
 class Node:
-    """One node over all its lives. ``node`` is None while it is down."""
+    """One node across its restarts. ``node`` is None while the node is down."""
 
     def __init__(
         self,
@@ -45,22 +45,22 @@ class Node:
             meta = SnapshotMeta(FIRST_INDEX, 1, ConfState(voters=tuple(voters)))
         self.number, self.options = number, options
         self.invariants, self._random = invariants, random
-        self._watch = Watch(number, invariants)
+        self._observer = CoreObserver(number, invariants)
         self.disk = Disk(Snapshot(meta, bytes(4)))
         self.node: RawNode | None = None
         self.syncing: Ready | None = None
-        # What of its committed entries waits for it.
-        self._left: tuple[Entry, ...] = ()
+        # Committed entries of that Ready that are applied after the sync.
+        self._unapplied: tuple[Entry, ...] = ()
         self.applied = self.digest = self._snapshot_index = 0
         self.conf_state = ConfState()
-        # index -> term of what clients proposed here and wait for.
+        # Maps the index of each pending client proposal to its term.
         self._proposed: dict[int, int] = {}
-        # What the core has given to be sent.
+        # Messages that the core has produced and that are not sent yet.
         self.outbox: list[Message] = []
         self.start()
 
     def start(self) -> None:
-        """Come up with what the disk has."""
+        """Start from the contents of the disk."""
         storage = self.disk.live
         _, self.conf_state = storage.initial_state()
         self.applied, self.digest = 0, 0
@@ -73,13 +73,13 @@ class Node:
         self.node = RawNode(self.options.config(self.number, self.applied, self._random), storage)
 
     def crash(self, random: Callable[[], float]) -> None:
-        """Go down, and forget what was not synced."""
+        """Crash, losing unsynced writes."""
         self.disk.crash(self.syncing, random)
         self.node, self.syncing = None, None
         self._proposed, self.outbox = {}, []
 
     def propose(self, commands: Sequence[bytes]) -> None:
-        """A client proposes here, and waits if this node leads."""
+        """Propose commands. If this node is the leader, track them until they are applied."""
         assert self.node is not None
         first = self.node.propose_many(commands)
         if first:
@@ -89,51 +89,51 @@ class Node:
 
     @property
     def waiting(self) -> int:
-        """How many proposals clients wait for here."""
+        """The number of pending client proposals."""
         return len(self._proposed)
 
     def pump(self) -> bool:
-        """Do what is ready, up to the next sync; whether one has begun."""
+        """Process Ready values until one needs a sync. Return whether a sync has begun."""
         node = self.node
         assert node is not None
         while self.syncing is None and node.has_ready():
             ready = node.ready()
-            self._watch.ready(node, ready)
+            self._observer.ready(node, ready)
             if ready.soft_state is not None and ready.soft_state.role is _LEADER:
                 self._forget_replaced(node)
             self.disk.write(ready)
             if ready.must_sync or ready.snapshot is not None:
                 self.outbox += ready.messages_before_sync
-                self.syncing, self._left = ready, ready.committed_entries
+                self.syncing, self._unapplied = ready, ready.committed_entries
                 if ready.entries and self._random(2):
                     self._apply_durable(node, ready.entries[0].index)
                 return True
             self.outbox += ready.messages
-            self._left = ready.committed_entries
+            self._unapplied = ready.committed_entries
             self._finish(node, ready)
         if self.syncing is not None and self._random(2):
-            self._go_on(node)
+            self._process_early_work(node)
         return False
 
     def _apply_durable(self, node: RawNode, new: int) -> None:
-        """Apply what was on the disk before this sync."""
-        known = tuple(entry for entry in self._left if entry.index < new)
-        self._left = self._left[len(known) :]
+        """Apply the entries that were durable before this sync."""
+        known = tuple(entry for entry in self._unapplied if entry.index < new)
+        self._unapplied = self._unapplied[len(known) :]
         if known:
             self._apply(node, known)
 
-    def _go_on(self, node: RawNode) -> None:
-        """Do what need not wait for the sync."""
+    def _process_early_work(self, node: RawNode) -> None:
+        """Do the work that does not depend on the sync."""
         self.outbox += node.early_messages()
-        self._watch.commit(node, node._raft.log.committed)
-        while not self._left and (entries := node.early_entries()):
+        self._observer.commit(node, node._raft.log.committed)
+        while not self._unapplied and (entries := node.early_entries()):
             self._apply(node, entries)
             node.applied_early(entries)
         for read in node.early_reads():
             self.invariants.acknowledged.read_ends(self.number, read.context, read.index)
 
     def synced(self) -> None:
-        """The disk has finished."""
+        """Handle the completion of a sync."""
         ready, node = self.syncing, self.node
         assert ready is not None and node is not None
         self.syncing = None
@@ -147,8 +147,8 @@ class Node:
     def _finish(self, node: RawNode, ready: Ready) -> None:
         if ready.snapshot is not None:
             self._install(ready.snapshot)
-        if self._left:
-            self._apply(node, self._left)
+        if self._unapplied:
+            self._apply(node, self._unapplied)
         for read in ready.read_states:
             self.invariants.acknowledged.read_ends(self.number, read.context, read.index)
         node.advance(ready)
@@ -164,8 +164,8 @@ class Node:
         proposed = self._proposed
         for entry in entries:
             if entry.kind is not _NORMAL:
-                # What was committed by now was committed by the old configuration.
-                self._watch.commit(node, node._raft.log.committed)
+                # Entries up to here were committed under the old configuration.
+                self._observer.commit(node, node._raft.log.committed)
                 with suppress(ConfChangeRejected):
                     self.conf_state = node.apply_conf_change(decode_conf_change(entry.data))
             self.digest = crc32(entry.data, self.digest)
@@ -185,7 +185,9 @@ class Node:
             )
 
     def _forget_replaced(self, node: RawNode) -> None:
-        """What an earlier leadership of this node proposed, and others replaced, comes no more."""
+        """Drop the proposals of this node's earlier terms that other leaders have overwritten."""
         self._proposed = {
-            index: of for index, of in self._proposed.items() if term_in_log(node, index) == of
+            index: term
+            for index, term in self._proposed.items()
+            if term_in_log(node, index) == term
         }

@@ -1,4 +1,4 @@
-"""Looks at a core from outside, at each step, and has the invariants judge what it sees."""
+"""Observes a Raft core at each step and passes its actions to the invariants."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ _LEADER = Role.LEADER
 
 
 class Invariants:
-    """All of them, for one cluster."""
+    """All invariants of one cluster."""
 
     def __init__(self, on_disk: TermOnDisk) -> None:
         self.on_disk = on_disk
@@ -31,15 +31,15 @@ class Invariants:
         self.acknowledged = Acknowledged()
 
 
-class Watch:
-    """What one node's core does."""
+class CoreObserver:
+    """Observes the core of one node."""
 
     def __init__(self, number: int, invariants: Invariants) -> None:
         self._number = number
         self._invariants = invariants
 
     def ready(self, node: RawNode, ready: Ready) -> None:
-        """The core has handed out work."""
+        """Check a Ready that the core has produced."""
         if ready.soft_state is not None and ready.soft_state.role is _LEADER:
             self._new_leader(node)
         if ready.entries:
@@ -51,14 +51,14 @@ class Watch:
             self.commit(node, ready.hard_state.commit)
 
     def withdrawn(self, ready: Ready) -> None:
-        """The core has taken back what that Ready was to store."""
-        self._invariants.matching.taken_back(ready.entries)
+        """Record that the core has withdrawn the entries of a Ready."""
+        self._invariants.matching.withdrawn(ready.entries)
 
     def commit(self, node: RawNode, commit: int) -> None:
-        """The core takes everything up to ``commit`` as committed.
+        """Record that the core has committed all entries up to ``commit``.
 
-        Has to be seen before a change of the configuration is applied: what was committed by then
-        was committed by the old one.
+        Call this before applying a configuration change, because those entries were committed under
+        the old configuration.
         """
         commitment = self._invariants.commitment
         commitment.moved(self._number, commit)
@@ -77,7 +77,7 @@ class Watch:
 
 
 def term_in_log(node: RawNode, index: int) -> int | None:
-    """The term of an entry that a core has; 0 where a snapshot covers it, None for none."""
+    """Return the term of an entry: 0 if a snapshot covers it, None if it is missing."""
     try:
         return node._raft.log.term(index)
     except Compacted:

@@ -1,4 +1,4 @@
-"""What a seed makes of a run: its cluster, its settings, and its own mix of faults."""
+"""The cluster size, settings and fault mix of a run, derived from its seed."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ FAULTS = (
 
 @dataclass(frozen=True)
 class Options:
-    """The settings of one run. Chances are from 0 to 1."""
+    """The settings of one run. Probabilities range from 0 to 1."""
 
     voters: int
     tick: int = 10 * MILLISECOND
@@ -55,7 +55,7 @@ class Options:
     step_down_on_removal: bool = True
 
     def config(self, node: int, applied: int, random: Callable[[int], int]) -> Config:
-        """The core's settings for a node that starts."""
+        """Return the core's configuration for a starting node."""
         return Config(
             id=node,
             random=random,
@@ -73,8 +73,8 @@ class Options:
         )
 
 
-def drawn(random: Random) -> Options:
-    """Options of a seed: each kind of fault is there in some runs, alone in a few."""
+def random_options(random: Random) -> Options:
+    """Choose options at random. Each fault occurs in some runs, and on its own in a few."""
     weights = {name: random.random() for name in FAULTS if random.random() < 0.6}
     lossy = random.random() < 0.6
     return Options(

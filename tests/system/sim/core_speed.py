@@ -1,4 +1,4 @@
-"""What the core alone costs: three nodes in one process, no disk, no network, no faults.
+"""Measures the CPU cost of the Raft core: three nodes without disk, network or faults.
 
 python -m tests.system.sim.core_speed [--profile]
 """
@@ -17,12 +17,12 @@ from blixard.consensus.core.node import RawNode
 from tests.support.raft.log_storage import MemoryStorage
 
 COMMAND = bytes(300)
-# The log is compacted as a driver would do it, so that memory does not grow into the figures.
+# The log is compacted as a driver would compact it, so memory growth does not skew the results.
 KEPT_ENTRIES = 4_096
 
 
 class Cluster:
-    """Three nodes that store and apply at once."""
+    """Three nodes that store and apply entries immediately."""
 
     def __init__(self) -> None:
         state = ConfState(voters=(1, 2, 3))
@@ -37,7 +37,7 @@ class Cluster:
         self.settle()
 
     def settle(self) -> None:
-        """Handle everything until nothing is left to do."""
+        """Process Ready values until no node has work left."""
         busy = True
         while busy:
             busy = False
@@ -65,7 +65,7 @@ class Cluster:
 
 
 def run(commands: int, batch: int) -> str:
-    """Replicate ``commands`` in batches; one line of figures, in seconds of CPU."""
+    """Replicate ``commands`` in batches and return a line of rates per CPU second."""
     cluster = Cluster()
     before, applied = cluster.messages, cluster.applied
     data = [COMMAND] * batch
@@ -85,7 +85,7 @@ def run(commands: int, batch: int) -> str:
 def main() -> int:
     """Run the command."""
     parser = argparse.ArgumentParser(prog="python -m tests.system.sim.core_speed")
-    parser.add_argument("--profile", action="store_true", help="where the time goes, at batch 1")
+    parser.add_argument("--profile", action="store_true", help="profile a run with batch size 1")
     if parser.parse_args().profile:
         profile = cProfile.Profile()
         profile.runcall(run, 20_000, 1)

@@ -1,7 +1,7 @@
-"""The core's nodes on a simulated clock, network and disk: events in order of time.
+"""A discrete-event simulation of Raft cores with a simulated clock, network and disks.
 
-Everything follows from one `Random`, so that a seed replays to the same end. What a node sends
-to another at once travels together, as on a stream; packets overtake each other freely.
+All randomness comes from one `Random`, so a seed always gives the same run. Messages that a node
+sends to a peer in one step travel as one packet. Packets can be reordered.
 """
 
 from __future__ import annotations
@@ -29,9 +29,9 @@ _TICK, _PACKET, _DISK, _WRITE, _READ, _FAULT, _START, _RESUME, _CRASH = range(9)
 _SNAP = MessageKind.SNAP
 _LEADER = Role.LEADER
 NODES_MAX = 7
-# So many proposals may wait at one node: what is not committed has to be caught up later.
+# The limit on pending proposals per node. It bounds the backlog that recovery must commit.
 CLIENTS = 100
-# A cluster that is left in peace has to serve again within this time.
+# After the last fault, the cluster must serve requests again within this time.
 RECOVERY_TIME = 60 * SECOND
 RECOVERY_EVENTS = 200_000
 
@@ -40,17 +40,17 @@ class World:
     """One cluster of up to `NODES_MAX` nodes."""
 
     def __init__(self, options: Options, random: Random) -> None:
-        self.options, self.random, self._luck = options, random, random.random
+        self.options, self.random, self._roll = options, random, random.random
         self._network_delay, self._network_jitter = options.network_delay, options.network_jitter
         self.now = 0
         self.events = self._limit = 0
         self.invariants = Invariants(self._term_on_disk)
         voters = range(1, options.voters + 1)
         self.nodes = {number: self._node(number, tuple(voters)) for number in voters}
-        # A number for each life: what was meant for an earlier one is passed over.
-        self._lives = dict.fromkeys(range(1, NODES_MAX + 1), 0)
+        # Incremented at each crash, so that events for an earlier incarnation are ignored.
+        self._incarnations = dict.fromkeys(range(1, NODES_MAX + 1), 0)
         self._paused: dict[int, list[tuple[int, int, object]]] = {}
-        self._tick_of = {n: self._drawn_tick() for n in range(1, NODES_MAX + 1)}
+        self._tick_of = {n: self._random_tick() for n in range(1, NODES_MAX + 1)}
         self._cut: set[tuple[int, int]] = set()
         self._slow: set[int] = set()
         self._queue: list[tuple[int, int, int, int, object]] = []
@@ -68,11 +68,11 @@ class World:
     # The clock.
 
     def run(self, events: int) -> None:
-        """Go on until so many messages, timers and syncs have come."""
-        self._go(self.events + events, 2**62, faults=True)
+        """Run for a number of events: messages, timers and syncs."""
+        self._advance(self.events + events, 2**62, faults=True)
 
     def settle(self) -> None:
-        """Heal everything; the cluster has to serve, and all members to agree, in time."""
+        """Clear all faults, and check that the cluster serves and converges in time."""
         self._cut.clear()
         self._slow.clear()
         self._drop = self._duplicate = self._late = 0.0
@@ -82,29 +82,29 @@ class World:
             if node.node is None:
                 self._start(node)
         deadline, self._limit = self.now + RECOVERY_TIME, self.events + RECOVERY_EVENTS
-        while not self._served():
+        while not self._is_serving():
             if self.now > deadline:
                 raise Violation(f"no agreement {RECOVERY_TIME // SECOND} s after the last fault")
-            self._rest(200 * MILLISECOND)
+            self._run_without_faults(200 * MILLISECOND)
         deadline = self.now + RECOVERY_TIME
-        while not self._read_ends():
+        while not self._read_succeeds():
             if self.now > deadline:
-                raise Violation(f"no read has ended in {RECOVERY_TIME // SECOND} s of peace")
-        self.invariants.acknowledged.all_present(self.members(), self._term_on_disk)
+                raise Violation(f"no read has ended in {RECOVERY_TIME // SECOND} s without faults")
+        self.invariants.acknowledged.check_all_present(self.members(), self._term_on_disk)
 
-    def _rest(self, time: int) -> None:
-        """Let ``time`` pass without faults."""
-        self._go(self._limit, self.now + time, faults=False)
+    def _run_without_faults(self, time: int) -> None:
+        """Advance the clock by ``time`` without faults."""
+        self._advance(self._limit, self.now + time, faults=False)
         if self.events >= self._limit:
-            raise Violation(f"{RECOVERY_EVENTS} events and no rest: a storm of messages")
+            raise Violation(f"{RECOVERY_EVENTS} events without settling: a message storm")
 
-    def _served(self) -> bool:
-        """Propose through the leader; whether all members have applied all that is committed."""
+    def _is_serving(self) -> bool:
+        """Propose on the leader. Return whether all members have applied all committed entries."""
         members = self.members()
         last = self.invariants.commitment.last_index
         for number, node in self.nodes.items():
-            # Who was removed would disturb the others for ever: somebody has switched it off, and
-            # on again where a change that was under way has made it a member.
+            # A removed node would disrupt the others forever, so an operator stops it. The node is
+            # started again if a pending change has made it a member.
             if number not in (*members.voters, *members.learners, *members.voters_outgoing):
                 self._stop(node)
             elif node.node is None:
@@ -116,32 +116,32 @@ class World:
             return False
         before = self.invariants.acknowledged.count
         self._write(leader)
-        self._rest(100 * MILLISECOND)
-        return done and self.invariants.acknowledged.count > before and not self._leave()
+        self._run_without_faults(100 * MILLISECOND)
+        return done and self.invariants.acknowledged.count > before and not self._leave_joint()
 
-    def _read_ends(self) -> bool:
-        """Read through the leader; whether the read passes."""
+    def _read_succeeds(self) -> bool:
+        """Read on the leader and return whether the read completes."""
         leader = self._leader()
         context = b"" if leader is None else self._read_at(leader)
-        self._rest(100 * MILLISECOND)
-        return bool(context) and not self.invariants.acknowledged.read_waits(context)
+        self._run_without_faults(100 * MILLISECOND)
+        return bool(context) and not self.invariants.acknowledged.is_read_pending(context)
 
     def _leader(self) -> Node | None:
-        """Who leads in the newest term."""
+        """Return the leader with the highest term."""
         leaders = [node for node in self.nodes.values() if self._leads(node)]
         return max(leaders, key=self._term) if leaders else None
 
-    def _go(self, events: int, until: int, *, faults: bool) -> None:
+    def _advance(self, events: int, until: int, *, faults: bool) -> None:
         queue = self._queue
         while self.events < events and queue[0][0] <= until:
-            self.now, _, kind, number, what = heappop(queue)
+            self.now, _, kind, number, payload = heappop(queue)
             self.events += 1
             if kind == _TICK:
-                self._tick(number, what)
+                self._tick(number, payload)
             elif kind == _PACKET:
-                self._receive(number, what)  # type: ignore[arg-type]
+                self._receive(number, payload)  # type: ignore[arg-type]
             elif kind == _DISK:
-                self._synced(number, what)
+                self._synced(number, payload)
             elif kind == _START:
                 if self.nodes[number].node is None:
                     self._start(self.nodes[number])
@@ -150,28 +150,28 @@ class World:
             elif kind == _CRASH:
                 self._fault_crash(self.nodes[number])
             elif kind == _WRITE:
-                self._push(self._around(self.options.write_interval), _WRITE, 0, None)
+                self._push(self._jittered(self.options.write_interval), _WRITE, 0, None)
                 if faults:
-                    self._write(self._somebody())
+                    self._write(self._pick_node())
             elif kind == _READ:
-                self._push(self._around(self.options.read_interval), _READ, 0, None)
+                self._push(self._jittered(self.options.read_interval), _READ, 0, None)
                 self._read()
             elif faults:
-                self._push(self._around(self.options.fault_interval), _FAULT, 0, None)
+                self._push(self._jittered(self.options.fault_interval), _FAULT, 0, None)
                 self._fault()
             else:
                 self._push(self.options.fault_interval, _FAULT, 0, None)
         if queue[0][0] > until:
             self.now = until
 
-    def _push(self, delay: int, kind: int, number: int, what: object) -> None:
+    def _push(self, delay: int, kind: int, number: int, payload: object) -> None:
         self._sequence += 1
-        heappush(self._queue, (self.now + delay, self._sequence, kind, number, what))
+        heappush(self._queue, (self.now + delay, self._sequence, kind, number, payload))
 
-    def _around(self, interval: int) -> int:
-        return int(interval * (0.5 + self._luck()))
+    def _jittered(self, interval: int) -> int:
+        return int(interval * (0.5 + self._roll()))
 
-    def _drawn_tick(self) -> int:
+    def _random_tick(self) -> int:
         # Clocks run up to 5% fast or slow.
         return int(self.options.tick * (0.95 + self.random.random() / 10))
 
@@ -184,8 +184,10 @@ class World:
         node = self.nodes.get(number)
         return None if node is None else node.disk.term_on_disk(index)
 
-    def _tick(self, number: int, life: object) -> None:
-        if life != self._lives[number] or (self._paused and self._defer(number, _TICK, life)):
+    def _tick(self, number: int, incarnation: object) -> None:
+        if incarnation != self._incarnations[number] or (
+            self._paused and self._defer(number, _TICK, incarnation)
+        ):
             return
         node = self.nodes[number]
         core = node.node
@@ -193,7 +195,7 @@ class World:
         core.tick()
         if node.syncing is None and core.has_ready():
             self._pump(node)
-        self._push(self._tick_of[number], _TICK, number, life)
+        self._push(self._tick_of[number], _TICK, number, incarnation)
 
     def _receive(self, number: int, messages: list[Message]) -> None:
         if self._paused and self._defer(number, _PACKET, messages):
@@ -211,8 +213,10 @@ class World:
                     raise Violation(f"node {number}: {error}") from error
         self._pump(node)
 
-    def _synced(self, number: int, life: object) -> None:
-        if life != self._lives[number] or (self._paused and self._defer(number, _DISK, life)):
+    def _synced(self, number: int, incarnation: object) -> None:
+        if incarnation != self._incarnations[number] or (
+            self._paused and self._defer(number, _DISK, incarnation)
+        ):
             return
         node = self.nodes[number]
         node.synced()
@@ -221,7 +225,7 @@ class World:
     def _pump(self, node: Node) -> None:
         if node.pump():
             time = self.options.sync_time * (20 if node.number in self._slow else 1)
-            self._push(self._around(time), _DISK, node.number, self._lives[node.number])
+            self._push(self._jittered(time), _DISK, node.number, self._incarnations[node.number])
         if node.outbox:
             messages, node.outbox = node.outbox, []
             self._send(node, messages)
@@ -239,10 +243,10 @@ class World:
         cut, nodes = self._cut, self.nodes
         for to, packet in packets.items():
             if to in nodes and not (cut and (node.number, to) in cut):
-                self._carry(to, packet)
+                self._transmit(to, packet)
 
-    def _carry(self, to: int, packet: list[Message]) -> None:
-        random = self._luck
+    def _transmit(self, to: int, packet: list[Message]) -> None:
+        random = self._roll
         if self._drop and random() < self._drop:
             return
         if self._duplicate and random() < self._duplicate:
@@ -253,27 +257,27 @@ class World:
         self._sequence += 1
         heappush(self._queue, (self.now + delay, self._sequence, _PACKET, to, packet))
 
-    def _delay(self, luck: float) -> int:
-        return int(100 * self.options.network_jitter * luck)
+    def _delay(self, roll: float) -> int:
+        return int(100 * self.options.network_jitter * roll)
 
     # Clients.
 
-    def _somebody(self) -> Node:
-        """Most often a node that takes itself for the leader, sometimes any one."""
-        if self._luck() < 0.9:
+    def _pick_node(self) -> Node:
+        """Pick a node, usually a node that considers itself the leader."""
+        if self._roll() < 0.9:
             leaders = [
                 node
                 for node in self.nodes.values()
                 if node.node is not None and node.node.role is _LEADER
             ]
             if leaders:
-                return leaders[int(self._luck() * len(leaders))]
+                return leaders[int(self._roll() * len(leaders))]
         return self.random.choice(list(self.nodes.values()))
 
     def _write(self, node: Node) -> None:
         if node.node is None or node.number in self._paused or node.waiting > CLIENTS:
             return
-        count = 1 if self._luck() < 0.5 else 1 + int(self._luck() * 8)
+        count = 1 if self._roll() < 0.5 else 1 + int(self._roll() * 8)
         commands = [b"%d" % (self._command + i) for i in range(count)]
         self._command += count
         try:
@@ -283,10 +287,10 @@ class World:
         self._pump(node)
 
     def _read(self) -> None:
-        self._read_at(self._somebody())
+        self._read_at(self._pick_node())
 
     def _read_at(self, node: Node) -> bytes:
-        """Begin a read, and say which; empty where it was refused."""
+        """Start a read and return its context, or b"" if it was rejected."""
         if node.node is None or node.number in self._paused:
             return b""
         self._command += 1
@@ -311,33 +315,33 @@ class World:
             self._push(int(SECOND // 4 * self.random.random() ** 3), _START, node.number, None)
 
     def _fault_blackout(self, node: Node) -> None:
-        """The power of the whole cluster fails, for longer here than there."""
+        """Crash all nodes. Each restarts after a different delay."""
         for each in list(self.nodes.values()):
             self._fault_crash(each)
 
     def _stop(self, node: Node) -> None:
         if node.node is not None:
             node.crash(self.random.random)
-            self._lives[node.number] += 1
+            self._incarnations[node.number] += 1
 
     def _start(self, node: Node) -> None:
         node.start()
-        self._push(self._tick_of[node.number], _TICK, node.number, self._lives[node.number])
+        self._push(self._tick_of[node.number], _TICK, node.number, self._incarnations[node.number])
 
     def _fault_cut(self, node: Node) -> None:
-        """One direction of one link."""
+        """Cut one direction of one link."""
         self._cut.add((node.number, self.random.choice(list(self.nodes))))
 
     def _fault_isolate(self, node: Node) -> None:
-        """A node, or a part of the cluster, from the rest: one way or both."""
+        """Partition a node or a group of nodes from the rest, in one or both directions."""
         part = {n for n in self.nodes if n == node.number or self.random.random() < 0.25}
         both = self.random.random() < 0.7
-        for one in sorted(part):
+        for member in sorted(part):
             for other in self.nodes:
                 if other not in part:
-                    self._cut.add((one, other))
+                    self._cut.add((member, other))
                     if both:
-                        self._cut.add((other, one))
+                        self._cut.add((other, member))
 
     def _fault_heal(self, node: Node) -> None:
         self._cut.clear()
@@ -347,13 +351,13 @@ class World:
         self._slow.add(node.number)
 
     def _fault_transfer(self, node: Node) -> None:
-        leader = self._somebody()
+        leader = self._pick_node()
         if leader.node is not None and leader.number not in self._paused:
             leader.node.transfer_leader(node.number)
             self._pump(leader)
 
     def _fault_campaign(self, node: Node) -> None:
-        """One node stands for election, or two at once; sometimes their voters lose power."""
+        """Make one or two nodes campaign, and sometimes crash other voters meanwhile."""
         for each in sorted({node.number, self.random.choice(list(self.nodes))}):
             rival = self.nodes[each]
             if rival.node is not None and each not in self._paused:
@@ -362,28 +366,28 @@ class World:
         if self.options.faults.get("crash") and self.random.random() < 0.3:
             for other in list(self.nodes.values()):
                 if other is not node and self.random.random() < 0.5:
-                    self._push(self._around(self.options.network_jitter), _CRASH, other.number, 0)
+                    self._push(self._jittered(self.options.network_jitter), _CRASH, other.number, 0)
 
     def _fault_pause(self, node: Node) -> None:
-        """Like SIGSTOP: nothing happens for a while, then everything at once."""
+        """Pause a node as SIGSTOP does. Its events are delivered together when it resumes."""
         if node.number not in self._paused:
             self._paused[node.number] = []
-            self._push(self._around(SECOND), _RESUME, node.number, None)
+            self._push(self._jittered(SECOND), _RESUME, node.number, None)
 
-    def _defer(self, number: int, kind: int, what: object) -> bool:
+    def _defer(self, number: int, kind: int, payload: object) -> bool:
         if number not in self._paused:
             return False
-        self._paused[number].append((kind, number, what))
+        self._paused[number].append((kind, number, payload))
         return True
 
     def _resume(self, number: int) -> None:
-        for kind, to, what in self._paused.pop(number, []):
-            self._push(0, kind, to, what)
+        for kind, to, payload in self._paused.pop(number, []):
+            self._push(0, kind, to, payload)
 
     # Membership.
 
     def members(self) -> ConfState:
-        """The configuration of whoever has applied most."""
+        """Return the configuration of the node with the highest applied index."""
         return max(self.nodes.values(), key=lambda node: node.applied).conf_state
 
     def _leads(self, node: Node) -> bool:
@@ -393,8 +397,8 @@ class World:
         assert node.node is not None
         return node.node.term
 
-    def _leave(self) -> bool:
-        """Whether the cluster is in a joint configuration; then the leader proposes to leave."""
+    def _leave_joint(self) -> bool:
+        """Propose to leave a joint configuration. Return whether the configuration is joint."""
         if not self.members().voters_outgoing:
             return False
         for node in self.nodes.values():
@@ -403,9 +407,9 @@ class World:
         return True
 
     def _fault_member(self, node: Node) -> None:
-        """A change of the configuration; one node, or several through a joint one."""
+        """Propose a change of one member, or of several through a joint configuration."""
         leaders = [n for n in self.nodes.values() if self._leads(n)]
-        if not leaders or self._leave():
+        if not leaders or self._leave_joint():
             return
         count = 1 if self.random.random() < 0.6 else self.random.randrange(2, 4)
         members = self.members()
@@ -417,7 +421,7 @@ class World:
                 voters.add(change.node)
         if voters:
             for change in changes:
-                self._provide(change.node)
+                self._ensure_node(change.node)
             leader = self.random.choice(leaders)
             if leader.number not in self._paused:
                 self._propose_change(leader, ConfChange(changes=tuple(changes)))
@@ -425,16 +429,16 @@ class World:
     def _change(self, members: ConfState) -> ConfChangeSingle:
         number = self.random.randrange(1, NODES_MAX + 1)
         ops = [ConfChangeOp.ADD_VOTER, ConfChangeOp.ADD_LEARNER]
-        # Do not let clusters shrink to nothing: that is where little happens.
+        # Keep clusters from shrinking too far, because tiny clusters exercise little.
         if len(members.voters) > 2:
             ops.append(ConfChangeOp.REMOVE)
         return ConfChangeSingle(self.random.choice(ops), number)
 
-    def _provide(self, number: int) -> None:
-        """A node has to run before it can be added."""
+    def _ensure_node(self, number: int) -> None:
+        """Create and start a node before it is added to the cluster."""
         if number not in self.nodes:
             self.nodes[number] = self._node(number, ())
-            self._push(self._tick_of[number], _TICK, number, self._lives[number])
+            self._push(self._tick_of[number], _TICK, number, self._incarnations[number])
 
     def _propose_change(self, leader: Node, change: ConfChange) -> None:
         assert leader.node is not None
@@ -445,7 +449,7 @@ class World:
         self._pump(leader)
 
     def fingerprint(self) -> tuple[int, int, int, int]:
-        """Where the run has come to; equal for equal runs."""
+        """Return a summary that is equal for identical runs."""
         committed = self.invariants.commitment.last_index
         digests = sum(node.digest * number for number, node in self.nodes.items())
         return self.now, self.events, committed - FIRST_INDEX, digests

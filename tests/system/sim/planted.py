@@ -1,19 +1,19 @@
-"""Planted bugs: does every known mistake in Raft, in the node around it, and in how VMs move, get
-caught?
+"""Checks that the simulations find known bugs in Raft, in the node and in VM migration.
 
-    python -m tests.system.sim.planted                # all of them, and the core as it is
+    python -m tests.system.sim.planted                # all bugs
     python -m tests.system.sim.planted figure_8_commit ...
-    python -m tests.system.sim.planted --simulate     # what simulation alone finds
+    python -m tests.system.sim.planted --simulate     # without the written scenarios
 
-Each defect is put into the program by replacing one function. One in the core has to be caught by
-a written scenario, or by simulation within a few seeds; one around it by simulation of whole nodes;
-one in how VMs move by a search through all orders.
-Exit codes: 0 all caught, 1 not.
+Each bug is planted by replacing a function. A bug in the Raft core must be found by a written
+scenario, or by simulation within a few seeds. A bug in the node must be found by the simulation of
+complete nodes, and a migration bug by the model checker. The exit code is 0 if all bugs are found,
+otherwise 1.
 """
 
 from __future__ import annotations
 
 import argparse
+import re
 import sys
 import time
 from dataclasses import dataclass
@@ -23,33 +23,38 @@ from tests.system.sim import core_run
 from tests.system.sim.nodes import run as node_run
 from tests.system.sim.nodes.planted_node import NODE_DEFECTS, NodeDefect
 from tests.system.sim.planted_core import DEFECTS, Defect
-from tests.system.sim.planted_migration import MOVE_DEFECTS, MoveDefect
+from tests.system.sim.planted_migration import MIGRATION_DEFECTS, MigrationDefect
 
 # Simulation gets this many seeds to find a defect that no scenario shows.
 SEEDS = 30
 FIRST_SEED = 1
 EVENTS = 6_000
+_OUTDATED_PATCH = re.compile(r"\b(Attribute|Name|Type)Error\b")
 
 
 @dataclass(frozen=True)
 class Verdict:
-    """What caught a defect, or nothing did."""
+    """How a defect was found. `caught_by` is empty if it was not found."""
 
     name: str
     caught_by: str
-    said: str
+    detail: str
+
+    def __post_init__(self) -> None:
+        # A patch that no longer fits the code crashes, which must not count as finding the bug.
+        assert not _OUTDATED_PATCH.search(self.detail), f"{self.name} is outdated: {self.detail}"
 
 
-def judge(defect: Defect, *, by_scenario: bool = True) -> Verdict:
-    """Plant a defect and look for it, by the scenario that names it first."""
+def find_defect(defect: Defect, *, by_scenario: bool = True) -> Verdict:
+    """Plant a defect and search for it, starting with its scenarios."""
     with defect.planted():
-        if isinstance(defect, MoveDefect):
-            said = defect.find()
-            return Verdict(defect.name, "search" if said else "", said)
+        if isinstance(defect, MigrationDefect):
+            detail = defect.find()
+            return Verdict(defect.name, "search" if detail else "", detail)
         for name in defect.scenarios if by_scenario else ():
-            said = first_difference(SCENARIOS / f"{name}.txt")
-            if said:
-                return Verdict(defect.name, f"scenario {name}", said)
+            detail = first_difference(SCENARIOS / f"{name}.txt")
+            if detail:
+                return Verdict(defect.name, f"scenario {name}", detail)
         if defect.simulated:
             for seed in range(FIRST_SEED, FIRST_SEED + SEEDS):
                 outcome = _run(defect, seed)
@@ -65,23 +70,23 @@ def _run(defect: Defect, seed: int) -> core_run.Outcome:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run the command; the exit code."""
+    """Run the command and return the exit code."""
     parser = argparse.ArgumentParser(prog="python -m tests.system.sim.planted")
-    parser.add_argument("names", nargs="*", metavar="NAME", help="of defects (default: all)")
-    parser.add_argument("--simulate", action="store_true", help="what simulation alone finds")
+    parser.add_argument("names", nargs="*", metavar="NAME", help="defects to plant (default: all)")
+    parser.add_argument("--simulate", action="store_true", help="skip the written scenarios")
     options = parser.parse_args(arguments)
     names = options.names
     chosen = [
         defect
-        for defect in (*DEFECTS, *NODE_DEFECTS, *MOVE_DEFECTS)
+        for defect in (*DEFECTS, *NODE_DEFECTS, *MIGRATION_DEFECTS)
         if not names or defect.name in names
     ]
     started, missed = time.monotonic(), 0
     for defect in chosen:
-        verdict = judge(defect, by_scenario=not options.simulate)
+        verdict = find_defect(defect, by_scenario=not options.simulate)
         missed += not verdict.caught_by
-        said = verdict.said.splitlines()[0] if verdict.said else ""
-        print(f"{defect.name:<32} {verdict.caught_by or 'NOT CAUGHT':<40} {said}", flush=True)
+        detail = verdict.detail.splitlines()[0] if verdict.detail else ""
+        print(f"{defect.name:<32} {verdict.caught_by or 'NOT CAUGHT':<40} {detail}", flush=True)
     print(f"{len(chosen)} planted, {missed} not caught, {time.monotonic() - started:.0f} s")
     return 1 if missed or not chosen else 0
 

@@ -1,4 +1,4 @@
-"""Mistakes that implementations of Raft have made, each one a function of the core replaced."""
+"""Known bugs of Raft implementations, each planted by replacing a function of the core."""
 
 from __future__ import annotations
 
@@ -42,9 +42,9 @@ Patch = tuple[Any, str, Any]
 
 @dataclass(frozen=True)
 class Defect:
-    """A mistake: what it replaces, and the written scenarios that show it.
+    """A planted bug: its patches, and the written scenarios that expose it.
 
-    ``simulated``: simulation looks for it as well, where no scenario shows it.
+    If ``simulated`` is set, simulation also searches for the bug when no scenario exposes it.
     """
 
     name: str
@@ -54,14 +54,14 @@ class Defect:
 
     @contextmanager
     def planted(self) -> Iterator[None]:
-        """The core with this defect in it."""
+        """Apply the patches for the duration of the context."""
         before = [(owner, name, owner.__dict__[name]) for owner, name, _ in self.patches]
         handlers = list(dispatch.HANDLERS)
         try:
             for owner, name, new in self.patches:
                 old = owner.__dict__[name]
                 setattr(owner, name, new)
-                # The tables hold the functions themselves.
+                # The dispatch tables hold direct references to the functions.
                 for role, table in enumerate(dispatch.HANDLERS):
                     dispatch.HANDLERS[role] = tuple(new if h is old else h for h in table)
             yield
@@ -79,7 +79,7 @@ def _commit_any_term(self: Raft) -> bool:
     return True
 
 
-def _count_itself_at_once(self: Raft) -> bool:
+def _count_unsynced_leader(self: Raft) -> bool:
     own = self.tracker.own
     if own is not None and self.role is Role.LEADER:
         own.update(self.log.last_index())
@@ -90,9 +90,8 @@ _maybe_commit = Raft.maybe_commit
 _ready = RawNode.ready
 _install = Tracker.install
 _become_leader = Raft.become_leader
-_may_raise_term = dispatch._accept_higher_term
+_accept_higher_term = dispatch._accept_higher_term
 _vote = election.handle_vote_request
-_release_early = read_index.start_deferred
 
 
 def _ready_without(
@@ -108,15 +107,15 @@ def _ready_without(
     return changed
 
 
-def _know_nothing(self: RaftLog, index: int, entries: Sequence[Entry]) -> int:
+def _match_no_entries(self: RaftLog, index: int, entries: Sequence[Entry]) -> int:
     return 0
 
 
-def _know_by_length(self: RaftLog, index: int, entries: Sequence[Entry]) -> int:
+def _match_by_length(self: RaftLog, index: int, entries: Sequence[Entry]) -> int:
     return min(len(entries), self.last_index() - index)
 
 
-def _read_at_once(node: Raft, requester: int, context: bytes) -> None:
+def _read_without_quorum(node: Raft, requester: int, context: bytes) -> None:
     read_index._grant_read(node, node.log.committed, requester, context)
 
 
@@ -129,7 +128,7 @@ def _forget_inherited_changes(self: Raft) -> None:
     self.pending_conf_index = 0
 
 
-def _take_old_answers(node: Raft, message: Message) -> None:
+def _accept_stale_responses(node: Raft, message: Message) -> None:
     if message.kind is MessageKind.APP_RESP and node.role is Role.LEADER:
         replication.handle_append_response(node, message)
 
@@ -141,7 +140,7 @@ def _decrease_always(self: Progress, rejected: int, hint: int) -> bool:
     return True
 
 
-def _nothing_proven(self: RaftLog) -> int:
+def _no_second_last_change(self: RaftLog) -> int:
     return 0
 
 
@@ -149,11 +148,11 @@ def _raise_term_for_pre_vote(node: Raft, message: Message) -> bool:
     if message.kind is MessageKind.PRE_VOTE:
         node.become_follower(message.term, 0)
         return True
-    return _may_raise_term(node, message)
+    return _accept_higher_term(node, message)
 
 
 def _no_lease(node: Raft, message: Message) -> bool:
-    return _may_raise_term(
+    return _accept_higher_term(
         node, msgspec.structs.replace(message, context=election.TRANSFER_CONTEXT)
     )
 
@@ -184,7 +183,7 @@ def _commit_beyond_the_message(node: Raft, message: Message) -> None:
         follower._reject_append(node, message)
 
 
-def _answer_whole_log(node: Raft, message: Message) -> None:
+def _acknowledge_entire_log(node: Raft, message: Message) -> None:
     node.election_elapsed, node.leader = 0, message.sender
     log = node.log
     if message.index >= log.committed and not log.try_append(
@@ -255,18 +254,18 @@ def _any_change(node: Raft, pending: int, kind: Any, data: bytes) -> str:
     return ""
 
 
-def _stable_at_once(self: RaftLog, index: int, term: int) -> None:
+def _mark_all_stable(self: RaftLog, index: int, term: int) -> None:
     self.unstable.clear()
     self._offset = index + 1
 
 
-_ANSWERS_EARLY = tuple(True for _ in MessageKind)
+_SEND_ALL_BEFORE_SYNC = tuple(True for _ in MessageKind)
 
 DEFECTS = (
     Defect("figure_8_commit", ((Raft, "maybe_commit", _commit_any_term),), ("figure_8",)),
     Defect(
         "leader_counts_itself_unsynced",
-        ((Raft, "maybe_commit", _count_itself_at_once),),
+        ((Raft, "maybe_commit", _count_unsynced_leader),),
         ("leader_unsynced",),
     ),
     Defect(
@@ -285,18 +284,30 @@ DEFECTS = (
         ((RawNode, "ready", _ready_without(lambda state: HardState(0, 0, state.commit))),),
         ("vote_survives_restart",),
     ),
-    Defect("two_votes_a_term", ((election, "vote", _vote_again),), ("one_vote_a_term",)),
     Defect(
-        "vote_for_a_shorter_log", ((RaftLog, "up_to_date", _always_up_to_date),), ("short_log",)
+        "two_votes_a_term", ((election, "handle_vote_request", _vote_again),), ("one_vote_a_term",)
     ),
     Defect(
-        "duplicate_append_truncates", ((RaftLog, "_known", _know_nothing),), ("duplicate_append",)
+        "vote_for_a_shorter_log", ((RaftLog, "is_up_to_date", _always_up_to_date),), ("short_log",)
     ),
-    Defect("conflict_is_kept", ((RaftLog, "_known", _know_by_length),), ("conflicting_append",)),
-    Defect("read_without_a_quorum", ((read_index, "_begin", _read_at_once),), ("read_deposed",)),
+    Defect(
+        "duplicate_append_truncates",
+        ((RaftLog, "_count_existing", _match_no_entries),),
+        ("duplicate_append",),
+    ),
+    Defect(
+        "conflict_is_kept",
+        ((RaftLog, "_count_existing", _match_by_length),),
+        ("conflicting_append",),
+    ),
+    Defect(
+        "read_without_a_quorum",
+        ((read_index, "_start_read", _read_without_quorum),),
+        ("read_deposed",),
+    ),
     Defect(
         "read_before_own_commit",
-        ((read_index, "take_request", _read_before_own_commit),),
+        ((read_index, "handle_request", _read_before_own_commit),),
         ("read_new_leader",),
     ),
     Defect(
@@ -304,10 +315,14 @@ DEFECTS = (
         ((Raft, "become_leader", _forget_inherited_changes),),
         ("change_inherited",),
     ),
-    Defect("two_changes_at_once", ((proposal, "why_not", _any_change),), ("change_inherited",)),
     Defect(
-        "changes_prove_nothing",
-        ((RaftLog, "last_followed_conf_change", _nothing_proven),),
+        "two_changes_at_once",
+        ((proposal, "conf_change_blocker", _any_change),),
+        ("change_inherited",),
+    ),
+    Defect(
+        "commit_not_inferred_from_conf_changes",
+        ((RaftLog, "second_last_conf_change", _no_second_last_change),),
         ("torn_changes",),
     ),
     Defect(
@@ -315,20 +330,27 @@ DEFECTS = (
         ((RaftLog, "has_unapplied_conf_change", _no_change),),
         ("campaign_unapplied",),
     ),
-    Defect("old_answer_counts", ((dispatch, "_refuse_old", _take_old_answers),), ("stale_answer",)),
     Defect(
-        "old_refusal_counts",
+        "stale_response_counts",
+        ((dispatch, "_reject_stale", _accept_stale_responses),),
+        ("stale_answer",),
+    ),
+    Defect(
+        "stale_rejection_counts",
         ((Progress, "decrease_to", _decrease_always),),
         ("stale_refusal",),
     ),
     Defect(
         "pre_vote_raises_term",
-        ((dispatch, "_may_raise_term", _raise_term_for_pre_vote),),
+        ((dispatch, "_accept_higher_term", _raise_term_for_pre_vote),),
         ("pre_vote",),
         simulated=False,
     ),
     Defect(
-        "lease_is_ignored", ((dispatch, "_may_raise_term", _no_lease),), ("lease",), simulated=False
+        "lease_is_ignored",
+        ((dispatch, "_accept_higher_term", _no_lease),),
+        ("lease",),
+        simulated=False,
     ),
     Defect("learner_counts", ((Tracker, "install", _count_learners),), ("learner",)),
     Defect(
@@ -340,36 +362,36 @@ DEFECTS = (
     Defect("old_snapshot_applied", ((follower, "_restore", _restore_anything),), ("old_snapshot",)),
     Defect(
         "commit_beyond_the_message",
-        ((follower, "take_append", _commit_beyond_the_message),),
+        ((follower, "handle_append", _commit_beyond_the_message),),
         ("commit_of_append",),
     ),
     Defect(
-        "answer_beyond_the_message",
-        ((follower, "take_append", _answer_whole_log),),
+        "ack_beyond_the_message",
+        ((follower, "handle_append", _acknowledge_entire_log),),
         ("commit_of_append",),
     ),
     Defect(
         "heartbeat_commits_unmatched",
         (
             (outbound, "broadcast_heartbeat", _heartbeat_commits_all),
-            (follower, "take_heartbeat", _follow_heartbeat_loosely),
+            (follower, "handle_heartbeat", _follow_heartbeat_loosely),
         ),
         ("commit_of_heartbeat",),
     ),
     Defect(
-        "answer_before_sync",
-        ((ready, "LEAVES_BEFORE_SYNC", _ANSWERS_EARLY),),
+        "response_before_sync",
+        ((ready, "CAN_SEND_BEFORE_SYNC", _SEND_ALL_BEFORE_SYNC),),
         ("follower_unsynced",),
     ),
     Defect(
         "proposals_during_transfer",
-        ((proposal, "_check_may_propose", _propose_during_transfer),),
+        ((proposal, "_check_can_propose", _propose_during_transfer),),
         ("transfer",),
         simulated=False,
     ),
     Defect(
         "replaced_entries_count_as_stored",
-        ((RaftLog, "stable_to", _stable_at_once),),
+        ((RaftLog, "stable_to", _mark_all_stable),),
         ("replaced_while_storing",),
     ),
 )

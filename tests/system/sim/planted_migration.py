@@ -1,4 +1,4 @@
-"""Mistakes in how a VM moves, each one a rule removed; the search through all orders finds them."""
+"""Migration bugs, each planted by removing a rule. The model checker must find them all."""
 
 from __future__ import annotations
 
@@ -19,191 +19,205 @@ from blixard.state import apply as rules
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
 from blixard.state.migration import operations
-from blixard.state.migration.operations import RuleResult as Ruled
+from blixard.state.migration.operations import RuleResult
 from tests.system.sim.moves import daemons, events, programs
 from tests.system.sim.moves.cluster import States
 from tests.system.sim.moves.daemons import Daemons
-from tests.system.sim.moves.programs import Do, Here, Program, advance
+from tests.system.sim.moves.programs import Do, Program, StepContext, advance
 from tests.system.sim.moves.search import Search
-from tests.system.sim.moves.world import Broken, Left, World
+from tests.system.sim.moves.world import Budget, InvariantError, World
 from tests.system.sim.planted_core import Defect
 
-_EVENTS = Left(all=2, moves=2, faults=1)
+_EVENTS = Budget(all=2, migrations=2, faults=1)
 
 
 @dataclass(frozen=True)
-class MoveDefect(Defect):
-    """A mistake, and the events with which it comes to light."""
+class MigrationDefect(Defect):
+    """A planted migration bug, and the event budget that exposes it."""
 
     scenarios: tuple[str, ...] = ()
-    left: Left = _EVENTS
+    budget: Budget = _EVENTS
 
     def find(self) -> str:
-        """What the search says; '' where it finds nothing."""
+        """Return the violation that the search finds, or '' if there is none."""
         gc.disable()
         try:
-            Search(self.left).run(depth=1000)
-        except Broken as error:
+            Search(self.budget).run(depth=1000)
+        except InvariantError as error:
             return str(error)
         finally:
             gc.enable()
         return ""
 
 
-def _instead(step: Step, program: Callable[[Here], Program]) -> Mapping[str, Any]:
+def _replace_program(step: Step, program: Callable[[StepContext], Program]) -> Mapping[str, Any]:
     return {**programs.PROGRAMS, step: program}
 
 
-def _let_go_on_at_once(here: Here) -> Program:
-    """The target sees the guest whole, and takes that for its permit."""
-    assert here.one is not None
+def _resume_without_permit(context: StepContext) -> Program:
+    """The target resumes the guest on arrival, without the run permit."""
+    assert context.operation is not None
     yield Do("start")
 
 
-def _take_an_error_for_the_end(here: Here) -> Program:
-    """The source does not ask its hypervisor where the guest is."""
-    one = here.one
-    assert one is not None
-    yield advance(one, one.state, sends=True)
+def _treat_error_as_success(context: StepContext) -> Program:
+    """The source reports success without asking its hypervisor where the guest is."""
+    operation = context.operation
+    assert operation is not None
+    yield advance(operation, operation.state, sends=True)
     if (yield Do("ask")):
         yield Do("send")
-        yield advance(replace(one, turn=one.turns + 1), OperationState.COMPLETING)
+        yield advance(replace(operation, turn=operation.turns + 1), OperationState.COMPLETING)
 
 
-def _an_old_state(self: Daemons, world: World) -> Iterable[int]:
+def _any_earlier_state(self: Daemons, world: World) -> Iterable[int]:
     read = world.log
     while read:
         yield read
         read = self._states.before(read)
 
 
-def _many_at_once(self: Daemons, world: World, node: int) -> bool:
+def _always_allow(self: Daemons, world: World, node: int) -> bool:
     return True
 
 
-def _as_before(self: Daemons, world: World, node: int) -> World:
+def _keep_offer(self: Daemons, world: World, node: int) -> World:
     return world
 
 
-def _any_word(turns: int) -> dict[type, Any]:
-    """The table of commands, with words taken that were decided on up to so many turns ago."""
+def _accept_stale_proposals(turns: int) -> dict[type, Any]:
+    """Return a command table that accepts proposals that are up to `turns` turns old."""
 
-    def take(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -> Ruled:
-        one = state.operations.get(body.id)
-        said = 0 if body.turn is UNSET else body.turn
-        if one is not None and 0 <= one.turns - said <= turns:
-            body = replace(body, turn=one.turn)
+    def patched_rule(
+        state: ClusterState, command: c.Command, body: c.AdvanceOperation
+    ) -> RuleResult:
+        operation = state.operations.get(body.id)
+        proposed_turn = 0 if body.turn is UNSET else body.turn
+        if operation is not None and 0 <= operation.turns - proposed_turn <= turns:
+            body = replace(body, turn=operation.turn)
         return operations.advance(state, command, body)
 
-    return {**COMMANDS, c.AdvanceOperation: COMMANDS[c.AdvanceOperation]._replace(rule=take)}
+    return {
+        **COMMANDS,
+        c.AdvanceOperation: COMMANDS[c.AdvanceOperation]._replace(rule=patched_rule),
+    }
 
 
-def _resolve_whatever_has_arrived() -> dict[type, Any]:
-    def take(state: ClusterState, command: c.Command, body: c.ResolveOperation) -> Ruled:
-        one = replace(state.operations[body.id], arrived=True)
-        state = replace(state, operations=state.operations.insert(one.id, one))
+def _resolve_without_arrival() -> dict[type, Any]:
+    def patched_rule(
+        state: ClusterState, command: c.Command, body: c.ResolveOperation
+    ) -> RuleResult:
+        operation = replace(state.operations[body.id], arrived=True)
+        state = replace(state, operations=state.operations.insert(operation.id, operation))
         return operations.resolve(state, command, body)
 
-    return {**COMMANDS, c.ResolveOperation: COMMANDS[c.ResolveOperation]._replace(rule=take)}
+    return {
+        **COMMANDS,
+        c.ResolveOperation: COMMANDS[c.ResolveOperation]._replace(rule=patched_rule),
+    }
 
 
-def _expire_whatever_was_sent() -> dict[type, Any]:
-    def take(state: ClusterState, command: c.Command, body: c.ExpireOperation) -> Ruled:
+def _expire_while_sending() -> dict[type, Any]:
+    def patched_rule(
+        state: ClusterState, command: c.Command, body: c.ExpireOperation
+    ) -> RuleResult:
         return operations.fail_migration(state, state.operations[body.id], body.reason), body.id
 
-    return {**COMMANDS, c.ExpireOperation: COMMANDS[c.ExpireOperation]._replace(rule=take)}
+    return {**COMMANDS, c.ExpireOperation: COMMANDS[c.ExpireOperation]._replace(rule=patched_rule)}
 
 
-def _see_no_leftovers(state: ClusterState, vm: Any, target: str) -> str:
-    tidied = {key: replace(one, left_on=UNSET) for key, one in state.operations.items()}
-    return _why_not_moved(replace(state, operations=HashTrieMap(tidied)), vm, target)
+def _ignore_leftovers(state: ClusterState, vm: Any, target: str) -> str:
+    cleaned = {
+        key: replace(operation, left_on=UNSET) for key, operation in state.operations.items()
+    }
+    return _migration_blocker(replace(state, operations=HashTrieMap(cleaned)), vm, target)
 
 
-def _end_without_leftovers(state: ClusterState, one: OperationRecord) -> ClusterState:
-    state = _over(state, one)
-    return operations.put(state, replace(state.operations[one.id], left_on=UNSET))
+def _end_without_leftovers(state: ClusterState, operation: OperationRecord) -> ClusterState:
+    state = _end_operation(state, operation)
+    return operations.put(state, replace(state.operations[operation.id], left_on=UNSET))
 
 
-_why_not_moved, _over = operations.migration_blocker, operations._end_operation
+_migration_blocker, _end_operation = operations.migration_blocker, operations._end_operation
 
-MOVE_DEFECTS = (
-    MoveDefect(
-        "guest_goes_on_before_its_permit",
-        ((daemons, "PROGRAMS", _instead(Step.WATCH, _let_go_on_at_once)),),
+MIGRATION_DEFECTS = (
+    MigrationDefect(
+        "guest_resumes_before_its_permit",
+        ((daemons, "PROGRAMS", _replace_program(Step.WATCH, _resume_without_permit)),),
     ),
-    MoveDefect(
+    MigrationDefect(
         "permit_moves_before_the_guest",
-        ((daemons, "PROGRAMS", _instead(Step.SEND, _take_an_error_for_the_end)),),
+        ((daemons, "PROGRAMS", _replace_program(Step.SEND, _treat_error_as_success)),),
     ),
-    MoveDefect("step_on_an_old_state", ((Daemons, "read", _an_old_state),)),
-    MoveDefect("leftovers_ignored", ((operations, "why_not_moved", _see_no_leftovers),)),
-    MoveDefect(
+    MigrationDefect("step_on_an_old_state", ((Daemons, "readable_states", _any_earlier_state),)),
+    MigrationDefect("leftovers_ignored", ((operations, "migration_blocker", _ignore_leftovers),)),
+    MigrationDefect(
         "leftovers_never_removed",
-        ((operations, "_over", _end_without_leftovers),),
-        left=Left(all=3, moves=1, faults=1, orders=1),
+        ((operations, "_end_operation", _end_without_leftovers),),
+        budget=Budget(all=3, migrations=1, faults=1, requests=1),
     ),
-    MoveDefect(
-        "worker_keeps_its_hands_on",
-        ((States, "hands_on", staticmethod(lambda vm: True)),),
-        left=Left(all=2, moves=1, orders=1),
+    MigrationDefect(
+        "worker_acts_during_a_migration",
+        ((States, "is_worker_active", staticmethod(lambda vm: True)),),
+        budget=Budget(all=2, migrations=1, requests=1),
     ),
-    MoveDefect(
+    MigrationDefect(
         "offer_used_twice",
         ((Daemons, "take_offer", lambda self, world, target: world),),
-        left=Left(all=3, moves=1, faults=1, kills=1),
+        budget=Budget(all=3, migrations=1, faults=1, kills=1),
     ),
-    MoveDefect(
-        "offer_stays_while_made_anew",
-        ((Daemons, "forget_offer", _as_before),),
-        left=Left(all=2, moves=1, late=1, kills=1),
+    MigrationDefect(
+        "offer_kept_during_a_new_prepare",
+        ((Daemons, "forget_offer", _keep_offer),),
+        budget=Budget(all=2, migrations=1, late=1, kills=1),
     ),
-    MoveDefect(
+    MigrationDefect(
         "several_steps_at_once",
-        ((Daemons, "may_begin", _many_at_once),),
-        left=Left(all=3, moves=2, late=1),
+        ((Daemons, "may_begin", _always_allow),),
+        budget=Budget(all=3, migrations=2, late=1),
     ),
-    MoveDefect(
-        "late_word_of_another_attempt",
-        ((rules, "COMMANDS", _any_word(99)),),
-        left=Left(all=3, moves=1, faults=1, late=1),
+    MigrationDefect(
+        "delayed_proposal_of_another_attempt",
+        ((rules, "COMMANDS", _accept_stale_proposals(99)),),
+        budget=Budget(all=3, migrations=1, faults=1, late=1),
     ),
-    MoveDefect(
-        "late_word_of_the_turn_before",
-        ((rules, "COMMANDS", _any_word(1)),),
-        left=Left(all=3, moves=1, kills=1, late=1),
+    MigrationDefect(
+        "delayed_proposal_of_the_previous_turn",
+        ((rules, "COMMANDS", _accept_stale_proposals(1)),),
+        budget=Budget(all=3, migrations=1, kills=1, late=1),
     ),
-    MoveDefect(
+    MigrationDefect(
         "missing_domain_taken_for_sent",
-        ((programs, "missing", lambda one: OperationState.COMPLETING),),
+        ((programs, "state_for_missing_guest", lambda operation: OperationState.COMPLETING),),
     ),
-    MoveDefect(
-        "word_for_a_part_of_a_guest",
-        ((rules, "COMMANDS", _resolve_whatever_has_arrived()),),
-        left=Left(all=3, moves=1, orders=1, lies=1),
+    MigrationDefect(
+        "resolve_before_the_guest_arrived",
+        ((rules, "COMMANDS", _resolve_without_arrival()),),
+        budget=Budget(all=3, migrations=1, requests=1, false_fencings=1),
     ),
-    MoveDefect(
+    MigrationDefect(
         "leader_ends_a_migration_that_is_sending",
-        ((rules, "COMMANDS", _expire_whatever_was_sent()),),
-        left=Left(all=2, moves=1, expiries=1),
+        ((rules, "COMMANDS", _expire_while_sending()),),
+        budget=Budget(all=2, migrations=1, expiries=1),
     ),
-    MoveDefect(
+    MigrationDefect(
         "no_deadline_for_a_lost_host",
-        ((events, "expiry", lambda *arguments: None),),
-        left=Left(all=2, moves=1, dark=1, losses=1),
+        ((events, "expiry_command", lambda *arguments: None),),
+        budget=Budget(all=2, migrations=1, powered_off=1, losses=1),
     ),
-    MoveDefect(
-        "empty_disk_for_a_lost_one",
-        ((Daemons, "misses_its_disk", lambda self, task: False),),
-        left=Left(all=2, recoveries=2),
+    MigrationDefect(
+        "empty_disk_replaces_a_lost_disk",
+        ((Daemons, "refuses_empty_disk", lambda self, task: False),),
+        budget=Budget(all=2, recoveries=2),
     ),
-    MoveDefect(
-        "move_onto_an_old_disk",
-        ((operations, "why_in_the_way", lambda state, vm, node: ""),),
-        left=Left(all=3, recoveries=1, dark=1, moves=1),
+    MigrationDefect(
+        "migration_onto_an_old_disk",
+        ((operations, "old_files_blocker", lambda state, vm, node: ""),),
+        budget=Budget(all=3, recoveries=1, powered_off=1, migrations=1),
     ),
-    MoveDefect(
-        "copy_does_not_wait_for_its_place",
-        ((promote_replica, "has_to_wait", lambda state, uuid, node: False),),
-        left=Left(all=3, recoveries=1, dark=1, moves=1),
+    MigrationDefect(
+        "replica_promoted_over_old_files",
+        ((promote_replica, "has_old_files", lambda state, uuid, node: False),),
+        budget=Budget(all=3, recoveries=1, powered_off=1, migrations=1),
     ),
 )

@@ -1,4 +1,4 @@
-"""A sample of the simulation, and that it finds something, and replays."""
+"""Runs a sample of the Raft core simulation, and checks that it finds bugs and is reproducible."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 from blixard.consensus.core import read_index
 from blixard.consensus.core.messages import ConfState
-from tests.system.sim.__main__ import main, text
+from tests.system.sim.__main__ import format_outcome, main
 from tests.system.sim.core_invariants import Acknowledged, Violation
 from tests.system.sim.core_run import run
 from tests.system.sim.planted_core import DEFECTS
@@ -18,31 +18,34 @@ EVENTS = 5_000
 
 
 @pytest.mark.slow
-def test_a_sample_holds(pytestconfig: pytest.Config) -> None:
+def test_random_seeds_satisfy_the_invariants(pytestconfig: pytest.Config) -> None:
     first = pytestconfig.getoption("--seed") or random.SystemRandom().randrange(2**31)
     outcomes = [run(seed, EVENTS) for seed in range(first, first + SEEDS)]
-    failed = [text(outcome) for outcome in outcomes if outcome.violation]
+    failed = [format_outcome(outcome) for outcome in outcomes if outcome.violation]
     assert not failed
     assert sum(outcome.committed for outcome in outcomes) > 100
 
 
-def test_a_seed_replays_to_the_same_end() -> None:
-    one, other = run(11, 2_000), run(11, 2_000)
-    assert (one.violation, other.violation) == ("", "")
-    assert one.fingerprint == other.fingerprint
-    assert one.committed
-    assert run(12, 2_000).fingerprint != one.fingerprint
+def test_same_seed_gives_the_same_run() -> None:
+    first_run, second_run = run(11, 2_000), run(11, 2_000)
+    assert (first_run.violation, second_run.violation) == ("", "")
+    assert first_run.fingerprint == second_run.fingerprint
+    assert first_run.committed
+    assert run(12, 2_000).fingerprint != first_run.fingerprint
 
 
-def test_a_failing_seed_fails_again(capsys: pytest.CaptureFixture[str]) -> None:
+def test_failing_seed_is_reproducible(capsys: pytest.CaptureFixture[str]) -> None:
     (defect,) = [defect for defect in DEFECTS if defect.name == "two_votes_a_term"]
     with defect.planted():
-        one, other = run(1, 6_000), run(1, 6_000)
+        first_run, second_run = run(1, 6_000), run(1, 6_000)
         assert main(["--core", "--seed", "1", "--events", "6000"]) == 1
-    assert "voted for" in one.violation
-    assert (one.violation, one.fingerprint) == (other.violation, other.fingerprint)
+    assert "voted for" in first_run.violation
+    assert (first_run.violation, first_run.fingerprint) == (
+        second_run.violation,
+        second_run.fingerprint,
+    )
     output = capsys.readouterr().out
-    assert f"FAIL {one.violation}" in output
+    assert f"FAIL {first_run.violation}" in output
     assert "python -m tests.system.sim --core --seed 1" in output
 
 
@@ -51,13 +54,13 @@ def test_reads_that_never_end_are_found(monkeypatch: pytest.MonkeyPatch) -> None
     assert "no read has ended" in run(3, 500).violation
 
 
-def test_an_acknowledged_command_that_a_quorum_lacks_is_found() -> None:
+def test_acknowledged_command_missing_from_a_quorum_is_found() -> None:
     on_disk = {(1, 5): 2, (2, 5): 1, (3, 5): None, (1, 6): 2, (2, 6): 2, (3, 6): None}
     acknowledged = Acknowledged()
 
     def check(*voters: int, outgoing: tuple[int, ...] = ()) -> None:
         state = ConfState(voters=voters, voters_outgoing=outgoing)
-        acknowledged.all_present(state, lambda node, index: on_disk[node, index])
+        acknowledged.check_all_present(state, lambda node, index: on_disk[node, index])
 
     acknowledged.write(6, 2)
     check(1, 2, 3)
@@ -70,7 +73,7 @@ def test_an_acknowledged_command_that_a_quorum_lacks_is_found() -> None:
     check(1, 2, 3)
 
 
-def test_the_command_says_seed_events_and_speed(capsys: pytest.CaptureFixture[str]) -> None:
+def test_command_prints_seeds_events_and_speed(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--core", "--seed", "5", "--seeds", "2", "--events", "500", "--verbose"]) == 0
     output = capsys.readouterr().out
     assert "seed 5: " in output

@@ -1,6 +1,4 @@
-"""Simulated hosts that are emptied: a sample of what `python -m tests.system.sim.drains` goes
-through.
-"""
+"""Runs a sample of the drain simulation, `python -m tests.system.sim.drains`."""
 
 from __future__ import annotations
 
@@ -20,34 +18,36 @@ from tests.system.sim.drains.__main__ import drains
 
 @pytest.mark.parametrize("first", [1, 11])
 @pytest.mark.slow
-def test_whatever_is_drawn_each_drain_ends_and_no_guest_is_lost(first: int) -> None:
+def test_every_drain_ends_and_no_guest_is_lost(first: int) -> None:
     outcomes = [drains(seed) for seed in range(first, first + 10)]
     assert not [outcome for outcome in outcomes if outcome.violation]
     assert sum(outcome.completed for outcome in outcomes) > 0
 
 
-def test_what_was_wrong_once_holds() -> None:
-    """A VM whose host booted in the middle of its start and its drain waited for each other."""
+def test_drain_ends_when_a_host_reboots_while_a_vm_starts() -> None:
+    """Regression seed: the VM's start and the drain waited for each other."""
     assert not drains(500109).violation
 
 
-def test_a_host_that_is_not_empty_is_found() -> None:
-    """Whoever leads takes a move that has begun for one that is over, and nobody checks."""
+def test_drain_that_leaves_a_vm_behind_is_found() -> None:
+    """Planted bug: the leader marks a running migration as done and skips the final check."""
 
-    def followed(state: ClusterState, one: OperationRecord, step: StepRecord) -> StepRecord:
+    def mark_running_step_done(
+        state: ClusterState, operation: OperationRecord, step: StepRecord
+    ) -> StepRecord:
         begun = step.state is StepState.RUNNING
         return (
             replace(step, state=StepState.DONE)
             if begun
-            else drain_steps.refresh_step(state, one, step)
+            else drain_steps.refresh_step(state, operation, step)
         )
 
-    def still_there(state: ClusterState, one: OperationRecord) -> list[VmRecord]:
+    def no_remaining_vms(state: ClusterState, operation: OperationRecord) -> list[VmRecord]:
         return []
 
     with (
-        patch.object(drain_plan, "refresh_step", followed),
-        patch.object(drain_plan, "remaining_vms", still_there),
-        patch.object(drain_rules, "remaining_vms", still_there),
+        patch.object(drain_plan, "refresh_step", mark_running_step_done),
+        patch.object(drain_plan, "remaining_vms", no_remaining_vms),
+        patch.object(drain_rules, "remaining_vms", no_remaining_vms),
     ):
-        assert any("which is empty" in drains(seed).violation for seed in range(1, 40))
+        assert any("which was drained" in drains(seed).violation for seed in range(1, 40))

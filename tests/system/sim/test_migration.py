@@ -1,4 +1,4 @@
-"""All orders of what can happen to a VM that moves: at most one copy runs, and none is lost."""
+"""Model checks VM migration: at most one instance of the guest runs, and no data is lost."""
 
 from __future__ import annotations
 
@@ -6,37 +6,37 @@ import pytest
 
 from tests.system.sim.moves.__main__ import main
 from tests.system.sim.moves.search import Search
-from tests.system.sim.moves.world import Left
-from tests.system.sim.planted import judge
-from tests.system.sim.planted_migration import MOVE_DEFECTS, MoveDefect
+from tests.system.sim.moves.world import Budget
+from tests.system.sim.planted import find_defect
+from tests.system.sim.planted_migration import MIGRATION_DEFECTS, MigrationDefect
 
 
-def test_whatever_two_events_lead_to() -> None:
-    found = Search(Left.of(2)).run(depth=1000)
-    assert found.whole
+def test_invariants_hold_for_any_two_events() -> None:
+    found = Search(Budget.of(2)).run(depth=1000)
+    assert found.exhaustive
     assert found.worlds > 1000
 
 
 @pytest.mark.slow
-def test_whatever_three_events_lead_to() -> None:
-    found = Search(Left.of(3)).run(depth=1000)
-    assert found.whole
+def test_invariants_hold_for_any_three_events() -> None:
+    found = Search(Budget.of(3)).run(depth=1000)
+    assert found.exhaustive
     assert found.worlds > 20_000
 
 
-def test_whatever_a_recovery_after_a_lost_host_leads_to_in_mid_move() -> None:
-    found = Search(Left(all=3, moves=1, dark=1, recoveries=1)).run(depth=1000)
-    assert found.whole
+def test_invariants_hold_for_a_failover_during_a_migration() -> None:
+    found = Search(Budget(all=3, migrations=1, powered_off=1, recoveries=1)).run(depth=1000)
+    assert found.exhaustive
     assert found.worlds > 1000
 
 
-@pytest.mark.parametrize("defect", MOVE_DEFECTS, ids=lambda defect: defect.name)
-def test_each_rule_is_needed(defect: MoveDefect) -> None:
-    assert judge(defect).caught_by == "search"
+@pytest.mark.parametrize("defect", MIGRATION_DEFECTS, ids=lambda defect: defect.name)
+def test_planted_migration_bug_is_found(defect: MigrationDefect) -> None:
+    assert find_defect(defect).caught_by == "search"
 
 
-def test_the_command_says_how_far_it_looked(capsys: pytest.CaptureFixture[str]) -> None:
+def test_command_prints_the_search_depth(capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["--events", "1", "--hosts", "3"]) == 0
-    assert "all that there is: held" in capsys.readouterr().out
+    assert "deep, exhaustive: held" in capsys.readouterr().out
     assert main(["--events", "2", "--depth", "5"]) == 0
-    assert "5 steps deep, and there is more: held" in capsys.readouterr().out
+    assert "5 steps deep, not exhaustive: held" in capsys.readouterr().out

@@ -1,4 +1,4 @@
-"""Cores on real stores, whose messages arrive at once."""
+"""Raft cores on real stores, with synchronous message delivery."""
 
 from __future__ import annotations
 
@@ -36,17 +36,17 @@ def identity_of(number: int) -> Identity:
 
 
 class Member:
-    """A core, its store, and the list of what it has applied."""
+    """A core, its store and its applied entries."""
 
     def __init__(self, root: Path, number: int, rng: random.Random) -> None:
-        """Open a directory that was made for this member."""
+        """Open the member's existing data directory."""
         self.id = number
         self._root = root / str(number)
         self._rng = rng
         self.start()
 
     def start(self) -> None:
-        """Recover, as after a stop."""
+        """Recover from the store, as after a restart."""
         self.store = RaftStore.open(self._root, options=OPTIONS)
         self.state: list[str] = []
         _, self.conf_state = self.store.initial_state()
@@ -63,7 +63,7 @@ class Member:
         return newest.meta.index
 
     def work(self) -> list[Message]:
-        """Carry out what the core wants; the messages to send."""
+        """Process every Ready and return the messages to send."""
         messages: list[Message] = []
         while self.raw.has_ready():
             ready = self.raw.ready()
@@ -95,7 +95,7 @@ class Member:
         return self.raw.basic_status().soft_state.role is Role.LEADER
 
     def snapshot_and_compact(self) -> None:
-        """Twice, since the log goes back to the older snapshot."""
+        """Take two snapshots, because the log is retained back to the older snapshot."""
         index = self.applied
         for at in (index - 1, index):
             state = self.state[: len(self.state) - (index - at)]
@@ -105,12 +105,12 @@ class Member:
 
 
 class Cluster:
-    """Members whose messages arrive at once, but for those who are cut off."""
+    """Members that exchange messages synchronously, unless they are in `cut_off`."""
 
-    def __init__(self, root: Path, founders: tuple[int, ...]) -> None:
-        """Of the members whose directories are made."""
+    def __init__(self, root: Path, initial_members: tuple[int, ...]) -> None:
+        """Open the members' existing data directories."""
         self._root, self._rng = root, random.Random(1)
-        self.members = {number: Member(root, number, self._rng) for number in founders}
+        self.members = {number: Member(root, number, self._rng) for number in initial_members}
         self.cut_off: set[int] = set()
 
     def join(self, number: int) -> Member:
@@ -127,7 +127,7 @@ class Cluster:
             member.store.close()
 
     def settle(self) -> None:
-        """Deliver until there is nothing left to say."""
+        """Deliver messages until none are left."""
         while messages := [m for member in self.members.values() for m in member.work()]:
             for message in messages:
                 if not {message.to, message.sender} & self.cut_off:
@@ -147,12 +147,12 @@ class Cluster:
         source = sender.store.newest_snapshot
         assert source is not None
         assert source.ref == ref
-        arriving = receiver.store.receive_snapshot(
+        incoming = receiver.store.receive_snapshot(
             SnapshotOffer(meta=message.snapshot.meta, ref=ref)
         )
-        for piece in source.read_raw(arriving.offset):
-            arriving.write(arriving.offset, piece)
-        arriving.finish()
+        for piece in source.read_raw(incoming.offset):
+            incoming.write(incoming.offset, piece)
+        incoming.finish()
 
     def tick(self) -> None:
         for member in self.members.values():
@@ -160,23 +160,23 @@ class Cluster:
         self.settle()
 
     def elect(self) -> Member:
-        """Tick until one of those who are not cut off leads."""
+        """Tick until a connected member is the leader, and return it."""
         for _ in range(200):
             for member in self.members.values():
                 if member.leads and member.id not in self.cut_off:
                     return member
             self.tick()
-        raise AssertionError("nobody was elected")
+        raise AssertionError("no leader was elected")
 
     def propose(self, *data: str) -> None:
-        self.elect().raw.propose_many([one.encode() for one in data])
+        self.elect().raw.propose_many([text.encode() for text in data])
         self.settle()
 
     def agree(self) -> list[str]:
-        """Tick until all have applied the same; what that is."""
+        """Tick until all members have applied the same entries, and return those entries."""
         for _ in range(50):
             self.tick()
             states = [member.state for member in self.members.values()]
             if all(state == states[0] for state in states):
                 return states[0]
-        raise AssertionError(f"they differ: {states}")
+        raise AssertionError(f"the states differ: {states}")

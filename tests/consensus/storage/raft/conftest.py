@@ -1,4 +1,4 @@
-"""An open store with nothing in it, and the snapshot of a leader."""
+"""Fixtures for an empty store and a leader's snapshot."""
 
 from __future__ import annotations
 

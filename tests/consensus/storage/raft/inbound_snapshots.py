@@ -1,4 +1,4 @@
-"""A snapshot of a leader, and how it comes in."""
+"""A sample snapshot from a leader, and helpers that receive it."""
 
 from __future__ import annotations
 

@@ -1,8 +1,7 @@
-"""A member's storage as it should behave, beside the real one.
+"""A reference model of a member's storage.
 
-`Pair.perform` does the same step to a `RaftStore` and to a `Model`, as a correct core would ask
-for it. `Pair.legal` says, while a step is under way and after it, what a directory may hold once
-it is opened again: each model that could follow from a part of the step.
+`Pair.perform` applies the same step to a `RaftStore` and a `Model`, as a correct core would.
+`Pair.legal` returns the models that the directory may match after a crash during or after the step.
 """
 
 from __future__ import annotations
@@ -34,15 +33,15 @@ from blixard.consensus.storage.raft.store import RaftStore
 
 IDENTITY = Identity(cluster_id="5b0c", node_id=1, incarnation=1)
 VOTERS = ConfState(voters=(1, 2, 3))
-NOTHING, START = HardState(), SnapshotMeta()
+EMPTY_STATE, START = HardState(), SnapshotMeta()
 OPTIONS = StoreOptions(segment_bytes=1200, tail_bytes=300, recent_bytes=300, zero_bytes=700)
 
 
 @dataclass(frozen=True)
 class Model:
-    """What is stored. ``entries[0]`` follows the entry ``base``, which has ``base_term``."""
+    """The stored state. ``entries[0]`` follows index ``base``, whose term is ``base_term``."""
 
-    hard_state: HardState = NOTHING
+    hard_state: HardState = EMPTY_STATE
     synced_commit: int = 0
     base: int = 0
     base_term: int = 0
@@ -63,11 +62,14 @@ class Model:
         return replace(self, entries=(*kept, *entries))
 
     def at_open(self) -> Model:
-        """What recovery makes of this: the snapshot replaces a log that does not lead to it, and
-        nobody who has an entry of a term is in an earlier one."""
+        """Return the state after recovery.
+
+        The snapshot replaces a log that does not match it, and the term is at least that of the
+        last entry.
+        """
         meta, model = self.snapshot, self
-        leads = self.base <= meta.index <= self.last and self.term(meta.index) == meta.term
-        if not leads:
+        matches = self.base <= meta.index <= self.last and self.term(meta.index) == meta.term
+        if not matches:
             model = replace(model, base=meta.index, base_term=meta.term, entries=())
         state = model.hard_state
         term = max(state.term, model.term(model.last), meta.term)
@@ -81,17 +83,17 @@ class Model:
 
 
 class Append(NamedTuple):
-    """A leader's entries arrive: after ``back`` of ours are replaced, ``count`` of ``size``."""
+    """Append ``count`` entries of ``size`` bytes, replacing the last ``back`` entries."""
 
     back: int
     count: int
     size: int
     new_term: bool
-    commit: int  # of the entries not committed before, how many are now
+    commit: int  # how far the commit index advances
 
 
 class Vote(NamedTuple):
-    term: int  # how much later
+    term: int  # term increment
     node: int
 
 
@@ -100,13 +102,13 @@ class Commit(NamedTuple):
 
 
 class Save(NamedTuple):
-    """A snapshot of the state after one of the committed entries, and the log trimmed."""
+    """Snapshot the state at the commit index, and optionally compact the log."""
 
     compact: bool
 
 
 class Install(NamedTuple):
-    """A snapshot from the leader, ``ahead`` of our commit index, and entries after it."""
+    """Install a leader's snapshot ``ahead`` of the commit index, and ``count`` later entries."""
 
     ahead: int
     count: int
@@ -137,8 +139,7 @@ steps = st.one_of(
 
 @dataclass
 class Pair:
-    """The real store and the model. ``before`` is the model that the running step began with,
-    ``parts`` what may be found when it was cut off."""
+    """The real store and its model. ``parts`` are the models that an interrupted step may leave."""
 
     directory: Path
     model: Model = field(default_factory=Model)
@@ -151,7 +152,7 @@ class Pair:
         self.store = RaftStore.open(self.directory, options=self.options)
 
     def legal(self) -> tuple[Model, ...]:
-        """What may be on the disk now."""
+        """Return the models that the disk may match now."""
         return (self.model, *self.parts)
 
     def perform(self, step: Step) -> None:
@@ -207,7 +208,7 @@ class Pair:
         parts = []
         if snapshot is not None:
             meta = snapshot.meta
-            # The snapshot is in its place, the log not yet behind it.
+            # The snapshot is installed, but the log has not been reset yet.
             begun = replace(before, snapshot=meta)
             parts.append(begun)
             begun = replace(begun, base=meta.index, base_term=meta.term, entries=())
@@ -263,7 +264,7 @@ def state_after(index: int) -> Iterator[bytes]:
 
 
 def difference(store: RaftStore, model: Model) -> str:
-    """How the store differs from the model, or nothing."""
+    """Describe how the store differs from the model. Return '' if they match."""
     state, conf_state = store.initial_state()
     if (state.term, state.vote) != (model.hard_state.term, model.hard_state.vote):
         return f"term and vote are {state}, not {model.hard_state}"
@@ -277,7 +278,7 @@ def difference(store: RaftStore, model: Model) -> str:
     if store.newest_snapshot and b"".join(store.newest_snapshot.read_data()) != b"".join(
         state_after(newest.index)
     ):
-        return "the snapshot's data is another"
+        return "the snapshot's data differs"
     first, last = store.first_index(), store.last_index()
     if last != model.last:
         return f"the log ends at {last}, not {model.last}"
@@ -287,5 +288,5 @@ def difference(store: RaftStore, model: Model) -> str:
         return f"the term before {first} is {store.term(first - 1)}"
     found = store.entries(first, last + 1, NO_LIMIT)
     if tuple(found) != model.entries[first - 1 - model.base :]:
-        return f"the entries from {first} on are others"
+        return f"the entries from {first} on differ"
     return ""

@@ -1,4 +1,4 @@
-"""Power lost at every step of a history: what must be found afterwards."""
+"""Checks what a store recovers after a power loss at every step of a history."""
 
 from __future__ import annotations
 
@@ -19,15 +19,15 @@ from tests.support.storage.power_loss import CrashPoint, Disk
 
 
 @contextmanager
-def quick_directory() -> Iterator[Path]:
-    """A scratch directory in memory where there is one: thousands of images are looked at."""
+def memory_directory() -> Iterator[Path]:
+    """Yield a scratch directory, in memory if possible, because thousands of images are checked."""
     memory = Path("/dev/shm")
     with tempfile.TemporaryDirectory(dir=memory if memory.is_dir() else None) as directory:
         yield Path(directory)
 
 
-def lay_out(image: dict[str, bytes], root: Path) -> None:
-    """Make ``root`` hold what a disk held."""
+def write_disk_image(image: dict[str, bytes], root: Path) -> None:
+    """Replace the contents of ``root`` with a disk image."""
     shutil.rmtree(root, ignore_errors=True)
     for path, content in image.items():
         target = root / path
@@ -37,8 +37,8 @@ def lay_out(image: dict[str, bytes], root: Path) -> None:
 
 
 @dataclass
-class Watched:
-    """A history that was performed under a watched disk, and what was legal at each moment."""
+class RecordedHistory:
+    """A history that ran on a recorded disk, and the legal models at each crash point."""
 
     disk: Disk
     legal: list[tuple[Model, ...]]
@@ -46,7 +46,7 @@ class Watched:
     @classmethod
     def perform(
         cls, root: Path, history: Sequence[Step], lies: frozenset[str] = frozenset()
-    ) -> Watched:
+    ) -> RecordedHistory:
         legal: list[tuple[Model, ...]] = []
         pair: Pair | None = None
 
@@ -68,26 +68,27 @@ class Watched:
     def images(
         self, rng: random.Random, *, drawn: int, every: int
     ) -> Iterator[tuple[CrashPoint, dict[str, bytes]]]:
-        """Contents of the disk: of each moment every one up to ``every``, and ``drawn`` with
-        garbage in them."""
-        for moment in self.disk.crash_points:
-            for image in moment.every_image(every, rng):
-                yield moment, image
+        """Yield disk images for each crash point: up to ``every`` enumerated images, and ``drawn``
+        random images that contain garbage.
+        """
+        for crash_point in self.disk.crash_points:
+            for image in crash_point.every_image(every, rng):
+                yield crash_point, image
             for _ in range(drawn):
-                yield moment, moment.image(rng)
+                yield crash_point, crash_point.image(rng)
 
     def violations(self, *, seed: int, drawn: int = 2, every: int = 40) -> Iterator[str]:
-        """Every way in which an image breaks the promise."""
-        with quick_directory() as directory:
+        """Yield the durability violations of all images."""
+        with memory_directory() as directory:
             root = directory / "raft"
-            for moment, image in self.images(random.Random(seed), drawn=drawn, every=every):
-                lay_out(image, root)
-                if wrong := _judge(root, self.legal[moment.acknowledged]):
-                    yield f"{moment.step}: {wrong}"
+            for crash_point, image in self.images(random.Random(seed), drawn=drawn, every=every):
+                write_disk_image(image, root)
+                if violation := _check_directory(root, self.legal[crash_point.acknowledged]):
+                    yield f"{crash_point.step}: {violation}"
 
 
-def _judge(root: Path, legal: Sequence[Model]) -> str:
-    """What is wrong with a directory that should be one of the models, or nothing."""
+def _check_directory(root: Path, legal: Sequence[Model]) -> str:
+    """Describe why a directory matches none of the legal models. Return '' if it matches."""
     try:
         store = RaftStore.open(root, options=OPTIONS)
     except BlixardError as error:
@@ -95,8 +96,8 @@ def _judge(root: Path, legal: Sequence[Model]) -> str:
     try:
         differences = [difference(store, model.at_open()) for model in legal]
         if all(differences):
-            return f"is none of {len(legal)}: {differences}"
-        # It must also be a directory that can be gone on with.
+            return f"matches none of {len(legal)} models: {differences}"
+        # The recovered store must also accept new writes.
         state, _ = store.initial_state()
         state = HardState(state.term + 1, 2, state.commit)
         entry = Entry(state.term, store.last_index() + 1)
@@ -108,7 +109,7 @@ def _judge(root: Path, legal: Sequence[Model]) -> str:
     try:
         again = [*store.entries(store.first_index(), store.last_index() + 1, NO_LIMIT)]
         if store.initial_state()[0] != state or again[-len(expected) :] != expected:
-            return "what was saved after the recovery is not there"
+            return "the write after the recovery is missing"
     finally:
         store.close()
     return ""

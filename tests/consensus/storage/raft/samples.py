@@ -1,4 +1,4 @@
-"""Entries and hard states in few words."""
+"""Helpers that build entries and hard states, and inject faults."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.consensus.storage.raft.model import OPTIONS
 
 
 def entries(first: int, last: int, *, term: int = 1, size: int = 40) -> list[Entry]:
-    """Entries ``first`` to ``last``, both included, whose data says which they are."""
+    """Return entries ``first`` to ``last`` inclusive. Their data holds their term and index."""
     return [
         Entry(term, index, EntryKind.NORMAL, b"%d.%d" % (term, index) + b"." * size)
         for index in range(first, last + 1)
@@ -31,7 +31,7 @@ def put(store: RaftStore, new: list[Entry], *, commit: int = 0, vote: int = 1) -
     return state
 
 
-def everything(store: RaftStore) -> list[Entry]:
+def all_entries(store: RaftStore) -> list[Entry]:
     """All entries that the store holds."""
     return list(store.entries(store.first_index(), store.last_index() + 1, NO_LIMIT))
 
@@ -57,8 +57,10 @@ def failing(
     times: int = 1,
     where: Callable[..., bool] = lambda *_: True,
 ) -> list[str]:
-    """Make ``os.name`` fail with that errno for its next ``times`` calls, of those ``where`` is
-    true for; returns the list of steps that were made to fail."""
+    """Make the next ``times`` calls of ``os.name`` that satisfy ``where`` fail with an errno.
+
+    Returns a list that records each failed call.
+    """
     real = getattr(os, name)
     failed: list[str] = []
 

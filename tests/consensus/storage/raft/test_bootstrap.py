@@ -1,4 +1,4 @@
-"""What a new member's directory begins with."""
+"""The initial contents of a new member's data directory."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.consensus.storage.raft.model import IDENTITY, VOTERS
 from tests.consensus.storage.raft.samples import failing
 
 
-def test_a_founders_log_goes_on_after_the_snapshot_of_its_first_entry(tmp_path: Path) -> None:
+def test_bootstrap_log_continues_after_a_snapshot_of_the_first_entry(tmp_path: Path) -> None:
     create_for_bootstrap(tmp_path / "raft", IDENTITY, VOTERS, [b"empty ", b"state"])
     store = RaftStore.open(tmp_path / "raft", expected=IDENTITY)
     assert store.initial_state() == (HardState(1, 0, 1), VOTERS)
@@ -29,7 +29,7 @@ def test_a_founders_log_goes_on_after_the_snapshot_of_its_first_entry(tmp_path: 
     store.close()
 
 
-def test_a_joiner_begins_with_nothing(tmp_path: Path) -> None:
+def test_joining_member_starts_empty(tmp_path: Path) -> None:
     create_for_join(tmp_path / "raft", IDENTITY)
     store = RaftStore.open(tmp_path / "raft", expected=IDENTITY)
     assert store.initial_state() == (HardState(), ConfState())
@@ -37,19 +37,19 @@ def test_a_joiner_begins_with_nothing(tmp_path: Path) -> None:
     store.close()
 
 
-def test_a_founder_is_a_voter(tmp_path: Path) -> None:
+def test_bootstrap_requires_the_node_to_be_a_voter(tmp_path: Path) -> None:
     others = ConfState(voters=(2, 3), learners=(1,))
-    with pytest.raises(BlixardError, match=r"\[2, 3\] must have node 1 among them") as caught:
+    with pytest.raises(BlixardError, match=r"\[2, 3\] must include node 1") as caught:
         create_for_bootstrap(tmp_path / "raft", IDENTITY, others, [b"state"])
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "conf_state")
     assert not (tmp_path / "raft").exists()
 
 
 @pytest.mark.parametrize("number", [1, 2, 3])
-def test_a_founder_without_space_can_be_made_again(
+def test_bootstrap_can_be_retried_after_running_out_of_space(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, number: int
 ) -> None:
-    """The snapshot, the log or the identity did not get to its name."""
+    """The rename of the snapshot, the log or the identity file fails."""
     calls = iter(range(1, 9))
     with monkeypatch.context() as planted:
         failing(planted, "replace", errno.ENOSPC, where=lambda *_: next(calls) == number)
@@ -61,10 +61,10 @@ def test_a_founder_without_space_can_be_made_again(
 
 
 @pytest.mark.parametrize("make", [create_for_bootstrap, create_for_join])
-def test_a_failed_sync_while_a_member_is_made_ends_the_process(
+def test_failed_sync_during_creation_is_fatal(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, make: Callable[..., None]
 ) -> None:
-    """Of directories, files and their names, whichever it is."""
+    """Each sync of a file or directory is made to fail in turn."""
     more = (VOTERS, (b"state",)) if make is create_for_bootstrap else ()
     for number in itertools.count(1):
         calls = iter(range(1, 99))

@@ -1,4 +1,4 @@
-"""Entries in memory stay within their bounds."""
+"""The entry caches stay within their size limits."""
 
 from __future__ import annotations
 
@@ -21,18 +21,20 @@ step = st.one_of(
 
 
 @given(st.lists(step, max_size=30), st.sampled_from([0, 50, 700]))
-def test_the_tail_is_the_end_of_the_log(history: Sequence[tuple[str, int, int]], size: int) -> None:
+def test_tail_cache_matches_the_end_of_the_log(
+    history: Sequence[tuple[str, int, int]], size: int
+) -> None:
     tail, log = TailCache(LIMIT), dict[int, Entry]()
     last = 0
-    for term, (what, back, count) in enumerate(history, start=1):
+    for term, (action, back, count) in enumerate(history, start=1):
         index = max(1, last + 1 - back)
-        if what == "extend":
+        if action == "extend":
             new = entries(index, index + count - 1, term=term, size=size)
             tail.extend(new)
             log = {at: entry for at, entry in log.items() if at < index}
             log |= {entry.index: entry for entry in new}
             last = index + count - 1
-        elif what == "cut":
+        elif action == "cut":
             tail.truncate(index)
             log = {at: entry for at, entry in log.items() if at < index}
             last = index - 1
@@ -41,7 +43,7 @@ def test_the_tail_is_the_end_of_the_log(history: Sequence[tuple[str, int, int]],
             log = {at: entry for at, entry in log.items() if at > index}
         first = tail.first_index
         if first is None:
-            assert what != "extend", "what was just written is in memory"
+            assert action != "extend", "what was just written is in memory"
             continue
         held = tail.slice(first, last + 1)
         assert held == [log[at] for at in range(first, last + 1)]
@@ -49,16 +51,16 @@ def test_the_tail_is_the_end_of_the_log(history: Sequence[tuple[str, int, int]],
         assert len(tail._entries) <= 2 * len(held) + 1001
 
 
-def test_the_tail_frees_what_fell_out() -> None:
+def test_tail_cache_frees_evicted_entries() -> None:
     tail = TailCache(LIMIT)
     for index in range(1, 10_000):
         tail.extend(entries(index, index))
     assert len(tail._entries) < 2100
 
 
-def test_what_was_read_longest_ago_goes_first() -> None:
-    one = size_of(entries(10, 10)[0])
-    recent = ReadCache(4 * one)
+def test_read_cache_evicts_the_least_recently_used_entries() -> None:
+    entry_size = size_of(entries(10, 10)[0])
+    recent = ReadCache(4 * entry_size)
     recent.put(entries(10, 13))
     assert recent.get_range(10, 12) == entries(10, 11)
     recent.put(entries(20, 21))

@@ -1,4 +1,4 @@
-"""Reads beside writes, and one snapshot beside another."""
+"""Reads that run concurrently with writes, and concurrent snapshots."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from blixard.consensus.storage.raft.snapshot_file import write_snapshot
 from blixard.consensus.storage.raft.snapshot_receiver import SnapshotOffer
 from blixard.consensus.storage.raft.store import RaftStore
 from tests.consensus.storage.raft.model import VOTERS
-from tests.consensus.storage.raft.samples import entries, everything, put
+from tests.consensus.storage.raft.samples import all_entries, entries, put
 
 
-def test_reads_beside_a_writer_see_whole_saves(root: Path) -> None:
-    """What the event loop reads while the executor writes is always one of the states saved."""
+def test_concurrent_reads_see_only_complete_saves(root: Path) -> None:
+    """The event loop reads while the executor writes, and must always see a saved state."""
     store = RaftStore.open(root, options=StoreOptions(segment_bytes=4000, tail_bytes=500))
     put(store, entries(1, 20), commit=10)
     stop = threading.Event()
@@ -56,11 +56,11 @@ def test_reads_beside_a_writer_see_whole_saves(root: Path) -> None:
     for reader in readers:
         reader.join()
     assert failures == []
-    assert everything(store)[10:] == entries(11, 20, term=59)
+    assert all_entries(store)[10:] == entries(11, 20, term=59)
     store.close()
 
 
-def test_the_end_of_the_log_is_never_seen_in_the_middle_of_a_compaction(
+def test_log_bounds_are_not_read_during_a_compaction(
     store: RaftStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     put(store, entries(1, 20), commit=20)
@@ -77,7 +77,7 @@ def test_the_end_of_the_log_is_never_seen_in_the_middle_of_a_compaction(
             reader = threading.Thread(target=lambda n=number, end=end: seen.append((n, end())))
             readers.append(reader)
             reader.start()
-            # It has to wait for the compaction, which goes on after a moment.
+            # The reader must block until the compaction finishes, so the join times out.
             reader.join(0.05)
 
     monkeypatch.setattr(RunLengthMap, "drop_before", drop_before)
@@ -87,7 +87,7 @@ def test_the_end_of_the_log_is_never_seen_in_the_middle_of_a_compaction(
     assert set(seen) == {(0, 20), (1, 12)}
 
 
-def test_entries_whose_segment_goes_while_they_are_read_are_compacted(
+def test_read_of_a_concurrently_deleted_segment_raises_compacted(
     store: RaftStore, root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     for last in range(3, 31, 3):
@@ -109,7 +109,7 @@ def test_entries_whose_segment_goes_while_they_are_read_are_compacted(
 
 
 def received_from_leader(store: RaftStore, directory: Path) -> Snapshot:
-    """A newer snapshot, which is here and waits to be installed."""
+    """Receive a newer snapshot without installing it."""
     newer = write_snapshot(directory / "leader", SnapshotMeta(50, 4, VOTERS), [b"fifty"])
     receiver = store.receive_snapshot(SnapshotOffer(meta=newer.meta, ref=newer.ref))
     receiver.write(0, newer.path.read_bytes())
@@ -117,10 +117,10 @@ def received_from_leader(store: RaftStore, directory: Path) -> Snapshot:
     return Snapshot(newer.meta, encode(newer.ref))
 
 
-def test_a_snapshot_is_installed_before_or_after_another_one_is_published(
+def test_snapshot_install_does_not_interleave_with_publishing_a_snapshot(
     store: RaftStore, root: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Not in the middle: the older one would be taken for the newest."""
+    """Otherwise the older snapshot would be treated as the newest."""
     put(store, entries(1, 20), commit=9)
     newer = received_from_leader(store, tmp_path)
     installing = threading.Thread(
@@ -131,7 +131,7 @@ def test_a_snapshot_is_installed_before_or_after_another_one_is_published(
     def replace(source: Path, target: Path) -> None:
         if Path(target).name == f"{9:020d}.snapshot":
             installing.start()
-            # It has to wait for the publishing, which goes on after a moment.
+            # The installation must block until publishing finishes, so the join times out.
             installing.join(0.05)
         real(source, target)
 
@@ -142,7 +142,7 @@ def test_a_snapshot_is_installed_before_or_after_another_one_is_published(
     assert [path.name for path in (root / "states").iterdir()] == [f"{50:020d}.snapshot"]
 
 
-def test_a_snapshot_that_another_one_overtakes_while_it_is_written_is_dropped(
+def test_snapshot_overtaken_while_being_written_is_dropped(
     store: RaftStore, root: Path, tmp_path: Path
 ) -> None:
     put(store, entries(1, 20), commit=9)

@@ -1,4 +1,4 @@
-"""The store on a disk that fails or is full."""
+"""The store on a failing or full disk."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ from blixard.consensus.storage.raft.snapshot_file import SnapshotFile, read_snap
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.model.errors import BlixardError, Code
 from tests.consensus.storage.raft.model import IDENTITY, OPTIONS, VOTERS
-from tests.consensus.storage.raft.samples import FULL, entries, everything, failing, put, reopened
+from tests.consensus.storage.raft.samples import FULL, all_entries, entries, failing, put, reopened
 
 
 @pytest.mark.parametrize("number", FULL)
 @pytest.mark.parametrize("step", ["write", "fdatasync"])
-def test_without_space_nothing_is_saved_and_the_same_call_can_be_made_again(
+def test_save_on_a_full_disk_changes_nothing_and_can_be_retried(
     store: RaftStore, root: Path, monkeypatch: pytest.MonkeyPatch, step: str, number: int
 ) -> None:
     state = put(store, entries(1, 3), commit=1)
@@ -36,15 +36,15 @@ def test_without_space_nothing_is_saved_and_the_same_call_can_be_made_again(
     assert caught.value.code is Code.UNAVAILABLE
     assert caught.value.retry_after is not None
     assert str(root) in str(caught.value)
-    assert (store.initial_state()[0], everything(store)) == (state, entries(1, 3))
+    assert (store.initial_state()[0], all_entries(store)) == (state, entries(1, 3))
     store.save(*new, must_sync=True)
     store = reopened(store, root)
     assert store.initial_state()[0] == new[0]
-    assert everything(store) == [*entries(1, 1), *new[1]]
+    assert all_entries(store) == [*entries(1, 1), *new[1]]
     store.close()
 
 
-def test_without_space_a_vote_is_as_if_not_cast(
+def test_vote_on_a_full_disk_is_not_recorded(
     store: RaftStore, root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     store.save(HardState(3, 0, 0), (), must_sync=True)
@@ -57,11 +57,12 @@ def test_without_space_a_vote_is_as_if_not_cast(
     store.close()
 
 
-def test_what_was_not_synced_may_go_with_what_found_no_space(
+def test_unsynced_commit_index_may_be_lost_with_a_failed_save(
     store: RaftStore, root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A sync that fails may drop the commit index before it as well. The log is whole, also
-    where a new segment repeats the commit index that memory still has."""
+    """A failed sync can also drop the preceding commit index. The log stays valid, even when a new
+    segment repeats the commit index from memory.
+    """
     put(store, entries(1, 6), commit=2)
     store.save(HardState(1, 1, 4), (), must_sync=False)
     failing(monkeypatch, "fdatasync", errno.ENOSPC)
@@ -72,12 +73,12 @@ def test_what_was_not_synced_may_go_with_what_found_no_space(
     assert len(list((root / "entries").glob("*.log"))) == 2
     store = reopened(store, root)
     assert store.initial_state()[0] == HardState(1, 1, 4)
-    assert [entry.index for entry in everything(store)] == list(range(1, 23))
+    assert [entry.index for entry in all_entries(store)] == list(range(1, 23))
     store.close()
 
 
 def full_segment_with_an_unsynced_end(store: RaftStore) -> list[Entry]:
-    """Leave the segment so that the next write begins another one; returns the entries."""
+    """Fill the segment so that the next write starts a new segment. Return the entries."""
     kept = [Entry(1, 1, data=bytes(900))]
     put(store, kept)
     store.save(HardState(1, 1, 1), (), must_sync=False)
@@ -96,9 +97,9 @@ def test_a_new_segment_without_space_leaves_the_log_as_it_was(
         put(store, entries(last + 1, last + 1), commit=last)
     assert caught.value.code is Code.UNAVAILABLE
     assert not list((root / "entries").glob("*.tmp"))
-    assert everything(store) == kept
+    assert all_entries(store) == kept
     store = reopened(store, root)
-    assert everything(store) == kept
+    assert all_entries(store) == kept
     put(store, entries(last + 1, last + 1), commit=last)
     put(store, entries(last + 2, last + 9), commit=last)
     store = reopened(store, root)
@@ -108,7 +109,7 @@ def test_a_new_segment_without_space_leaves_the_log_as_it_was(
 
 
 @pytest.mark.parametrize("step", ["write", "fdatasync"])
-def test_any_other_failure_ends_the_process_and_is_not_tried_again(
+def test_other_write_errors_are_fatal_and_not_retried(
     store: RaftStore, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
     put(store, entries(1, 3))
@@ -127,18 +128,18 @@ def test_any_other_failure_ends_the_process_and_is_not_tried_again(
 @pytest.mark.parametrize(
     ("step", "number"), [("open", errno.EMFILE), ("open", errno.EIO), ("pread", errno.EIO)]
 )
-def test_entries_that_cannot_be_read_end_the_process(
+def test_read_error_is_fatal(
     store: RaftStore, monkeypatch: pytest.MonkeyPatch, step: str, number: int
 ) -> None:
-    """Whoever asks knows of no OSError: it is an answer of a `LogStorage`."""
+    """Callers of `LogStorage` do not handle OSError."""
     put(store, entries(1, 20, size=100))
     failing(monkeypatch, step, number)
-    with pytest.raises(StorageError, match="entries could not be read"):
+    with pytest.raises(StorageError, match="failed to read entries"):
         store.entries(1, 3, NO_LIMIT)
     assert list(store.entries(1, 3, NO_LIMIT)) == entries(1, 2, size=100)
 
 
-def test_a_failed_sync_of_a_full_segment_ends_the_process(
+def test_failed_sync_of_a_full_segment_is_fatal(
     store: RaftStore, root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     kept = full_segment_with_an_unsynced_end(store)
@@ -146,26 +147,26 @@ def test_a_failed_sync_of_a_full_segment_ends_the_process(
     with pytest.raises(StorageError):
         store.save(None, entries(len(kept) + 1, len(kept) + 1), must_sync=True)
     assert failed == ["fdatasync"]
-    assert len(list((root / "entries").glob("*.log"))) == 1, "it was the old segment's"
+    assert len(list((root / "entries").glob("*.log"))) == 1, "the sync of the old segment failed"
 
 
-def test_a_torn_write_whose_cut_cannot_be_synced_ends_the_process(
+def test_failed_sync_after_truncating_a_torn_write_is_fatal(
     store: RaftStore, root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     put(store, entries(1, 3))
     store.close()
     (segment,) = (root / "entries").iterdir()
     os.truncate(segment, segment.stat().st_size - 1)
-    # The first sync of a start is of what the process before may have left unsynced.
+    # The first sync at startup covers data that the previous process may have left unsynced.
     calls = iter((1, 2))
     failing(monkeypatch, "fsync", errno.EIO, where=lambda _: next(calls) == 2)
-    with pytest.raises(StorageError, match="could not be synced"):
+    with pytest.raises(StorageError, match="failed to sync"):
         RaftStore.open(root, options=OPTIONS)
 
 
 @pytest.mark.parametrize("number", FULL)
 @pytest.mark.parametrize("step", ["open", "write", "fsync", "replace"])
-def test_a_snapshot_without_space_leaves_what_was_there(
+def test_snapshot_on_a_full_disk_keeps_the_existing_snapshots(
     store: RaftStore, root: Path, monkeypatch: pytest.MonkeyPatch, step: str, number: int
 ) -> None:
     put(store, entries(1, 9), commit=9)
@@ -182,14 +183,14 @@ def test_a_snapshot_without_space_leaves_what_was_there(
 
 
 @pytest.mark.parametrize("call", [1, 2])
-def test_a_failed_sync_of_a_snapshot_ends_the_process(
+def test_failed_sync_of_a_snapshot_is_fatal(
     store: RaftStore, monkeypatch: pytest.MonkeyPatch, call: int
 ) -> None:
-    """Of the file, or of its name."""
+    """The sync of either the file or its directory fails."""
     put(store, entries(1, 9), commit=9)
     calls = iter(range(1, 9))
     failing(monkeypatch, "fsync", errno.EIO, where=lambda *_: next(calls) == call)
-    with pytest.raises(StorageError, match="could not be synced"):
+    with pytest.raises(StorageError, match="failed to sync"):
         store.save_snapshot(SnapshotMeta(5, 1, VOTERS), [b"five"])
 
 
@@ -205,10 +206,10 @@ def test_a_state_that_cannot_be_encoded_leaves_no_file(store: RaftStore, root: P
     assert [path.name for path in (root / "states").iterdir()] == ["0" * 20 + ".snapshot"]
 
 
-def test_a_large_snapshot_goes_to_the_disk_in_steps(
+def test_large_snapshot_is_synced_incrementally(
     store: RaftStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """One sync of all of it would hold up the log's syncs; and no more is held than a chunk."""
+    """One large sync would delay the log's syncs. Memory use also stays bounded."""
     put(store, entries(1, 9), commit=9)
     steps: list[int] = []
     real_write, real_sync = os.write, os.fdatasync
@@ -237,7 +238,7 @@ def test_a_large_snapshot_goes_to_the_disk_in_steps(
     assert sum(map(len, saved.read_data())) == 30 * mebibyte
 
 
-def test_a_deleted_segment_that_cannot_be_synced_ends_the_process(
+def test_failed_sync_after_deleting_a_segment_is_fatal(
     store: RaftStore, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     put(store, entries(1, 20, size=100))
@@ -263,11 +264,11 @@ def test_a_segment_that_cannot_be_deleted_only_makes_the_log_longer(
     assert len(list((root / "entries").iterdir())) == 2
     store.compact(24)
     assert len(list((root / "entries").iterdir())) == 1
-    assert everything(store) == entries(24, 24)
+    assert all_entries(store) == entries(24, 24)
 
 
-def test_a_full_disk_as_it_is(tmp_path: Path) -> None:
-    """On a real file system: refused, compacted although it is full, and gone on with."""
+def test_store_recovers_from_a_full_file_system(tmp_path: Path) -> None:
+    """On a full tmpfs, writes are rejected, compaction succeeds, and writes then resume."""
     mount = tmp_path / "small"
     mount.mkdir()
     if subprocess.run(
@@ -293,7 +294,8 @@ def test_a_full_disk_as_it_is(tmp_path: Path) -> None:
         put(store, entries(saved + 1, saved + 1, size=1500), commit=saved)
         store = reopened(store, mount / "raft")
         assert (
-            everything(store)[-(saved - 14) :] == entries(16, saved + 1, size=1500)[-(saved - 14) :]
+            all_entries(store)[-(saved - 14) :]
+            == entries(16, saved + 1, size=1500)[-(saved - 14) :]
         )
         store.close()
     finally:

@@ -1,4 +1,4 @@
-"""The identity file: read by people, checked by programs."""
+"""The identity file is human-readable and checksummed."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.consensus.storage.raft.samples import flip
 IDENTITY = Identity(cluster_id="0b7e", node_id=2**64 - 1, incarnation=3)
 
 
-def test_it_is_read_as_it_was_written(tmp_path: Path) -> None:
+def test_identity_round_trips(tmp_path: Path) -> None:
     assert read_identity(tmp_path) is None
     write_identity(tmp_path, IDENTITY, 0xFEDC)
     assert read_identity(tmp_path) == (IDENTITY, 0xFEDC)
@@ -28,16 +28,16 @@ def test_it_is_read_as_it_was_written(tmp_path: Path) -> None:
     assert json.loads(line)["identity"]["cluster_id"] == "0b7e"
 
 
-def test_any_changed_byte_is_seen(tmp_path: Path) -> None:
+def test_any_changed_byte_is_detected(tmp_path: Path) -> None:
     write_identity(tmp_path, IDENTITY, 1)
     path = tmp_path / "identity"
-    whole = path.read_bytes()
-    for position in range(len(whole)):
+    intact = path.read_bytes()
+    for position in range(len(intact)):
         flip(path, position)
         with pytest.raises(BlixardError, match="damaged"):
             read_identity(tmp_path)
-        path.write_bytes(whole)
-    for content in (b"", whole[:-1], whole + b"x", whole.splitlines(keepends=True)[0]):
+        path.write_bytes(intact)
+    for content in (b"", intact[:-1], intact + b"x", intact.splitlines(keepends=True)[0]):
         path.write_bytes(content)
         with pytest.raises(BlixardError, match="damaged"):
             read_identity(tmp_path)

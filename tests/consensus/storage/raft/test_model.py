@@ -1,4 +1,4 @@
-"""Random steps against the model: in one process, and over restarts."""
+"""Compares the store with the model over random steps, including restarts."""
 
 from __future__ import annotations
 
@@ -15,7 +15,9 @@ from tests.consensus.storage.raft.model import Pair, Reopen, Step, difference, s
 
 @settings(max_examples=60)
 @given(st.lists(steps, max_size=25), st.data())
-def test_any_history_is_what_the_model_says(history: Sequence[Step], data: st.DataObject) -> None:
+def test_store_matches_the_model_for_any_history(
+    history: Sequence[Step], data: st.DataObject
+) -> None:
     with tempfile.TemporaryDirectory() as directory:
         pair = Pair(Path(directory) / "raft")
         for step in [*history, Reopen()]:
@@ -27,7 +29,7 @@ def test_any_history_is_what_the_model_says(history: Sequence[Step], data: st.Da
             lo = data.draw(st.integers(first, last + 1))
             hi = data.draw(st.integers(lo, last + 1))
             limit = data.draw(st.integers(0, 2000))
-            whole = store.entries(lo, hi, NO_LIMIT)
-            assert [entry.index for entry in whole] == list(range(lo, hi))
-            assert store.entries(lo, hi, limit) == whole[: count_fitting(whole, limit)]
+            unlimited = store.entries(lo, hi, NO_LIMIT)
+            assert [entry.index for entry in unlimited] == list(range(lo, hi))
+            assert store.entries(lo, hi, limit) == unlimited[: count_fitting(unlimited, limit)]
         store.close()

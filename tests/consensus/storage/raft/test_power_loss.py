@@ -1,4 +1,4 @@
-"""Power lost at any system call: what was acknowledged is there, and no vote is cast twice."""
+"""After a power loss at any system call, acknowledged writes remain and no vote is cast twice."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.consensus.storage.raft.model import (
     Vote,
     steps,
 )
-from tests.consensus.storage.raft.power_loss import Watched, quick_directory
+from tests.consensus.storage.raft.power_loss import RecordedHistory, memory_directory
 
 
 def append(
@@ -31,8 +31,8 @@ def append(
     return Append(back=back, count=count, size=size, new_term=new_term, commit=commit)
 
 
-# Every kind of step, each after every other that matters: conflicting suffixes within a segment
-# and across several, hard states with and without a sync, rotation, compaction, installation.
+# Covers each relevant pair of steps: conflicting suffixes within and across segments, hard states
+# with and without a sync, rotation, compaction and snapshot installation.
 HISTORY: tuple[Step, ...] = (
     Vote(1, 1), append(3), Commit(1), append(2, back=2, new_term=True), Vote(0, 2),
     append(4, size=600, commit=2), append(2, back=4, new_term=True), Commit(2), Vote(1, 3),
@@ -44,12 +44,12 @@ HISTORY: tuple[Step, ...] = (
 
 
 @pytest.fixture(scope="module")
-def watched(tmp_path_factory: pytest.TempPathFactory) -> Watched:
-    return Watched.perform(tmp_path_factory.mktemp("raft") / "data", HISTORY)
+def watched(tmp_path_factory: pytest.TempPathFactory) -> RecordedHistory:
+    return RecordedHistory.perform(tmp_path_factory.mktemp("raft") / "data", HISTORY)
 
 
-def test_the_history_passes_through_everything(watched: Watched) -> None:
-    taken = " ".join(moment.step for moment in watched.disk.crash_points)
+def test_history_covers_every_kind_of_file_operation(watched: RecordedHistory) -> None:
+    taken = " ".join(crash_point.step for crash_point in watched.disk.crash_points)
     for step in (
         "write entries/", "fdatasync entries/", "unlink entries/", "rename entries/",
         "rename states/", "unlink states/", "write incoming/", "unlink incoming/",
@@ -61,25 +61,29 @@ def test_the_history_passes_through_everything(watched: Watched) -> None:
 
 @pytest.mark.parametrize("every", [16, pytest.param(250, marks=pytest.mark.long)])
 @pytest.mark.slow
-def test_every_moment_of_a_history_recovers(watched: Watched, every: int) -> None:
+def test_store_recovers_at_every_crash_point_of_the_fixed_history(
+    watched: RecordedHistory, every: int
+) -> None:
     assert list(watched.violations(seed=1, every=every)) == []
 
 
 @pytest.mark.slow
 @settings(max_examples=12, suppress_health_check=list(HealthCheck))
 @given(st.lists(steps, min_size=3, max_size=15), st.integers(0, 2**32))
-def test_every_moment_of_any_history_recovers(history: Sequence[Step], seed: int) -> None:
-    with quick_directory() as directory:
-        done = Watched.perform(directory / "data", history)
+def test_store_recovers_at_every_crash_point_of_any_history(
+    history: Sequence[Step], seed: int
+) -> None:
+    with memory_directory() as directory:
+        done = RecordedHistory.perform(directory / "data", history)
         assert list(done.violations(seed=seed, drawn=1, every=6)) == []
 
 
-# Does the check see what it should? A disk that lies, and stores with a mistake.
+# The check itself must detect a disk that ignores syncs, and stores with planted bugs.
 
 
 @pytest.mark.parametrize("lie", ["fdatasync", "fsync"])
 def test_a_disk_that_does_not_sync_is_found(tmp_path: Path, lie: str) -> None:
-    done = Watched.perform(tmp_path / "data", HISTORY, lies=frozenset({lie}))
+    done = RecordedHistory.perform(tmp_path / "data", HISTORY, lies=frozenset({lie}))
     assert any(done.violations(seed=3, every=10))
 
 
@@ -94,14 +98,14 @@ def test_a_vote_that_is_not_synced_is_found(
         return write(self, payloads, sync=sync and len(payloads) > 1)
 
     monkeypatch.setattr(log.Log, "write", only_entries)
-    done = Watched.perform(tmp_path / "data", HISTORY)
+    done = RecordedHistory.perform(tmp_path / "data", HISTORY)
     assert any("term and vote" in line for line in done.violations(seed=4))
 
 
 def test_a_hard_state_before_its_entries_is_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A batch in another order: what survives of it may have a commit index past its end."""
+    """If the hard state is written first, a torn batch can have a commit index past its end."""
     encode = view.encode_batch
 
     def state_first(*batch: object) -> list[bytes]:
@@ -110,16 +114,17 @@ def test_a_hard_state_before_its_entries_is_found(
 
     monkeypatch.setattr("blixard.consensus.storage.raft.log.encode_batch", state_first)
     history = (append(2, commit=2), append(2, commit=2))
-    done = Watched.perform(tmp_path / "data", history)
+    done = RecordedHistory.perform(tmp_path / "data", history)
     found = done.violations(seed=5, drawn=60)
-    assert any("are committed, but it ends with" in line for line in found)
+    assert any("are committed, but the log ends at" in line for line in found)
 
 
-def test_a_witness_that_trusts_order_is_found(
-    watched: Watched, monkeypatch: pytest.MonkeyPatch
+def test_reader_that_assumes_ordered_writes_is_found(
+    watched: RecordedHistory, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """A reader that takes any whole record behind a broken one for a sign of decay refuses
-    directories that a power loss may leave."""
+    """A reader that treats any intact record after a broken record as corruption rejects
+    directories that a power loss can produce.
+    """
     witness = record._find_witness
     monkeypatch.setattr(
         record, "_find_witness", lambda data, start, salt, index: witness(data, start, salt, 0)

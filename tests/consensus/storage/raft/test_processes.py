@@ -1,4 +1,4 @@
-"""The store in a real process: traced by strace, and killed at any instant."""
+"""The store in a real process, traced by strace or killed at a random time."""
 
 from __future__ import annotations
 
@@ -45,8 +45,8 @@ def trace(strace: str, tmp_path: Path, *rest: str) -> list[str]:
     return output.read_text(errors="replace").splitlines()
 
 
-def of_the_log(calls: list[Call]) -> list[str]:
-    """The names of the calls on the log, and ``answer`` for each word to the outside."""
+def log_calls(calls: list[Call]) -> list[str]:
+    """Return the names of the system calls on the log, and ``answer`` for each acknowledgement."""
     return [
         "answer" if MARKER.search(call.arguments) and "/entries/" not in call.file else call.name
         for call in calls
@@ -55,33 +55,33 @@ def of_the_log(calls: list[Call]) -> list[str]:
 
 
 def test_a_save_is_one_write_and_one_sync_before_it_returns(strace: str, tmp_path: Path) -> None:
-    """Entries, vote and commit index together, also where a suffix is truncated."""
+    """Entries, vote and commit index share the write, even when a suffix is truncated."""
     lines = trace(strace, tmp_path)
     assert check(lines, "/entries/", MARKER) == []
-    steps = of_the_log(parse(lines))
+    steps = log_calls(parse(lines))
     begun = len(steps) - 3 * SAVES
     assert steps[begun:] == ["write", "fdatasync", "answer"] * SAVES
 
 
-def test_no_answer_leaves_before_its_sync_where_segments_change(
-    strace: str, tmp_path: Path
-) -> None:
+def test_no_acknowledgement_precedes_its_sync_across_segments(strace: str, tmp_path: Path) -> None:
     lines = trace(strace, tmp_path, "--small-segments")
     assert check(lines, "/entries/", MARKER) == []
     segments = len(list((tmp_path / "raft" / "entries").glob("*.log")))
     assert segments > 3
-    # One a save, and one for each segment that is full and loses the zeros written ahead.
-    assert of_the_log(parse(lines)).count("fdatasync") == SAVES + segments - 1
+    # One sync per save, and one for each full segment when its preallocated zeros are truncated.
+    assert log_calls(parse(lines)).count("fdatasync") == SAVES + segments - 1
 
 
-def test_a_missing_sync_is_seen(strace: str, tmp_path: Path) -> None:
+def test_missing_sync_is_detected(strace: str, tmp_path: Path) -> None:
     violations = check(trace(strace, tmp_path, "--no-sync"), "/entries/", MARKER)
     assert len(violations) >= SAVES * ENTRIES
 
 
 def kill_after(directory: Path, seconds: float) -> list[tuple[int, int]]:
-    """Let the writer work for that long after its first answer, kill -9; the (term, first index)
-    of each of its answers."""
+    """SIGKILL a writer `seconds` after its first acknowledgement.
+
+    Returns the term and first index of each acknowledged save.
+    """
     with subprocess.Popen(
         program(directory, 0, "--small-segments"), cwd=ROOT, stdout=subprocess.PIPE
     ) as process:
@@ -89,7 +89,7 @@ def kill_after(directory: Path, seconds: float) -> list[tuple[int, int]]:
         head = b""
         while not SAVED.search(head.decode()):
             head = process.stdout.readline()
-        time.sleep(seconds)  # not a wait for something: the random instant is the test
+        time.sleep(seconds)  # randomizes the time of the kill
         process.kill()
         rest = process.stdout.read()
     lines = (head + rest).decode().splitlines(keepends=True)
@@ -103,7 +103,7 @@ def kill_and_compare(directory: Path, rounds: int, seed: int) -> None:
         term, first = kill_after(directory, rng.uniform(0, 0.12))[-1]
         store = RaftStore.open(directory)
         state, _ = store.initial_state()
-        # The answered save, or the one that was being made.
+        # The store holds the last acknowledged save, or the save that was in progress.
         assert term <= state.term <= term + 1
         assert state.vote in (1 + state.term % 3, 0)
         assert state.vote or state.term == term + 1
@@ -118,16 +118,16 @@ def kill_and_compare(directory: Path, rounds: int, seed: int) -> None:
         store.close()
 
 
-def test_what_was_saved_survives_kill_9(tmp_path: Path) -> None:
+def test_saved_entries_survive_sigkill(tmp_path: Path) -> None:
     kill_and_compare(tmp_path / "raft", rounds=3, seed=1)
 
 
 @pytest.mark.long
-def test_what_was_saved_survives_20_times_kill_9(tmp_path: Path) -> None:
+def test_saved_entries_survive_20_kills(tmp_path: Path) -> None:
     kill_and_compare(tmp_path / "raft", rounds=20, seed=2)
 
 
-def test_a_failed_sync_ends_the_process_and_answers_nothing_more(tmp_path: Path) -> None:
+def test_failed_sync_ends_the_process_without_further_acknowledgements(tmp_path: Path) -> None:
     done = subprocess.run(
         program(tmp_path / "raft", 0, "--sync-fails"),
         cwd=ROOT, check=False, capture_output=True, text=True, timeout=120,

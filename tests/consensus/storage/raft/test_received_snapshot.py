@@ -1,4 +1,4 @@
-"""A snapshot that has arrived whole, beside others and on its way through the core."""
+"""Snapshots that are completely received but not yet installed."""
 
 from __future__ import annotations
 
@@ -25,10 +25,10 @@ from tests.consensus.storage.raft.inbound_snapshots import (
 from tests.consensus.storage.raft.samples import entries, failing, flip, put, reopened
 
 
-def test_another_offer_leaves_what_is_being_installed(
+def test_new_offer_keeps_the_snapshot_that_is_being_installed(
     store: RaftStore, root: Path, sent: SnapshotFile, tmp_path: Path
 ) -> None:
-    """The first one is whole, and on its way through the core, when the second one comes."""
+    """The second offer arrives while the core is processing the first snapshot."""
     put(store, entries(1, 20, term=2), commit=9)
     newer = write_snapshot(
         tmp_path / "newer.snapshot", SnapshotMeta(60, 4, META.conf_state), DATA[:9]
@@ -46,7 +46,7 @@ def test_another_offer_leaves_what_is_being_installed(
     assert list((root / "incoming").iterdir()) == []
 
 
-def test_what_waits_behind_a_newer_one_goes_when_that_is_installed(
+def test_installing_a_snapshot_deletes_older_received_snapshots(
     store: RaftStore, root: Path, sent: SnapshotFile, tmp_path: Path
 ) -> None:
     newer = write_snapshot(tmp_path / "newer.snapshot", replace(META, index=60), DATA[:9])
@@ -57,35 +57,35 @@ def test_what_waits_behind_a_newer_one_goes_when_that_is_installed(
     assert list((root / "incoming").iterdir()) == []
 
 
-def test_what_waits_at_a_stop_stays_while_it_is_ahead_of_the_newest_snapshot(
+def test_received_snapshot_survives_a_restart_until_it_is_obsolete(
     store: RaftStore, root: Path, sent: SnapshotFile
 ) -> None:
     fully_received(store, sent)
-    (whole,) = (root / "incoming").iterdir()
-    content = whole.read_bytes()
+    (complete,) = (root / "incoming").iterdir()
+    content = complete.read_bytes()
     store = reopened(store, root)
     assert store.receive_snapshot(offer_of(sent)).offset == sent.ref.size
     store.save(HardState(4, 0, 50), (), must_sync=True, snapshot=snapshot_of(sent))
-    # As after a stop between an installation and the deletion of what that makes useless.
-    whole.write_bytes(content)
+    # Simulate a crash between the installation and the deletion of the obsolete file.
+    complete.write_bytes(content)
     store = reopened(store, root)
     assert list((root / "incoming").iterdir()) == []
     store.close()
 
 
-def test_a_failed_sync_of_the_name_of_what_is_whole_ends_the_process(
+def test_failed_directory_sync_for_a_complete_snapshot_is_fatal(
     store: RaftStore, root: Path, sent: SnapshotFile, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     receiver = store.receive_snapshot(offer_of(sent))
     receiver.write(0, sent.path.read_bytes())
-    whole = snapshot_receiver.complete_path(root / "incoming", offer_of(sent))
-    failed = failing(monkeypatch, "fsync", errno.EIO, where=lambda _: whole.exists())
-    with pytest.raises(StorageError, match="could not be synced"):
+    complete = snapshot_receiver.complete_path(root / "incoming", offer_of(sent))
+    failed = failing(monkeypatch, "fsync", errno.EIO, where=lambda _: complete.exists())
+    with pytest.raises(StorageError, match="failed to sync"):
         receiver.finish()
     assert failed
 
 
-def test_an_older_receiver_does_not_throw_away_another_ones_part(
+def test_old_receiver_does_not_discard_the_data_of_a_newer_receiver(
     store: RaftStore, sent: SnapshotFile
 ) -> None:
     first = store.receive_snapshot(offer_of(sent))
@@ -99,7 +99,7 @@ def test_an_older_receiver_does_not_throw_away_another_ones_part(
     again.close()
 
 
-def test_what_became_whole_and_was_not_wanted_goes_with_the_next_snapshot(
+def test_unused_received_snapshot_is_deleted_once_a_snapshot_covers_it(
     store: RaftStore, root: Path, sent: SnapshotFile
 ) -> None:
     put(store, entries(1, 60, term=4), commit=60)
@@ -111,10 +111,10 @@ def test_what_became_whole_and_was_not_wanted_goes_with_the_next_snapshot(
     assert list((root / "incoming").iterdir()) == []
 
 
-def test_an_empty_piece_at_the_end_of_a_whole_snapshot_changes_nothing(
+def test_empty_piece_after_a_complete_snapshot_changes_nothing(
     store: RaftStore, sent: SnapshotFile
 ) -> None:
-    """A leader that is told to go on at the end may send one."""
+    """A leader that is asked to resume at the end can send an empty piece."""
     fully_received(store, sent)
     again = store.receive_snapshot(offer_of(sent))
     again.write(again.offset, b"")
@@ -122,13 +122,13 @@ def test_an_empty_piece_at_the_end_of_a_whole_snapshot_changes_nothing(
     assert again.finish().ref == sent.ref
 
 
-def test_a_whole_snapshot_that_has_decayed_is_begun_anew(
+def test_corrupt_complete_snapshot_is_received_again(
     store: RaftStore, root: Path, sent: SnapshotFile
 ) -> None:
     fully_received(store, sent)
-    (whole,) = (root / "incoming").iterdir()
-    flip(whole, 2000)
-    with pytest.raises(BlixardError, match="did not arrive whole"):
+    (complete,) = (root / "incoming").iterdir()
+    flip(complete, 2000)
+    with pytest.raises(BlixardError, match="failed verification"):
         store.receive_snapshot(offer_of(sent)).finish()
     assert store.receive_snapshot(offer_of(sent)).offset == 0
     fully_received(store, sent)

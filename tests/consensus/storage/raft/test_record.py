@@ -1,4 +1,4 @@
-"""What the records of the Raft log say."""
+"""Encoding of the Raft log's records."""
 
 from __future__ import annotations
 
@@ -24,39 +24,39 @@ hard_states = st.builds(HardState, numbers, numbers, numbers)
 @given(
     st.lists(st.builds(Entry, numbers, numbers, st.sampled_from(EntryKind), st.binary(max_size=50)))
 )
-def test_entries(entries: list[Entry]) -> None:
+def test_entries_round_trip(entries: list[Entry]) -> None:
     assert [decode_payload(data) for data in encode_entries(entries)] == entries
 
 
 @given(hard_states)
-def test_hard_states(state: HardState) -> None:
+def test_hard_state_round_trips(state: HardState) -> None:
     assert decode_payload(encode_hard_state(state)) == state
 
 
 @given(st.builds(Reset, numbers, numbers))
-def test_resets(reset: Reset) -> None:
+def test_reset_round_trips(reset: Reset) -> None:
     assert decode_payload(encode_reset(reset)) == reset
 
 
 @given(st.builds(Checkpoint, numbers, hard_states, numbers, numbers))
-def test_checkpoints(point: Checkpoint) -> None:
+def test_checkpoint_round_trips(point: Checkpoint) -> None:
     assert decode_payload(encode_checkpoint(point)) == point
 
 
 @pytest.mark.parametrize(
-    ("data", "said"),
+    ("data", "message"),
     [
-        (b"", "kind 0 is not known"),
-        (b"\x05rest", "kind 5 is not known"),
-        (b"\x01\x00short", "kind 1 cannot be read"),
-        (b"\x01\x09" + bytes(22), "kind 1 cannot be read"),
-        (encode_hard_state(HardState(1, 2, 3)) + b"\0", "kind 2 cannot be read"),
-        (encode_reset(Reset(1, 2))[:-1], "kind 3 cannot be read"),
-        (b"\x04", "kind 4 cannot be read"),
+        (b"", "unknown record kind 0"),
+        (b"\x05rest", "unknown record kind 5"),
+        (b"\x01\x00short", "cannot decode a record of kind 1"),
+        (b"\x01\x09" + bytes(22), "cannot decode a record of kind 1"),
+        (encode_hard_state(HardState(1, 2, 3)) + b"\0", "cannot decode a record of kind 2"),
+        (encode_reset(Reset(1, 2))[:-1], "cannot decode a record of kind 3"),
+        (b"\x04", "cannot decode a record of kind 4"),
     ],
 )
-def test_anything_else_is_named(data: bytes, said: str) -> None:
+def test_unknown_or_malformed_record_is_reported(data: bytes, message: str) -> None:
     found = decode_payload(data)
     assert isinstance(found, str)
-    assert said in found
+    assert message in found
     assert "newer version" in found

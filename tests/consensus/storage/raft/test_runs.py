@@ -1,4 +1,4 @@
-"""Values that neighbours share."""
+"""Compares `RunLengthMap` with a dictionary."""
 
 from __future__ import annotations
 
@@ -18,16 +18,16 @@ step = st.one_of(
 
 
 @given(st.lists(step, max_size=20))
-def test_it_is_a_mapping_from_the_first_index_on(history: Sequence[tuple[str, int, int]]) -> None:
+def test_run_length_map_matches_a_dictionary(history: Sequence[tuple[str, int, int]]) -> None:
     runs: RunLengthMap[int] = RunLengthMap()
     model: dict[int, int] = {}
-    for what, index, value in history:
-        if what == "set":
+    for action, index, value in history:
+        if action == "set":
             runs.set_from(index, value)
             model = {at: was for at, was in model.items() if at < index}
             model |= dict.fromkeys(range(index, 30), value)
-        elif what == "cut":
-            # What lies above is not to be asked for until it is set again.
+        elif action == "cut":
+            # Truncated indexes must not be read until they are set again.
             runs.truncate(index)
             model = {at: was for at, was in model.items() if at < index}
         else:
@@ -36,7 +36,7 @@ def test_it_is_a_mapping_from_the_first_index_on(history: Sequence[tuple[str, in
         assert {at: runs.at(at) for at in model} == model
 
 
-def test_before_the_first_there_is_nothing() -> None:
+def test_index_before_the_first_run_raises() -> None:
     runs: RunLengthMap[str] = RunLengthMap()
     runs.set_from(5, "a")
     runs.set_from(9, "a")

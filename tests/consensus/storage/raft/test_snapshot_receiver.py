@@ -1,4 +1,4 @@
-"""A snapshot from the leader: in pieces, resumed, verified, installed."""
+"""Receiving, resuming, verifying and installing a leader's snapshot."""
 
 from __future__ import annotations
 
@@ -31,11 +31,11 @@ from tests.consensus.storage.raft.inbound_snapshots import (
     pieces,
     snapshot_of,
 )
-from tests.consensus.storage.raft.power_loss import quick_directory
-from tests.consensus.storage.raft.samples import entries, everything, failing, flip, put, reopened
+from tests.consensus.storage.raft.power_loss import memory_directory
+from tests.consensus.storage.raft.samples import all_entries, entries, failing, flip, put, reopened
 
 
-def test_what_the_leader_sends_is_its_file(sent: SnapshotFile) -> None:
+def test_raw_snapshot_stream_equals_the_file(sent: SnapshotFile) -> None:
     content = sent.path.read_bytes()
     assert b"".join(sent.read_raw()) == content
     assert b"".join(sent.read_raw(777)) == content[777:]
@@ -44,26 +44,26 @@ def test_what_the_leader_sends_is_its_file(sent: SnapshotFile) -> None:
 
 
 @given(st.binary(max_size=200), st.data())
-def test_any_change_of_a_snapshot_file_is_seen(content: bytes, data: st.DataObject) -> None:
-    with quick_directory() as directory:
+def test_any_change_of_a_snapshot_file_is_detected(content: bytes, data: st.DataObject) -> None:
+    with memory_directory() as directory:
         saved = write_snapshot(directory / "a.snapshot", META, [content])
-        whole = saved.path.read_bytes()
-        position = data.draw(st.integers(0, len(whole) - 1))
+        intact = saved.path.read_bytes()
+        position = data.draw(st.integers(0, len(intact) - 1))
         flip(saved.path, position)
         assert isinstance(read_snapshot(saved.path), str)
-        saved.path.write_bytes(whole[:position])
+        saved.path.write_bytes(intact[:position])
         assert isinstance(read_snapshot(saved.path), str)
-        saved.path.write_bytes(whole + b"\0")
+        saved.path.write_bytes(intact + b"\0")
         assert isinstance(read_snapshot(saved.path), str)
 
 
-def test_it_replaces_the_log_with_what_follows_it(
+def test_installed_snapshot_replaces_the_log(
     store: RaftStore, root: Path, sent: SnapshotFile
 ) -> None:
     put(store, entries(1, 30, term=2, size=200), commit=9)
     store.save_snapshot(SnapshotMeta(5, 2, ConfState()), [b"five"])
     fully_received(store, sent)
-    # Received is not installed: the core may still say that it is not wanted.
+    # A received snapshot is not installed yet, because the core can still reject it.
     assert store.snapshot().meta.index == 5
     assert store.last_index() == 30
     state = HardState(4, 0, 50)
@@ -71,7 +71,7 @@ def test_it_replaces_the_log_with_what_follows_it(
     for found in (store, reopened(store, root)):
         assert found.initial_state() == (state, META.conf_state)
         assert (found.first_index(), found.term(50)) == (51, 4)
-        assert everything(found) == entries(51, 53, term=4)
+        assert all_entries(found) == entries(51, 53, term=4)
         assert found.newest_snapshot is not None
         assert b"".join(found.newest_snapshot.read_data()) == b"".join(DATA)
     assert [path.stem.lstrip("0") for path in (root / "states").iterdir()] == ["50"]
@@ -81,7 +81,7 @@ def test_it_replaces_the_log_with_what_follows_it(
     found.close()
 
 
-def test_a_stop_between_the_snapshot_and_the_log_is_made_up_for(
+def test_crash_between_snapshot_install_and_log_reset_is_recovered(
     store: RaftStore, root: Path, sent: SnapshotFile, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     put(store, entries(1, 60, term=2), commit=9)
@@ -90,7 +90,7 @@ def test_a_stop_between_the_snapshot_and_the_log_is_made_up_for(
     with pytest.raises(StorageError):
         store.save(HardState(4, 0, 50), (), must_sync=True, snapshot=snapshot_of(sent))
     segment = max((root / "entries").glob("*.log"))
-    with segment.open("r+b") as file:  # what was not synced is gone
+    with segment.open("r+b") as file:  # discard the unsynced data
         file.truncate(store._log._log._segments[-1].size)
     store = reopened(store, root)
     assert store.initial_state() == (HardState(4, 0, 50), META.conf_state)
@@ -98,7 +98,7 @@ def test_a_stop_between_the_snapshot_and_the_log_is_made_up_for(
     store.close()
 
 
-def test_a_full_disk_in_the_middle_of_it_can_be_tried_again(
+def test_install_can_be_retried_after_a_full_disk(
     store: RaftStore, root: Path, sent: SnapshotFile, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     put(store, entries(1, 20, term=2), commit=9)
@@ -110,13 +110,13 @@ def test_a_full_disk_in_the_middle_of_it_can_be_tried_again(
     assert caught.value.code is Code.UNAVAILABLE
     store.save(*step, must_sync=True, snapshot=snapshot_of(sent))
     store = reopened(store, root)
-    assert everything(store) == step[1]
+    assert all_entries(store) == step[1]
     store.close()
 
 
-def test_a_snapshot_that_is_not_here_is_refused(store: RaftStore, sent: SnapshotFile) -> None:
+def test_incomplete_snapshot_cannot_be_installed(store: RaftStore, sent: SnapshotFile) -> None:
     put(store, entries(1, 20, term=2), commit=9)
-    with pytest.raises(BlixardError, match="nothing of it is here") as caught:
+    with pytest.raises(BlixardError, match="it is missing or incomplete") as caught:
         store.save(HardState(4, 0, 50), (), must_sync=True, snapshot=snapshot_of(sent))
     assert caught.value.code is Code.FAILED_PRECONDITION
     receiver = store.receive_snapshot(offer_of(sent))
@@ -124,10 +124,10 @@ def test_a_snapshot_that_is_not_here_is_refused(store: RaftStore, sent: Snapshot
     receiver.close()
     with pytest.raises(BlixardError, match="has not been received"):
         store.save(HardState(4, 0, 50), (), must_sync=True, snapshot=snapshot_of(sent))
-    assert everything(store) == entries(1, 20, term=2)
+    assert all_entries(store) == entries(1, 20, term=2)
 
 
-def test_it_goes_on_where_a_broken_connection_left_it_also_after_a_restart(
+def test_transfer_resumes_after_a_disconnect_and_a_restart(
     store: RaftStore, root: Path, sent: SnapshotFile
 ) -> None:
     content = sent.path.read_bytes()
@@ -142,7 +142,7 @@ def test_it_goes_on_where_a_broken_connection_left_it_also_after_a_restart(
         receiver.write(offset, piece)
     assert receiver.finish().meta == META
     receiver.close()
-    # All of it is here, also for another attempt.
+    # A later attempt finds the complete snapshot.
     store = reopened(store, root)
     again = store.receive_snapshot(offer_of(sent))
     assert again.offset == len(content)
@@ -150,7 +150,7 @@ def test_it_goes_on_where_a_broken_connection_left_it_also_after_a_restart(
     store.close()
 
 
-def test_a_killed_receiver_goes_on_from_what_was_synced(
+def test_killed_receiver_resumes_from_the_synced_offset(
     store: RaftStore, sent: SnapshotFile, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(snapshot_receiver, "SYNC_BYTES", 5000)
@@ -165,7 +165,7 @@ def test_a_killed_receiver_goes_on_from_what_was_synced(
 
 
 @pytest.mark.parametrize("change", ["flip", "cut", "gone", "progress"])
-def test_a_part_that_is_not_what_was_noted_is_begun_anew(
+def test_partial_file_that_does_not_match_its_progress_is_restarted(
     store: RaftStore, root: Path, sent: SnapshotFile, change: str
 ) -> None:
     receiver = store.receive_snapshot(offer_of(sent))
@@ -186,7 +186,9 @@ def test_a_part_that_is_not_what_was_noted_is_begun_anew(
     fully_received(store, sent)
 
 
-def test_another_offer_replaces_what_is_here(store: RaftStore, sent: SnapshotFile) -> None:
+def test_different_offer_replaces_the_partial_snapshot(
+    store: RaftStore, sent: SnapshotFile
+) -> None:
     receiver = store.receive_snapshot(offer_of(sent))
     receiver.write(0, sent.path.read_bytes()[:10_000])
     receiver.close()
@@ -199,26 +201,28 @@ def test_another_offer_replaces_what_is_here(store: RaftStore, sent: SnapshotFil
     first.close()
 
 
-def test_pieces_lost_doubled_or_beyond_the_end_change_nothing(
+def test_missing_duplicate_or_oversized_pieces_are_rejected(
     store: RaftStore, sent: SnapshotFile
 ) -> None:
     content = sent.path.read_bytes()
     receiver = store.receive_snapshot(offer_of(sent))
     receiver.write(0, content[:5000])
     for offset in (0, 4999, 5001, 9000):
-        with pytest.raises(BlixardError, match="here up to 5000") as caught:
+        with pytest.raises(
+            BlixardError, match="5000 bytes of the snapshot have been received"
+        ) as caught:
             receiver.write(offset, content[offset : offset + 100])
         assert caught.value.code is Code.CONFLICT
-    with pytest.raises(BlixardError, match="bytes that were promised"):
+    with pytest.raises(BlixardError, match="beyond the offered size"):
         receiver.write(5000, content[5000:] + b"\0")
-    with pytest.raises(BlixardError, match=r"5000 of \d+ bytes of the snapshot are here"):
+    with pytest.raises(BlixardError, match=r"5000 of \d+ bytes of the snapshot have been received"):
         receiver.finish()
     receiver.write(5000, content[5000:])
     receiver.finish()
 
 
 @pytest.mark.parametrize("wrong", ["byte", "meta", "seal", "other"])
-def test_what_is_not_what_was_promised_never_counts(
+def test_snapshot_that_does_not_match_the_offer_is_discarded(
     store: RaftStore, root: Path, sent: SnapshotFile, wrong: str
 ) -> None:
     content = bytearray(sent.path.read_bytes())
@@ -234,7 +238,7 @@ def test_what_is_not_what_was_promised_never_counts(
         content = bytearray(other.path.read_bytes())
     receiver = store.receive_snapshot(offer)
     receiver.write(0, bytes(content))
-    with pytest.raises(BlixardError, match="did not arrive whole") as caught:
+    with pytest.raises(BlixardError, match="failed verification") as caught:
         receiver.finish()
     assert caught.value.code is Code.INTERNAL
     assert list((root / "incoming").iterdir()) == []
@@ -244,7 +248,7 @@ def test_what_is_not_what_was_promised_never_counts(
 
 
 @pytest.mark.parametrize("step", ["write", "fdatasync", "replace"])
-def test_without_space_it_goes_on_from_what_is_surely_here(
+def test_transfer_resumes_from_the_synced_offset_after_a_full_disk(
     store: RaftStore, sent: SnapshotFile, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
     monkeypatch.setattr(snapshot_receiver, "SYNC_BYTES", 5000)
@@ -272,7 +276,7 @@ def test_a_failed_sync_ends_the_process(
     receiver.close()
 
 
-def test_what_an_older_snapshot_left_is_removed_at_the_start(
+def test_obsolete_partial_snapshot_is_removed_at_startup(
     store: RaftStore, root: Path, sent: SnapshotFile
 ) -> None:
     receiver = store.receive_snapshot(offer_of(sent))
@@ -290,7 +294,7 @@ def test_what_an_older_snapshot_left_is_removed_at_the_start(
 @pytest.mark.parametrize(
     "ref", [SnapshotRef(32, bytes(32)), SnapshotRef(0, bytes(32)), SnapshotRef(900, b"short")]
 )
-def test_an_offer_that_can_be_no_snapshot_is_refused(tmp_path: Path, ref: SnapshotRef) -> None:
+def test_invalid_offer_is_rejected(tmp_path: Path, ref: SnapshotRef) -> None:
     with pytest.raises(BlixardError) as caught:
         SnapshotReceiver(tmp_path, SnapshotOffer(meta=META, ref=ref))
     assert caught.value.code is Code.INVALID_ARGUMENT

@@ -1,4 +1,4 @@
-"""The store as the driver and the core see it."""
+"""The store's interface to the driver and the core."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from blixard.consensus.storage.raft.options import StoreOptions
 from blixard.consensus.storage.raft.record import SEGMENT_START_BYTES
 from blixard.consensus.storage.raft.store import RaftStore
 from tests.consensus.storage.raft.model import OPTIONS, VOTERS
-from tests.consensus.storage.raft.samples import entries, everything, put, reopened
+from tests.consensus.storage.raft.samples import all_entries, entries, put, reopened
 from tests.support.raft.log_storage import MemoryStorage
 
 
@@ -32,11 +32,11 @@ def test_a_new_store_is_an_empty_log_storage(store: RaftStore) -> None:
     assert store.newest_snapshot is None
 
 
-def test_what_is_saved_is_there_after_reopening(store: RaftStore, root: Path) -> None:
+def test_saved_state_survives_reopening(store: RaftStore, root: Path) -> None:
     state = put(store, entries(1, 5), commit=3)
     store = reopened(store, root)
     assert store.initial_state() == (state, ConfState())
-    assert everything(store) == entries(1, 5)
+    assert all_entries(store) == entries(1, 5)
     state = HardState(4, 2, 3)
     store.save(state, (), must_sync=True)
     store = reopened(store, root)
@@ -44,9 +44,7 @@ def test_what_is_saved_is_there_after_reopening(store: RaftStore, root: Path) ->
     store.close()
 
 
-def test_a_conflicting_suffix_is_truncated_by_what_replaces_it(
-    store: RaftStore, root: Path
-) -> None:
+def test_conflicting_suffix_is_replaced_by_appending(store: RaftStore, root: Path) -> None:
     put(store, entries(1, 9, size=200), commit=2)
     old = {path: path.read_bytes() for path in log_files(root)}
     assert len(old) == 1
@@ -54,7 +52,7 @@ def test_a_conflicting_suffix_is_truncated_by_what_replaces_it(
     for path, content in old.items():
         assert path.read_bytes().startswith(content), "nothing is cut off or overwritten"
     for found in (store, reopened(store, root)):
-        assert everything(found) == [*entries(1, 3, size=200), *entries(4, 5, term=2)]
+        assert all_entries(found) == [*entries(1, 3, size=200), *entries(4, 5, term=2)]
         assert [found.term(index) for index in range(6)] == [0, 1, 1, 1, 2, 2]
         with pytest.raises(Unavailable):
             found.term(6)
@@ -108,16 +106,16 @@ def test_old_entries_are_read_from_disk_once_and_the_end_of_the_log_never(
     store.close()
 
 
-def test_entries_that_a_snapshot_covers_are_passed_over(store: RaftStore) -> None:
+def test_entries_covered_by_a_snapshot_are_skipped(store: RaftStore) -> None:
     put(store, entries(1, 10), commit=8)
     store.save_snapshot(SnapshotMeta(6, 1, VOTERS), [b"six"])
     store.save_snapshot(SnapshotMeta(7, 1, VOTERS), [b"seven"])
     store.compact(6)
     put(store, entries(4, 11), commit=8)
-    assert everything(store) == entries(7, 11)
+    assert all_entries(store) == entries(7, 11)
 
 
-def test_a_commit_index_alone_is_written_without_a_sync(
+def test_commit_index_only_is_written_without_a_sync(
     store: RaftStore, root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     put(store, entries(1, 3))
@@ -125,7 +123,7 @@ def test_a_commit_index_alone_is_written_without_a_sync(
     monkeypatch.setattr(os, "fdatasync", synced.append)
     store.save(HardState(1, 1, 2), (), must_sync=False)
     assert synced == []
-    # Whatever the caller says of syncing, a vote and entries are not left to chance.
+    # Votes and entries are always synced, regardless of `must_sync`.
     store.save(HardState(2, 3, 2), (), must_sync=False)
     store.save(None, entries(4, 4, term=2), must_sync=False)
     assert len(synced) == 2
@@ -145,36 +143,34 @@ def test_saving_nothing_new_writes_nothing(
 
 
 @pytest.mark.parametrize(
-    ("state", "new", "said"),
+    ("state", "new", "message"),
     [
-        (HardState(1, 1, 4), [], "term 1 comes after 2"),
-        (HardState(2, 3, 4), [], "a vote for 3 in term 2 comes after one for 1"),
-        (HardState(2, 0, 4), [], "a vote for 0 in term 2 comes after one for 1"),
-        (HardState(2, 1, 3), [], "commit index 3 comes after 4"),
+        (HardState(1, 1, 4), [], "the term decreases from 2 to 1"),
+        (HardState(2, 3, 4), [], "the vote in term 2 changes from 1 to 3"),
+        (HardState(2, 0, 4), [], "the vote in term 2 changes from 1 to 0"),
+        (HardState(2, 1, 3), [], "the commit index decreases from 4 to 3"),
         (HardState(2, 1, 9), [], "commit index 9 is past the last entry, 8"),
         (None, entries(10, 11, term=2), "entry 10 would leave a gap after 8"),
-        (None, entries(4, 8, term=2), "entry 4 of term 2 would replace a committed one"),
-        (None, entries(1, 3), "entries after 3 are committed and would be cut off"),
-        (None, [*entries(9, 9, term=3), *entries(10, 10, term=2)], "from 9 on fall"),
-        (None, [*entries(9, 9, term=2), *entries(11, 11, term=2)], "do not follow each other"),
+        (None, entries(4, 8, term=2), "entry 4 of term 2 would replace a committed entry"),
+        (None, entries(1, 3), "entries after 3 are committed and would be truncated"),
+        (None, [*entries(9, 9, term=3), *entries(10, 10, term=2)], "starting at 9 decrease"),
+        (None, [*entries(9, 9, term=2), *entries(11, 11, term=2)], "are not consecutive"),
     ],
 )
-def test_what_a_correct_core_never_asks_for_is_refused_and_not_written(
-    store: RaftStore, root: Path, state: HardState | None, new: list[Entry], said: str
+def test_invalid_writes_are_rejected_and_not_written(
+    store: RaftStore, root: Path, state: HardState | None, new: list[Entry], message: str
 ) -> None:
     put(store, entries(1, 8), commit=4)
     before = put(store, entries(7, 8, term=2), commit=4)
-    kept = everything(store)
+    kept = all_entries(store)
     content = log_files(root)[-1].read_bytes()
-    with pytest.raises(ValueError, match=said):
+    with pytest.raises(ValueError, match=message):
         store.save(state, new, must_sync=True)
     assert log_files(root)[-1].read_bytes() == content
-    assert (store.initial_state()[0], everything(store)) == (before, kept)
+    assert (store.initial_state()[0], all_entries(store)) == (before, kept)
 
 
-def test_a_snapshot_moves_the_start_and_its_configuration_counts(
-    store: RaftStore, root: Path
-) -> None:
+def test_snapshot_sets_the_configuration_and_keeps_the_log(store: RaftStore, root: Path) -> None:
     put(store, entries(1, 20), commit=15)
     joint = ConfState(voters=(1, 2), voters_outgoing=(1, 2, 3), learners_next=(3,), auto_leave=True)
     saved = store.save_snapshot(SnapshotMeta(12, 1, joint), [b"state", b"", b" of twelve"])
@@ -185,11 +181,11 @@ def test_a_snapshot_moves_the_start_and_its_configuration_counts(
         assert b"".join(found.newest_snapshot.read_data()) == b"state of twelve"
         assert found.initial_state() == (HardState(1, 1, 15), joint)
         assert found.snapshot().meta == saved.meta
-    assert everything(found) == entries(1, 20)
+    assert all_entries(found) == entries(1, 20)
     found.close()
 
 
-def test_the_log_goes_back_to_the_older_of_two_snapshots(store: RaftStore, root: Path) -> None:
+def test_log_is_retained_back_to_the_older_of_two_snapshots(store: RaftStore, root: Path) -> None:
     for last in range(3, 31, 3):
         put(store, entries(last - 2, last, size=300), commit=last)
     before = len(log_files(root))
@@ -206,7 +202,7 @@ def test_the_log_goes_back_to_the_older_of_two_snapshots(store: RaftStore, root:
         store.term(14)
     store = reopened(store, root)
     assert store.first_index() <= 16
-    assert everything(store)[-15:] == entries(16, 30, size=300)
+    assert all_entries(store)[-15:] == entries(16, 30, size=300)
     store.compact(24)
     assert store.first_index() == 16
     store.compact(3)
@@ -214,7 +210,7 @@ def test_the_log_goes_back_to_the_older_of_two_snapshots(store: RaftStore, root:
     store.close()
 
 
-def test_hard_state_survives_the_segment_it_was_written_to(store: RaftStore, root: Path) -> None:
+def test_hard_state_survives_compaction_of_its_segment(store: RaftStore, root: Path) -> None:
     state = HardState(7, 3, 0)
     store.save(state, (), must_sync=True)
     first = log_files(root)[0]
@@ -227,14 +223,12 @@ def test_hard_state_survives_the_segment_it_was_written_to(store: RaftStore, roo
     assert not first.exists()
     store = reopened(store, root)
     assert store.initial_state()[0] == HardState(7, 3, 39)
-    assert everything(store)[-1:] == entries(39, 39, term=7)
+    assert all_entries(store)[-1:] == entries(39, 39, term=7)
     store.close()
 
 
-def test_a_suffix_truncated_across_segments_whose_first_are_gone(
-    store: RaftStore, root: Path
-) -> None:
-    """The replacement of the whole log after entry 3 lies in later segments, all before is gone."""
+def test_truncation_across_segments_survives_their_compaction(store: RaftStore, root: Path) -> None:
+    """The entries that replace everything after entry 3 are in later segments."""
     put(store, entries(1, 3), commit=3)
     put(store, entries(4, 30, size=300), commit=3)
     put(store, entries(4, 6, term=2, size=300), commit=3)
@@ -247,7 +241,7 @@ def test_a_suffix_truncated_across_segments_whose_first_are_gone(
     store = reopened(store, root)
     assert store.term(store.first_index() - 1) in (1, 2)
     wanted = [*entries(4, 6, term=2, size=300), *entries(7, 8, term=2, size=900)]
-    assert everything(store) == wanted[store.first_index() - 4 :]
+    assert all_entries(store) == wanted[store.first_index() - 4 :]
     store.close()
 
 
@@ -256,7 +250,9 @@ def test_a_snapshot_that_does_not_fit_the_log_is_refused(store: RaftStore) -> No
     store.save_snapshot(SnapshotMeta(5, 1, VOTERS), [b"state"])
     with pytest.raises(Compacted):
         store.save_snapshot(SnapshotMeta(4, 1, VOTERS), [b"state"])
-    with pytest.raises(ValueError, match="entry 7 has term 1, the snapshot 2"):
+    with pytest.raises(
+        ValueError, match="entry 7 has term 1 in the log, but term 2 in the snapshot"
+    ):
         store.save_snapshot(SnapshotMeta(7, 2, VOTERS), [b"state"])
     with pytest.raises(ValueError, match="past the last entry, 9"):
         store.save_snapshot(SnapshotMeta(10, 1, VOTERS), [b"state"])

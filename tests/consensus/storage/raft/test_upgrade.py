@@ -1,8 +1,8 @@
-"""The single-node engine's directory becomes the first log of a cluster of one.
+"""Upgrading the single-node engine's directory to the log of a single-node cluster.
 
-``single-node-0.1`` was written by Blixard 0.1.0, whose files 0.2 writes alike: 26 entries, segments
-of 400 bytes, snapshots after entries 16 and 24, and a restart in the middle. The state was a JSON
-list of the entries' data.
+``single-node-0.1`` was written by Blixard 0.1.0, which has the same format as 0.2. It has 26
+entries, segments of 400 bytes, snapshots after entries 16 and 24, and a restart in the middle. The
+state is a JSON list of the entries' data.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from blixard.consensus.storage.raft.upgrade import upgrade_single_node
 from blixard.consensus.storage.snapshot import Snapshot
 from blixard.fileio.sync import sync_directory
 from blixard.model.errors import BlixardError, Code
-from tests.consensus.storage.raft.power_loss import lay_out, quick_directory
+from tests.consensus.storage.raft.power_loss import memory_directory, write_disk_image
 from tests.consensus.storage.raft.samples import failing, flip
 from tests.support.raft.legacy_log import write_snapshot
 from tests.support.storage.power_loss import Disk
@@ -58,7 +58,7 @@ def old(tmp_path: Path) -> Path:
 
 
 def contents(root: Path) -> list[bytes]:
-    """What a state machine makes of the directory, snapshot first."""
+    """Return the commands that a state machine recovers from the snapshot and the log."""
     store = RaftStore.open(root, expected=IDENTITY)
     try:
         found: list[bytes] = []
@@ -83,13 +83,13 @@ def contents(root: Path) -> list[bytes]:
         store.close()
 
 
-def test_everything_is_there_under_its_old_index(old: Path) -> None:
+def test_upgrade_keeps_every_entry_at_its_index(old: Path) -> None:
     assert state_of(old) is DirectoryState.SINGLE_NODE
     upgrade_single_node(old, IDENTITY)
     assert state_of(old) is DirectoryState.MEMBER
     assert contents(old) == ENTRIES
     store = RaftStore.open(old)
-    # As if the node had been elected in term 1: it cannot vote for another in it.
+    # The node counts as elected in term 1, so it cannot vote for another node in that term.
     assert store.initial_state()[0] == HardState(1, 17, 26)
     assert (store.first_index(), store.term(24)) == (25, 1)
     store.save(HardState(2, 17, 26), [Entry(2, 27, data=b"new")], must_sync=True)
@@ -106,7 +106,7 @@ def contents_after(root: Path) -> list[bytes]:
         store.close()
 
 
-def test_a_second_time_nothing_happens(old: Path) -> None:
+def test_upgrade_is_idempotent(old: Path) -> None:
     upgrade_single_node(old, IDENTITY)
     before = {path: path.read_bytes() for path in old.rglob("*") if path.is_file()}
     upgrade_single_node(old, IDENTITY)
@@ -119,15 +119,15 @@ def test_a_second_time_nothing_happens(old: Path) -> None:
     assert caught.value.code is Code.FAILED_PRECONDITION
 
 
-def test_the_old_engine_is_kept_away_afterwards(old: Path) -> None:
-    """It would begin an empty state where it finds no log."""
+def test_old_engine_cannot_open_an_upgraded_directory(old: Path) -> None:
+    """The old engine would start with an empty state if it found no log."""
     upgrade_single_node(old, IDENTITY)
     assert not list((old / "snapshots").iterdir())
     with pytest.raises(BlixardError, match=r"moved-to-entries\.log is not a log segment"):
         Log.open(old / "log")
 
 
-def test_a_log_without_snapshots(tmp_path: Path) -> None:
+def test_upgrade_of_a_log_without_snapshots(tmp_path: Path) -> None:
     log = Log.open(tmp_path / "raft" / "log", segment_bytes=2000)
     payloads = [b"%d" % number * 100 for number in range(1500)]
     for start in range(0, 1500, 100):
@@ -137,7 +137,7 @@ def test_a_log_without_snapshots(tmp_path: Path) -> None:
     assert contents(tmp_path / "raft") == payloads
 
 
-def test_a_log_behind_its_snapshot(tmp_path: Path) -> None:
+def test_upgrade_of_a_log_that_is_behind_its_snapshot(tmp_path: Path) -> None:
     root = tmp_path / "raft"
     log = Log.open(root / "log")
     log.append([b"entry 1", b"entry 2"])
@@ -148,26 +148,26 @@ def test_a_log_behind_its_snapshot(tmp_path: Path) -> None:
     assert contents(root) == ENTRIES[:5]
 
 
-def test_a_log_that_never_had_an_entry(tmp_path: Path) -> None:
+def test_upgrade_of_an_empty_log(tmp_path: Path) -> None:
     Log.open(tmp_path / "raft" / "log").close()
     upgrade_single_node(tmp_path / "raft", IDENTITY)
     assert contents(tmp_path / "raft") == []
 
 
-def test_a_torn_end_is_repaired_on_the_way(old: Path) -> None:
+def test_upgrade_repairs_a_torn_write(old: Path) -> None:
     last = max((old / "log").iterdir())
     os.truncate(last, last.stat().st_size - 3)
     upgrade_single_node(old, IDENTITY)
     assert contents(old) == ENTRIES[:25]
 
 
-def test_a_damaged_newest_snapshot_gives_way_to_the_one_before(old: Path) -> None:
+def test_damaged_newest_snapshot_falls_back_to_the_previous_snapshot(old: Path) -> None:
     flip(max((old / "snapshots").iterdir()), 90)
     upgrade_single_node(old, IDENTITY)
     assert contents(old) == ENTRIES
 
 
-def test_a_damaged_log_is_refused_and_left_alone(old: Path) -> None:
+def test_damaged_log_is_rejected_and_left_unchanged(old: Path) -> None:
     flip(min((old / "log").iterdir()), 70)
     before = {path: path.read_bytes() for path in old.rglob("*.*")}
     with pytest.raises(BlixardError, match="the log is damaged") as caught:
@@ -185,7 +185,7 @@ def test_entries_that_no_snapshot_covers_are_refused(old: Path) -> None:
 
 @pytest.mark.parametrize("step", ["write", "fdatasync", "fsync", "replace"])
 @pytest.mark.parametrize("number", [1, 2, 3, 4])
-def test_without_space_it_can_be_tried_again(
+def test_upgrade_can_be_retried_after_a_full_disk(
     old: Path, monkeypatch: pytest.MonkeyPatch, step: str, number: int
 ) -> None:
     calls = iter(range(1, 99))
@@ -200,19 +200,19 @@ def test_without_space_it_can_be_tried_again(
     assert contents(old) == ENTRIES
 
 
-def test_there_must_be_something_to_take_over(tmp_path: Path) -> None:
-    with pytest.raises(BlixardError, match="nothing to take over") as caught:
+def test_upgrade_fails_without_an_old_log(tmp_path: Path) -> None:
+    with pytest.raises(BlixardError, match="nothing to upgrade") as caught:
         upgrade_single_node(tmp_path / "raft", IDENTITY)
     assert caught.value.code is Code.FAILED_PRECONDITION
 
 
 def test_a_new_member_is_not_made_over_an_old_log(old: Path) -> None:
-    with pytest.raises(BlixardError, match="holds the log of the single-node engine"):
+    with pytest.raises(BlixardError, match="contains the log of the single-node engine"):
         create_for_join(old, IDENTITY)
 
 
-def laid_down(root: Path) -> None:
-    """Copy the recorded directory durably, by calls that a watched disk sees."""
+def copy_durably(root: Path) -> None:
+    """Copy the recorded directory with system calls that a recorded disk observes."""
     for path in sorted(WRITTEN.rglob("*.*")):
         target = root / path.relative_to(WRITTEN)
         make_directory(target.parent)
@@ -224,43 +224,47 @@ def laid_down(root: Path) -> None:
 
 
 def after_power_losses(root: Path, *, every: int) -> list[str]:
-    """What is wrong after a power loss at any step of an upgrade, and another attempt."""
+    """Return the violations after a power loss at each step of an upgrade and a second attempt."""
     disk = Disk(root, lambda: 0)
     with disk.watch():
-        laid_down(root)
+        copy_durably(root)
         begun = len(disk.crash_points)
         upgrade_single_node(root, IDENTITY)
         RaftStore.open(root).close()
         end = disk.final()
-    steps = " ".join(moment.step for moment in disk.crash_points[begun:])
+    steps = " ".join(crash_point.step for crash_point in disk.crash_points[begun:])
     assert "unlink log/" in steps
     assert "rename identity.tmp identity" in steps
     wrong: list[str] = []
     rng = random.Random(1)
-    with quick_directory() as directory:
+    with memory_directory() as directory:
         image_root = directory / "raft"
-        for moment in [*disk.crash_points[begun:], end]:
-            images = [*moment.every_image(every, rng), moment.image(rng), moment.image(rng)]
+        for crash_point in [*disk.crash_points[begun:], end]:
+            images = [
+                *crash_point.every_image(every, rng),
+                crash_point.image(rng),
+                crash_point.image(rng),
+            ]
             for image in images:
-                lay_out(image, image_root)
+                write_disk_image(image, image_root)
                 try:
                     if state_of(image_root) is DirectoryState.SINGLE_NODE:
                         upgrade_single_node(image_root, IDENTITY)
                     if (found := contents(image_root)) != ENTRIES:
-                        wrong.append(f"{moment.step}: {found}")
+                        wrong.append(f"{crash_point.step}: {found}")
                 except BlixardError as error:
-                    wrong.append(f"{moment.step}: {error}")
+                    wrong.append(f"{crash_point.step}: {error}")
     return wrong
 
 
 @pytest.mark.parametrize("every", [12, pytest.param(150, marks=pytest.mark.slow)])
-def test_power_lost_at_any_step(tmp_path: Path, every: int) -> None:
+def test_upgrade_survives_a_power_loss_at_any_step(tmp_path: Path, every: int) -> None:
     assert after_power_losses(tmp_path / "raft", every=every) == []
 
 
 def test_old_files_deleted_too_early_are_found(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The check itself: an upgrade that deletes before the identity is published loses all."""
+    """The check must detect an upgrade that deletes old files before it publishes the identity."""
     monkeypatch.setattr(upgrade, "write_guard", upgrade.remove_old_files)
     assert after_power_losses(tmp_path / "raft", every=12)

@@ -1,4 +1,4 @@
-"""Three cores over three stores, in one process: what a driver does, without its wires."""
+"""Three Raft cores on real stores in one process, without a driver or a network."""
 
 from __future__ import annotations
 
@@ -34,10 +34,10 @@ def proposed(state: list[str]) -> list[str]:
 
 
 def test_a_cluster_survives_the_restart_of_each_member(cluster: Cluster) -> None:
-    wanted = []
+    expected = []
     for number in range(30):
-        wanted += [f"{number}a", f"{number}b"]
-        cluster.propose(*wanted[-2:])
+        expected += [f"{number}a", f"{number}b"]
+        cluster.propose(*expected[-2:])
         if number % 7 == 3:
             member = cluster.members[1 + number % 3]
             term = member.raw.basic_status().hard_state.term
@@ -46,7 +46,7 @@ def test_a_cluster_survives_the_restart_of_each_member(cluster: Cluster) -> None
             assert member.raw.basic_status().hard_state.term == term
             if member.applied > 2:
                 member.snapshot_and_compact()
-    assert proposed(cluster.agree()) == wanted
+    assert proposed(cluster.agree()) == expected
 
 
 def test_a_member_that_needs_compacted_entries_gets_the_snapshot(cluster: Cluster) -> None:
@@ -54,21 +54,21 @@ def test_a_member_that_needs_compacted_entries_gets_the_snapshot(cluster: Cluste
     leader = cluster.elect()
     behind = next(member for member in cluster.members.values() if member is not leader)
     cluster.cut_off = {behind.id}
-    wanted = ["first"]
+    expected = ["first"]
     for number in range(40):
-        wanted.append(f"while cut off {number}")
-        cluster.propose(wanted[-1])
+        expected.append(f"while cut off {number}")
+        cluster.propose(expected[-1])
     leader = cluster.elect()
     leader.snapshot_and_compact()
     assert leader.store.first_index() > behind.store.last_index() + 1
     cluster.cut_off = set()
-    assert proposed(cluster.agree()) == wanted
+    assert proposed(cluster.agree()) == expected
     assert behind.store.newest_snapshot is not None
     assert behind.store.first_index() == behind.store.newest_snapshot.meta.index + 1
     behind.store.close()
     behind.start()
     cluster.propose("last")
-    assert proposed(cluster.agree()) == [*wanted, "last"]
+    assert proposed(cluster.agree()) == [*expected, "last"]
 
 
 def test_a_deposed_leaders_entries_are_replaced(cluster: Cluster) -> None:
@@ -89,14 +89,14 @@ def test_a_deposed_leaders_entries_are_replaced(cluster: Cluster) -> None:
     assert b"lost" not in [entry.data for entry in found]
 
 
-def founded(directory: Path) -> list[str]:
-    """A new cluster of one; what its state holds."""
+def bootstrapped(directory: Path) -> list[str]:
+    """Bootstrap a single-node cluster and return its state."""
     create_for_bootstrap(directory, identity_of(1), ConfState(voters=(1,)), [b'["from the start"]'])
     return ["from the start"]
 
 
-def taken_over(directory: Path) -> list[str]:
-    """A cluster of one out of the single-node engine's log, which has no snapshot."""
+def upgraded(directory: Path) -> list[str]:
+    """Upgrade a single-node engine's log that has no snapshot, and return its state."""
     log = Log.open(directory / "log")
     log.append([b"old", b"older"])
     log.close()
@@ -104,29 +104,29 @@ def taken_over(directory: Path) -> list[str]:
     return ["1:old", "2:older"]
 
 
-def taken_over_with_a_snapshot(directory: Path) -> list[str]:
-    wanted = ["1:old", "2:older"]
+def upgraded_with_snapshot(directory: Path) -> list[str]:
+    expected = ["1:old", "2:older"]
     log = Log.open(directory / "log")
     log.append([b"old", b"older"])
     log.close()
-    old = Snapshot(2, json.dumps(wanted).encode())
+    old = Snapshot(2, json.dumps(expected).encode())
     write_snapshot(directory, old)
     upgrade_single_node(directory, identity_of(1))
-    return wanted
+    return expected
 
 
-@pytest.mark.parametrize("make", [founded, taken_over, taken_over_with_a_snapshot])
-def test_who_joins_a_cluster_of_one_learns_of_its_founder(
+@pytest.mark.parametrize("make", [bootstrapped, upgraded, upgraded_with_snapshot])
+def test_joining_member_learns_of_the_initial_voter(
     tmp_path: Path, make: Callable[[Path], list[str]]
 ) -> None:
-    """Else it would be the only voter that it knows, and lead a cluster of its own."""
-    wanted = make(tmp_path / "1")
+    """Otherwise the new member would consider itself the only voter and elect itself."""
+    expected = make(tmp_path / "1")
     cluster = Cluster(tmp_path, (1,))
     cluster.propose("before")
     joined = cluster.join(2)
     cluster.propose("after")
     state = cluster.agree()
-    assert state[: len(wanted)] == wanted
+    assert state[: len(expected)] == expected
     assert proposed(state)[-2:] == ["before", "after"]
     both = ConfState(voters=(1, 2))
     assert joined.conf_state == joined.raw.status().conf_state == both

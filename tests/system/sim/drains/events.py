@@ -1,4 +1,4 @@
-"""Hosts are emptied, get their VMs back, and are cordoned, beside all that happens to VMs."""
+"""Drain, return and cordon requests, in addition to the VM events of the host simulation."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ from blixard.model.operation import (
     Unmovable,
 )
 from blixard.state.migration.drain import vms_needing_step
-from tests.system.sim.hosts.events import Happening, People
+from tests.system.sim.hosts.events import EventGenerator, EventKind
 
 
-class Operators(People):
-    """As others, and they see to hosts."""
+class DrainEventGenerator(EventGenerator):
+    """Also generates requests that concern nodes."""
 
-    most_vms = 6
+    vms_max = 6
 
     def drain(self) -> None:
-        """One with guests, with all that is on there."""
+        """Drain a node, preferring a node that has VMs."""
         state = self._world.log.state
         full = [node for node in self._world.hosts if vms_needing_step(state, node)]
         node = self._random.choice(full or list(self._world.hosts))
@@ -35,8 +35,8 @@ class Operators(People):
         steps = [StepRecord(vm=vm.uuid, name=vm.name, way=self._random.choice(ways)) for vm in vms]
         self._begin(OperationKind.DRAIN_NODE, steps, source=node)
 
-    def bring_back(self) -> None:
-        """All VMs of the others, whether they were there or not."""
+    def return_vms(self) -> None:
+        """Migrate all VMs of other nodes to a node, wherever they ran before."""
         node = self._random.choice(list(self._world.hosts))
         steps = [
             StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.LIVE, target=node)
@@ -57,7 +57,7 @@ class Operators(People):
             unmovable=self._random.choice(list(Unmovable)),
             deadline_age_ms=deadline,
         )
-        one = OperationRecord(
+        operation = OperationRecord(
             id=f"{len(log.state.operations) + 1:08x}",
             kind=kind,
             vm="",
@@ -67,33 +67,33 @@ class Operators(People):
             way=MigrationWay.LIVE,
             plan=plan,
         )
-        self._say(c.BeginPlan(operation=one))
+        self._propose(c.BeginPlan(operation=operation))
 
     def stop_draining(self) -> None:
-        """Somebody wants it all back."""
-        for one in self._world.log.state.operations_sorted():
-            if one.plan and not one.ended:
-                self._say(c.CancelOperation(id=one.id))
+        """Cancel all active drains and returns."""
+        for operation in self._world.log.state.operations_sorted():
+            if operation.plan and not operation.ended:
+                self._propose(c.CancelOperation(id=operation.id))
 
     def cordon(self) -> None:
-        """A node, or not any more."""
+        """Cordon or uncordon a node."""
         node = self._random.choice(list(self._world.hosts))
         if node in self._world.log.state.cordons:
-            self._say(c.UncordonNode(node=node))
+            self._propose(c.UncordonNode(node=node))
         elif self._random.random() < 0.3:
-            self._say(c.CordonNode(node=node))
+            self._propose(c.CordonNode(node=node))
 
-    def crowd(self) -> None:
-        """Nodes may give their guests less from now on, or more."""
-        most = self._random.choice((1000, 100, 60))
-        rules = replace(self._world.log.state.placement_rules, memory_per_mille=most)
-        self._say(c.SetPlacementRules(rules=rules))
+    def change_overcommit(self) -> None:
+        """Raise or lower the share of memory that nodes can give to guests."""
+        per_mille = self._random.choice((1000, 100, 60))
+        rules = replace(self._world.log.state.placement_rules, memory_per_mille=per_mille)
+        self._propose(c.SetPlacementRules(rules=rules))
 
-    kinds: ClassVar[dict[Happening, float]] = {
-        People.create: 2.0,
-        crowd: 0.5,  # type: ignore[dict-item]
+    kinds: ClassVar[dict[EventKind, float]] = {
+        EventGenerator.create: 2.0,
+        change_overcommit: 0.5,  # type: ignore[dict-item]
         drain: 5.0,  # type: ignore[dict-item]
-        bring_back: 1.0,  # type: ignore[dict-item]
+        return_vms: 1.0,  # type: ignore[dict-item]
         stop_draining: 0.2,  # type: ignore[dict-item]
         cordon: 0.8,  # type: ignore[dict-item]
     }

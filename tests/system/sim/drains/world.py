@@ -1,4 +1,4 @@
-"""Hosts that are emptied while leaders come and go, and what must hold for that."""
+"""The simulated hosts and invariants of the drain simulation."""
 
 from __future__ import annotations
 
@@ -15,46 +15,56 @@ from tests.system.sim.hosts.daemon import Daemon
 from tests.system.sim.hosts.world import Host, World
 
 
-class Member(Daemon):
-    """A daemon that drives operations with several VMs where it leads."""
+class BatchDaemon(Daemon):
+    """A daemon that also runs operations on several VMs while it is the leader."""
 
     def __init__(self, world: DrainedWorld, host: Host) -> None:
         super().__init__(world, host)
         self.plans = BatchLoop(self.leader_ports, on_failure=world.fail)
-        world.clock.after(1, self.loop.take, self.plans.start)
+        world.clock.after(1, self.loop.submit, self.plans.start)
 
 
 class DrainedWorld(World):
-    """In the end, when each operation is over, all nodes take VMs again: so every VM is on that was
-    ordered to be.
+    """Uncordons all nodes once every operation has ended, so every VM can reach its desired
+    state.
     """
 
     def __init__(self, root: Path, random: Random) -> None:
-        self._empty: set[str] = set()
-        """Drains that were over, and looked at then: later their hosts may have VMs again."""
+        self._checked_drains: set[str] = set()
+        """Completed drains that were already checked. Their hosts may have VMs again later."""
         super().__init__(root, random)
-        self.log.on_decided = self._decided
+        self.log.on_committed = self._on_committed
 
     def new_daemon(self, host: Host) -> Daemon:
-        return Member(self, host)
+        return BatchDaemon(self, host)
 
-    def _decided(self, body: c.Body) -> None:
-        """A host may go down as soon as its drain is said to be over."""
-        if not isinstance(body, c.AdvancePlan) or body.id in self._empty:
+    def _on_committed(self, body: c.Body) -> None:
+        """Check that a host is empty when its drain completes, because it may then be shut down."""
+        if not isinstance(body, c.AdvancePlan) or body.id in self._checked_drains:
             return
-        one = self.log.state.operations[body.id]
-        drained = one.kind is OperationKind.DRAIN_NODE and one.state is OperationState.COMPLETED
-        if drained and one.plan:
-            self._empty.add(one.id)
-            stay = {step.vm for step in one.plan.steps if step.way is PlannedWay.LEAVE}
-            for uuid, record in self.hosts[one.source].hypervisor.records.items():
+        operation = self.log.state.operations[body.id]
+        drained = (
+            operation.kind is OperationKind.DRAIN_NODE
+            and operation.state is OperationState.COMPLETED
+        )
+        if drained and operation.plan:
+            self._checked_drains.add(operation.id)
+            stay = {step.vm for step in operation.plan.steps if step.way is PlannedWay.LEAVE}
+            for uuid, record in self.hosts[operation.source].hypervisor.records.items():
                 if record.state in ACTIVE_STATES and uuid not in stay:
-                    self.fail(Violation(f"{record.domain.name} is on {one.source}, which is empty"))
+                    self.fail(
+                        Violation(
+                            f"{record.domain.name} is on {operation.source}, which was drained"
+                        )
+                    )
 
-    def _open_ends(self) -> list[str]:
+    def _pending_work(self) -> list[str]:
         state = self.log.state
-        if (one := active_batch(state)) is not None:
-            return [f"operation {one.id} ({one.kind}) is {one.state}: {one.message}"]
+        if (operation := active_batch(state)) is not None:
+            return [
+                f"operation {operation.id} ({operation.kind}) is {operation.state}: "
+                f"{operation.message}"
+            ]
         for node in sorted(state.cordons):
-            self.log.decide(c.UncordonNode(node=node), "n1")
-        return super()._open_ends()
+            self.log.commit(c.UncordonNode(node=node), "n1")
+        return super()._pending_work()

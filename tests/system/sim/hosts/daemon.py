@@ -1,4 +1,4 @@
-"""The daemon of one host, from its start to its end: the real loops that work on VMs and moves."""
+"""The daemon of a simulated host, which runs the real VM and migration control loops."""
 
 from __future__ import annotations
 
@@ -28,30 +28,30 @@ from blixard.reconcile.volume_files import VolumeFiles
 from blixard.replication.store import ReplicaStore
 from tests.support.clusters.in_process_hosts import FakeImages, FakeTunnels
 from tests.system.sim.hosts.hypervisor import Connection
-from tests.system.sim.hosts.log import Replica
+from tests.system.sim.hosts.log import LogReplica
 from tests.system.sim.nodes.clock import SECOND, Loop
 
 if TYPE_CHECKING:
     from tests.system.sim.hosts.world import Host, World
 
 TURN = 10_000
-PATIENCE_SECONDS = 3.0
+PEER_TIMEOUT_SECONDS = 3.0
 STOP_SECONDS = 5
 
 
 class Leadership:
-    """Who leads, as one daemon has heard: an old leader may not know yet that it is none."""
+    """One daemon's view of the leadership. A deposed leader may not know of the new leader yet."""
 
     def __init__(self, own: str) -> None:
         self._own, self._leader = own, ""
         self._terms = Watermark()
 
-    def hear(self, leader: str, term: int) -> None:
+    def notify(self, leader: str, term: int) -> None:
         if term > self._terms.value:
             self._leader = leader
             self._terms.advance(term)
 
-    def standing(self) -> RaftStatus:
+    def status(self) -> RaftStatus:
         return RaftStatus(
             node=1,
             leader=int(self._leader == self._own),
@@ -61,18 +61,18 @@ class Leadership:
             configuration=ConfState(),
         )
 
-    async def standings(self) -> AsyncIterator[RaftStatus]:
+    async def watch_status(self) -> AsyncIterator[RaftStatus]:
         async for _ in self._terms.watch():
-            yield self.standing()
+            yield self.status()
 
 
 class Daemon:
-    """Runs from when it is made; once `loop` has ended nothing of it does."""
+    """Runs from its creation until `loop` has ended."""
 
     def __init__(self, world: World, host: Host) -> None:
         self._world, self._host = world, host
-        self.loop = Loop(world.clock, world.random, rate=1.0, turn=TURN)
-        replica = Replica(world.log, host.name, self.loop)
+        self.loop = Loop(world.clock, world.random, rate=1.0, callbacks_per_turn=TURN)
+        replica = LogReplica(world.log, host.name, self.loop)
         loops = self.loop, world.hypervisors
         backend = Connection(host.hypervisor, world.clock, world.random, *loops)
         permits = PermitFiles(
@@ -93,17 +93,17 @@ class Daemon:
             permits=permits,
             replicas=ReplicaStore(host.layout, cast("Backend", backend), Path),
         )
-        moving = MigrationPorts(
+        migration_ports = MigrationPorts(
             vms=self.ports,
             guests=cast("MigrationBackend", backend),
-            call_peer=self._ask,
+            call_peer=self._call_peer,
             tunnels=FakeTunnels(),
             permits=permits,
             stop_timeout_seconds=STOP_SECONDS,
         )
-        self.moves = MigrationLoop(moving, on_failure=world.fail)
+        self.migrations = MigrationLoop(migration_ports, on_failure=world.fail)
         self.vms = ReconcileLoop(self.ports, on_failure=world.fail)
-        self.vms.on_change = self.moves.on_domain_event
+        self.vms.on_change = self.migrations.on_domain_event
         self.boot = AutostartLoop(
             self.ports,
             boot_id=str(host.boots),
@@ -112,7 +112,7 @@ class Daemon:
             wake_vm=self.vms.wake,
             on_failure=world.fail,
         )
-        world.clock.after(1, self.loop.take, self.boot.start)
+        world.clock.after(1, self.loop.submit, self.boot.start)
         self.leadership = Leadership(host.name)
         self.leader_ports = BatchPorts(
             state=replica.state,
@@ -124,33 +124,33 @@ class Daemon:
             stop_timeout_seconds=STOP_SECONDS,
         )
         self.deadlines = DeadlineLoop(self.leader_ports, on_failure=world.fail)
-        world.clock.after(1, self.loop.take, self.deadlines.start)
+        world.clock.after(1, self.loop.submit, self.deadlines.start)
 
     def _begin(self) -> None:
         self.vms.start()
-        self.moves.start()
+        self.migrations.start()
 
-    async def _ask(self, node: str, request: Value) -> Value:
-        """Have another daemon answer, if one is there."""
+    async def _call_peer(self, node: str, request: Value) -> Value:
+        """Call another host's daemon. The call times out if that daemon is down."""
         world = self._world
         answer: asyncio.Future[Value] = self.loop.create_future()
-        there = world.hosts[node].daemon
-        if there is not None:
+        peer = world.hosts[node].daemon
+        if peer is not None:
 
             def serve() -> None:
-                there.loop.create_task(there._serve(request, answer, self))
+                peer.loop.create_task(peer._serve(request, answer, self))
 
-            world.clock.after(world.log.delay(), there.loop.take, serve)
+            world.clock.after(world.log.delay(), peer.loop.submit, serve)
         try:
-            async with asyncio.timeout(PATIENCE_SECONDS):
+            async with asyncio.timeout(PEER_TIMEOUT_SECONDS):
                 return await answer
         except TimeoutError:
             raise BlixardError(Code.UNAVAILABLE, f"{node} does not answer") from None
 
     async def _serve(self, request: Value, answer: asyncio.Future[Value], caller: Daemon) -> None:
-        """As blixard.services.migration.operations does."""
+        """Serve a peer call as blixard.services.migration.operations does."""
 
-        def give(result: Value | BlixardError) -> None:
+        def resolve(result: Value | BlixardError) -> None:
             if answer.done():
                 return
             if isinstance(result, BlixardError):
@@ -158,18 +158,18 @@ class Daemon:
             else:
                 answer.set_result(result)
 
-        found: Value | BlixardError = r.OperationReply()
+        response: Value | BlixardError = r.OperationReply()
         if isinstance(request, r.AdmitMigrationRequest):
-            one = self.ports.state().operations.get(request.id)
+            operation = self.ports.state().operations.get(request.id)
             try:
-                if one is None:
+                if operation is None:
                     raise BlixardError(Code.NOT_FOUND, f"there is no operation {request.id}")
-                found = r.AdmitMigrationReply(offer=await self.moves.admit(one))
+                response = r.AdmitMigrationReply(offer=await self.migrations.admit(operation))
             except BlixardError as error:
-                found = error
-        self._world.clock.after(self._world.log.delay(), caller.loop.take, give, found)
+                response = error
+        self._world.clock.after(self._world.log.delay(), caller.loop.submit, resolve, response)
 
 
 def seconds(count: float) -> int:
-    """On the simulated clock."""
+    """Convert seconds to units of the simulated clock."""
     return int(count * SECOND)

@@ -1,4 +1,4 @@
-"""What happens to simulated hosts: orders for their VMs, and faults."""
+"""Operator requests and faults for simulated hosts."""
 
 from __future__ import annotations
 
@@ -22,46 +22,51 @@ from tests.support.clusters.in_process_hosts import SHA
 from tests.system.sim.hosts.world import World
 from tests.system.sim.nodes.clock import SECOND
 
-Happening = Callable[["People"], None]
+EventKind = Callable[["EventGenerator"], None]
 
 
-class People:
-    """They order, and things break; each kind as often as its weight says."""
+class EventGenerator:
+    """Generates requests and faults at random, in proportion to their weights."""
 
-    kinds: ClassVar[Mapping[Happening, float]] = {}
-    """What else can happen, as in `KINDS`."""
-    most_vms = 3
+    kinds: ClassVar[Mapping[EventKind, float]] = {}
+    """Additional event kinds, in the format of `KINDS`."""
+    vms_max = 3
 
     def __init__(self, world: World) -> None:
         self._world, self._random = world, world.random
         self._count = 0
         self._ended = False
         self.weights = {
-            kind: most * self._random.random() ** 2 for kind, most in (KINDS | self.kinds).items()
+            kind: weight_max * self._random.random() ** 2
+            for kind, weight_max in (KINDS | self.kinds).items()
         }
         self._interval = self._random.choice((0.2, 0.5, 1.5))
-        world.log.loses = self._random.choice((0.0, 0.05, 0.3))
-        self._fails = self._random.choice((0.0, 0.01, 0.1))
+        world.log.loss_probability = self._random.choice((0.0, 0.05, 0.3))
+        self._failure_probability = self._random.choice((0.0, 0.01, 0.1))
         for host in world.hosts.values():
-            host.hypervisor.fails = self._fails
+            host.hypervisor.failure_probability = self._failure_probability
         for _ in range(self._random.choice((1, 2, 3))):
             self.create()
         self._wait()
 
     def lose_participant(self) -> None:
-        """One end of an active migration, or else any host, goes off and never comes back."""
+        """Permanently power off one end of an active migration, or any host if there is none."""
         world = self._world
         active = active_migrations(world.log.state)
         ends = [node for migration in active for node in (migration.source, migration.target)]
         world.lose(world.hosts[self._random.choice(ends or list(world.hosts))])
 
     def end(self) -> None:
-        """Nothing more happens, and all that was broken is repaired, except for a lost host."""
+        """Stop generating events, and repair everything except a lost host."""
         self._ended = True
         world = self._world
-        world.log.leads, world.log.loses, world.elections = True, 0.0, 0.0
+        world.log.has_leader, world.log.loss_probability, world.election_probability = (
+            True,
+            0.0,
+            0.0,
+        )
         for host in world.hosts.values():
-            host.hypervisor.fails = 0.0
+            host.hypervisor.failure_probability = 0.0
             world.power_on(host)
             world.start(host)
             if host.daemon is not None and host.daemon.loop.paused:
@@ -77,19 +82,19 @@ class People:
             self._random.choices(kinds, [self.weights[kind] for kind in kinds])[0](self)
             self._wait()
 
-    def _say(self, body: c.Body) -> None:
-        if self._world.log.leads:
-            self._world.log.decide(body, "n1")
+    def _propose(self, body: c.Body) -> None:
+        if self._world.log.has_leader:
+            self._world.log.commit(body, "n1")
 
     def _vm(self) -> VmRecord | None:
         known = self._world.log.state.vms_sorted()
         return self._random.choice(known) if known else None
 
-    # Orders.
+    # Operator requests.
 
     def create(self) -> None:
-        """A VM that is to run."""
-        if len(self._world.log.state.vms) >= self.most_vms:
+        """Create a running VM."""
+        if len(self._world.log.state.vms) >= self.vms_max:
             return
         self._count += 1
         name = f"vm{self._count}"
@@ -105,33 +110,35 @@ class People:
             power=Power.RUNNING,
             power_generation=1,
         )
-        self._say(c.CreateVm(vm=vm))
+        self._propose(c.CreateVm(vm=vm))
 
-    def move(self) -> None:
-        """Where that is possible as things are; often back to where the VM has just come from."""
+    def migrate(self) -> None:
+        """Migrate a VM if that is possible, often back to its previous node."""
         if (vm := self._vm()) is None:
             return
         state = self._world.log.state
-        before = [one.source for one in state.operations_sorted() if one.vm == vm.uuid]
+        before = [
+            operation.source for operation in state.operations_sorted() if operation.vm == vm.uuid
+        ]
         target = self._random.choice([*self._world.hosts, *before[-1:] * 3])
-        wish = MigrationRequest(vm=vm.name, target=target, offline=self._random.random() < 0.2)
+        request = MigrationRequest(vm=vm.name, target=target, offline=self._random.random() < 0.2)
         try:
-            body = plan_migration(state, wish)
+            body = plan_migration(state, request)
         except BlixardError:
             return
         name = f"{len(state.operations) + 1:08x}"
-        self._say(replace(body, operation=replace(body.operation, id=name)))
+        self._propose(replace(body, operation=replace(body.operation, id=name)))
 
     def cancel(self) -> None:
-        """Any move, also one that is over."""
+        """Cancel a random migration, which may already have ended."""
         if known := self._world.log.state.operations_sorted():
-            self._say(c.CancelOperation(id=self._random.choice(known).id))
+            self._propose(c.CancelOperation(id=self._random.choice(known).id))
 
     def power(self) -> None:
-        """On, off or paused."""
+        """Start, stop or pause a VM."""
         if (vm := self._vm()) is not None:
             on = vm.power is not Power.RUNNING or self._random.random() < 0.5
-            self._say(
+            self._propose(
                 c.ChangeVm(
                     uuid=vm.uuid,
                     expect_revision=vm.revision,
@@ -143,34 +150,38 @@ class People:
             )
 
     def delete(self) -> None:
-        """A VM, and a new one comes."""
+        """Delete a VM and create a new VM."""
         if (vm := self._vm()) is not None:
             force = self._random.random() < 0.5
-            self._say(c.DeleteVm(uuid=vm.uuid, stop_force=force, stop_timeout_seconds=5))
+            self._propose(c.DeleteVm(uuid=vm.uuid, stop_force=force, stop_timeout_seconds=5))
         self.create()
 
     def resolve(self) -> None:
-        """Somebody sees that a host is off, and says so of a move that waits for it."""
+        """Resolve a migration that waits for a source host that is powered off."""
         world = self._world
-        for one in world.log.state.operations_sorted():
-            waits = not one.ended and one.state is not OperationState.COMPLETING
-            if waits and one.arrived is not UNSET and world.hosts[one.source].hypervisor.dark:
-                self._say(c.ResolveOperation(id=one.id))
-                if world.log.state.operations[one.id].state is OperationState.COMPLETING:
-                    world.believed.add(one.vm)
+        for operation in world.log.state.operations_sorted():
+            waits = not operation.ended and operation.state is not OperationState.COMPLETING
+            if (
+                waits
+                and operation.arrived is not UNSET
+                and world.hosts[operation.source].hypervisor.powered_off
+            ):
+                self._propose(c.ResolveOperation(id=operation.id))
+                if world.log.state.operations[operation.id].state is OperationState.COMPLETING:
+                    world.resolved.add(operation.vm)
                 return
 
     # Faults.
 
     def kill(self) -> None:
-        """A daemon ends, and starts after a while."""
+        """Kill a daemon and restart it after a delay."""
         host = self._random.choice(list(self._world.hosts.values()))
         self._world.kill(host)
         after = int(self._random.random() ** 3 * 20 * SECOND)
         self._world.clock.after(after, self._world.start, host)
 
     def freeze(self) -> None:
-        """A daemon stands still: later it does what it had decided on long ago."""
+        """Pause a daemon. When it resumes, it acts on outdated decisions."""
         host = self._random.choice(list(self._world.hosts.values()))
         daemon = host.daemon
         if daemon is not None and not daemon.loop.paused:
@@ -180,48 +191,48 @@ class People:
                 self._world.clock.after(HEARTBEAT_SECONDS * SECOND, host.hypervisor.cut)
             self._world.clock.after(int(seconds * SECOND), daemon.loop.resume)
 
-    def darken(self) -> None:
-        """A host loses its power, and gets it back."""
+    def power_loss(self) -> None:
+        """Cut a host's power and restore it after a delay."""
         host = self._random.choice(list(self._world.hosts.values()))
-        if not host.hypervisor.dark:
+        if not host.hypervisor.powered_off:
             self._world.power_off(host)
             after = int((5 + self._random.random() ** 2 * 60) * SECOND)
             self._world.clock.after(after, self._world.power_on, host)
 
     def lose_leader(self) -> None:
-        """Nobody decides for a while."""
+        """Leave the cluster without a leader for a while."""
         log = self._world.log
-        log.leads = False
+        log.has_leader = False
 
         def elect() -> None:
-            log.leads = True
+            log.has_leader = True
 
         self._world.clock.after(int(self._random.random() ** 2 * 20 * SECOND), elect)
 
     def crash(self) -> None:
-        """The process of a guest is killed that waits for its permit."""
+        """Kill the process of a migrated guest that is waiting for its run permit."""
         world = self._world
         for host in world.hosts.values():
             for uuid, record in host.hypervisor.records.items():
                 if record.reason == REASON_ARRIVED:
                     work = host.hypervisor.crash(uuid)
                     world.clock.after(
-                        1, world.hypervisors.take, world.hypervisors.create_task, work
+                        1, world.hypervisors.submit, world.hypervisors.create_task, work
                     )
                     return
 
 
 HEARTBEAT_SECONDS = 6
-KINDS: dict[Happening, float] = {
-    People.move: 9.0,
-    People.cancel: 0.3,
-    People.power: 0.3,
-    People.delete: 0.1,
-    People.resolve: 2.0,
-    People.kill: 1.0,
-    People.freeze: 1.0,
-    People.darken: 0.5,
-    People.lose_leader: 0.5,
-    People.crash: 1.0,
+KINDS: dict[EventKind, float] = {
+    EventGenerator.migrate: 9.0,
+    EventGenerator.cancel: 0.3,
+    EventGenerator.power: 0.3,
+    EventGenerator.delete: 0.1,
+    EventGenerator.resolve: 2.0,
+    EventGenerator.kill: 1.0,
+    EventGenerator.freeze: 1.0,
+    EventGenerator.power_loss: 0.5,
+    EventGenerator.lose_leader: 0.5,
+    EventGenerator.crash: 1.0,
 }
-"""What can happen, and how often at the most."""
+"""The event kinds and their maximum weights."""

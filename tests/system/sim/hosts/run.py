@@ -1,7 +1,8 @@
-"""Runs of simulated hosts, one for each seed."""
+"""Runs the host simulation for a seed."""
 
 from __future__ import annotations
 
+import os
 import tempfile
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -12,6 +13,7 @@ from random import Random
 from types import SimpleNamespace
 from unittest.mock import patch
 
+from blixard.fileio import sync
 from blixard.hypervisor.host import domain_dir
 from blixard.model.record import VmRecord
 from blixard.reconcile.migration import shutdown
@@ -20,24 +22,24 @@ from blixard.reconcile.migration import target as migration_target
 from blixard.reconcile.vm import worker
 from blixard.state.cluster import ClusterState
 from tests.system.sim.core_invariants import Violation
-from tests.system.sim.core_run import place
-from tests.system.sim.hosts.events import People
+from tests.system.sim.core_run import error_location
+from tests.system.sim.hosts.events import EventGenerator
 from tests.system.sim.hosts.world import World
 from tests.system.sim.nodes.environment import simulated
 
 SECONDS = 45
 LOSS_EVERY = 2
-"""In the runs whose seed is a multiple of this, a host never comes back in the end."""
-_build_seed = lru_cache(maxsize=64)(domain_dir.build_seed)  # the same few again and again
+"""In runs whose seed is a multiple of this, one host is permanently lost at the end."""
+_build_seed = lru_cache(maxsize=64)(domain_dir.build_seed)  # runs build the same few seeds
 MEMORY = Path("/dev/shm")
 
 
 @dataclass(frozen=True)
 class Outcome:
-    """How a run ended. `violation` is empty where everything held."""
+    """The result of a run. `violation` is empty if all invariants held."""
 
     seed: int
-    moves: int
+    migrations: int
     completed: int
     events: int
     violation: str
@@ -48,39 +50,40 @@ def run(
     seconds: float = SECONDS,
     *,
     new_world: type[World] = World,
-    new_people: type[People] = People,
+    new_events: type[EventGenerator] = EventGenerator,
 ) -> Outcome:
-    """The run that follows from `seed`: so many simulated seconds of orders and faults."""
+    """Run the simulation for `seed`, with `seconds` simulated seconds of requests and faults."""
     random = Random(seed)
     parent = MEMORY if MEMORY.is_dir() else None
     new_root = tempfile.TemporaryDirectory(dir=parent, prefix="blixard-hosts-")
-    with new_root as root, simulated(random):
+    # Hosts keep real files, so their directory syncs must bypass the simulated disks.
+    with new_root as root, simulated(random), patch.object(sync, "os", os):
         world = new_world(Path(root), random)
         with _simulated_time(world):
-            return _outcome(seed, seconds, world, new_people)
+            return _outcome(seed, seconds, world, new_events)
 
 
-def _outcome(seed: int, seconds: float, world: World, new_people: type[People]) -> Outcome:
+def _outcome(seed: int, seconds: float, world: World, new_events: type[EventGenerator]) -> Outcome:
     violation = ""
-    people = new_people(world)
+    generator = new_events(world)
     try:
-        world.go(seconds)
+        world.advance(seconds)
         if seed % LOSS_EVERY == 0:
-            people.lose_participant()
-        people.end()
+            generator.lose_participant()
+        generator.end()
         world.settle()
     except Violation as error:
         violation = str(error)
     except Exception as error:
-        violation = f"{type(error).__name__}: {error} ({place(error)})"
-    moves = list(world.log.state.operations.values())
-    done = sum(one.state == "completed" for one in moves)
-    return Outcome(seed, len(moves), done, world.clock.events, violation)
+        violation = f"{type(error).__name__}: {error} ({error_location(error)})"
+    migrations = list(world.log.state.operations.values())
+    done = sum(operation.state == "completed" for operation in migrations)
+    return Outcome(seed, len(migrations), done, world.clock.events, violation)
 
 
 @contextmanager
 def _simulated_time(world: World) -> Iterator[None]:
-    """What follows from a seed alone: no other time, and VMs in one order."""
+    """Make a run depend only on its seed: use the simulated clock, and sort the VMs."""
     vms_on = ClusterState.vms_on
 
     def in_order(self: ClusterState, node: str) -> list[VmRecord]:

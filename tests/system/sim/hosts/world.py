@@ -1,4 +1,4 @@
-"""Hosts with guests that write, and what must hold for them at every moment and in the end."""
+"""Simulated hosts with guests that write to disk, and the invariants that must hold for them."""
 
 from __future__ import annotations
 
@@ -27,12 +27,12 @@ from tests.system.sim.nodes.clock import SECOND, Clock, Loop
 NO_LIMIT = 10**12
 WRITE_SECONDS = 1.0
 END_SECONDS = 2400
-"""So long everything may take to come to its end once all is healed but a lost host."""
+"""After all faults except a lost host are repaired, everything must settle within this time."""
 _ON = (DomainState.RUNNING, DomainState.STOPPING)
 
 
 class Host:
-    """What stays when its daemon ends."""
+    """The state of a host that outlives its daemon."""
 
     def __init__(self, name: str, world: World) -> None:
         self.name = name
@@ -40,30 +40,32 @@ class Host:
         self.layout = Layout(self.root)
         self.layout.vms.mkdir(parents=True)
         self.boots = 1
-        self.hypervisor = Hypervisor(self.root / "fake", world.random, partial(world.saw, self))
+        self.hypervisor = Hypervisor(
+            self.root / "fake", world.random, partial(world.on_domain_change, self)
+        )
         self.daemon: Daemon | None = None
 
 
 class World:
-    """Some hosts with one log. `written` is what each guest has written, by its UUID."""
+    """Hosts that share one log. `written` holds the writes of each guest, by UUID."""
 
     def __init__(self, root: Path, random: Random, hosts: int = 3) -> None:
         self.root, self.random = root, random
         self.clock = Clock()
         self.log = Log(self.clock, random)
-        self.hypervisors = Loop(self.clock, random, rate=1.0, turn=TURN)
+        self.hypervisors = Loop(self.clock, random, rate=1.0, callbacks_per_turn=TURN)
         self.written: dict[str, list[str]] = {}
-        self.believed: set[str] = set()
-        """VMs of which a person chose the copy that counts; it may be the older one."""
-        self.cut: set[str] = set()
-        """VMs that were on when their host lost its power."""
+        self.resolved: set[str] = set()
+        """VMs whose migration an operator resolved. The chosen disk may lack the latest writes."""
+        self.interrupted: set[str] = set()
+        """VMs that were running when their host lost power."""
         self.lost = ""
         """The host that never comes back; '' if all do."""
-        self.elections = 0.05
+        self.election_probability = 0.05
         """The chance that a healthy leader is replaced. Each new leader restarts the deadlines."""
         self._failure: BaseException | None = None
         self._ended: list[Daemon] = []
-        """Kept as they are: one that is collected would finish what it had begun."""
+        """Ended daemons stay referenced, because collecting them would run their cleanup code."""
         self.hosts = {f"n{number}": Host(f"n{number}", self) for number in range(1, hosts + 1)}
         for host in self.hosts.values():
             node = NodeRecord(
@@ -73,13 +75,13 @@ class World:
                 level=c.FEATURE_LEVEL,
                 offer=FACTS.offer or UNSET,
             )
-            self.log.decide(c.PutNode(node=node), host.name)
-            open_one = host.hypervisor.open()
-            self.clock.after(1, self.hypervisors.take, self.hypervisors.create_task, open_one)
-        self.log.decide(c.ActivateLevel(level=c.FEATURE_LEVEL), "n1")
-        self.log.decide(c.PutImage(image=IMAGE), "n1")
+            self.log.commit(c.PutNode(node=node), host.name)
+            opening = host.hypervisor.open()
+            self.clock.after(1, self.hypervisors.submit, self.hypervisors.create_task, opening)
+        self.log.commit(c.ActivateLevel(level=c.FEATURE_LEVEL), "n1")
+        self.log.commit(c.PutImage(image=IMAGE), "n1")
         for host in self.hosts.values():
-            self.log.decide(c.HoldImage(sha256=SHA, node=host.name), host.name)
+            self.log.commit(c.HoldImage(sha256=SHA, node=host.name), host.name)
             self.clock.after(2, self.start, host)
         self._write()
         self.leader, self.term = "n1", 1
@@ -88,72 +90,74 @@ class World:
     # Daemons and hosts.
 
     def start(self, host: Host) -> None:
-        """Start its daemon, unless one runs or the host is off."""
-        if host.daemon is None and not host.hypervisor.dark:
+        """Start a host's daemon, unless it is running or the host is off."""
+        if host.daemon is None and not host.hypervisor.powered_off:
             host.daemon = self.new_daemon(host)
 
     def new_daemon(self, host: Host) -> Daemon:
-        """One that runs from now on."""
+        """Create and start a daemon."""
         return Daemon(self, host)
 
     def kill(self, host: Host) -> None:
-        """Its daemon ends, wherever it is, and what leads through it is cut."""
+        """Kill a host's daemon, which cuts the connections that are tunnelled through it."""
         daemon, host.daemon = host.daemon, None
         if daemon is not None:
             daemon.loop.ended = True
             self._ended.append(daemon)
             host.hypervisor.cut()
             host.hypervisor.connections.clear()
-            self.log.replicas = [one for one in self.log.replicas if one.loop is not daemon.loop]
+            self.log.replicas = [item for item in self.log.replicas if item.loop is not daemon.loop]
 
     def power_off(self, host: Host) -> None:
-        """The host loses its power; who leads notes that it is silent."""
-        on = {uuid for uuid, one in host.hypervisor.records.items() if one.state in _ON}
-        self.cut |= on
+        """Cut a host's power, and record that it is unreachable."""
+        on = {uuid for uuid, item in host.hypervisor.records.items() if item.state in _ON}
+        self.interrupted |= on
         self.kill(host)
         host.hypervisor.lose_power()
-        self.log.decide(c.NoteSilence(node=host.name, silent=True), "n1")
+        self.log.commit(c.NoteSilence(node=host.name, silent=True), "n1")
 
     def lose(self, host: Host) -> None:
-        """The host loses its power for good."""
+        """Cut a host's power permanently."""
         self.lost = host.name
-        if not host.hypervisor.dark:
+        if not host.hypervisor.powered_off:
             self.power_off(host)
 
     def power_on(self, host: Host) -> None:
-        """It boots."""
-        if host.hypervisor.dark and host.name != self.lost:
-            host.hypervisor.dark = False
+        """Boot a host, unless it is the lost host."""
+        if host.hypervisor.powered_off and host.name != self.lost:
+            host.hypervisor.powered_off = False
             host.boots += 1
-            self.log.decide(c.NoteSilence(node=host.name, silent=False), "n1")
+            self.log.commit(c.NoteSilence(node=host.name, silent=False), "n1")
             self.start(host)
 
     def _elect(self) -> None:
-        """Another host leads where the leader is down or stands still, or for no reason at all."""
-        there = {
+        """Elect another leader if the leader is down or paused, and occasionally at random."""
+        responsive = {
             name: host.daemon
             for name, host in self.hosts.items()
             if host.daemon is not None and not host.daemon.loop.paused
         }
-        if there and (self.leader not in there or self.random.random() < self.elections):
-            self.leader, self.term = self.random.choice(list(there)), self.term + 1
+        if responsive and (
+            self.leader not in responsive or self.random.random() < self.election_probability
+        ):
+            self.leader, self.term = self.random.choice(list(responsive)), self.term + 1
         for host in self.hosts.values():
             if host.daemon is not None:
-                hear = host.daemon.leadership.hear
+                notify = host.daemon.leadership.notify
                 after = self.log.delay()
-                self.clock.after(after, host.daemon.loop.take, hear, self.leader, self.term)
+                self.clock.after(after, host.daemon.loop.submit, notify, self.leader, self.term)
         self.clock.after(int((0.5 + 2 * self.random.random()) * SECOND), self._elect)
 
-    # What must hold.
+    # Invariants.
 
     def fail(self, failure: BaseException) -> None:
-        """Something does not hold: the run ends here."""
+        """End the run with a failure."""
         if self._failure is None:
             self._failure = failure
             self.clock.stop()
 
-    def saw(self, host: Host, hypervisor: Hypervisor, record: DomainRecord) -> None:
-        """A guest of a host is about to be in another state."""
+    def on_domain_change(self, host: Host, hypervisor: Hypervisor, record: DomainRecord) -> None:
+        """Check that a starting guest runs nowhere else and has all its writes."""
         uuid = record.domain.uuid
         before = hypervisor.records.get(uuid)
         if record.state not in _ON or (before is not None and before.state in _ON):
@@ -163,15 +167,15 @@ class World:
             if other is not host and twin is not None and twin.state in _ON:
                 self.fail(Violation(f"{record.domain.name} runs on {host.name} and {other.name}"))
         found = _written(record)
-        if uuid in self.believed:
-            self.believed.discard(uuid)
+        if uuid in self.resolved:
+            self.resolved.discard(uuid)
             self.written[uuid] = found
         if found != self.written.setdefault(uuid, []):
             lost = f"has {len(found)} of {len(self.written[uuid])} writes"
             self.fail(Violation(f"{record.domain.name} on {host.name} {lost}"))
 
     def _write(self) -> None:
-        """Each guest that runs writes."""
+        """Make each running guest write to its disk."""
         for host in self.hosts.values():
             for uuid, record in host.hypervisor.records.items():
                 if record.state is DomainState.RUNNING:
@@ -181,34 +185,37 @@ class World:
                         disk.write(f"{written[-1]}\n")
         self.clock.after(int(WRITE_SECONDS * SECOND), self._write)
 
-    # Its run.
+    # Running the simulation.
 
-    def go(self, seconds: float) -> None:
-        """:raises Violation: and whatever else has gone wrong."""
-        self.clock.go(self.clock.now + int(seconds * SECOND), NO_LIMIT)
+    def advance(self, seconds: float) -> None:
+        """Run for a simulated duration, and raise any violation or other failure."""
+        self.clock.advance(self.clock.now + int(seconds * SECOND), NO_LIMIT)
         if self._failure is not None:
             raise self._failure
 
     def settle(self) -> None:
-        """Everything comes to its end, and is as the state says. :raises Violation: where not."""
-        open_ends = ["nothing was looked at"]
+        """Run until all operations end and all VMs reach their desired state, or raise
+        Violation.
+        """
+        pending = ["nothing was checked"]
         for _ in range(END_SECONDS):
-            self.go(1)
-            if not (open_ends := self._open_ends()):
+            self.advance(1)
+            if not (pending := self._pending_work()):
                 return
-        raise Violation(f"after {END_SECONDS} s: {'; '.join(open_ends)}")
+        raise Violation(f"after {END_SECONDS} s: {'; '.join(pending)}")
 
-    def _open_ends(self) -> list[str]:
+    def _pending_work(self) -> list[str]:
         state = self.log.state
         found = [
-            f"operation {one.id} of {one.name} from {one.source} to {one.target} is {one.state}"
-            f"{', left on ' + ', '.join(one.leftovers) if one.leftovers else ''}: {one.message}"
-            for one in state.operations_sorted()
-            if not self._is_settled(one)
+            f"operation {item.id} of {item.name} from {item.source} to {item.target} "
+            f"is {item.state}"
+            f"{', left on ' + ', '.join(item.leftovers) if item.leftovers else ''}: {item.message}"
+            for item in state.operations_sorted()
+            if not self._is_settled(item)
         ]
         if found:
             return found
-        # The lost host has these VMs, or the last word on them.
+        # The lost host has these VMs, or is the only host that knows their state.
         out_of_reach = {vm.uuid for vm in state.vms.values() if vm.node == self.lost}
         for host in self.hosts.values():
             for uuid, record in host.hypervisor.records.items():
@@ -217,20 +224,22 @@ class World:
                 if misplaced and host.name != self.lost and uuid not in out_of_reach:
                     found.append(f"{record.domain.name} is still on {host.name}")
         others = [vm for vm in state.vms_sorted() if vm.uuid not in out_of_reach]
-        return found + [why for vm in others if (why := self._why_not(vm))]
+        return found + [mismatch for vm in others if (mismatch := self._mismatch(vm))]
 
     def _is_settled(self, operation: OperationRecord) -> bool:
-        """An operation has ended, or it says that it waits for the lost host and has to."""
+        """Return whether an operation has ended, or rightly reports that it waits for the lost
+        host.
+        """
         if operation.ended:
             return set(operation.leftovers) <= {self.lost}
         state = self.log.state
         if operation.plan is not UNSET or state.vms[operation.vm].node != self.lost:
             return False
-        says_why = f"Bring {self.lost} back" in wait_message(state, operation)
-        return operation.may_have_left and says_why and operation.overdue is not UNSET
+        names_lost_host = f"Bring {self.lost} back" in wait_message(state, operation)
+        return operation.may_have_left and names_lost_host and operation.overdue is not UNSET
 
-    def _why_not(self, vm: VmRecord) -> str:
-        """Why a VM is not as it is to be."""
+    def _mismatch(self, vm: VmRecord) -> str:
+        """Describe how a VM differs from its desired state. Return '' if it matches."""
         record = self.hosts[vm.node].hypervisor.records.get(vm.uuid)
         if vm.deleting or vm.moving is not UNSET or not vm.settled or record is None:
             return f"{vm.name} is {vm.state}"
@@ -242,18 +251,18 @@ class World:
             Power.PAUSED: {DomainState.PAUSED, *off},  # its process may have been killed
             Power.STOPPED: off,
         }[vm.power]
-        if vm.uuid in self.cut and self._was_moved_off(vm):
+        if vm.uuid in self.interrupted and self._was_migrated_offline(vm):
             wanted |= off
         if record.state not in wanted:
             return f"{vm.name} is to be {vm.power}, and is {record.state} ({record.reason})"
         if (vm.report.state is VmState.RUNNING) != (record.state is DomainState.RUNNING):
-            return f"{vm.name} is {record.state}, and is said to be {vm.report.state}"
+            return f"{vm.name} is {record.state}, but is reported as {vm.report.state}"
         return ""
 
-    def _was_moved_off(self, vm: VmRecord) -> bool:
-        """Its host did not come to start it again after a boot."""
-        moves = self.log.state.operations.values()
-        return any(one.vm == vm.uuid and one.way is MigrationWay.OFFLINE for one in moves)
+    def _was_migrated_offline(self, vm: VmRecord) -> bool:
+        """Return whether the VM was migrated offline, so its rebooted host could not restart it."""
+        migrations = self.log.state.operations.values()
+        return any(item.vm == vm.uuid and item.way is MigrationWay.OFFLINE for item in migrations)
 
 
 def _written(record: DomainRecord) -> list[str]:

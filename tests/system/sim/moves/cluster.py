@@ -1,4 +1,6 @@
-"""The replicated states that a search meets: made by the real rules once, and known by number."""
+"""The replicated states of a search. The real rules compute each state once, and it gets a
+number.
+"""
 
 from __future__ import annotations
 
@@ -25,70 +27,74 @@ VM = "u1"
 SHA = "ab" * 32
 
 
-class Said(NamedTuple):
-    """What became of a proposal: the number of the state after it, and whether it was taken."""
+class ProposalResult(NamedTuple):
+    """The result of a proposal: the number of the next state, and whether it was accepted."""
 
     state: int
-    taken: bool
+    accepted: bool
 
 
 class States:
-    """All states, by number. 0 stands for none: a daemon that has not read any."""
+    """All states, by number. State 0 means that a daemon has not read any state."""
 
-    def __init__(self, *, copies: bool = False) -> None:
+    def __init__(self, *, replicas: bool = False) -> None:
         self._all: list[ClusterState] = [ClusterState()]
         self._before = [0]
         self._numbers: dict[bytes, int] = {}
-        self.alike = lru_cache(maxsize=None)(self._alike)
+        self.canonical = lru_cache(maxsize=None)(self._canonical)
         self._first_with: dict[str, int] = {}
-        self._ordered: dict[tuple[int, bytes], Said] = {}
+        self._request_results: dict[tuple[int, bytes], ProposalResult] = {}
         self.after = lru_cache(maxsize=None)(self._after)
-        self.first = self._number(_first(copies), 0)
+        self.first = self._number(_first(replicas), 0)
 
     def __getitem__(self, number: int) -> ClusterState:
         return self._all[number]
 
     def vm(self, number: int) -> VmRecord | None:
-        """The one VM, unless it is gone."""
+        """Return the only VM, or None if it was deleted."""
         return self._all[number].vms.get(VM)
 
     def operation(self, number: int, name: str) -> OperationRecord:
-        """An operation as it is in a state."""
+        """Return an operation in the given state."""
         return self._all[number].operations[name]
 
-    def _alike(self, number: int, node: int) -> int:
-        """The first state in which a node's worker has the same to do; 0 where it has nothing."""
+    def _canonical(self, number: int, node: int) -> int:
+        """Return the first state that gives the node's worker the same work, or 0 if it has
+        none.
+        """
         vm = self.vm(number)
-        if vm is None or vm.node != NODES[node] or not self.hands_on(vm):
+        if vm is None or vm.node != NODES[node] or not self.is_worker_active(vm):
             return 0
         if promote_replica.has_old_files(self._all[number], VM, vm.node):
             return 0
         return self._first_with.setdefault(repr(vm), number)
 
     @staticmethod
-    def hands_on(vm: VmRecord) -> bool:
-        """A worker does nothing to a VM that an operation has."""
+    def is_worker_active(vm: VmRecord) -> bool:
+        """Return whether the worker acts on a VM, which it does not during a migration."""
         return vm.moving is UNSET
 
-    def ordered(self, number: int, body: c.Body) -> Said:
-        """As `after`, for what a caller says; a VM's spec has no hash."""
+    def after_request(self, number: int, body: c.Body) -> ProposalResult:
+        """Like `after`, for operator requests, which are unhashable because they can hold a
+        spec.
+        """
         key = number, msgspec.msgpack.encode(body)
-        found = self._ordered.get(key)
+        found = self._request_results.get(key)
         if found is None:
-            found = self._ordered[key] = self._after(number, 0, body)
+            found = self._request_results[key] = self._after(number, 0, body)
         return found
 
     def before(self, number: int) -> int:
-        """The state that one came from when it was first met."""
+        """Return the state from which this state was first reached."""
         return self._before[number]
 
-    def _after(self, number: int, proposer: int, body: c.Body) -> Said:
+    def _after(self, number: int, proposer: int, body: c.Body) -> ProposalResult:
         command = c.Command(
             level=c.FEATURE_LEVEL, at_ms=1, age_ms=1, proposer=NODES[proposer], body=body
         )
         state, outcome = apply(self._all[number], command)
-        taken = outcome.code is None
-        return Said(self._number(state, number) if taken else number, taken)
+        accepted = outcome.code is None
+        return ProposalResult(self._number(state, number) if accepted else number, accepted)
 
     def _number(self, state: ClusterState, before: int) -> int:
         key = codec.encode(state)
@@ -100,8 +106,8 @@ class States:
         return found
 
 
-def _first(copies: bool) -> ClusterState:
-    """Three nodes, and a guest that runs on the first one."""
+def _first(replicas: bool) -> ClusterState:
+    """Return the initial state: three nodes, and a guest that runs on the first node."""
     image = ImageRecord(
         name="tiny",
         version="1",
@@ -128,8 +134,8 @@ def _first(copies: bool) -> ClusterState:
         disk_bytes=1,
         power=Power.RUNNING,
         power_generation=1,
-        standbys=tuple(StandbyRecord(node=one, checkpoint="c") for one in NODES[1:])
-        if copies
+        standbys=tuple(StandbyRecord(node=name, checkpoint="c") for name in NODES[1:])
+        if replicas
         else UNSET,
     )
     runs = VmReport(state=VmState.RUNNING, power_generation=1, boot_revision=1)

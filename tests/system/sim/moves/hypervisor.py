@@ -1,4 +1,4 @@
-"""What hypervisors do by themselves while they move a guest, as libvirt was seen to do it."""
+"""A model of the hypervisors during a migration, based on the observed behaviour of libvirt."""
 
 from __future__ import annotations
 
@@ -6,66 +6,71 @@ from collections.abc import Iterator
 
 from tests.system.sim.moves.world import Guest, Job, Phase, World, put
 
-Move = tuple[str, World]
+Transition = tuple[str, World]
 SENT, FAILED, ENDED = True, "failed", False
-"""What `send` gives: the guest is gone here, an error, or it was stopped."""
+"""The results of `send`: the guest has left, the transfer failed, or it was aborted."""
 
 
-def goes_on(world: World) -> Iterator[Move]:
-    """What follows where nothing goes wrong."""
+def progress(world: World) -> Iterator[Transition]:
+    """Yield the progress of each transfer in the absence of faults."""
     for source, job in enumerate(world.jobs):
-        if job is None or world.dark[source]:
+        if job is None or world.powered_off[source]:
             continue
-        if job.phase is not Phase.ANSWERING and world.guests[job.target] is not Guest.COMING:
-            yield "the target does not take the guest", broken(world, source, FAILED)
+        if job.phase is not Phase.ANSWERING and world.guests[job.target] is not Guest.INCOMING:
+            yield "the target does not take the guest", interrupted(world, source, FAILED)
         elif job.phase is Phase.COPYING:
-            standing = world.has(source, Guest.SENT)
-            yield "the guest stands still", _in(standing, source, Phase.SWITCHING)
+            paused = world.with_guest(source, Guest.SENT)
+            yield "the guest is paused", _with_phase(paused, source, Phase.SWITCHING)
         elif job.phase is Phase.SWITCHING:
-            arrived = world.has(job.target, Guest.ARRIVED)
+            arrived = world.with_guest(job.target, Guest.ARRIVED)
             disks = put(world.disks, job.target, world.disks[source])
-            whole = _in(arrived._replace(disks=disks), source, Phase.ANSWERING)
-            yield "the target has the guest whole", whole
+            complete = _with_phase(arrived._replace(disks=disks), source, Phase.ANSWERING)
+            yield "the target has the complete guest", complete
         else:
             yield (
                 "the guest is gone at the source",
-                over(world.has(source, Guest.NONE), source, SENT),
+                finished(world.with_guest(source, Guest.NONE), source, SENT),
             )
 
 
-def goes_wrong(world: World) -> Iterator[Move]:
-    """What was seen of libvirt under faults, as far as it differs in what it leaves."""
-    spent = world.less("faults")
+def failures(world: World) -> Iterator[Transition]:
+    """Yield the faults observed with libvirt that leave distinct states."""
+    spent = world.spend("faults")
     if spent is None:
         return
     for source, job in enumerate(world.jobs):
-        if job is None or world.dark[source]:
+        if job is None or world.powered_off[source]:
             continue
         if job.phase is Phase.ANSWERING:
-            yield "the answer is lost, the source goes on", over(spent.runs(source), source, FAILED)
-            yield "the answer is lost, both stand still", over(spent, source, FAILED)
+            yield (
+                "the response is lost, and the source resumes",
+                finished(spent.runs(source), source, FAILED),
+            )
+            yield "the response is lost, and both stay paused", finished(spent, source, FAILED)
         else:
-            yield "the connection breaks", broken(spent, source, FAILED)
-            crashed = broken(spent.has(source, Guest.CRASHED), source, FAILED)
+            yield "the connection breaks", interrupted(spent, source, FAILED)
+            crashed = interrupted(spent.with_guest(source, Guest.CRASHED), source, FAILED)
             yield "the source's process is killed", crashed
     for node, guest in enumerate(world.guests):
         if guest is Guest.ARRIVED:
-            yield f"the process on n{node + 1} is killed", spent.has(node, Guest.CRASHED)
+            yield f"the process on n{node + 1} is killed", spent.with_guest(node, Guest.CRASHED)
 
 
-def broken(world: World, source: int, answer: object) -> World:
-    """A job ends before the target has the guest whole: that goes there, and runs on here."""
+def interrupted(world: World, source: int, answer: object) -> World:
+    """End a job before the transfer is complete. The target drops the guest, and the source
+    resumes.
+    """
     job = world.jobs[source]
     assert job is not None
-    if world.guests[job.target] is Guest.COMING:
-        world = world.has(job.target, Guest.NONE)
+    if world.guests[job.target] is Guest.INCOMING:
+        world = world.with_guest(job.target, Guest.NONE)
     if world.guests[source] is Guest.SENT:
         world = world.runs(source)
-    return over(world, source, answer)
+    return finished(world, source, answer)
 
 
-def over(world: World, source: int, answer: object) -> World:
-    """A job has ended, and who waits for it hears so."""
+def finished(world: World, source: int, answer: object) -> World:
+    """End a job and give its result to the waiting task."""
     world = world._replace(jobs=put(world.jobs, source, None))
     for task in world.tasks:
         if task.node == source and task.answers and task.answers[-1] == "sending":
@@ -73,7 +78,7 @@ def over(world: World, source: int, answer: object) -> World:
     return world
 
 
-def _in(world: World, source: int, phase: Phase) -> World:
+def _with_phase(world: World, source: int, phase: Phase) -> World:
     job = world.jobs[source]
     assert job is not None
     return world._replace(jobs=put(world.jobs, source, Job(job.target, phase)))

@@ -1,8 +1,8 @@
-"""What a daemon does for a VM, as steps that can be stopped between any two.
+"""A daemon's work on a VM, as steps between which it can be interrupted.
 
-The order of steps is that of blixard/reconcile/migration/source.py, arriving.py, migration_loop.py,
-old_disk_loop.py and worker.py; which of them comes is what the real `next_step` and `plan_step`
-say. A program is begun anew for each step and given the answers that it had.
+The order of the steps mirrors the migration source, target and loop, the old disk loop and the VM
+worker in blixard/reconcile. The real `next_step` and `plan_step` choose the program. For each step,
+the program is restarted and replays its earlier results.
 """
 
 from __future__ import annotations
@@ -26,125 +26,127 @@ from tests.system.sim.moves.hypervisor import ENDED, FAILED, SENT
 from tests.system.sim.moves.world import Guest
 
 _S = OperationState
-LAST = frozenset(range(ATTEMPTS_MAX - 1, ATTEMPTS_MAX + 1))
-"""So many attempts have failed before the last one."""
+LAST_ATTEMPTS = frozenset(range(ATTEMPTS_MAX - 1, ATTEMPTS_MAX + 1))
+"""The counts of failed attempts after which no further attempt follows."""
 Program = Generator[Any, Any, None]
 
 
 class Do(NamedTuple):
-    """A step at the host itself, or a question to the target's daemon, by its name."""
+    """A named step on the host, or a call to the target's daemon."""
 
     what: str
 
 
 class Propose(NamedTuple):
-    """A word to the cluster: whether it was taken is the answer."""
+    """A proposal to the cluster. Its result is whether it was accepted."""
 
     body: c.Body
 
 
-class Here(NamedTuple):
-    """Who is at work: the operation and the VM as they were read, and the node's name."""
+class StepContext(NamedTuple):
+    """The operation and the VM as the daemon read them, and the node's name."""
 
-    one: OperationRecord | None
+    operation: OperationRecord | None
     vm: VmRecord | None
     node: str
     old_disk: str = ""
 
 
-def advance(one: OperationRecord, state: OperationState, **more: Any) -> Propose:
+def advance(operation: OperationRecord, state: OperationState, **fields: Any) -> Propose:
     """As :func:`blixard.reconcile.migration.target.advance_migration`."""
     return Propose(
-        c.AdvanceOperation(id=one.id, seen=one.state, state=state, turn=one.turn, **more)
+        c.AdvanceOperation(
+            id=operation.id, seen=operation.state, state=state, turn=operation.turn, **fields
+        )
     )
 
 
-def send(here: Here) -> Program:
-    """`Departure.run`."""
-    one, vm = here.one, here.vm
-    assert one is not None
+def send(context: StepContext) -> Program:
+    """Models `MigrationSource.run`."""
+    operation, vm = context.operation, context.vm
+    assert operation is not None
     assert vm is not None
     if not (yield Do("recall")):
-        yield advance(one, missing(one))
+        yield advance(operation, state_for_missing_guest(operation))
         return
-    if abort_reason(one, vm):
-        yield from _stays(one, vm, aborted_state(one, vm))
+    if abort_reason(operation, vm):
+        yield from _keep_on_source(operation, vm, aborted_state(operation, vm))
         return
-    if not (yield advance(one, one.state, sends=True)):
+    if not (yield advance(operation, operation.state, sends=True)):
         return
-    one = replace(one, turn=one.turns + 1)
+    operation = replace(operation, turn=operation.turns + 1)
     sent: object = FAILED
     if (yield Do("ask")):
         sent = yield Do("send")
     if sent is SENT or not (yield Do("recall")):
-        yield advance(one, _S.COMPLETING)
+        yield advance(operation, _S.COMPLETING)
     elif sent is ENDED:
-        yield from _stays(one, vm, _S.CANCELLED)
-    elif one.attempts in LAST or (yield Do("look")) is Guest.CRASHED:
-        yield from _stays(one, vm, _S.FAILED)
+        yield from _keep_on_source(operation, vm, _S.CANCELLED)
+    elif operation.attempts in LAST_ATTEMPTS or (yield Do("observe")) is Guest.CRASHED:
+        yield from _keep_on_source(operation, vm, _S.FAILED)
     else:
-        yield advance(one, _S.PREPARING)
+        yield advance(operation, _S.PREPARING)
 
 
-def missing(one: OperationRecord) -> OperationState:
-    """What a source says of a guest that it does not have: it may not have sent it."""
-    return _S.COMPLETING if one.sending is True else _S.FAILED
+def state_for_missing_guest(operation: OperationRecord) -> OperationState:
+    """Return the state that a source reports for a missing guest, which it may not have sent."""
+    return _S.COMPLETING if operation.sending is True else _S.FAILED
 
 
-def _stays(one: OperationRecord, vm: VmRecord, state: OperationState) -> Program:
+def _keep_on_source(operation: OperationRecord, vm: VmRecord, state: OperationState) -> Program:
     runs = vm.power is Power.RUNNING and not vm.deleting
-    if runs and (yield Do("look")) is Guest.CRASHED:
+    if runs and (yield Do("observe")) is Guest.CRASHED:
         yield Do("start")
-    yield advance(one, state)
+    yield advance(operation, state)
 
 
-def give_up(here: Here) -> Program:
-    """`_Participant._execute`."""
-    assert here.one is not None
-    assert here.vm is not None
-    yield advance(here.one, aborted_state(here.one, here.vm))
+def give_up(context: StepContext) -> Program:
+    """Models `_Participant._execute`."""
+    assert context.operation is not None
+    assert context.vm is not None
+    yield advance(context.operation, aborted_state(context.operation, context.vm))
 
 
-def receive(here: Here) -> Program:
-    """`Arrival.prepare`."""
-    assert here.one is not None
+def receive(context: StepContext) -> Program:
+    """Models `MigrationTarget.prepare`."""
+    assert context.operation is not None
     yield Do("receive")
-    yield advance(here.one, _S.TRANSFERRING)
+    yield advance(context.operation, _S.TRANSFERRING)
 
 
-def watch(here: Here) -> Program:
-    """`Arrival.report_arrival`."""
-    assert here.one is not None
-    yield advance(here.one, here.one.state, arrived=True)
+def watch(context: StepContext) -> Program:
+    """Models `MigrationTarget.report_arrival`."""
+    assert context.operation is not None
+    yield advance(context.operation, context.operation.state, arrived=True)
 
 
-def go_on(here: Here) -> Program:
-    """`Arrival.resume`."""
-    one, vm = here.one, here.vm
-    assert one is not None
+def resume(context: StepContext) -> Program:
+    """Models `MigrationTarget.resume`."""
+    operation, vm = context.operation, context.vm
+    assert operation is not None
     assert vm is not None
-    if should_run_on_target(one, vm):
+    if should_run_on_target(operation, vm):
         yield Do("start")
-    yield advance(one, _S.COMPLETED)
+    yield advance(operation, _S.COMPLETED)
 
 
-def tidy(here: Here) -> Program:
-    """`_Participant._clean_up`."""
-    one, vm = here.one, here.vm
-    assert one is not None
-    if vm is None or vm.node != here.node or vm.recovering:
+def clean_up(context: StepContext) -> Program:
+    """Models `_Participant._clean_up`."""
+    operation, vm = context.operation, context.vm
+    assert operation is not None
+    if vm is None or vm.node != context.node or vm.recovering:
         yield Do("undefine")
-    yield Propose(c.TidyOperation(id=one.id, node=here.node))
+    yield Propose(c.TidyOperation(id=operation.id, node=context.node))
 
 
-def work(here: Here) -> Program:
-    """A round of the VM's worker."""
-    vm = here.vm
+def work(context: StepContext) -> Program:
+    """Models one round of the VM's worker."""
+    vm = context.vm
     assert vm is not None
-    guest = yield Do("look")
+    guest = yield Do("observe")
     step = planned(vm, guest).step
     if step is WorkerStep.RECOVER:
-        yield Do("take_copy")
+        yield Do("promote_replica")
         yield Propose(c.FinishRecovery(uuid=VM, epoch=vm.permit_epoch, copy_at_ms=0))
     elif step is WorkerStep.REMOVE:
         yield Do("undefine")
@@ -155,12 +157,12 @@ def work(here: Here) -> Program:
         yield Propose(c.ReportVm(uuid=VM, report=_report(vm, guest)))
 
 
-def set_aside(here: Here) -> Program:
-    """`OldDiskLoop._set_aside`."""
+def set_aside(context: StepContext) -> Program:
+    """Models `OldDiskLoop._set_aside`."""
     yield Do("destroy")
     yield Do("set_aside")
     yield Do("undefine")
-    yield Propose(c.ReportOldDisk(id=here.old_disk, paths=("root",)))
+    yield Propose(c.ReportOldDisk(id=context.old_disk, paths=("root",)))
 
 
 _WORKER = {
@@ -169,34 +171,34 @@ _WORKER = {
     WorkerStep.DESTROY: "destroy",
 }
 
-PROGRAMS: Mapping[str, Callable[[Here], Program]] = {
+PROGRAMS: Mapping[str, Callable[[StepContext], Program]] = {
     Step.SEND: send,
     Step.GIVE_UP: give_up,
     Step.RECEIVE: receive,
     Step.WATCH: watch,
-    Step.RESUME: go_on,
-    Step.CLEAN_UP: tidy,
+    Step.RESUME: resume,
+    Step.CLEAN_UP: clean_up,
     "work": work,
     "set_aside": set_aside,
 }
 
-_SEEN = {
+_DOMAIN_STATES = {
     Guest.OFF: DomainState.STOPPED,
     Guest.CRASHED: DomainState.FAILED,
     Guest.RUNNING: DomainState.RUNNING,
     Guest.SENT: DomainState.PAUSED,
-    Guest.COMING: DomainState.PAUSED,
+    Guest.INCOMING: DomainState.PAUSED,
     Guest.ARRIVED: DomainState.PAUSED,
 }
 
 
 def planned(vm: VmRecord, guest: Guest) -> PlannedStep:
-    """What the VM's worker does next, as the real `plan_step` says."""
+    """Return the worker's next step, as the real `plan_step` chooses it."""
     return plan_step(vm, _observation(vm, guest), None, 0.0)
 
 
 def has_work(vm: VmRecord, guest: Guest) -> bool:
-    """Whether a round of the worker would do or say anything."""
+    """Return whether a round of the worker would act or report."""
     if planned(vm, guest).step is not WorkerStep.NOTHING:
         return True
     return not vm.settled
@@ -215,7 +217,7 @@ def _observation(vm: VmRecord, guest: Guest) -> Observation | None:
     return Observation(
         uuid=VM,
         name="web1",
-        state=_SEEN[guest],
+        state=_DOMAIN_STATES[guest],
         reason="",
         revision=vm.config_revision,
         running_revision=running,

@@ -1,7 +1,7 @@
-"""One VM on several hosts as a search sees it: its copies, who is at work, what is still under way.
+"""The model checker's state: one VM on several hosts, with its disks, tasks and pending messages.
 
-What a guest writes is not modelled, only whether a disk has all of it: once a guest runs somewhere,
-every other disk is behind.
+The model does not track individual writes, only whether a disk has all of them. Once the guest runs
+on a host, every other disk is outdated.
 """
 
 from __future__ import annotations
@@ -12,51 +12,51 @@ from typing import Any, NamedTuple
 from blixard.model.command import Body
 
 
-class Broken(AssertionError):
-    """Something happened that never may."""
+class InvariantError(AssertionError):
+    """An invariant is violated."""
 
 
 class Guest(IntEnum):
-    """What a host's hypervisor has of the VM."""
+    """The state of the VM's domain on a host."""
 
     NONE = 0
     OFF = 1
     CRASHED = 2  # its process was killed
     RUNNING = 3
-    SENT = 4  # stands still, for the hypervisor is sending it away
-    COMING = 5  # a part of it is here
-    ARRIVED = 6  # whole, and stands still
+    SENT = 4  # paused while the hypervisor sends it
+    INCOMING = 5  # partially received
+    ARRIVED = 6  # completely received and paused
 
 
 class Disk(IntEnum):
-    """What a host has of the VM's files."""
+    """The state of the VM's disk on a host."""
 
     NONE = 0
-    EMPTY = 1  # made anew
-    PART = 2  # something of the guest
-    BEHIND = 3  # whole, but for what the guest has written elsewhere since
+    EMPTY = 1  # newly created
+    PART = 2  # partially transferred
+    BEHIND = 3  # complete, but without the guest's later writes on another host
     NEWEST = 4
 
 
 class Phase(IntEnum):
-    """How far a hypervisor is that sends the guest."""
+    """The progress of an outgoing transfer."""
 
     COPYING = 0
-    SWITCHING = 1  # the guest stands still at the source
-    ANSWERING = 2  # the target has it whole, and the source has not heard so
+    SWITCHING = 1  # the guest is paused on the source
+    ANSWERING = 2  # the target has the guest, but the source does not know yet
 
 
 class Job(NamedTuple):
-    """A guest on its way. It goes on whatever becomes of the daemon that began it."""
+    """A transfer in progress. It continues even if the daemon that started it ends."""
 
     target: int
     phase: Phase
 
 
 class Task(NamedTuple):
-    """What a daemon is doing for an operation, or as the VM's worker where `operation` is ''.
+    """A daemon's work for an operation, or as the VM's worker if `operation` is ''.
 
-    It was planned on the replicated state `read`. `answers` are what its steps gave so far.
+    The task was planned on the replicated state `read`. `answers` holds its steps' results so far.
     """
 
     node: int
@@ -66,39 +66,50 @@ class Task(NamedTuple):
     answers: tuple[Any, ...] = ()
 
 
-class Left(NamedTuple):
-    """What may still happen that is not the way things go: how often each, and `all` together."""
+class Budget(NamedTuple):
+    """How many more events of each kind can occur. `all` limits their total."""
 
     all: int = 0
-    moves: int = 0
-    orders: int = 0  # cancel, power off, delete
-    faults: int = 0  # of hypervisors, and of the way between them
+    migrations: int = 0
+    requests: int = 0  # cancel, power off, delete
+    faults: int = 0  # of hypervisors and their connections
     kills: int = 0  # of daemons
-    late: int = 0  # words that are decided on long after who said them had given them up
-    dark: int = 0  # hosts that lose their power
+    late: int = 0  # proposals that are committed after their proposer timed out
+    powered_off: int = 0  # hosts that lose their power
     losses: int = 0  # hosts without power that never come back
-    expiries: int = 0  # the leader finds a deadline missed although both ends answer
-    lies: int = 0  # a host that runs is said to be off
-    recoveries: int = 0  # the VM starts from a copy; with these, it has one on n2 and on n3
+    expiries: int = 0  # missed deadlines although both nodes respond
+    false_fencings: int = 0  # a running host is reported as off
+    recoveries: int = 0  # failovers; if set, the VM has replicas on n2 and n3
 
     @classmethod
-    def of(cls, events: int, recoveries: int = 0) -> Left:
-        """So many of all kinds."""
-        kinds = cls(events, moves=2, orders=2, faults=2, kills=2, late=2, dark=1, lies=1)
+    def of(cls, events: int, recoveries: int = 0) -> Budget:
+        """Return a budget of `events` events of any kind."""
+        kinds = cls(
+            events,
+            migrations=2,
+            requests=2,
+            faults=2,
+            kills=2,
+            late=2,
+            powered_off=1,
+            false_fencings=1,
+        )
         kinds = kinds._replace(losses=0 if recoveries else 1, expiries=1)
-        return kinds._replace(recoveries=recoveries, dark=max(1, recoveries))
+        return kinds._replace(recoveries=recoveries, powered_off=max(1, recoveries))
 
 
 class World(NamedTuple):
-    """A moment. Everything in it is small and hashable.
+    """One state of the model. All fields are small and hashable.
 
-    `log` is the newest replicated state. `known` is the one that the VM's worker on each node goes
-    by; 0 where it has nothing to do, or its daemon has just started. `offers` name the operation
-    for whose guest a target has made ready, until its source asks for that. `letters` are proposals
-    on their way whose senders have given them up. `excused`: a person said of a host that runs that
-    it is off. `cut`: a guest was switched off by what was done to its host, and nobody has to start
-    it. `old`: the nodes whose disk was the VM's when that was recovered, until they set it aside.
-    `lost`: the host that never comes back, -1 for none.
+    :param log: the newest replicated state.
+    :param known: the state that the VM's worker on each node uses. It is 0 if the worker has no
+        work or its daemon has just started.
+    :param offers: the operation that each target has prepared for, until the source asks for it.
+    :param delayed: proposals in flight whose proposers have timed out.
+    :param false_fencing: an operator reported a running host as off.
+    :param cut: a host fault stopped the guest, and the guest does not have to be restarted.
+    :param old: the nodes that had the VM's disk at a failover and have not set it aside yet.
+    :param lost: the host that never returns, or -1.
     """
 
     log: int
@@ -106,52 +117,54 @@ class World(NamedTuple):
     guests: tuple[Guest, ...]
     disks: tuple[Disk, ...]
     jobs: tuple[Job | None, ...]
-    left: Left
+    budget: Budget
     tasks: tuple[Task, ...] = ()
     offers: tuple[str, ...] = ("", "", "")
-    dark: tuple[bool, ...] = (False, False, False)
-    letters: tuple[tuple[int, Body], ...] = ()
-    excused: bool = False
+    powered_off: tuple[bool, ...] = (False, False, False)
+    delayed: tuple[tuple[int, Body], ...] = ()
+    false_fencing: bool = False
     cut: bool = False
     old: tuple[bool, ...] = (False, False, False)
     lost: int = -1
 
-    def less(self, what: str) -> World | None:
-        """The world in which one thing less may happen; None where it may not happen."""
-        left = self.left
-        if not left.all or not getattr(left, what):
+    def spend(self, kind: str) -> World | None:
+        """Spend one event of a kind. Return None if the budget does not allow it."""
+        budget = self.budget
+        if not budget.all or not getattr(budget, kind):
             return None
         return self._replace(
-            left=left._replace(all=left.all - 1, **{what: getattr(left, what) - 1})
+            budget=budget._replace(all=budget.all - 1, **{kind: getattr(budget, kind) - 1})
         )
 
-    def knowing(self, node: int, state: int) -> World:
-        """A daemon has heard what the VM's worker there goes by."""
+    def with_known_state(self, node: int, state: int) -> World:
+        """Set the state that the VM's worker on a node uses."""
         if self.known[node] == state:
             return self
         return self._replace(known=put(self.known, node, state))
 
     def without(self, task: Task) -> World:
-        """A task is over."""
-        return self._replace(tasks=tuple(one for one in self.tasks if one is not task))
+        """Remove a finished task."""
+        return self._replace(tasks=tuple(other for other in self.tasks if other is not task))
 
     def answered(self, task: Task, answer: Any) -> World:
-        """A task has got the answer to its step."""
-        on = task._replace(answers=(*task.answers, answer))
-        return self._replace(tasks=tuple(sorted(on if one is task else one for one in self.tasks)))
+        """Give a task the result of its step."""
+        advanced = task._replace(answers=(*task.answers, answer))
+        return self._replace(
+            tasks=tuple(sorted(advanced if other is task else other for other in self.tasks))
+        )
 
-    def has(self, node: int, guest: Guest) -> World:
-        """A host's guest is in another state, and does not begin to run by that."""
+    def with_guest(self, node: int, guest: Guest) -> World:
+        """Set a guest's state on a host. Use `runs` to make the guest run."""
         return self._replace(guests=put(self.guests, node, guest))
 
     def runs(self, node: int) -> World:
-        """A guest runs from now on, and writes. :raises Broken: where it must not."""
-        if not self.excused:
+        """Make the guest run and write on a node. :raises InvariantError: if that is unsafe."""
+        if not self.false_fencing:
             for other, guest in enumerate(self.guests):
                 if other != node and guest is Guest.RUNNING:
-                    raise Broken(f"the guest runs on n{node + 1} and on n{other + 1}")
+                    raise InvariantError(f"the guest runs on n{node + 1} and on n{other + 1}")
             if self.disks[node] is not Disk.NEWEST:
-                raise Broken(f"the guest runs on n{node + 1} without what it had written")
+                raise InvariantError(f"the guest runs on n{node + 1} without its latest writes")
         disks = tuple(
             Disk.NEWEST if at == node else min(disk, Disk.BEHIND)
             for at, disk in enumerate(self.disks)
@@ -159,9 +172,9 @@ class World(NamedTuple):
         return self._replace(guests=put(self.guests, node, Guest.RUNNING), disks=disks)
 
     def removed(self, node: int) -> World:
-        """A host has nothing of the VM any more; what it was sending ends."""
+        """Remove the VM's domain and disk from a host, and end its outgoing transfer."""
         if self.old[node]:
-            raise Broken(f"the old disk on n{node + 1} is removed")
+            raise InvariantError(f"the old disk on n{node + 1} is removed")
         return self._replace(
             guests=put(self.guests, node, Guest.NONE),
             disks=put(self.disks, node, Disk.NONE),
@@ -170,5 +183,5 @@ class World(NamedTuple):
 
 
 def put(old: tuple[Any, ...], at: int, new: Any) -> tuple[Any, ...]:
-    """A tuple with another value at one place."""
+    """Return a copy of a tuple with one element replaced."""
     return (*old[:at], new, *old[at + 1 :])

@@ -1,7 +1,7 @@
-"""Simulated time, and an event loop on it for each node.
+"""A simulated clock, and an event loop for each node that runs on it.
 
-Time stands still while anybody works, and jumps to whatever comes next. It is counted in
-microseconds. Everything happens in one thread, in an order that follows from the seed alone.
+Time is counted in microseconds. It does not advance while code runs, and then jumps to the next
+event. Everything runs in one thread, in an order that depends only on the seed.
 """
 
 from __future__ import annotations
@@ -19,11 +19,13 @@ from typing import Any
 import msgspec
 
 SECOND = 1_000_000
-REST_MAX = 200
+YIELD_MAX = 200
 
 
 class Clock:
-    """What happens, in order of time. ``events`` counts messages, timers and disk completions."""
+    """A queue of events ordered by time. ``events`` counts messages, timers and disk
+    completions.
+    """
 
     def __init__(self) -> None:
         self.now = 0
@@ -32,29 +34,29 @@ class Clock:
         self._sequence = 0
         self._stopped = False
         self.running: Loop | None = None
-        """Whose turn it was last."""
+        """The loop that ran most recently."""
 
-    def after(self, delay: int, do: Callable[..., object], *args: Any) -> None:
-        """Have something happen in ``delay`` µs."""
+    def after(self, delay: int, callback: Callable[..., object], *args: Any) -> None:
+        """Schedule a callback in ``delay`` µs."""
         self._sequence += 1
-        heappush(self._queue, (self.now + delay, self._sequence, do, args))
+        heappush(self._queue, (self.now + delay, self._sequence, callback, args))
 
-    def go(self, until: int, events: int) -> None:
-        """Go on up to a time or a number of events, whichever comes first."""
+    def advance(self, until: int, events: int) -> None:
+        """Run until a time or a total number of events is reached."""
         queue = self._queue
         while not self._stopped and queue[0][0] <= until and self.events < events:
-            self.now, _, do, args = heappop(queue)
-            do(*args)
+            self.now, _, callback, args = heappop(queue)
+            callback(*args)
         if self.events < events and not self._stopped:
             self.now = until
 
     def stop(self) -> None:
-        """Nothing happens any more."""
+        """Stop processing events."""
         self._stopped = True
 
 
 class _Call(msgspec.Struct):
-    """A callback that can be taken back: what asyncio calls a handle."""
+    """A cancellable callback, like asyncio's Handle."""
 
     callback: Callable[..., object] | None
     args: tuple[Any, ...]
@@ -71,29 +73,31 @@ class _Call(msgspec.Struct):
 
 
 class Loop(asyncio.AbstractEventLoop):
-    """The event loop of one process. Once it has ended, nothing of it ever runs again.
+    """The event loop of one process. No callback runs after the loop has ended.
 
-    :param rate: how fast the node's clock runs.
-    :param turn: so many callbacks run in no time. Then the loop rests, and what comes meanwhile has
-        to wait.
+    :param rate: the speed of the node's clock.
+    :param callbacks_per_turn: how many callbacks run in zero time. The loop then yields briefly,
+        and new events queue up.
     """
 
-    def __init__(self, clock: Clock, random: Random, *, rate: float, turn: int) -> None:
+    def __init__(
+        self, clock: Clock, random: Random, *, rate: float, callbacks_per_turn: int
+    ) -> None:
         self._clock = clock
         self._random = random.random
         self._per_second = SECOND / rate
-        self._turn = turn
+        self._callbacks_per_turn = callbacks_per_turn
         self._ready: deque[_Call] = deque()
-        self._resting = False
+        self._yielding = False
         self.paused = False
         self.ended = False
         self.create_future = partial(asyncio.Future, loop=self)
 
-    def take(self, callback: Callable[..., object], *args: Any) -> None:
-        """Something comes from outside."""
+    def submit(self, callback: Callable[..., object], *args: Any) -> None:
+        """Run a callback for an external event, or queue it if the loop is busy."""
         if self.ended:
             return
-        if self._resting or self.paused:
+        if self._yielding or self.paused:
             self._ready.append(_Call(callback, args))
             return
         clock = self._clock
@@ -109,17 +113,17 @@ class Loop(asyncio.AbstractEventLoop):
         self.paused = True
 
     def resume(self) -> None:
-        """Like SIGCONT: everything that has come meanwhile comes now."""
+        """Like SIGCONT: run everything that was queued during the pause."""
         self.paused = False
-        if not self._resting:
-            self._go_on()
+        if not self._yielding:
+            self._continue()
 
     def _work(self) -> None:
-        ready, left = self._ready, self._turn
+        ready, left = self._ready, self._callbacks_per_turn
         while ready:
             if not left:
-                self._resting = True
-                self._clock.after(int(self._random() * REST_MAX) + 1, self._go_on)
+                self._yielding = True
+                self._clock.after(int(self._random() * YIELD_MAX) + 1, self._continue)
                 return
             left -= 1
             call = ready.popleft()
@@ -128,8 +132,8 @@ class Loop(asyncio.AbstractEventLoop):
                 if self.ended or self.paused:
                     return
 
-    def _go_on(self) -> None:
-        self._resting = False
+    def _continue(self) -> None:
+        self._yielding = False
         if not (self.ended or self.paused):
             self._clock.running = self
             _set_running_loop(self)
@@ -139,12 +143,12 @@ class Loop(asyncio.AbstractEventLoop):
         if call.callback is None or self.ended:
             return
         self._clock.events += 1
-        if self._resting or self.paused:
+        if self._yielding or self.paused:
             self._ready.append(call)  # it may still be cancelled
         else:
-            self.take(call.callback, *call.args)
+            self.submit(call.callback, *call.args)
 
-    # What asyncio asks of a loop.
+    # The asyncio event loop interface.
 
     def time(self) -> float:
         return self._clock.now / self._per_second
@@ -176,18 +180,18 @@ class Loop(asyncio.AbstractEventLoop):
     def run_in_executor(  # type: ignore[override]
         self, executor: object, function: Callable[..., object], *args: Any
     ) -> asyncio.Future[Any]:
-        """What a service has a thread do: short, pure work."""
+        """Run the function on the loop. Services use the executor only for short, pure work."""
         done: asyncio.Future[Any] = self.create_future()
-        self.call_soon(_answer, done, function, args)
+        self.call_soon(_resolve, done, function, args)
         return done
 
     get_debug = bool
 
     def call_exception_handler(self, context: dict[str, Any]) -> None:
-        """Tasks of a process that has ended are never finished, and nobody hears of it."""
+        """Ignore the error: tasks of an ended process are never finished."""
 
 
-def _answer(
+def _resolve(
     done: asyncio.Future[Any], function: Callable[..., object], args: tuple[Any, ...]
 ) -> None:
     if done.cancelled():

@@ -1,7 +1,7 @@
-"""Numbers for states, so that whole clusters can be compared often.
+"""Digests of cluster states, for fast comparison between nodes.
 
-They are made of a state's own fields, not of what the snapshot codec makes of it: a table that
-the codec forgets is to be found.
+A digest is computed from the state's fields rather than from its snapshot encoding, so that a table
+that the codec omits is detected.
 """
 
 from __future__ import annotations
@@ -16,21 +16,22 @@ from rpds import HashTrieMap, HashTrieSet, Queue
 from blixard.state.cluster import ClusterState
 from tests.system.sim.core_invariants import Violation
 
-_encoder = msgspec.msgpack.Encoder(order="deterministic", enc_hook=sorted)  # of sets
-_FLOAT = b"\xcb"  # stands before each float in msgpack, and elsewhere by chance
+_encoder = msgspec.msgpack.Encoder(order="deterministic", enc_hook=sorted)  # the hook sorts sets
+_FLOAT = b"\xcb"  # msgpack's float marker, which can also occur by chance
 
 
 class Digests:
-    """Numbers for states, equal for equal ones. A table or record that several states share is
-    looked at once."""
+    """Computes state digests. Tables and records that several states share are hashed once."""
 
     def __init__(self) -> None:
-        # By the identity of what was looked at, which is held so that nothing else gets it.
+        # Keyed by object ID. The object is kept alive so that its ID is not reused.
         self._tables: dict[int, tuple[object, int]] = {}
         self._records: dict[int, tuple[object, str, int]] = {}
 
     def of(self, state: ClusterState) -> int:
-        """The number of a state. A float in it is a violation: it rounds as the machine likes."""
+        """Return the digest of a state. A float is a violation, because rounding varies by
+        machine.
+        """
         parts = []
         for name in ClusterState.__struct_fields__:
             value: Any = getattr(state, name)
@@ -42,7 +43,7 @@ class Digests:
                 value = list(value)
             _check_no_float(name, value)
             parts.append(value if value is not msgspec.UNSET else None)
-        return _number(repr(parts).encode())
+        return _hash(repr(parts).encode())
 
     def _table(self, name: str, table: HashTrieMap[str, Any]) -> int:
         known = self._tables.get(id(table))
@@ -52,7 +53,7 @@ class Digests:
         return known[1]
 
     def _sum(self, name: str, table: HashTrieMap[str, Any]) -> int:
-        """A sum, because maps have no order."""
+        """Sum the digests of the records, because maps are unordered."""
         if not isinstance(next(iter(table.values()), None), msgspec.Struct):
             return _encoded(name, dict(table.items()))
         number, records = 0, self._records
@@ -69,10 +70,10 @@ def _encoded(table: str, value: object) -> int:
     encoded = _encoder.encode(value)
     if _FLOAT in encoded:
         _check_no_float(table, msgspec.msgpack.decode(encoded, strict=False))
-    return _number(encoded)
+    return _hash(encoded)
 
 
-def _number(data: bytes) -> int:
+def _hash(data: bytes) -> int:
     return int.from_bytes(blake2b(data, digest_size=8).digest(), "big")
 
 
@@ -82,5 +83,5 @@ def _check_no_float(where: str, value: Any) -> None:
     if isinstance(value, dict):
         value = list(value.values())
     if isinstance(value, list):
-        for one in value:
-            _check_no_float(where, one)
+        for item in value:
+            _check_no_float(where, item)

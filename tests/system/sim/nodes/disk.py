@@ -1,7 +1,7 @@
-"""A disk in memory, with the page cache before it.
+"""An in-memory disk with a page cache.
 
-A process that ends leaves the cache as it is. When the power fails, what a disk may hold then is
-for `tests.support.storage.power_loss` to say, which the store's own tests use as well.
+The cache survives the end of a process. The contents after a power loss are determined by
+`tests.support.storage.power_loss`, which the store's own tests also use.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ class Interrupted(BaseException):
 
 
 class Inode:
-    """A file's content: as the cache has it, as the disk has it, and what lies between."""
+    """A file's cached content, its durable content, and the pending changes between them."""
 
     __slots__ = ("cached", "durable", "pending")
 
@@ -27,67 +27,66 @@ class Inode:
         self.pending: list[Write | Truncate] = []
 
     def sync(self) -> None:
-        """The disk has it all."""
+        """Make all pending changes durable."""
         for change in self.pending:
             _change(self.durable, change)
         self.pending.clear()
 
     def drop_cache(self) -> None:
-        """What was never synced, and is not marked to be, is seen to be gone."""
+        """Drop cached data that is neither durable nor pending, as after a failed sync."""
         self.cached = bytearray(self.durable)
         for change in self.pending:
             _change(self.cached, change)
 
 
 class Disk:
-    """The files of one node, by their paths; what they are in is "" and its children.
+    """The files of one node by path. The root directory is "".
 
-    ``room``: how many bytes files may still grow by; None for any number. ``fails``: the next sync
-    does, and loses what it was to write. ``calls_left``: the process ends after so many system
-    calls.
+    ``free_bytes`` is the remaining space, or None for no limit. ``fails`` makes the next sync fail
+    and lose its data. ``calls_left`` is the number of system calls until the process ends.
     """
 
     def __init__(self) -> None:
         self.names: dict[str, Inode] = {}
         self.directories = {""}
-        self.room: int | None = None
+        self.free_bytes: int | None = None
         self.fails = False
         self.calls_left: int | None = None
         self._durable_names: dict[str, Inode] = {}
         self._pending_names: list[tuple[str, Inode | None, str | None]] = []
 
     def step(self) -> None:
-        """A system call begins."""
+        """Count a system call, and raise Interrupted if the process ends here."""
         if self.calls_left is not None:
             if not self.calls_left:
                 raise Interrupted
             self.calls_left -= 1
 
-    def rename(self, path: str, inode: Inode | None, was: str | None = None) -> None:
-        """Let ``path`` mean another file, or nothing."""
+    def rename(self, path: str, inode: Inode | None, old_path: str | None = None) -> None:
+        """Link ``path`` to a file, or unlink it if ``inode`` is None."""
         self.step()
-        change = (path, inode, was)
+        change = (path, inode, old_path)
         _rename(self.names, change)
         self._pending_names.append(change)
 
     def write(self, inode: Inode, offset: int, data: bytes) -> int:
-        """Write what there is room for; how much that was. Raises OSError for nothing."""
+        """Write as much as fits and return the length. Raise OSError if nothing fits."""
         self.step()
         grows = offset + len(data) - len(inode.cached)
-        if self.room is not None and grows > 0:
-            if grows > self.room:
-                data = data[: len(data) - grows + self.room]
-                grows = self.room
+        if self.free_bytes is not None and grows > 0:
+            if grows > self.free_bytes:
+                data = data[: len(data) - grows + self.free_bytes]
+                grows = self.free_bytes
                 if not data:
                     raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
-            self.room -= grows
-        self._note(inode, Write(offset, data))
+            self.free_bytes -= grows
+        self._record(inode, Write(offset, data))
         return len(data)
 
     def truncate(self, inode: Inode, size: int) -> None:
-        """Cut a file off, or add zeros."""
+        """Shorten a file, or extend it with zeros."""
         self.step()
-        self._note(inode, Truncate(size))
+        self._record(inode, Truncate(size))
 
     def sync(self, inode: Inode) -> None:
         """Make a file's content durable."""
@@ -110,7 +109,7 @@ class Disk:
         self._pending_names = later
 
     def lose_power(self, random: Random) -> None:
-        """Keep what was synced, and of the rest whatever chance leaves."""
+        """Keep the synced data, and a random part of the unsynced data."""
         changed = [inode for _, inode, _ in self._pending_names if inode is not None]
         numbers = {
             inode: number
@@ -118,24 +117,24 @@ class Disk:
                 dict.fromkeys([*self._durable_names.values(), *changed]), start=1
             )
         }
-        moment = CrashPoint(
+        crash_point = CrashPoint(
             step="",
             acknowledged=0,
             names={path: numbers[inode] for path, inode in self._durable_names.items()},
             pending_names=tuple(
-                DirectoryChange(path, None if inode is None else numbers[inode], was)
-                for path, inode, was in self._pending_names
+                DirectoryChange(path, None if inode is None else numbers[inode], old_path)
+                for path, inode, old_path in self._pending_names
             ),
             files={
                 number: File(bytes(inode.durable), tuple(inode.pending))
                 for inode, number in numbers.items()
             },
         )
-        self.names = {path: Inode(data) for path, data in moment.image(random).items()}
+        self.names = {path: Inode(data) for path, data in crash_point.image(random).items()}
         self._durable_names = dict(self.names)
         self._pending_names = []
 
-    def _note(self, inode: Inode, change: Write | Truncate) -> None:
+    def _record(self, inode: Inode, change: Write | Truncate) -> None:
         _change(inode.cached, change)
         inode.pending.append(change)
 
@@ -152,9 +151,9 @@ def _change(content: bytearray, change: Write | Truncate) -> None:
 
 
 def _rename(names: dict[str, Inode], change: tuple[str, Inode | None, str | None]) -> None:
-    path, inode, was = change
-    if was is not None:
-        names.pop(was, None)
+    path, inode, old_path = change
+    if old_path is not None:
+        names.pop(old_path, None)
     if inode is None:
         names.pop(path, None)
     else:

@@ -1,4 +1,4 @@
-"""What the simulated nodes stand on: files, randomness, silence; and the state they begin with."""
+"""Patches the store's system calls, randomness and logging, and builds the initial state."""
 
 from __future__ import annotations
 
@@ -35,9 +35,9 @@ from tests.system.sim.nodes.instrumented import WatchedCore
 from tests.system.sim.nodes.membership import TOKEN, record
 from tests.system.sim.nodes.options import Options
 from tests.system.sim.nodes.process import node_name
-from tests.system.sim.nodes.system import Place, System
+from tests.system.sim.nodes.system import SimulatedPath, System
 
-# Numbers of members are never used again, so these are all that a run can have.
+# Member IDs are never reused, so these are all the IDs that a run can use.
 NUMBERS = range(1, 13)
 SEGMENTS_KEPT = 64
 
@@ -46,19 +46,19 @@ _SYSTEM_USERS = (files, lock, log, segment, sync, durable, bootstrap, extent, sn
 
 @contextmanager
 def simulated(random: Random) -> Iterator[System]:
-    """The store works on simulated disks, the driver's core is watched, and nothing is logged."""
+    """Run the store on simulated disks, observe the Raft core, and disable logging."""
     system = System(random.randbytes)
     patches: list[tuple[Any, str, Any]] = [(module, "os", system) for module in _SYSTEM_USERS]
     patches += [
         (lock, "fcntl", system),
         (member, "RawNode", WatchedCore),
-        # Who restarts reads what it has read before: the same bytes hold the same records.
+        # A restarted node scans the same segments again, so the results are cached.
         (segment, "scan", lru_cache(maxsize=SEGMENTS_KEPT)(segment.scan)),
     ]
     before = [(owner, name, getattr(owner, name)) for owner, name, _ in patches]
     configuration = structlog.get_config()
-    silent = structlog.make_filtering_bound_logger(CRITICAL)
-    structlog.configure(wrapper_class=silent, processors=[_drop])
+    quiet_logger = structlog.make_filtering_bound_logger(CRITICAL)
+    structlog.configure(wrapper_class=quiet_logger, processors=[_drop])
     try:
         for owner, name, new in patches:
             setattr(owner, name, new)
@@ -72,8 +72,11 @@ def simulated(random: Random) -> Iterator[System]:
 
 @contextmanager
 def _uncollected() -> Iterator[None]:
-    """Collect no garbage meanwhile: a task that is collected unfinished says its last words in the
-    middle of another node's work. At the end nobody hears them."""
+    """Disable garbage collection during a run.
+
+    Collecting an unfinished task would run its cleanup in the middle of another node's work. Errors
+    from that cleanup are suppressed at the end.
+    """
     unraisable = sys.unraisablehook
     gc.disable()
     try:
@@ -83,7 +86,7 @@ def _uncollected() -> Iterator[None]:
         tasks._running -= {task for task in tasks._running if isinstance(task.get_loop(), Loop)}
         sys.unraisablehook = lambda _: None
         with warnings.catch_warnings():
-            warnings.simplefilter("ignore")  # some were never begun
+            warnings.simplefilter("ignore")  # some coroutines never started
             gc.collect()
         sys.unraisablehook = unraisable
         gc.enable()
@@ -94,12 +97,14 @@ def _drop(*_: object) -> NoReturn:
 
 
 def identity(number: int) -> Identity:
-    """Who a member is."""
+    """Return a member's identity."""
     return Identity(cluster_id="c", node_id=number, incarnation=1)
 
 
-def found(place: Place, number: int, voters: tuple[int, ...], options: Options) -> None:
-    """Make the files of a founder."""
+def bootstrap_node(
+    place: SimulatedPath, number: int, voters: tuple[int, ...], options: Options
+) -> None:
+    """Create the data directory of an initial voter."""
     state = codec.encode_parts(_first_state(voters, options))
     bootstrap.create_for_bootstrap(place, identity(number), ConfState(voters=voters), state)
 
@@ -115,7 +120,9 @@ def _first_state(voters: tuple[int, ...], options: Options) -> ClusterState:
         virtual_size_bytes=2**30,
         holders=tuple(names),
     )
-    members = [record(number, MemberRole.VOTER) for number in voters if options.by_table]
+    members = [
+        record(number, MemberRole.VOTER) for number in voters if options.membership_by_commands
+    ]
     return ClusterState(
         cluster_id="c",
         result_window_ms=options.result_window_ms,

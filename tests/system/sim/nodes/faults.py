@@ -1,4 +1,4 @@
-"""What goes wrong in a simulated cluster, and what its people do to it meanwhile."""
+"""Faults and operator actions in a simulated cluster."""
 
 from __future__ import annotations
 
@@ -7,10 +7,10 @@ from collections.abc import Callable
 from blixard.consensus.core.messages import ConfChange, ConfChangeOp, ConfChangeSingle, ConfState
 from blixard.model.command import Body
 from blixard.model.errors import BlixardError
-from tests.system.sim.nodes.clients import say
+from tests.system.sim.nodes.clients import propose_command
 from tests.system.sim.nodes.clock import SECOND
 from tests.system.sim.nodes.environment import NUMBERS
-from tests.system.sim.nodes.membership import drawn_change
+from tests.system.sim.nodes.membership import random_change
 from tests.system.sim.nodes.process import Node, Process
 from tests.system.sim.nodes.world import World
 
@@ -19,7 +19,7 @@ _ADD = (ConfChangeOp.ADD_VOTER, ConfChangeOp.ADD_LEARNER)
 
 
 class Faults:
-    """Faults of one run, each a method that is named in its options; they begin at once."""
+    """Injects the faults of one run, starting immediately. The options name the methods to call."""
 
     def __init__(self, world: World) -> None:
         self._world, self._random = world, world.random
@@ -30,11 +30,11 @@ class Faults:
             self._wait()
 
     def end(self) -> None:
-        """No more of them, and everything is healed."""
+        """Stop injecting faults and repair everything."""
         self._ended = True
-        self._world.wires.heal()
+        self._world.network.heal()
         for node in self._world.nodes.values():
-            self._mend(node)
+            self._repair_disk(node)
             if node.process is not None and node.process.loop.paused:
                 node.process.loop.resume()
 
@@ -52,26 +52,26 @@ class Faults:
     # Processes and machines.
 
     def kill(self, node: Node) -> None:
-        """The process ends; the machine keeps the page cache."""
+        """Kill the process. The page cache survives."""
         self._world.restart(node)
 
     def power_loss(self, node: Node) -> None:
-        """What was not synced may be gone."""
+        """Kill the process, and possibly lose unsynced writes."""
         self._world.restart(node)
         node.disk.lose_power(self._random)
 
     def blackout(self, node: Node) -> None:
-        """The power of all machines fails, for longer here than there."""
+        """Cut the power of all hosts. Each restarts after a different delay."""
         for each in self._world.nodes.values():
             self.power_loss(each)
 
     def restart(self, node: Node) -> None:
-        """An orderly end."""
+        """Restart the process gracefully."""
         if node.process is not None:
             self._world.spawn(node.process, self._world.stop(node, node.process))
 
     def pause(self, node: Node) -> None:
-        """Like SIGSTOP: nothing happens for a while, then everything at once."""
+        """Pause a process as SIGSTOP does. Its events are delivered together when it resumes."""
         process = node.process
         if process is not None and not process.loop.paused:
             process.loop.pause()
@@ -79,79 +79,79 @@ class Faults:
             self._world.clock.after(time, process.loop.resume)
 
     def clock_jump(self, node: Node) -> None:
-        """Somebody sets the clock of the day."""
+        """Set the node's wall clock to a different time."""
         node.ahead_ms = self._random.choice((0, 1_000, -60_000, 600_000, 86_400_000))
 
     def wrong_clock(self, node: Node) -> None:
-        """The clock of one host, always the same one, is hours off."""
+        """Set the wall clock of node 1 six hours off."""
         self._world.nodes[1].ahead_ms = self._random.choice((-1, 1)) * 6 * 3_600_000
 
     # Disks.
 
     def slow_disk(self, node: Node) -> None:
-        """It takes its time."""
+        """Slow down the node's disk."""
         node.slow = True
 
     def full_disk(self, node: Node) -> None:
-        """There is little room left, or none."""
-        node.disk.room = self._random.choice((0, 100, 5_000))
+        """Leave little or no free space."""
+        node.disk.free_bytes = self._random.choice((0, 100, 5_000))
 
     def failing_disk(self, node: Node) -> None:
-        """The next sync fails, and what it should have written is lost."""
+        """Make the next sync fail and lose its data."""
         node.disk.fails = node.may_halt = True
 
     # The network.
 
     def cut(self, node: Node) -> None:
-        """One direction of one link."""
-        self._world.wires.cut.add((node.number, self._random.choice(list(self._world.nodes))))
+        """Cut one direction of one link."""
+        self._world.network.cut.add((node.number, self._random.choice(list(self._world.nodes))))
 
     def isolate(self, node: Node) -> None:
-        """A node, or a part of the cluster, from the rest: one way or both."""
+        """Partition a node or a group of nodes from the rest, in one or both directions."""
         part = {n for n in self._world.nodes if n == node.number or self._random.random() < 0.25}
         both = self._random.random() < 0.7
-        for one in part:
+        for member in part:
             for other in self._world.nodes.keys() - part:
-                self._world.wires.cut.add((one, other))
+                self._world.network.cut.add((member, other))
                 if both:
-                    self._world.wires.cut.add((other, one))
+                    self._world.network.cut.add((other, member))
 
     def heal(self, node: Node) -> None:
-        """All links and disks are as they should be."""
-        self._world.wires.cut.clear()
+        """Repair all links and disks."""
+        self._world.network.cut.clear()
         for each in self._world.nodes.values():
-            self._mend(each)
+            self._repair_disk(each)
 
-    def _mend(self, node: Node) -> None:
+    def _repair_disk(self, node: Node) -> None:
         node.slow = node.disk.fails = False
-        node.disk.room = None
+        node.disk.free_bytes = None
 
-    # What people ask for.
+    # Operator actions.
 
     def snapshot(self, node: Node) -> None:
-        """A snapshot at once."""
+        """Take a snapshot immediately."""
         if node.process is not None:
             self._world.spawn(node.process, node.process.engine.snapshot())
 
     def transfer(self, node: Node) -> None:
-        """Another leader."""
+        """Transfer leadership to the node."""
         if (leader := self._leader()) is not None:
             self._world.spawn(leader, leader.engine.transfer_leadership(node.number))
 
     def member(self, node: Node) -> None:
-        """Other members."""
-        if not self._world.options.by_table:
-            self._tell_leader()
+        """Change the membership."""
+        if not self._world.options.membership_by_commands:
+            self._change_on_leader()
         elif node.process is not None and (state := node.process.machine.state).members:
             join = self._world.add if self._has_more_nodes() else None
-            change = drawn_change(state, self._random, join)
-            self._world.spawn(node.process, self._ask(node.process, change))
+            change = random_change(state, self._random, join)
+            self._world.spawn(node.process, self._propose(node.process, change))
 
-    async def _ask(self, process: Process, change: Body) -> None:
-        await say(process, change, self._random)
+    async def _propose(self, process: Process, change: Body) -> None:
+        await propose_command(process, change, self._random)
 
-    def _tell_leader(self) -> None:
-        """One change of the log's configuration, or several through a joint one."""
+    def _change_on_leader(self) -> None:
+        """Change one member directly on the leader, or several through a joint configuration."""
         leader, members = self._leader(), self._world.members()
         if leader is None or members.voters_outgoing:
             return
@@ -159,8 +159,8 @@ class Faults:
             change.node: change
             for change in (self._change(members) for _ in range(self._random.choice((1, 1, 1, 2))))
         }
-        gone = {n for n, change in changes.items() if change.op is not ConfChangeOp.ADD_VOTER}
-        if set(members.voters) - gone:
+        non_voters = {n for n, change in changes.items() if change.op is not ConfChangeOp.ADD_VOTER}
+        if set(members.voters) - non_voters:
             change = ConfChange(changes=tuple(changes.values()))
             self._world.spawn(leader, self._apply(leader, change))
 
@@ -168,24 +168,24 @@ class Faults:
         await leader.engine.change_configuration(change)
 
     def _change(self, members: ConfState) -> ConfChangeSingle:
-        here = [*members.voters, *members.learners]
-        room = len(here) < MEMBERS_MAX and self._has_more_nodes()
-        if room and self._random.random() < 0.5:
+        current = [*members.voters, *members.learners]
+        can_add = len(current) < MEMBERS_MAX and self._has_more_nodes()
+        if can_add and self._random.random() < 0.5:
             return ConfChangeSingle(self._random.choice(_ADD), self._world.add())
         remove = (ConfChangeOp.REMOVE,) if len(members.voters) > 2 else ()
-        return ConfChangeSingle(self._random.choice((*_ADD, *remove)), self._random.choice(here))
+        return ConfChangeSingle(self._random.choice((*_ADD, *remove)), self._random.choice(current))
 
     def _has_more_nodes(self) -> bool:
         return len(self._world.nodes) < len(NUMBERS)
 
     def _leader(self) -> Process | None:
-        """Who leads in the newest term."""
+        """Return the leader with the highest term."""
         found: list[tuple[int, int]] = []
         for process in self._world.running():
             try:
-                standing = process.engine.status()
+                status = process.engine.status()
             except BlixardError:
                 continue  # it is starting or stopping
-            if standing.is_leader:
-                found.append((standing.term, process.number))
+            if status.is_leader:
+                found.append((status.term, process.number))
         return self._world.nodes[max(found)[1]].process if found else None

@@ -1,7 +1,7 @@
-"""What the whole cluster has done, judged by what clients were told and what the log holds.
+"""Checks the cluster's history: the log's contents and the responses that clients received.
 
-What a request did is known from the first node that applied it; what others make of it, and what
-clients are told, is held to that.
+The first node that applies a request defines its outcome. Other nodes and the responses to clients
+must match that outcome.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from tests.system.sim.core_invariants import Violation
 from tests.system.sim.nodes.digests import Digests
 
 COMPARED_EVERY = 50
-"""Nodes' states are compared after each so many entries, and where one comes from a snapshot."""
+"""States are compared at this interval of entries, and after each restored snapshot."""
 
-_DECIDED_AGAIN = {Code.CONFLICT, Code.UNAVAILABLE}  # these are not recorded
+_UNRECORDED_CODES = {Code.CONFLICT, Code.UNAVAILABLE}
 _BOOKKEEPING = {
     *("clock_ms", "results", "result_order"),
     *("evicted_ms", "age_ms", "forgotten_age_ms"),
@@ -27,23 +27,23 @@ _TABLES = [name for name in ClusterState.__struct_fields__ if name not in _BOOKK
 
 
 class History:
-    """Every entry once, as the first node that applied it saw it; all others have to agree."""
+    """Records each entry as the first node applied it, and checks that all other nodes agree."""
 
     def __init__(self) -> None:
         self._digests = Digests()
-        # The first one after an entry; its number is made when there is another one to compare.
+        # The first state seen after each entry. Its digest is computed only when needed.
         self._states: dict[int, ClusterState] = {}
         self._outcomes: dict[int, Outcome] = {}
         self._by_payload: dict[bytes, Outcome] = {}
         self._requests: dict[str, tuple[int, Outcome]] = {}
         self._refused: set[bytes] = set()
-        self._doubtful: set[bytes] = set()
+        self._unknown: set[bytes] = set()
         self.acknowledged = 0
         """The last entry that some client knows to be applied."""
         self.data_lost = False
-        """A member was removed with what only it had."""
+        """Whether a member was removed together with data that only it had."""
         self.trace = 0
-        """Equal where the same nodes have applied the same entries in the same order."""
+        """A checksum of which nodes applied which entries, in order."""
 
     def applied(
         self,
@@ -55,27 +55,27 @@ class History:
         after: ClusterState,
         outcome: Outcome,
     ) -> None:
-        """A node has applied an entry."""
+        """Record that a node has applied an entry."""
         self.trace = crc32(payload, self.trace ^ node)
         known = self._outcomes.setdefault(index, outcome)
         if known is outcome:
-            self._judge(index, payload, before, command, after, outcome)
+            self._check_first_apply(index, payload, before, command, after, outcome)
         elif known != outcome:
             raise Violation(f"entry {index} came to {outcome} at node {node}, elsewhere to {known}")
         if not index % COMPARED_EVERY:
             self.has_state(node, index, after)
 
     def has_state(self, node: int, index: int, state: ClusterState) -> None:
-        """A node has this state after an entry."""
+        """Check a node's state after an entry."""
         known = self._states.setdefault(index, state)
         if not self._same(known, state):
             raise Violation(f"node {node}'s state after {index} differs from others'")
 
     def _same(self, known: ClusterState, state: ClusterState) -> bool:
-        # To compare is cheaper, but decoded records may have lists where others have tuples.
+        # Direct comparison is cheaper, but decoded records can have lists instead of tuples.
         return known == state or self._digests.of(known) == self._digests.of(state)
 
-    def _judge(
+    def _check_first_apply(
         self,
         index: int,
         payload: bytes,
@@ -84,14 +84,14 @@ class History:
         after: ClusterState,
         outcome: Outcome,
     ) -> None:
-        """The first time that an entry is applied anywhere."""
+        """Check an entry that is applied for the first time on any node."""
         if payload in self._refused:
             raise Violation(f"entry {index} was refused, and is in the log: {command}")
         self._by_payload[payload] = outcome
-        if command.request_id and outcome.code not in _DECIDED_AGAIN:
+        if command.request_id and outcome.code not in _UNRECORDED_CODES:
             first = self._requests.setdefault(command.request_id, (index, outcome))
             if first[0] != index:
-                # Where its result may be forgotten, a request is refused for that.
+                # A repeated request is rejected if its result may have been evicted.
                 if first[1] != outcome and outcome.field != "request_id":
                     raise Violation(
                         f"request {command.request_id} came to {first[1]} at {first[0]}, and to "
@@ -99,7 +99,7 @@ class History:
                     )
                 if any(getattr(before, name) is not getattr(after, name) for name in _TABLES):
                     raise Violation(
-                        f"request {command.request_id} was carried out at {first[0]}, and again "
+                        f"request {command.request_id} was applied at {first[0]}, and again "
                         f"at {index}"
                     )
         if isinstance(command.body, RemoveMember):
@@ -107,34 +107,34 @@ class History:
         else:
             _check_writer(before, command, after)
         if isinstance(command.body, DropReplica) and outcome.code is None:
-            _check_copies(before, command.body, after)
+            _check_replicas(before, command.body, after)
 
-    # What proposers and clients are told.
+    # Responses to proposers and clients.
 
-    def told(self, payload: bytes, outcome: object) -> None:
-        """A proposer got the result of its command."""
+    def record_result(self, payload: bytes, outcome: object) -> None:
+        """Check the result that a proposer received."""
         known = self._by_payload.get(payload)
         if known is None or known != outcome:
-            raise Violation(f"a proposer was told {outcome}, its command came to {known}")
+            raise Violation(f"a proposer got {outcome}, but the result was {known}")
 
     def refused(self, payload: bytes) -> None:
-        """A proposer was told that its command is not in the log and never will be."""
-        if payload in self._doubtful:
-            return  # the same bytes were proposed before, and nobody knows what became of them
+        """Record that a command was rejected, so it must never appear in the log."""
+        if payload in self._unknown:
+            return  # an earlier proposal of this payload has an unknown outcome
         if payload in self._by_payload:
-            raise Violation("a command was refused that had been carried out")
+            raise Violation("a command was refused that had been applied")
         self._refused.add(payload)
 
     def proposed(self, payload: bytes) -> None:
-        """The same bytes may be proposed again."""
+        """Record a proposal. A rejected payload can be proposed again."""
         self._refused.discard(payload)
 
-    def doubtful(self, payload: bytes) -> None:
-        """A proposer was told that nobody knows."""
-        self._doubtful.add(payload)
+    def record_unknown(self, payload: bytes) -> None:
+        """Record that the outcome of a proposal is unknown."""
+        self._unknown.add(payload)
 
-    def answered(self, request_id: str) -> None:
-        """A client was told that its request is carried out, or that it had nothing to do."""
+    def record_success(self, request_id: str) -> None:
+        """Record that a client got a successful response, possibly for a no-op."""
         if request_id in self._requests:
             index, outcome = self._requests[request_id]
             if outcome.code is not None:
@@ -142,12 +142,12 @@ class History:
             self.acknowledged = max(self.acknowledged, index)
 
     def outcome(self, request_id: str) -> Outcome | None:
-        """What a request came to, where it came to anything."""
+        """Return the outcome of a request, or None if it was not applied."""
         found = self._requests.get(request_id)
         return None if found is None else found[1]
 
-    def all_present(self, applied: int, state: ClusterState) -> None:
-        """At the end: what was carried out is recorded, unless it was forgotten as it should."""
+    def check_all_present(self, applied: int, state: ClusterState) -> None:
+        """Check that each applied request has a stored result, unless results were evicted."""
         self._digests.of(state)  # looks for floats
         for request_id, (index, outcome) in self._requests.items():
             if index > applied:
@@ -160,7 +160,7 @@ class History:
 
 
 def _check_writer(before: ClusterState, command: Command, after: ClusterState) -> None:
-    """Only a node itself says what it is, and what it sees of its VMs."""
+    """Check that a node reports only on itself and its own VMs."""
     if before.nodes is not after.nodes:
         own = command.proposer
         if before.nodes.discard(own) != after.nodes.discard(own):
@@ -175,11 +175,11 @@ def _check_writer(before: ClusterState, command: Command, after: ClusterState) -
         raise Violation(f"{command.proposer} reported VM {old.name}, which belongs to {old.node}")
 
 
-def _check_copies(before: ClusterState, gone: DropReplica, after: ClusterState) -> None:
-    """A copy was given up: others are left, and nothing on its node needs it."""
+def _check_replicas(before: ClusterState, dropped: DropReplica, after: ClusterState) -> None:
+    """Check that a dropped image replica was not the last, and that no VM on its node uses it."""
     if before.images is after.images:
-        return  # there was none any more
+        return  # the replica was already dropped
     if not all(image.sources for image in after.images.values()):
-        raise Violation(f"{gone.node} gave up the last copy of an image")
-    if any(vm.image_sha256 == gone.sha256 for vm in after.vms_on(gone.node)):
-        raise Violation(f"{gone.node} gave up an image that a VM there is built on")
+        raise Violation(f"{dropped.node} dropped the last replica of an image")
+    if any(vm.image_sha256 == dropped.sha256 for vm in after.vms_on(dropped.node)):
+        raise Violation(f"{dropped.node} dropped an image that one of its VMs uses")

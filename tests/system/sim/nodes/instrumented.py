@@ -1,4 +1,4 @@
-"""The real parts of a node, with somebody who looks at what passes between them."""
+"""The real components of a node, instrumented to check the invariants."""
 
 from __future__ import annotations
 
@@ -28,19 +28,19 @@ from blixard.model.record import Outcome
 from blixard.state.cluster import ClusterState
 from blixard.state.machine import StateMachine
 from tests.system.sim.core_invariants import Violation
-from tests.system.sim.core_observer import FIRST_INDEX, Invariants, Watch
+from tests.system.sim.core_observer import FIRST_INDEX, CoreObserver, Invariants
 from tests.system.sim.nodes.history import History
 
 
 class Store(RaftStore):
-    """The real store, which says whose it is and what it may be in the middle of."""
+    """The real store, extended with its observer and the save in progress."""
 
-    watch: Watch
+    watch: CoreObserver
     core: WatchedCore
-    members_then = ConfState()
-    """Those in force when the state was last captured for a snapshot."""
-    unsure_from: int | None = None
-    """The first entry that the save under way may change."""
+    captured_conf_state = ConfState()
+    """The configuration when the state was last captured for a snapshot."""
+    saving_from: int | None = None
+    """The first index that the save in progress may change."""
 
     def save(
         self,
@@ -52,36 +52,38 @@ class Store(RaftStore):
     ) -> None:
         """See `RaftStore.save`."""
         if snapshot is not None:
-            self.unsure_from = 0
+            self.saving_from = 0
         elif entries:
-            self.unsure_from = entries[0].index
+            self.saving_from = entries[0].index
         super().save(hard_state, entries, must_sync=must_sync, snapshot=snapshot)
-        self.unsure_from = None
+        self.saving_from = None
 
     def capture(self) -> None:
-        """The state machine gives its state for a snapshot."""
-        self.members_then = self.core._raft.tracker.conf_state
+        """Record the configuration when the state machine is captured for a snapshot."""
+        self.captured_conf_state = self.core._raft.tracker.conf_state
 
     def save_snapshot(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> SnapshotFile:
         """See `RaftStore.save_snapshot`."""
-        if meta.conf_state != self.members_then:
-            raise Violation(f"a snapshot names {meta.conf_state}, it was {self.members_then}")
+        if meta.conf_state != self.captured_conf_state:
+            raise Violation(
+                f"a snapshot names {meta.conf_state}, it was {self.captured_conf_state}"
+            )
         return super().save_snapshot(meta, chunks)
 
     def term_changes(self) -> list[int]:
-        """Indexes from which on the entries have another term than before."""
+        """Return the indexes at which the term changes."""
         return self._log._view.entries._terms._starts
 
-    def check_keeps(self, before: Store) -> None:
-        """The process before this one has ended: what it had saved is here."""
+    def check_durability(self, before: Store) -> None:
+        """Check that this store has everything that the previous process had saved."""
         old, new = before.initial_state()[0], self.initial_state()[0]
         if old.term > new.term or (old.term == new.term and old.vote not in (0, new.vote)):
             raise Violation(f"the disk had {old}, and has {new} after a restart")
         end = before.last_index() + 1
-        if before.unsure_from is not None:
-            end = min(end, before.unsure_from)
+        if before.saving_from is not None:
+            end = min(end, before.saving_from)
         first = max(before.first_index(), self.first_index())
-        # Between two places where the term changes, in either log, neither does.
+        # The terms are constant between these indexes, so checking only these is sufficient.
         changes = {*before.term_changes(), *self.term_changes(), first, end - 1}
         for index in sorted(index for index in changes if first <= index < end):
             if term_on_disk(self, index) != before.term(index):
@@ -89,7 +91,7 @@ class Store(RaftStore):
 
 
 class WatchedCore(RawNode):
-    """The real core, looked at as the driver uses it."""
+    """The real core, observed as the driver calls it."""
 
     __slots__ = ("_watch",)
 
@@ -109,7 +111,7 @@ class WatchedCore(RawNode):
         return rest
 
     def early_messages(self) -> list[Message]:
-        # Others learn from them what is committed.
+        # These messages disclose the commit index to other nodes.
         self._watch.commit(self, self._raft.log.committed)
         return super().early_messages()
 
@@ -123,9 +125,9 @@ class WatchedCore(RawNode):
 
 
 class WatchedMachine(StateMachine):
-    """The real state machine; every entry is compared with what was agreed on.
+    """The real state machine, which checks every entry against the committed log.
 
-    :param capture: told of a snapshot.
+    :param capture: called when a snapshot is taken.
     """
 
     def __init__(
@@ -144,9 +146,9 @@ class WatchedMachine(StateMachine):
         if index <= self.applied_index:
             raise Violation(f"node {self._number} applies {index} after {self.applied_index}")
         commitment = self._invariants.commitment
-        for passed in range(max(self.applied_index, FIRST_INDEX) + 1, index):
-            if (entry := commitment.at(passed)).data and entry.kind is EntryKind.NORMAL:
-                raise Violation(f"node {self._number} applies {index} without {passed}")
+        for skipped in range(max(self.applied_index, FIRST_INDEX) + 1, index):
+            if (entry := commitment.at(skipped)).data and entry.kind is EntryKind.NORMAL:
+                raise Violation(f"node {self._number} applies {index} without {skipped}")
         agreed = commitment.at(index)
         if agreed.data != payload:
             raise Violation(f"node {self._number} applies {payload!r} at {index}, not {agreed}")
@@ -168,7 +170,7 @@ class WatchedMachine(StateMachine):
 
 
 class WatchedEngine:
-    """`Consensus` for the services: what it tells proposers is held to what becomes of it."""
+    """A `Consensus` for the services that checks each response against the history."""
 
     def __init__(self, engine: RaftEngine, history: History) -> None:
         self._engine, self._history = engine, history
@@ -183,16 +185,16 @@ class WatchedEngine:
             outcome = await self._engine.propose(payload)
         except BlixardError as error:
             if isinstance(error, OutcomeUnknown) or error.code is Code.INTERNAL:
-                history.doubtful(payload)
+                history.record_unknown(payload)
             else:
                 history.refused(payload)
             raise
-        history.told(payload, outcome)
+        history.record_result(payload, outcome)
         return outcome
 
 
 def term_on_disk(store: Store | None, index: int) -> int | None:
-    """The term of an entry that a store has surely on its disk; 0 where a snapshot covers it."""
+    """Return the durable term of an entry: 0 if a snapshot covers it, None if it is missing."""
     if store is None or index > store.last_index():
         return None
     return 0 if index < store.first_index() else store.term(index)

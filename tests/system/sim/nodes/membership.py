@@ -1,4 +1,4 @@
-"""Members by commands: what people ask for, and each node's own loop, which carries it out."""
+"""Membership changes through commands, and each node's loop that applies them to Raft."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from blixard.model.member import VOTERS_MAX, EnrolmentRecord, MemberRecord, Memb
 from blixard.reconcile.cluster.clock_loop import ClockLoop, ClockPorts
 from blixard.reconcile.cluster.member_loop import MemberLoop, MemberPorts
 from blixard.state.cluster import ClusterState
-from tests.system.sim.nodes.clients import say
+from tests.system.sim.nodes.clients import propose_command
 from tests.system.sim.nodes.process import Process, node_name
 
 TOKEN = EnrolmentRecord(
@@ -25,46 +25,46 @@ TOKEN = EnrolmentRecord(
 
 
 def record(number: int, role: MemberRole) -> MemberRecord:
-    """A member as the table has it."""
+    """Return a member's record in the cluster state."""
     return MemberRecord(name=node_name(number), id=number, role=role, address=node_name(number))
 
 
 def member_loop(
     process: Process, random: Random, on_failure: Callable[[BaseException], None]
 ) -> MemberLoop:
-    """The real loop of a process."""
+    """Return the real member loop for a process."""
     ports = MemberPorts(
         node=node_name(process.number),
         address=node_name(process.number),
         state=lambda: process.machine.state,
         watch=process.engine.watch,
         read_index=process.engine.read_index,
-        propose=lambda body: say(process, body, random),
+        propose=lambda body: propose_command(process, body, random),
         membership=process.engine,
     )
     return MemberLoop(ports, on_failure=on_failure)
 
 
 def clock_loop(process: Process, on_failure: Callable[[BaseException], None]) -> ClockLoop:
-    """The real loop of a process, which asks over the simulated network."""
+    """Return the real clock loop for a process, which uses the simulated network."""
 
-    async def ask(member: MemberRecord) -> int:
-        return await process.wire.time_of(member.id)
+    async def read_clock(member: MemberRecord) -> int:
+        return await process.endpoint.time_of(member.id)
 
     ports = ClockPorts(
         node=node_name(process.number),
         clocks=process.clocks,
         state=lambda: process.machine.state,
-        read_clock=ask,
+        read_clock=read_clock,
         membership=process.engine,
     )
     return ClockLoop(ports, on_failure=on_failure)
 
 
-def drawn_change(state: ClusterState, random: Random, join: Callable[[], int] | None) -> c.Body:
-    """What somebody wants of the members; it may be refused.
+def random_change(state: ClusterState, random: Random, join: Callable[[], int] | None) -> c.Body:
+    """Return a random membership command, which the cluster may reject.
 
-    :param join: makes and starts a node, and gives its number; None where there are no more.
+    :param join: creates and starts a node and returns its ID. None if no more nodes can be added.
     """
     if join is not None and len(state.members) < VOTERS_MAX and random.random() < 0.4:
         member = record(join(), MemberRole.LEARNER)
@@ -77,9 +77,9 @@ def drawn_change(state: ClusterState, random: Random, join: Callable[[], int] | 
     return c.ChangeMember(name=member.name, role=MemberRole.VOTER)
 
 
-def reached(state: ClusterState, configuration: ConfState) -> bool:
-    """Whether the log's configuration is what the table says."""
+def configuration_matches(state: ClusterState, configuration: ConfState) -> bool:
+    """Return whether the Raft configuration matches the members in the cluster state."""
     wanted = {member.id: member.role for member in state.members.values()}
-    there = dict.fromkeys(configuration.voters, MemberRole.VOTER)
-    there |= dict.fromkeys(configuration.learners, MemberRole.LEARNER)
-    return wanted == there
+    actual = dict.fromkeys(configuration.voters, MemberRole.VOTER)
+    actual |= dict.fromkeys(configuration.learners, MemberRole.LEARNER)
+    return wanted == actual

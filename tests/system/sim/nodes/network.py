@@ -1,4 +1,4 @@
-"""The network between simulated nodes: it loses, doubles, delays and reorders."""
+"""A simulated network that drops, duplicates, delays and reorders messages."""
 
 from __future__ import annotations
 
@@ -19,8 +19,8 @@ from tests.system.sim.nodes.options import Options
 
 T = TypeVar("T")
 
-# After so long a connection on which nothing comes counts as broken.
-SILENCE = 2 * SECOND
+# A connection that is idle for this long counts as broken.
+IDLE_TIMEOUT = 2 * SECOND
 
 _VOTE_RESP = MessageKind.VOTE_RESP
 
@@ -34,8 +34,8 @@ class Process(Protocol):
     clocks: Clocks
 
 
-class Wires:
-    """All links. ``cut`` holds pairs (from, to) between which nothing arrives."""
+class SimulatedNetwork:
+    """All links. ``cut`` holds the (from, to) pairs that are partitioned."""
 
     def __init__(
         self, clock: Clock, random: Random, options: Options, elections: ElectionSafety
@@ -46,16 +46,16 @@ class Wires:
         self.processes: dict[int, Process] = {}
         self.cut: set[tuple[int, int]] = set()
         self.trace = 0
-        """Equal for equal runs."""
+        """A checksum of the delivered messages, equal for identical runs."""
         self._elections = elections
 
     def heal(self) -> None:
-        """Let everything through at once."""
+        """Remove all partitions and stop dropping, duplicating and delaying messages."""
         self.cut.clear()
         self.drop = self.duplicate = self.late = 0.0
 
     def delay(self) -> int:
-        """How long something is on its way."""
+        """Return a random transmission delay."""
         options = self.options
         delay = options.network_delay + int(options.network_jitter * self.random())
         if self.late and self.random() < self.late:
@@ -63,18 +63,18 @@ class Wires:
         return delay
 
     def reaches(self, sender: int, to: int) -> bool:
-        """Whether something sent now arrives."""
+        """Return whether a message that is sent now arrives."""
         return (sender, to) not in self.cut and not (self.drop and self.random() < self.drop)
 
-    def carry(self, sender: Process, to: int, messages: Sequence[Message]) -> None:
-        """Bring messages to another node, or lose them."""
+    def transmit(self, sender: Process, to: int, messages: Sequence[Message]) -> None:
+        """Deliver messages to another node, or drop them."""
         for message in messages:
             if message.kind is _VOTE_RESP and not message.reject:
                 self._elections.votes(sender.number, message.term, to)
         if not self.reaches(sender.number, to):
             if self.random() < 0.5:
                 self.clock.after(
-                    self.delay(), sender.loop.take, sender.engine.report_unreachable, to
+                    self.delay(), sender.loop.submit, sender.engine.report_unreachable, to
                 )
             return
         self.clock.after(self.delay(), self._arrive, sender.number, to, messages)
@@ -88,23 +88,23 @@ class Wires:
             last = messages[-1]
             mark = (last.kind << 8 | to) + last.term * 31 + last.index
             self.trace = (self.trace * 1_000_003 + mark + self.clock.now) & 0xFFFFFFFFFFFFFFFF
-            process.loop.take(process.engine.receive, sender, messages)
+            process.loop.submit(process.engine.receive, sender, messages)
 
 
-class Wire:
+class NodeNetwork:
     """`Network` of one process."""
 
-    def __init__(self, wires: Wires, process: Process) -> None:
-        self._wires, self._process = wires, process
+    def __init__(self, network: SimulatedNetwork, process: Process) -> None:
+        self._network, self._process = network, process
 
     def send(self, to: int, messages: Sequence[Message]) -> None:
         """See `Network`."""
         if not self._process.loop.ended:
-            self._wires.carry(self._process, to, messages)
+            self._network.transmit(self._process, to, messages)
 
     async def propose(self, to: int, payloads: Sequence[bytes]) -> LogPosition:
         """See `Network`."""
-        return await self._ask(to, lambda process: process.engine.append_forwarded(payloads))
+        return await self._call(to, lambda process: process.engine.append_forwarded(payloads))
 
     async def send_snapshot(self, to: int, message: Message, snapshot: SnapshotFile) -> None:
         """See `Network`."""
@@ -113,37 +113,37 @@ class Wire:
 
         async def begin(process: Process) -> Incoming:
             inbound = await process.engine.open_snapshot(number, message, offer)
-            return Incoming(self._wires.clock, process.loop, inbound)
+            return Incoming(self._network.clock, process.loop, inbound)
 
-        incoming = await self._ask(to, begin)
+        incoming = await self._call(to, begin)
         offset = incoming.inbound.offset
-        length = self._wires.options.piece_bytes
+        length = self._network.options.piece_bytes
         for large in snapshot.read_raw(offset):
             for start in range(0, len(large), length):
                 piece = large[start : start + length]
-                await self._ask(to, incoming.step(incoming.inbound.write, offset, piece))
+                await self._call(to, incoming.step(incoming.inbound.write, offset, piece))
                 offset += len(piece)
-        await self._ask(to, incoming.step(incoming.finish))
+        await self._call(to, incoming.step(incoming.finish))
 
     async def time_of(self, to: int) -> int:
-        """What another node's clock of the day shows."""
+        """Return another node's wall clock time."""
 
-        async def say(process: Process) -> int:
+        async def read_clock(process: Process) -> int:
             return process.clocks.own_ms()
 
-        return await self._ask(to, say)
+        return await self._call(to, read_clock)
 
-    async def _ask(self, to: int, request: Callable[[Process], Awaitable[T]]) -> T:
-        """Have another node do something, and wait for the answer."""
-        wires, loop = self._wires, self._process.loop
+    async def _call(self, to: int, request: Callable[[Process], Awaitable[T]]) -> T:
+        """Run a request on another node and wait for the response."""
+        network, loop = self._network, self._process.loop
         answer: asyncio.Future[T] = loop.create_future()
-        if (self._process.number, to) in wires.cut or to not in wires.processes:
+        if (self._process.number, to) in network.cut or to not in network.processes:
             error = BlixardError(Code.UNAVAILABLE, f"{to} cannot be reached", retry_after=0.1)
-            wires.clock.after(wires.delay(), loop.take, _fail, answer, error)
+            network.clock.after(network.delay(), loop.submit, _fail, answer, error)
         else:
-            wires.clock.after(wires.delay(), self._serve, to, request, answer)
+            network.clock.after(network.delay(), self._serve, to, request, answer)
             broken = BlixardError(Code.UNAVAILABLE, f"{to} does not answer")
-            wires.clock.after(SILENCE, loop.take, _fail, answer, broken)
+            network.clock.after(IDLE_TIMEOUT, loop.submit, _fail, answer, broken)
         return await answer
 
     def _serve(
@@ -152,11 +152,11 @@ class Wire:
         request: Callable[[Process], Awaitable[Any]],
         answer: asyncio.Future[Any],
     ) -> None:
-        wires = self._wires
-        process = wires.processes.get(to)
-        if process is None or not wires.reaches(self._process.number, to):
+        network = self._network
+        process = network.processes.get(to)
+        if process is None or not network.reaches(self._process.number, to):
             return
-        wires.clock.events += 1
+        network.clock.events += 1
 
         async def serve() -> None:
             try:
@@ -164,15 +164,15 @@ class Wire:
             except BlixardError as error:
                 reply: tuple[Any, ...] = (_fail, answer, error)
             else:
-                reply = (_answer, answer, result)
-            if wires.reaches(to, self._process.number):
-                wires.clock.after(wires.delay(), self._process.loop.take, *reply)
+                reply = (_resolve, answer, result)
+            if network.reaches(to, self._process.number):
+                network.clock.after(network.delay(), self._process.loop.submit, *reply)
 
-        process.loop.take(process.loop.create_task, serve())
+        process.loop.submit(process.loop.create_task, serve())
 
 
 class Incoming:
-    """The far end of a snapshot's way: ends when nothing comes any more."""
+    """The receiving end of a snapshot transfer. It closes when the connection is idle."""
 
     def __init__(self, clock: Clock, loop: Loop, inbound: InboundSnapshot) -> None:
         self.inbound = inbound
@@ -182,16 +182,16 @@ class Incoming:
         self._watch()
 
     def step(
-        self, do: Callable[..., Awaitable[None]], *args: Any
+        self, action: Callable[..., Awaitable[None]], *args: Any
     ) -> Callable[[Process], Awaitable[None]]:
-        """What the sender asks for next."""
+        """Return a handler for the sender's next request."""
 
         async def serve(process: Process) -> None:
             if self._closed or self._busy or process.loop is not self._loop:
                 raise BlixardError(Code.UNAVAILABLE, "that connection has ended")
             self._busy = True
             try:
-                await do(*args)
+                await action(*args)
             except BlixardError:
                 await self._close()
                 raise
@@ -202,7 +202,7 @@ class Incoming:
         return serve
 
     async def finish(self) -> None:
-        """All bytes are here."""
+        """Complete the transfer."""
         await self.inbound.finish()
         await self._close()
 
@@ -212,9 +212,9 @@ class Incoming:
             await self.inbound.close()
 
     def _watch(self) -> None:
-        self._clock.after(SILENCE, self._loop.take, self._end_if_silent, self._steps)
+        self._clock.after(IDLE_TIMEOUT, self._loop.submit, self._close_if_idle, self._steps)
 
-    def _end_if_silent(self, steps: int) -> None:
+    def _close_if_idle(self, steps: int) -> None:
         if self._closed:
             return
         if self._busy or steps != self._steps:
@@ -223,7 +223,7 @@ class Incoming:
             self._loop.create_task(self._close())
 
 
-def _answer(future: asyncio.Future[Any], result: object) -> None:
+def _resolve(future: asyncio.Future[Any], result: object) -> None:
     if not future.done():
         future.set_result(result)
 

@@ -1,4 +1,4 @@
-"""What a seed makes of a run: its cluster, its settings, and its own mix of faults."""
+"""The cluster size, settings and fault mix of a run, derived from its seed."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _STORE = StoreOptions(segment_bytes=20_000, zero_bytes=2_000)
 
 @dataclass(frozen=True, kw_only=True)
 class Options:
-    """The settings of one run. Times are in µs, chances from 0 to 1."""
+    """The settings of one run. Times are in µs, and probabilities range from 0 to 1."""
 
     voters: int = 3
     network_delay: int = 500
@@ -44,28 +44,27 @@ class Options:
     late: float = 0.0
     """Chance that messages are delayed by up to a hundred times the jitter."""
     disk_time: int = 800
-    turn: int = 1_000
-    """So many callbacks run before a node's event loop has to rest."""
+    callbacks_per_turn: int = 1_000
+    """How many callbacks run before a node's event loop yields."""
     fault_interval: int = 400 * MILLISECOND
     faults: dict[str, float] = field(default_factory=dict)
     """Methods of `Faults`, and their relative weights."""
-    by_table: bool = False
-    """Members change by commands, and the nodes' own loops see to the log's configuration; else
-    the log's leader is told."""
+    membership_by_commands: bool = False
+    """Change members through commands and the member loops, instead of directly on the leader."""
     clients: int = 4
     think_time: int = 20 * MILLISECOND
     """How long a client waits between two calls."""
-    callers_times: bool = False
-    """Clients go by the right time, and none of their requests may be refused for its date."""
+    accurate_client_clocks: bool = False
+    """Clients use the true time, and no request may be rejected for its timestamp."""
     result_window_ms: int = 3_600_000
     piece_bytes: int = 2_000
-    """What a snapshot is sent in."""
+    """The size of the pieces in which a snapshot is sent."""
     engine: EngineOptions = _ENGINE
     store: StoreOptions = _STORE
 
 
-def drawn(random: Random) -> Options:
-    """Options of a seed: each kind of fault is there in some runs, alone in a few."""
+def random_options(random: Random) -> Options:
+    """Choose options at random. Each fault occurs in some runs, and on its own in a few."""
     pick = random.choice
     weights = {name: random.random() for name in FAULTS if random.random() < 0.5}
     lossy = random.random() < 0.6
@@ -77,10 +76,10 @@ def drawn(random: Random) -> Options:
         duplicate=pick((0.0, 0.02, 0.2)) if lossy else 0.0,
         late=pick((0.0, 0.01, 0.03)) if lossy else 0.0,
         disk_time=pick((50, 800, 5_000)),
-        turn=pick((1, 5, 1_000, 1_000)),
+        callbacks_per_turn=pick((1, 5, 1_000, 1_000)),
         fault_interval=pick((200, 500, 2_000)) * MILLISECOND,
         faults={**weights, "heal": 0.7 + random.random()} if weights else {},
-        by_table=random.random() < 0.5,
+        membership_by_commands=random.random() < 0.5,
         clients=pick((1, 4, 8)) if voters > 1 else 1,
         think_time=pick((10, 30, 100)) * MILLISECOND,
         result_window_ms=pick((60_000, 3_600_000)),

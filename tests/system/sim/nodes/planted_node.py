@@ -1,6 +1,6 @@
-"""Mistakes around the core that whole nodes can make, each one a function replaced.
+"""Bugs in the node around the Raft core, each planted by replacing a function.
 
-Every one has the faults with it that bring it to light, so that few seeds find it.
+Each bug lists the faults that expose it, so that a few seeds are enough to find it.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ _BUSY = Options(
 
 @dataclass(frozen=True)
 class NodeDefect(Defect):
-    """A mistake that the simulation of whole nodes has to find, with these faults."""
+    """A bug that the simulation of complete nodes must find with the given faults."""
 
     scenarios: tuple[str, ...] = ()
     faults: tuple[str, ...] = ()
@@ -56,7 +56,7 @@ class NodeDefect(Defect):
 
     @property
     def options(self) -> Options:
-        """What to run with."""
+        """The simulation options that expose the bug."""
         weights = dict.fromkeys((*self.faults, "heal"), 1.0) if self.faults else {}
         engine = dataclasses.replace(_BUSY.engine, snapshot_entries=self.snapshot_entries)
         return dataclasses.replace(_BUSY, faults=weights, engine=engine)
@@ -69,13 +69,13 @@ async def _do_not_wait(self: Driver, ready: Ready, saving: object, *, early: boo
     return ready
 
 
-async def _leave_the_state(self: Driver, snapshot: Snapshot) -> None:
+async def _skip_restore(self: Driver, snapshot: Snapshot) -> None:
     self._applier.position = snapshot.meta
     self._proposals.mark_restored(snapshot.meta.index, snapshot.meta.term)
     self._applier.applied.advance(snapshot.meta.index)
 
 
-def _keep_the_members(
+def _keep_old_configuration(
     self: Applier, entry: Entry, change: Callable[[ConfChange], ConfState]
 ) -> object:
     members = self.position.conf_state
@@ -84,26 +84,26 @@ def _keep_the_members(
     return result
 
 
-def _say_refused(batch: list[Proposal], why: str) -> None:
+def _report_as_rejected(batch: list[Proposal], reason: str) -> None:
     for proposal in batch:
-        proposal.fail(BlixardError(Code.UNAVAILABLE, why, retry_after=0.1))
+        proposal.fail(BlixardError(Code.UNAVAILABLE, reason, retry_after=0.1))
 
 
-def _answer_by_index(self: Proposals, entry: Entry, result: object) -> None:
-    for here in self._appended.values():
-        if (proposal := here.pop(entry.index, None)) is not None:
+def _resolve_by_index_only(self: Proposals, entry: Entry, result: object) -> None:
+    for pending in self._appended.values():
+        if (proposal := pending.pop(entry.index, None)) is not None:
             proposal.resolve(result)
     _applied(self, entry, result)
 
 
-def _read_at_once(self: PendingReads, index: int) -> None:
+def _read_before_apply(self: PendingReads, index: int) -> None:
     while self._confirmed:
         for _, result in self._confirmed.popleft()[1]:
             if not result.done():
                 result.set_result(index)
 
 
-async def _read_here(self: RaftEngine) -> int:
+async def _read_locally(self: RaftEngine) -> int:
     self._require_serving()
     return self.applied_index
 
@@ -123,23 +123,23 @@ def _forget_the_vote(state: HardState) -> bytes:
 
 
 def _snapshot_without(table: str) -> Callable[[codec.Snapshot], Any]:
-    return lambda snapshot: _in_pieces(replace(snapshot, **{table: []}))
+    return lambda snapshot: _encode_incrementally(replace(snapshot, **{table: []}))
 
 
 def _create_token(**changes: Callable[[ClusterState], Any]) -> dict[type, Any]:
-    """The table of commands, with a rule that gets fields of a new token from elsewhere."""
+    """Return a command table in which CreateToken takes some fields from `changes`."""
 
     def create(
         state: ClusterState, command: c.Command, body: c.CreateToken
     ) -> tuple[ClusterState, str]:
-        drawn = {name: value(state) for name, value in changes.items()}
-        return row.rule(state, command, c.CreateToken(token=replace(body.token, **drawn)))
+        values = {name: value(state) for name, value in changes.items()}
+        return row.rule(state, command, c.CreateToken(token=replace(body.token, **values)))
 
     row = COMMANDS[c.CreateToken]
     return {**COMMANDS, c.CreateToken: row._replace(rule=create)}
 
 
-def _report_by_anybody() -> dict[type, Any]:
+def _report_from_any_node() -> dict[type, Any]:
     row = COMMANDS[c.ReportVm]
     return {**COMMANDS, c.ReportVm: row._replace(check_proposer=lambda *_: None)}
 
@@ -151,53 +151,55 @@ async def _linearize_reads(self: Pipeline, call: Call) -> None:
 
 _change, _applied = Applier._apply_conf_change, Proposals.mark_applied
 _write, _encode_hard_state = Log.write, view.encode_hard_state
-_in_pieces = codec._encode_incrementally
+_encode_incrementally = codec._encode_incrementally
 _linearize = Pipeline._linearize
 
 NODE_DEFECTS = (
-    NodeDefect("node_acts_before_its_sync", ((Driver, "_saved", _do_not_wait),)),
+    NodeDefect("node_acts_before_its_sync", ((Driver, "_wait_durable", _do_not_wait),)),
     NodeDefect("log_not_synced", ((Log, "write", _write_unsynced),), faults=("power_loss",)),
     NodeDefect(
         "new_files_not_synced",
-        ((durable, "sync_names", lambda directory: None),),
+        ((durable, "sync_directory_entries", lambda directory: None),),
         faults=("power_loss",),
     ),
     NodeDefect(
         "vote_not_written", ((view, "encode_hard_state", _forget_the_vote),), faults=("kill",)
     ),
     NodeDefect(
-        "broken_way_taken_for_a_refusal",
-        ((forwarder, "_fail", _say_refused),),
+        "lost_connection_reported_as_rejection",
+        ((forwarder, "_fail_batch", _report_as_rejected),),
         faults=("isolate", "cut"),
     ),
     NodeDefect(
         "result_of_another_term",
-        ((Proposals, "applied", _answer_by_index),),
+        ((Proposals, "mark_applied", _resolve_by_index_only),),
         faults=("isolate",),
         snapshot_entries=10_000,
     ),
-    NodeDefect("read_without_asking", ((RaftEngine, "read_index", _read_here),)),
+    NodeDefect("read_without_read_index", ((RaftEngine, "read_index", _read_locally),)),
     NodeDefect(
         "read_before_it_is_applied",
-        ((PendingReads, "applied", _read_at_once),),
+        ((PendingReads, "mark_applied", _read_before_apply),),
         faults=("isolate",),
     ),
     NodeDefect(
-        "snapshot_not_installed", ((Driver, "_install", _leave_the_state),), faults=("isolate",)
+        "snapshot_not_installed",
+        ((Driver, "_install_snapshot", _skip_restore),),
+        faults=("isolate",),
     ),
     NodeDefect(
         "snapshot_with_old_members",
-        ((Applier, "_change", _keep_the_members),),
+        ((Applier, "_apply_conf_change", _keep_old_configuration),),
         faults=("member", "kill"),
     ),
     NodeDefect(
         "snapshot_without_tokens",
-        ((codec, "_in_pieces", _snapshot_without("tokens")),),
+        ((codec, "_encode_incrementally", _snapshot_without("tokens")),),
         faults=("kill",),
     ),
     NodeDefect(
         "snapshot_without_results",
-        ((codec, "_in_pieces", _snapshot_without("results")),),
+        ((codec, "_encode_incrementally", _snapshot_without("results")),),
         faults=("kill",),
     ),
     NodeDefect(
@@ -212,15 +214,15 @@ NODE_DEFECTS = (
         "order_of_a_map_in_apply",
         ((rules, "COMMANDS", _create_token(name=lambda state: next(iter(state.nodes)))),),
     ),
-    NodeDefect("report_of_another_node", ((rules, "COMMANDS", _report_by_anybody()),)),
+    NodeDefect("report_of_another_node", ((rules, "COMMANDS", _report_from_any_node()),)),
     NodeDefect(
-        "request_carried_out_twice",
-        ((rules, "recorded", lambda *_: None),),
+        "request_applied_twice",
+        ((rules, "find_outcome", lambda *_: None),),
         faults=("isolate", "kill"),
     ),
     NodeDefect(
-        "results_forgotten_by_the_clock_of_the_day",
-        ((results, "_ages", lambda *_: False),),
+        "results_evicted_by_wall_clock",
+        ((results, "_uses_state_age", lambda *_: False),),
         faults=("clock_jump",),
     ),
     NodeDefect(

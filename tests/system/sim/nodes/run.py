@@ -1,4 +1,4 @@
-"""Runs of the simulation of whole nodes, one for each seed."""
+"""Runs the simulation of complete nodes for a seed."""
 
 from __future__ import annotations
 
@@ -6,10 +6,10 @@ import time
 from random import Random
 
 from tests.system.sim.core_invariants import Violation
-from tests.system.sim.core_run import Outcome, place
+from tests.system.sim.core_run import Outcome, error_location
 from tests.system.sim.nodes.environment import simulated
 from tests.system.sim.nodes.faults import Faults
-from tests.system.sim.nodes.options import Options, drawn
+from tests.system.sim.nodes.options import Options, random_options
 from tests.system.sim.nodes.system import System
 from tests.system.sim.nodes.world import World
 
@@ -17,11 +17,11 @@ EVENTS = 10_000
 
 
 def run(seed: int, events: int = EVENTS, options: Options | None = None) -> Outcome:
-    """The run that follows from ``seed``, which draws the options too unless they are given."""
+    """Run the simulation for ``seed``, which also chooses the options unless they are given."""
     random = Random(seed)
     with simulated(random) as system:
-        # In a call of its own: when it is over, nothing holds the world, and it is collected here.
-        return _outcome(seed, events, options or drawn(random), random, system)
+        # A separate call drops all references to the world, so it is collected inside this context.
+        return _outcome(seed, events, options or random_options(random), random, system)
 
 
 def _outcome(seed: int, events: int, options: Options, random: Random, system: System) -> Outcome:
@@ -36,7 +36,7 @@ def _outcome(seed: int, events: int, options: Options, random: Random, system: S
     except Violation as error:
         violation = str(error)
     except Exception as error:
-        violation = f"{type(error).__name__}: {error} ({place(error)})"
+        violation = f"{type(error).__name__}: {error} ({error_location(error)})"
     seconds = time.process_time() - started
-    mark = world.fingerprint()
-    return Outcome(seed, mark[1], mark[2], seconds, mark, violation)
+    fingerprint = world.fingerprint()
+    return Outcome(seed, fingerprint[1], fingerprint[2], seconds, fingerprint, violation)

@@ -12,22 +12,25 @@ from typing import Any
 from tests.system.sim.nodes.disk import Disk, Inode
 
 
-class Place:
-    """What the store takes for a ``pathlib.Path``."""
+class SimulatedPath:
+    """A replacement for ``pathlib.Path`` on a simulated disk."""
 
     __slots__ = ("disk", "path")
 
     def __init__(self, disk: Disk, path: str = "") -> None:
         self.disk, self.path = disk, path
 
-    def __truediv__(self, name: str) -> Place:
-        return Place(self.disk, f"{self.path}/{name}" if self.path else name)
+    def __truediv__(self, name: str) -> SimulatedPath:
+        return SimulatedPath(self.disk, f"{self.path}/{name}" if self.path else name)
 
-    def __lt__(self, other: Place) -> bool:
+    def __lt__(self, other: SimulatedPath) -> bool:
         return self.path < other.path
 
     def __eq__(self, other: object) -> bool:
-        return isinstance(other, Place) and (self.disk, self.path) == (other.disk, other.path)
+        return isinstance(other, SimulatedPath) and (self.disk, self.path) == (
+            other.disk,
+            other.path,
+        )
 
     def __hash__(self) -> int:
         return hash(self.path)
@@ -44,10 +47,10 @@ class Place:
         return self.name.rpartition(".")[0] or self.name
 
     @property
-    def parent(self) -> Place:
-        return Place(self.disk, self.path.rpartition("/")[0])
+    def parent(self) -> SimulatedPath:
+        return SimulatedPath(self.disk, self.path.rpartition("/")[0])
 
-    def with_name(self, name: str) -> Place:
+    def with_name(self, name: str) -> SimulatedPath:
         return self.parent / name
 
     def exists(self) -> bool:
@@ -59,14 +62,14 @@ class Place:
     def mkdir(self, mode: int = 0, exist_ok: bool = False) -> None:
         self.disk.directories.add(self.path)
 
-    def glob(self, pattern: str) -> Iterator[Place]:
+    def glob(self, pattern: str) -> Iterator[SimulatedPath]:
         inside = f"{self.path}/" if self.path else ""
         for path in list(self.disk.names):
             name = path[len(inside) :]
             if path.startswith(inside) and "/" not in name and fnmatch.fnmatchcase(name, pattern):
-                yield Place(self.disk, path)
+                yield SimulatedPath(self.disk, path)
 
-    def replace(self, target: Place) -> Place:
+    def replace(self, target: SimulatedPath) -> SimulatedPath:
         self.disk.rename(target.path, self.inode(), self.path)
         return target
 
@@ -86,7 +89,7 @@ class Place:
         return BytesIO(self.inode().cached)
 
     def inode(self) -> Inode:
-        """The file of that name. Raises FileNotFoundError."""
+        """Return the file at this path, or raise FileNotFoundError."""
         try:
             return self.disk.names[self.path]
         except KeyError:
@@ -94,18 +97,18 @@ class Place:
 
 
 class _Open:
-    """An open file, or directory where there is no inode."""
+    """An open file, or an open directory if `inode` is None."""
 
-    __slots__ = ("at", "inode", "place")
+    __slots__ = ("at", "inode", "path")
 
-    def __init__(self, place: Place, inode: Inode | None) -> None:
-        self.place, self.inode, self.at = place, inode, 0
+    def __init__(self, path: SimulatedPath, inode: Inode | None) -> None:
+        self.path, self.inode, self.at = path, inode, 0
 
 
 class System:
-    """``os`` and ``fcntl`` for the store, over any number of disks.
+    """Replaces ``os`` and ``fcntl`` for the store, on any number of disks.
 
-    :param random: gives so many random bytes.
+    :param random: returns the given number of random bytes.
     """
 
     def __init__(self, random: Callable[[int], bytes]) -> None:
@@ -124,28 +127,28 @@ class System:
     LOCK_EX, LOCK_NB = 2, 4
 
     def forget(self, disk: Disk) -> None:
-        """The process that used a disk has ended."""
-        for fd in [fd for fd, opened in self._open.items() if opened.place.disk is disk]:
+        """Close the files of the ended process that used this disk."""
+        for fd in [fd for fd, opened in self._open.items() if opened.path.disk is disk]:
             self.close(fd)
 
     def getpid(self) -> int:
         return 1
 
-    def open(self, place: Place, flags: int, mode: int = 0) -> int:
+    def open(self, path: SimulatedPath, flags: int, mode: int = 0) -> int:
         inode: Inode | None = None
         if not flags & os.O_DIRECTORY:
-            if place.path not in place.disk.names and flags & os.O_CREAT:
-                place.disk.rename(place.path, Inode())
-            inode = place.inode()
+            if path.path not in path.disk.names and flags & os.O_CREAT:
+                path.disk.rename(path.path, Inode())
+            inode = path.inode()
             if flags & os.O_TRUNC and inode.cached:
-                place.disk.truncate(inode, 0)
+                path.disk.truncate(inode, 0)
         self._next += 1
-        self._open[self._next] = _Open(place, inode)
+        self._open[self._next] = _Open(path, inode)
         return self._next
 
     def close(self, fd: int) -> None:
         self._open.pop(fd, None)
-        for inode in [inode for inode, holder in self._locks.items() if holder == fd]:
+        for inode in [inode for inode, owner in self._locks.items() if owner == fd]:
             del self._locks[inode]
 
     def flock(self, fd: int, operation: int) -> None:
@@ -155,7 +158,7 @@ class System:
 
     def write(self, fd: int, data: bytes | memoryview) -> int:
         opened, inode = self._file(fd)
-        written = opened.place.disk.write(inode, opened.at, bytes(data))
+        written = opened.path.disk.write(inode, opened.at, bytes(data))
         opened.at += written
         return written
 
@@ -176,18 +179,18 @@ class System:
 
     def ftruncate(self, fd: int, size: int) -> None:
         opened, inode = self._file(fd)
-        opened.place.disk.truncate(inode, size)
+        opened.path.disk.truncate(inode, size)
 
     def fdatasync(self, fd: int) -> None:
         opened, inode = self._file(fd)
-        opened.place.disk.sync(inode)
+        opened.path.disk.sync(inode)
 
     def fsync(self, fd: int) -> None:
         opened = self._open[fd]
         if opened.inode is None:
-            opened.place.disk.sync_names(opened.place.path)
+            opened.path.disk.sync_names(opened.path.path)
         else:
-            opened.place.disk.sync(opened.inode)
+            opened.path.disk.sync(opened.inode)
 
     def posix_fadvise(self, fd: int, offset: int, length: int, advice: int) -> None:
         self._file(fd)[1].drop_cache()

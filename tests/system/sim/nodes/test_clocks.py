@@ -1,4 +1,4 @@
-"""One host's clock is hours off, and nobody's request is refused for that."""
+"""No request is rejected because one host's clock is hours off."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ EVENTS = 6_000
 @pytest.mark.parametrize("voters", [2, 3, 5])
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.slow
-def test_one_wrong_clock_has_no_request_refused(voters: int, seed: int) -> None:
+def test_one_wrong_clock_causes_no_rejected_requests(voters: int, seed: int) -> None:
     options = Options(
         voters=voters,
-        by_table=True,
-        callers_times=True,
+        membership_by_commands=True,
+        accurate_client_clocks=True,
         fault_interval=300 * MILLISECOND,
         faults={"wrong_clock": 2.0, "transfer": 2.0, "kill": 0.5, "isolate": 0.5, "heal": 2.0},
     )

@@ -1,4 +1,4 @@
-"""A thread that works on the disk, without a thread: its calls take simulated time."""
+"""A simulated disk thread, whose calls take simulated time."""
 
 from __future__ import annotations
 
@@ -14,15 +14,15 @@ from tests.system.sim.nodes.disk import Disk, Interrupted
 
 T = TypeVar("T")
 
-# A save takes about so many system calls, a snapshot more.
+# The approximate number of system calls in a save. A snapshot makes more.
 CALLS_MAX = 12
 
 
 class DiskWorker:
-    """`Worker` of one process. A call takes effect at the end of its time; sometimes its caller
-    hears of that a while later.
+    """The `Worker` of one process. A call takes effect when its time has elapsed, and its caller is
+    sometimes notified later.
 
-    :param slowness: how many times as long as usual calls take now.
+    :param slowness: returns the current average duration of a call, in µs.
     """
 
     def __init__(
@@ -44,7 +44,7 @@ class DiskWorker:
         """See `Worker`."""
 
     def interrupt(self) -> None:
-        """The process ends: the call under way has come to some point, those after it nowhere."""
+        """Interrupt the running call at a random system call, and drop the queued calls."""
         if not self._calls:
             return
         self._disk.calls_left = self._random.randrange(CALLS_MAX)
@@ -63,7 +63,7 @@ class DiskWorker:
         if self._loop.ended or not self._calls:
             return
         if self._loop.paused:
-            self._loop.take(self._end)
+            self._loop.submit(self._end)
             return
         call, future = self._calls[0]
         result: Any = None
@@ -77,9 +77,9 @@ class DiskWorker:
         if self._calls:
             self._begin()
         if self._random.random() < 0.05:
-            self._clock.after(self._time(), self._loop.take, _settle, future, result, error)
+            self._clock.after(self._time(), self._loop.submit, _settle, future, result, error)
         else:
-            self._loop.take(_settle, future, result, error)
+            self._loop.submit(_settle, future, result, error)
 
 
 def _settle(future: asyncio.Future[Any], result: object, error: Exception | None) -> None:
