@@ -58,9 +58,16 @@ def run(
     new_root = tempfile.TemporaryDirectory(dir=parent, prefix="blixard-hosts-")
     # Hosts keep real files, so their directory syncs must bypass the simulated disks.
     with new_root as root, simulated(random), patch.object(sync, "os", os):
-        world = new_world(Path(root), random)
-        with _simulated_time(world):
-            return _outcome(seed, seconds, world, new_events)
+        # No reference to the world may outlive this call. Its unfinished tasks must be collected
+        # inside `simulated`, or their cleanup errors would be reported in an unrelated test.
+        return _run_world(seed, seconds, new_world(Path(root), random), new_events)
+
+
+def _run_world(
+    seed: int, seconds: float, world: World, new_events: type[EventGenerator]
+) -> Outcome:
+    with _simulated_time(world):
+        return _outcome(seed, seconds, world, new_events)
 
 
 def _outcome(seed: int, seconds: float, world: World, new_events: type[EventGenerator]) -> Outcome:
