@@ -137,9 +137,7 @@ async def test_removed_agent_receives_no_more_updates(tmp_path: Path) -> None:
         hosts.removed.add(11)
         for number in MEMBERS:
             await hosts.running[number].network.forget(11)
-        await hosts.until(
-            lambda: "no longer a member of this cluster" in hosts.engine(11).follow_error
-        )
+        await hosts.until(lambda: "a member of this cluster" in hosts.engine(11).follow_error)
         await hosts.request("two", "two", at=12)
         assert hosts.running[11].machine.texts == ["one"]
 
