@@ -1,4 +1,4 @@
-"""A running node with an image."""
+"""Fixtures for an in-process node, with and without an image."""
 
 from __future__ import annotations
 

@@ -9,12 +9,12 @@ from blixard.schema.methods import BY_KEY, METHODS
 from blixard.services.registry import RPCS, index
 
 
-def test_a_missing_declaration_is_rejected() -> None:
+def test_missing_declaration_is_rejected() -> None:
     with pytest.raises(ValueError, match=r"^MigrateVmRequest: "):
         index(rpc for rpc in RPCS.values() if rpc.request is not r.MigrateVmRequest)
 
 
-def test_a_duplicate_declaration_is_rejected() -> None:
+def test_duplicate_declaration_is_rejected() -> None:
     with pytest.raises(ValueError, match=r"^StartVmRequest: "):
         index((*RPCS.values(), RPCS[r.StartVmRequest]))
 

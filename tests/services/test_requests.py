@@ -1,4 +1,4 @@
-"""Request ids, permissions, and what dry runs promise."""
+"""Request IDs, role permissions and dry runs, across all methods."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.cluster import Role
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.foreign import ForeignDomain
 from blixard.model.governing import Amounts
 from blixard.model.image import ImageRules
@@ -256,14 +256,14 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
 
 @pytest.fixture
 async def node(node: InProcessNode) -> AsyncIterator[InProcessNode]:
-    """The node beside a web server."""
+    """The node, with a web server to fetch from."""
     async with web_server(file(BODY)) as server:
         node.remote_url = server.url()
         yield node
 
 
 async def prepare(node: InProcessNode) -> None:
-    """What the requests above are about."""
+    """Create the resources that REQUESTS refer to."""
     await node.join(2)
     await node.join(3, MemberRole.VOTER)
     (node.import_dir / "a.raw").write_bytes(b"shared" * 300)
@@ -303,56 +303,60 @@ async def prepare(node: InProcessNode) -> None:
     await node.propose(c.CordonNode(node="n5"))
 
 
-async def of_a_dead_host(node: InProcessNode) -> str:
-    """The VM `lost`, which has a copy on n4, and the id of an old disk; both made once."""
+async def prepare_failover(node: InProcessNode) -> str:
+    """Create, once, the VM `lost` with a replica on n4 and an old disk; return the disk's ID."""
     if not node.state.old_disks:
-        copy = StandbyRecord(node="n4", checkpoint="one", taken_at_ms=1)
-        like = replace(node.vm("plain"), node="n5", report=VmReport(), standbys=(copy,))
+        replica = StandbyRecord(node="n4", checkpoint="one", taken_at_ms=1)
+        template = replace(node.vm("plain"), node="n5", report=VmReport(), standbys=(replica,))
         for body in (
             c.UncordonNode(node="n4"),
             c.UncordonNode(node="n5"),
-            *(c.CreateVm(vm=_another(like, name)) for name in ("lost", "found")),
+            *(c.CreateVm(vm=_renamed_copy(template, name)) for name in ("lost", "found")),
             c.CordonNode(node="n5"),
             c.NoteSilence(node="n5", silent=True),
             c.RecoverVm(uuid="found", expect_revision=1, node="n4", host_is_off=True),
         ):
             await node.propose(body)
-    return next(one.id for one in node.state.old_disks.values() if one.name == "found")
+    return next(
+        old_disk.id for old_disk in node.state.old_disks.values() if old_disk.name == "found"
+    )
 
 
-def _another(like: VmRecord, name: str) -> VmRecord:
-    spec = replace(like.spec, name=name, nics=())
-    return replace(like, name=name, uuid=name, spec=spec, revision=1, home=UNSET, moving=UNSET)
+def _renamed_copy(template: VmRecord, name: str) -> VmRecord:
+    spec = replace(template.spec, name=name, nics=())
+    return replace(template, name=name, uuid=name, spec=spec, revision=1, home=UNSET, moving=UNSET)
 
 
-async def perform(node: InProcessNode, key: str, request: Any, **more: Any) -> Any:
-    """The reply, or the last item of the stream."""
+async def perform(node: InProcessNode, key: str, request: Any, **overrides: Any) -> Any:
+    """Call a method, and return its reply or the last item of its stream."""
     method = BY_KEY[key]
     if isinstance(request, r.ShareVmImageRequest):
         request = replace(request, path=request.path.replace("{import}", str(node.import_dir)))
     if isinstance(request, r.FetchVmImageRequest):
         request = replace(request, url=request.url.replace("{far}", node.remote_url))
     if getattr(request, "name", "") == "lost" or getattr(request, "id", "") == "{old}":
-        old = await of_a_dead_host(node)
+        old = await prepare_failover(node)
         request = replace(request, id=old) if getattr(request, "id", "") == "{old}" else request
     if method.kind in {Kind.SERVER_STREAM, Kind.BIDIRECTIONAL}:
-        return [item async for item in node.stream(key, request, **more)][-1]
+        return [item async for item in node.stream(key, request, **overrides)][-1]
     if method.kind is Kind.UPLOAD:
         archived = method.name == "ImportVm"
-        more["body"] = iter_chunks(valid_archive(MANIFEST, BODY) if archived else BODY)
-    return await node.call(key, request, **more)
+        overrides["body"] = iter_chunks(valid_archive(MANIFEST, BODY) if archived else BODY)
+    return await node.call(key, request, **overrides)
 
 
 def test_every_method_has_a_handler_and_every_replicated_one_a_case() -> None:
     assert set(build_handlers(lambda: "", None)) == set(BY_KEY)  # type: ignore[arg-type]
     replicated = {method.key for method in METHODS if method.effect is Effect.REPLICATED}
-    # That one wants an enrolment token: see tests/daemon/joining/test_join.py.
+    # JoinCluster needs an enrolment token: see tests/daemon/joining/test_join.py.
     assert replicated == set(REQUESTS) | {"ClusterService/JoinCluster"}
 
 
 @pytest.mark.parametrize("key", REQUESTS)
 @pytest.mark.slow
-async def test_a_repeated_id_is_answered_alike_and_done_once(node: InProcessNode, key: str) -> None:
+async def test_repeated_request_id_gets_the_same_reply_and_is_applied_once(
+    node: InProcessNode, key: str
+) -> None:
     await prepare(node)
     if "Backup" in key or "Restore" in key:
         await create_known_backup(node, "plain")
@@ -364,9 +368,13 @@ async def test_a_repeated_id_is_answered_alike_and_done_once(node: InProcessNode
     for name in ("changed", "before", "after", "actions", "reboot_required", "needs_content"):
         assert getattr(again, name, None) == getattr(first, name, None)
     for name in ("vm", "image", "token", "backup", "deleted"):
-        one, two = getattr(first, name, None), getattr(again, name, None)
-        if one is not None and two is not None and not isinstance(one, Vm):
-            assert two == one
+        first_value, repeated_value = getattr(first, name, None), getattr(again, name, None)
+        if (
+            first_value is not None
+            and repeated_value is not None
+            and not isinstance(first_value, Vm)
+        ):
+            assert repeated_value == first_value
     assert len(node.state.results) == count
     with pytest.raises(BlixardError) as caught:
         await perform(node, key, other, request_id=request_id)
@@ -376,7 +384,7 @@ async def test_a_repeated_id_is_answered_alike_and_done_once(node: InProcessNode
     assert caught.value.code in {Code.INVALID_ARGUMENT, Code.PERMISSION_DENIED}
 
 
-async def test_a_dry_run_is_refused_under_an_id_that_was_used(node: InProcessNode) -> None:
+async def test_dry_run_is_refused_under_an_id_that_was_used(node: InProcessNode) -> None:
     request_id = node.new_id()
     await node.apply("a", image="tiny", request_id=request_id)
     with pytest.raises(BlixardError) as caught:
@@ -384,12 +392,12 @@ async def test_a_dry_run_is_refused_under_an_id_that_was_used(node: InProcessNod
     assert caught.value.field == "request_id"
 
 
-async def test_a_dry_run_changes_nothing_and_uses_up_no_id(node: InProcessNode) -> None:
+async def test_dry_run_changes_nothing_and_does_not_consume_its_id(node: InProcessNode) -> None:
     before, request_id = node.digest(), node.new_id()
     dry = await node.apply("a", image="tiny", request_id=request_id, dry_run=True)
     assert (node.digest(), dry.vm) == (before, None)
-    wet = await node.apply("a", image="tiny")
-    assert (wet.changed, wet.before, wet.after, wet.actions) == (
+    applied = await node.apply("a", image="tiny")
+    assert (applied.changed, applied.before, applied.after, applied.actions) == (
         dry.changed,
         dry.before,
         dry.after,
@@ -397,7 +405,7 @@ async def test_a_dry_run_changes_nothing_and_uses_up_no_id(node: InProcessNode) 
     )
 
 
-async def test_a_call_that_arrives_twice_at_once_is_done_once(node: InProcessNode) -> None:
+async def test_concurrent_calls_with_one_id_are_applied_once(node: InProcessNode) -> None:
     request, request_id = r.CreateVmRequest(spec=VmSpec(name="a", image="tiny")), node.new_id()
     replies = await asyncio.gather(
         *(node.call("VmService/CreateVm", request, request_id=request_id) for _ in range(10))
@@ -405,7 +413,7 @@ async def test_a_call_that_arrives_twice_at_once_is_done_once(node: InProcessNod
     assert len({reply.vm.uuid for reply in replies}) == 1
 
 
-async def test_a_repeated_refusal_stays_one(node: InProcessNode) -> None:
+async def test_repeated_request_gets_the_stored_refusal(node: InProcessNode) -> None:
     await node.apply(image="tiny")
     delete, request_id = r.DeleteVmImageRequest(name="tiny", version="1"), node.new_id()
     for _ in range(2):
@@ -417,15 +425,15 @@ async def test_a_repeated_refusal_stays_one(node: InProcessNode) -> None:
 
 
 @pytest.mark.parametrize(
-    ("issued_ago_ms", "good"),
+    ("issued_ago_ms", "is_accepted"),
     [(3_599_000, True), (3_601_000, False), (1 - FUTURE_SLACK_MS, True), (-400_000, False)],
 )
 async def test_ids_outside_the_window_are_refused(
-    node: InProcessNode, issued_ago_ms: int, good: bool
+    node: InProcessNode, issued_ago_ms: int, is_accepted: bool
 ) -> None:
     request = r.CreateVmRequest(spec=VmSpec(name="a", image="tiny"))
     request_id = node.new_id(issued_ago_ms)
-    if good:
+    if is_accepted:
         await node.call("VmService/CreateVm", request, request_id=request_id)
         return
     with pytest.raises(BlixardError) as caught:
@@ -434,7 +442,7 @@ async def test_ids_outside_the_window_are_refused(
     assert node.state.vm("a") is None
 
 
-async def test_an_id_is_never_carried_out_again_once_its_result_is_forgotten(
+async def test_request_is_not_applied_again_after_its_result_is_evicted(
     node: InProcessNode,
 ) -> None:
     request_id = node.new_id()
@@ -449,7 +457,7 @@ async def test_an_id_is_never_carried_out_again_once_its_result_is_forgotten(
         await node.apply("a", image="tiny", request_id=request_id)
 
 
-async def test_a_clock_that_was_ahead_has_no_request_refused_once_it_is_right(
+async def test_requests_are_accepted_after_a_fast_clock_is_corrected(
     node: InProcessNode,
 ) -> None:
     before = node.new_id()
@@ -460,39 +468,41 @@ async def test_a_clock_that_was_ahead_has_no_request_refused_once_it_is_right(
     await node.apply("c", image="tiny", request_id=node.new_id())
     assert node.state.vm("c") is not None
     first = await node.apply("a", image="tiny", request_id=before)
-    assert first.changed, "its result was not forgotten"
-    # Whoever draws none is served, also where another node drew it.
+    assert first.changed, "the stored result is returned"
+    # A call without an ID gets a generated one, which a node with a slower clock accepts too.
     await node.apply("e", image="tiny", request_id="")
-    drawn = next(iter(reversed(list(node.state.result_order))))
+    generated_id = next(iter(reversed(list(node.state.result_order))))
     node.clock_offset_ms = -60_000
-    assert (await node.apply("e", image="tiny", request_id=drawn)).changed
+    assert (await node.apply("e", image="tiny", request_id=generated_id)).changed
 
 
 @pytest.mark.parametrize("key", BY_KEY)
-async def test_roles_over_the_method_table(empty: InProcessNode, key: str) -> None:
-    """Judged first, so a caller without the right learns nothing from validation."""
+async def test_each_method_is_authorized_by_role_before_validation(
+    empty: InProcessNode, key: str
+) -> None:
+    """A caller without the permission must learn nothing from validation errors."""
     for role in Role:
-        await is_judged_first(empty, key, role)
+        await check_authorization(empty, key, role)
 
 
-async def is_judged_first(empty: InProcessNode, key: str, role: Role) -> None:
+async def check_authorization(empty: InProcessNode, key: str, role: Role) -> None:
     method = BY_KEY[key]
-    may = has_permission(role, Permission(method.permission))
+    is_allowed = has_permission(role, Permission(method.permission))
     request = method.request()
     try:
         if method.kind in {Kind.SERVER_STREAM, Kind.BIDIRECTIONAL}:
             async for _ in empty.stream(key, request, role=role):
-                break  # some have no end
+                break  # some streams never end
         else:
             await empty.call(key, request, role=role, body=iter_chunks(b""))
     except BlixardError as error:
-        assert (error.code is not Code.PERMISSION_DENIED) == may, role
-        assert may or role.value in error.message
+        assert (error.code is not Code.PERMISSION_DENIED) == is_allowed, role
+        assert is_allowed or role.value in error.message
     else:
-        assert may, role
+        assert is_allowed, role
 
 
-async def test_before_it_is_ready_a_node_says_why(empty: InProcessNode) -> None:
+async def test_node_that_is_not_ready_gives_the_reason(empty: InProcessNode) -> None:
     empty.node.reason = "recovering the state"
     for method in METHODS:
         if (
@@ -502,20 +512,28 @@ async def test_before_it_is_ready_a_node_says_why(empty: InProcessNode) -> None:
             with pytest.raises(BlixardError, match="recovering") as caught:
                 await perform(empty, method.key, method.request())
             assert (caught.value.code, caught.value.retry_after) == (Code.UNAVAILABLE, 1.0), method
+            assert caught.value.reason == Reason.NOT_READY, method
     health = await empty.call("ClusterService/HealthCheck", r.HealthCheckRequest())
     assert (health.healthy, health.message) == (False, "recovering the state")
 
 
-async def test_a_read_fails_where_the_log_no_longer_serves(node: InProcessNode) -> None:
+async def test_failover_from_an_unreachable_host_requires_fencing(node: InProcessNode) -> None:
+    await prepare(node)
+    with pytest.raises(BlixardError) as caught:
+        await perform(node, "VmService/RecoverVm", r.RecoverVmRequest(name="lost"))
+    assert (caught.value.field, caught.value.reason) == ("host_is_off", Reason.FENCING_REQUIRED)
+
+
+async def test_read_fails_after_consensus_has_stopped(node: InProcessNode) -> None:
     await node.node.consensus.stop()
     with pytest.raises(BlixardError) as caught:
         await node.call("VmService/ListVms", r.ListVmsRequest())
     assert caught.value.code is Code.UNAVAILABLE
 
 
-async def test_tokens(empty: InProcessNode) -> None:
-    made = await empty.call("TokenService/CreateToken", replace(TOKEN, ttl_seconds=60))
-    assert made.token.expires_at_ms - made.token.created_at_ms == 60_000
+async def test_tokens_are_created_listed_and_revoked(empty: InProcessNode) -> None:
+    created = await empty.call("TokenService/CreateToken", replace(TOKEN, ttl_seconds=60))
+    assert created.token.expires_at_ms - created.token.created_at_ms == 60_000
     with pytest.raises(BlixardError) as caught:
         await empty.call("TokenService/CreateToken", TOKEN)
     assert caught.value.code is Code.ALREADY_EXISTS
@@ -529,7 +547,7 @@ async def test_tokens(empty: InProcessNode) -> None:
     assert caught.value.code is Code.NOT_FOUND
 
 
-async def test_the_cluster_counts_what_it_has(node: InProcessNode) -> None:
+async def test_cluster_status_counts_vms_and_images(node: InProcessNode) -> None:
     await node.call(
         "VmService/CreateVm",
         r.CreateVmRequest(spec=VmSpec(name="a", image="tiny"), power=Power.RUNNING),

@@ -1,4 +1,4 @@
-"""Which of two nodes carries a call out, whichever is asked, and what happens when one dies."""
+"""Routing of calls between two nodes, including the failure of the node that handles a call."""
 
 from __future__ import annotations
 
@@ -25,23 +25,23 @@ from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.tasks import start_task
 from tests.support.transport.scripted_dispatcher import ScriptedDispatcher
 
-PATIENCE = 60.0
+TIMEOUT_SECONDS = 60.0
 
 
 @pytest.fixture
 async def both(node: InProcessNode, tmp_path: Path) -> AsyncIterator[Pair]:
-    async with pair(node, tmp_path / "n2") as made:
-        yield made
+    async with pair(node, tmp_path / "n2") as nodes:
+        yield nodes
 
 
-def create(both: Pair, name: str = "web", **more: object) -> Call:
+def create(both: Pair, name: str = "web", **overrides: object) -> Call:
     spec = VmSpec(name=name, image="tiny:1")
     request = r.CreateVmRequest(spec=spec, power=Power.STOPPED)
-    return both.first._call("VmService/CreateVm", request, **more)
+    return both.first._call("VmService/CreateVm", request, **overrides)
 
 
-class Dying(ScriptedDispatcher):
-    """Carries a call out, and dies before it answers."""
+class DyingDispatcher(ScriptedDispatcher):
+    """Handles a call, but never replies."""
 
     def __init__(self, router: Router) -> None:
         super().__init__()
@@ -56,15 +56,15 @@ class Dying(ScriptedDispatcher):
         raise AssertionError("the event was never set")
 
 
-async def test_the_leader_decides_for_whoever_is_asked(both: Pair) -> None:
+async def test_leader_places_a_vm_whichever_node_receives_the_call(both: Pair) -> None:
     reply = await both.routers[2].unary(create(both))
     assert isinstance(reply, r.VmReply)
     assert reply.vm is not None
-    assert reply.vm.node == "n1", "n2 has no copy of the image"
+    assert reply.vm.node == "n1", "n2 has no replica of the image"
     image = both.first.state.images["tiny:1"]
     await both.propose("n2", c.PutImage(image=changed(image, holders=("n2",))))
-    for asked in (1, 2):  # n2 is the emptier one, and then as full as n1
-        reply = await both.routers[asked].unary(create(both, f"web{asked}"))
+    for number in (1, 2):  # n2 is emptier at first, and then as full as n1
+        reply = await both.routers[number].unary(create(both, f"web{number}"))
         assert isinstance(reply, r.VmReply)
         assert reply.vm is not None
         assert reply.vm.node == "n2", "each has the image now"
@@ -93,43 +93,43 @@ async def test_the_leader_decides_for_whoever_is_asked(both: Pair) -> None:
         ),
     ],
 )
-async def test_a_leader_of_an_older_version_is_not_asked_what_it_does_not_know(
+async def test_leader_of_an_older_version_is_not_sent_unknown_methods_or_fields(
     both: Pair, key: str, request_: Value, field: str
 ) -> None:
-    """It would answer that there is no such method, or leave the field out without a word."""
+    """An older leader would reject the method, or silently ignore the field."""
     both.nodes[1].wire.serve(older := ScriptedDispatcher())
     machine = both.first.pipeline._node_ctx.state_machine
     machine.state = changed(machine.state, level=8)
-    with pytest.raises(BlixardError, match="install this version on each of them") as caught:
+    with pytest.raises(BlixardError, match="install this version on each node") as caught:
         await both.routers[2].unary(both.first._call(key, request_))
     assert (caught.value.field, older.calls) == (field, [])
 
 
-async def test_a_volume_is_on_the_node_that_was_asked(both: Pair) -> None:
-    for asked in (1, 2):
-        request = r.CreateVolumeRequest(name=f"data{asked}", size_mib=1)
+async def test_volume_is_created_on_the_node_that_received_the_call(both: Pair) -> None:
+    for number in (1, 2):
+        request = r.CreateVolumeRequest(name=f"data{number}", size_mib=1)
         call = both.first._call("VolumeService/CreateVolume", request)
-        reply = await both.routers[asked].unary(call)
+        reply = await both.routers[number].unary(call)
         assert isinstance(reply, r.VolumeReply)
         assert reply.volume is not None
-        assert reply.volume.node == f"n{asked}"
+        assert reply.volume.node == f"n{number}"
 
 
-async def test_a_call_waits_for_a_leader(both: Pair) -> None:
+async def test_call_waits_for_a_leader(both: Pair) -> None:
     both.elect(0)
     task = start_task(both.routers[2].unary(create(both)))
     await asyncio.sleep(0.05)
     assert not task.done()
     both.elect(1)
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         await task
     assert both.first.state.vm("web") is not None
 
 
-async def test_a_leader_that_dies_after_the_deed_does_it_once(both: Pair) -> None:
-    leader = Dying(both.routers[1])
+async def test_call_is_applied_once_if_the_leader_dies_before_replying(both: Pair) -> None:
+    leader = DyingDispatcher(both.routers[1])
     both.nodes[1].wire.serve(leader)
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         task = start_task(both.routers[2].unary(create(both)))
         await leader.done.wait()
         created = both.first.vm("web")
@@ -140,15 +140,15 @@ async def test_a_leader_that_dies_after_the_deed_does_it_once(both: Pair) -> Non
     assert reply.vm is not None
     assert reply.vm.uuid == created.uuid
     assert len(leader.calls) == 1
-    assert leader.calls[0].request_id, "n2 drew it, so that the repeat is the same request"
+    assert leader.calls[0].request_id, "n2 generated an ID, so that the retry is the same request"
 
 
-async def test_what_no_request_id_guards_is_not_tried_at_the_next_leader(both: Pair) -> None:
-    leader = Dying(both.routers[1])
+async def test_call_without_a_request_id_is_not_retried_at_the_next_leader(both: Pair) -> None:
+    leader = DyingDispatcher(both.routers[1])
     both.nodes[1].wire.serve(leader)
     call = create(both)
     call = changed(call, method=replace(call.method, effect=Effect.LOCAL))
-    async with asyncio.timeout(PATIENCE):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         task = start_task(both.routers[2].unary(call))
         await leader.done.wait()
         both.elect(2)
@@ -159,16 +159,16 @@ async def test_what_no_request_id_guards_is_not_tried_at_the_next_leader(both: P
     assert len(leader.calls) == 1
 
 
-async def test_a_call_is_never_sent_on(both: Pair) -> None:
-    both.seats[1].elect(2)  # while n2 takes n1 for the leader
+async def test_forwarded_call_is_not_forwarded_again(both: Pair) -> None:
+    both.memberships[1].elect(2)  # n2 still considers n1 the leader
     call = create(both)
     deadline = asyncio.get_running_loop().time() + 1.0
     with pytest.raises(BlixardError) as caught:
         await both.routers[2].unary(changed(call, deadline=deadline))
-    # The first where n1 had just said that it does not lead, the second where it was being asked.
+    # UNAVAILABLE if the deadline passes between two attempts, DEADLINE_EXCEEDED during one.
     assert caught.value.code in {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED}
     assert both.first.state.vm("web") is None
-    both.seats[1].elect(1)
+    both.memberships[1].elect(1)
     await both.routers[2].unary(call)
 
 
@@ -187,10 +187,10 @@ async def test_calls_about_a_guest_go_to_its_node(both: Pair) -> None:
     assert caught.value.code is Code.UNAVAILABLE
 
 
-async def test_what_acts_on_a_guest_is_sent_once(both: Pair) -> None:
+async def test_guest_command_is_not_retried(both: Pair) -> None:
     await both.first.apply("web", image="tiny:1", state=DesiredState.STARTED)
     await both.first.wait("web", WaitCondition.RUNNING)
-    there, started = ScriptedDispatcher(), asyncio.Event()
+    remote, started = ScriptedDispatcher(), asyncio.Event()
 
     async def stuck(call: Call) -> AsyncIterator[Value]:
         started.set()
@@ -198,29 +198,29 @@ async def test_what_acts_on_a_guest_is_sent_once(both: Pair) -> None:
         yield r.ExecInVmReply()
 
     call = both.first._call("VmService/ExecInVm", r.ExecInVmRequest(name="web", command=("true",)))
-    there.on_stream(call.method, stuck)
-    both.nodes[1].wire.serve(there)
-    async with asyncio.timeout(PATIENCE):
+    remote.on_stream(call.method, stuck)
+    both.nodes[1].wire.serve(remote)
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         task = start_task(anext(both.routers[2].stream(call)))
         await started.wait()
         await both.nodes[1].wire.close(0.0)
         with pytest.raises(BlixardError) as caught:
             await task
     assert caught.value.code is Code.UNAVAILABLE
-    assert len(there.calls) == 1
-    assert (there.calls[0].entry_node, there.calls[0].principal) == ("n2", call.principal)
+    assert len(remote.calls) == 1
+    assert (remote.calls[0].entry_node, remote.calls[0].principal) == ("n2", call.principal)
 
 
-async def test_who_may_not_is_refused_where_they_ask(both: Pair) -> None:
-    there = ScriptedDispatcher()
-    both.nodes[1].wire.serve(there)
+async def test_unauthorized_call_is_refused_before_it_is_forwarded(both: Pair) -> None:
+    remote = ScriptedDispatcher()
+    both.nodes[1].wire.serve(remote)
     with pytest.raises(BlixardError, match="lacks the permission") as caught:
         await both.routers[2].unary(create(both, role=Role.VIEWER))
     assert caught.value.code is Code.PERMISSION_DENIED
-    assert there.calls == []
+    assert remote.calls == []
 
 
-async def test_an_image_is_read_where_it_is(both: Pair) -> None:
+async def test_image_export_is_forwarded_to_a_node_with_the_image(both: Pair) -> None:
     call = both.first._call(
         "VmImageService/ExportVmImage", r.ExportVmImageRequest(name="tiny", version="1")
     )

@@ -1,4 +1,4 @@
-"""Whatever is under way by a token ends with it."""
+"""A streaming call ends when its token is no longer valid for it."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from blixard.services.base.call import Call
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.tasks import start_task
 
-PATIENCE = 60.0
+TIMEOUT_SECONDS = 60.0
 
 
-async def by_token(
+async def token_principal(
     node: InProcessNode, *, seconds: float = 0, tenants: tuple[str, ...] | UnsetType = UNSET
 ) -> Principal:
-    """Whoever calls with a new token."""
+    """Create a token, and return its principal."""
     text, stored = tokens.mint(lambda count: bytes(range(count)))
     now_ms = node.pipeline.node_ctx.now_ms()
     record = TokenRecord(
@@ -44,7 +44,7 @@ async def by_token(
 
 
 @asynccontextmanager
-async def following(node: InProcessNode) -> AsyncIterator[None]:
+async def watching_revocations(node: InProcessNode) -> AsyncIterator[None]:
     task = start_task(node.pipeline.sessions.watch_revocations(node.node.consensus.watch))
     try:
         yield
@@ -53,41 +53,45 @@ async def following(node: InProcessNode) -> AsyncIterator[None]:
         await asyncio.wait({task})
 
 
-async def read_on(node: InProcessNode, who: Principal) -> BlixardError:
-    """Read a console that says nothing until the call is ended."""
+async def follow_console(node: InProcessNode, principal: Principal) -> BlixardError:
+    """Follow a silent console, and return the error that ends the call."""
     await node.apply(image="tiny")
     request = r.ReadVmConsoleRequest(name="web1", follow=True)
     call = node._call("VmService/ReadVmConsole", request)
-    call = Call(method=call.method, request=request, principal=who, transport="test")
+    call = Call(method=call.method, request=request, principal=principal, transport="test")
     with pytest.raises(BlixardError) as caught:
-        async with asyncio.timeout(PATIENCE), aclosing(node.pipeline.stream(call)) as items:
+        async with asyncio.timeout(TIMEOUT_SECONDS), aclosing(node.pipeline.stream(call)) as items:
             async for _ in items:
                 pass
     return caught.value
 
 
-async def test_it_is_revoked(node: InProcessNode) -> None:
-    async with following(node):
-        who = await by_token(node)
-        reading = start_task(read_on(node, who))
+async def test_session_ends_when_its_token_is_revoked(node: InProcessNode) -> None:
+    async with watching_revocations(node):
+        principal = await token_principal(node)
+        reading = start_task(follow_console(node, principal))
         done, _ = await asyncio.wait({reading}, timeout=0.3)
         assert not done
-        await node.propose(c.RevokeToken(id=who.token))
+        await node.propose(c.RevokeToken(id=principal.token))
         error = await reading
         assert (error.code, error.message) == (Code.UNAUTHENTICATED, "token ci has been revoked")
-        assert (await read_on(node, who)).code is Code.UNAUTHENTICATED, "also what comes later"
+        assert (await follow_console(node, principal)).code is Code.UNAUTHENTICATED, (
+            "later calls fail too"
+        )
 
 
-async def test_it_expires(node: InProcessNode) -> None:
-    error = await read_on(node, await by_token(node, seconds=1.0))
+async def test_session_ends_when_its_token_expires(node: InProcessNode) -> None:
+    error = await follow_console(node, await token_principal(node, seconds=1.0))
     assert (error.code, error.message) == (Code.UNAUTHENTICATED, "token ci has expired")
 
 
-async def test_its_vm_moves_to_another_tenant(node: InProcessNode) -> None:
-    """Whoever looks at a console then looks at somebody else's guest."""
-    async with following(node):
-        who = await by_token(node, tenants=("default",))
-        reading = start_task(read_on(node, who))
+async def test_session_ends_when_its_vm_is_transferred_to_another_tenant(
+    node: InProcessNode,
+) -> None:
+    """The caller would otherwise see the console of another tenant's guest."""
+    async with watching_revocations(node):
+        principal = await token_principal(node, tenants=("default",))
+        reading = start_task(follow_console(node, principal))
         done, _ = await asyncio.wait({reading}, timeout=0.3)
         assert not done
         await node.apply(description="still ours")

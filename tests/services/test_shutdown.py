@@ -1,4 +1,4 @@
-"""Calls that wait end with the node; others are let finish."""
+"""Node shutdown ends calls that wait, and lets other calls finish."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ async def follow(node: InProcessNode) -> None:
         pass
 
 
-async def test_waits_end_when_the_node_stops_and_those_that_come_later(node: InProcessNode) -> None:
+async def test_shutdown_ends_current_and_later_waits(node: InProcessNode) -> None:
     await node.apply(image="tiny")
     await node.wait("web1", WaitCondition.DEFINED)
     calls = [
@@ -44,14 +44,14 @@ async def test_waits_end_when_the_node_stops_and_those_that_come_later(node: InP
         assert error.retry_after
 
 
-async def test_calls_that_do_not_wait_are_let_finish(node: InProcessNode) -> None:
+async def test_calls_that_do_not_wait_finish_during_shutdown(node: InProcessNode) -> None:
     node.pipeline.shutdown.stop()
     await node.apply(image="tiny")
     reply = await node.call("VmService/ListVms", r.ListVmsRequest())
     assert [vm.spec.name for vm in reply.vms] == ["web1"]
 
 
-async def test_a_timeout_inside_a_wait_is_its_own() -> None:
+async def test_unrelated_timeout_is_not_reported_as_a_shutdown() -> None:
     stopping = ShutdownSignal()
     with pytest.raises(TimeoutError):
         async with stopping.interruptible():

@@ -1,4 +1,4 @@
-"""A command of which it is not known whether it was carried out is proposed again, and is once."""
+"""A command with an unknown outcome is proposed again, and is applied only once."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from blixard.services.base.context import UNKNOWN_OUTCOMES_MAX
 from tests.support.clusters.in_process_node import InProcessNode
 
 
-async def test_it_is_answered_with_the_first_result(
+async def test_retry_returns_the_first_result(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     propose, lost = node.node.engine.propose, list[object]()
@@ -30,16 +30,18 @@ async def test_it_is_answered_with_the_first_result(
     assert reply.vm.uuid == node.vm("web1").uuid
 
 
-async def test_it_is_given_up_at_last(node: InProcessNode, monkeypatch: pytest.MonkeyPatch) -> None:
-    tried = 0
+async def test_retries_stop_at_the_limit(
+    node: InProcessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    attempts = 0
 
     async def fail(payload: bytes) -> object:
-        nonlocal tried
-        tried += 1
+        nonlocal attempts
+        attempts += 1
         raise OutcomeUnknown("the answer did not come")
 
     monkeypatch.setattr(node.node.engine, "propose", fail)
     with pytest.raises(BlixardError, match="did not come"):
         await node.call("VolumeService/CreateVolume", r.CreateVolumeRequest(name="v", size_mib=8))
-    assert tried == UNKNOWN_OUTCOMES_MAX
+    assert attempts == UNKNOWN_OUTCOMES_MAX
     monkeypatch.undo()

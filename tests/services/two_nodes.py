@@ -1,4 +1,4 @@
-"""Two nodes that share one state, and send each other calls over the real wire."""
+"""Two nodes that share one state and forward calls to each other over the real transport."""
 
 from __future__ import annotations
 
@@ -27,17 +27,17 @@ from tests.transport.grpc.peer.harness import Net, Node
 NUMBERS = {"n1": 1, "n2": 2}
 
 
-class Seat:
-    """A Membership in which the test says who leads."""
+class FakeMembership:
+    """A Membership whose leader the test chooses."""
 
     def __init__(self, node: int) -> None:
         self._node = node
         self._changes = Watermark()
         self._leader = 1
-        self.asked = 0
+        self.status_calls = 0
 
     def status(self) -> RaftStatus:
-        self.asked += 1
+        self.status_calls += 1
         voters = ConfState(voters=(1, 2))
         return RaftStatus(
             node=self._node, leader=self._leader, term=1, commit=1, applied=1, configuration=voters
@@ -52,7 +52,7 @@ class Seat:
         self._changes.advance(self._changes.value + 1)
 
     def member_progress(self) -> Mapping[int, MemberProgress]:
-        raise AssertionError("routing asks who leads, and no more")
+        raise AssertionError("routing needs only the leader")
 
     async def change_configuration(self, change: ConfChange) -> ConfState:
         raise AssertionError("routing changes nothing")
@@ -62,54 +62,57 @@ class Seat:
 
 
 class Pair:
-    """n1, a whole node, and n2, which has n1's state, no guests and a directory of its own."""
+    """n1 is a complete node. n2 shares its state, but has no guests and its own directory."""
 
     def __init__(self, first: InProcessNode, net: Net) -> None:
         self.first = first
         self.net = net
-        self.seats = {1: Seat(1), 2: Seat(2)}
+        self.memberships = {1: FakeMembership(1), 2: FakeMembership(2)}
         self.nodes: dict[int, Node] = {}
         self.routers: dict[int, Router] = {}
 
     async def propose(self, node: str, body: c.Body) -> None:
-        """Commit a command of a node's own."""
+        """Commit a command proposed by the given node."""
         command = c.Command(level=c.FEATURE_LEVEL, at_ms=unix_ms(), proposer=node, body=body)
         outcome = await self.first.node.consensus.propose(c.encode(command))
         assert isinstance(outcome, Outcome)
         assert outcome.code is None, outcome
 
     def elect(self, leader: int) -> None:
-        for seat in self.seats.values():
+        for seat in self.memberships.values():
             seat.elect(leader)
 
 
 @asynccontextmanager
 async def pair(first: InProcessNode, folder: Path) -> AsyncIterator[Pair]:
-    """Both in service; n1 leads."""
-    made = Pair(first, Net())
-    own = first.pipeline._node_ctx
+    """Yield two serving nodes, with n1 as the leader."""
+    nodes = Pair(first, Net())
+    first_context = first.pipeline._node_ctx
     await first.join(2, MemberRole.VOTER)
-    await made.propose("n2", c.PutNode(node=changed(own.state.nodes["n1"], name="n2")))
+    await nodes.propose("n2", c.PutNode(node=changed(first_context.state.nodes["n1"], name="n2")))
     folder.mkdir(exist_ok=True)
-    denied = AuditTrail(folder / "audit")
-    denied.open()
-    cores = {1: own, 2: replace(own, node="n2", files=Layout(folder), audit=denied)}
-    async with made.net.node(1) as one, made.net.node(2) as two:
-        for number, node in ((1, one), (2, two)):
+    audit_trail = AuditTrail(folder / "audit")
+    audit_trail.open()
+    contexts = {
+        1: first_context,
+        2: replace(first_context, node="n2", files=Layout(folder), audit=audit_trail),
+    }
+    async with nodes.net.node(1) as first_node, nodes.net.node(2) as second_node:
+        for number, node in ((1, first_node), (2, second_node)):
             pipeline = Pipeline(
-                cores[number],
+                contexts[number],
                 metrics=first.node.metrics,
                 readiness=lambda: "",
                 before_metrics=lambda: asyncio.sleep(0),
                 user_name=str,
             )
-            made.nodes[number] = node
-            made.routers[number] = Router(
+            nodes.nodes[number] = node
+            nodes.routers[number] = Router(
                 pipeline,
-                cores[number],
-                membership=made.seats[number],
+                contexts[number],
+                membership=nodes.memberships[number],
                 member_id_of=lambda name: NUMBERS.get(name, 0),
                 peers=node.wire.forwarder,
             )
-            node.wire.serve(made.routers[number])
-        yield made
+            node.wire.serve(nodes.routers[number])
+        yield nodes

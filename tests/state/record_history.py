@@ -1,10 +1,10 @@
-"""Records a history for test_recorded_history: once for each feature level, never again.
+"""Records a history for test_recorded_history. Run it once for each new feature level.
 
     python -m tests.state.record_history tests/state/recorded-history-3.txt
 
-A node with the fake backend carries out every replicated call that the tests know, its workers and
-loops among it; then members come and go, and propose what is not theirs. All of it is written down
-with the outcome of each entry, and the digest of the state that they lead to.
+A node with the fake backend runs every replicated call that the tests know, with its workers and
+control loops. Then nodes join, leave, and propose commands that they are not entitled to. The
+file lists each log entry with its outcome, followed by the digest of the resulting state.
 """
 
 from __future__ import annotations
@@ -61,19 +61,19 @@ from tests.support.vm.backups import create_known_backup
 
 
 @contextlib.asynccontextmanager
-async def recorded() -> AsyncIterator[tuple[InProcessNode, list[bytes]]]:
-    """A node, and what it puts into its log."""
+async def recording_node() -> AsyncIterator[tuple[InProcessNode, list[bytes]]]:
+    """Yield a node and the list of its log entries."""
     entries: list[bytes] = []
     apply = StateMachine.apply
 
-    def write_down(self: StateMachine, index: int, payload: bytes) -> Outcome:
+    def record_entry(self: StateMachine, index: int, payload: bytes) -> Outcome:
         entries.append(payload)
         return apply(self, index, payload)
 
     with (
         tempfile.TemporaryDirectory() as directory,
-        patch.object(StateMachine, "apply", write_down),
-        patch.object(MigrationLoop, "start"),  # both sides of a move say what is written here
+        patch.object(StateMachine, "apply", record_entry),
+        patch.object(MigrationLoop, "start"),  # this script proposes for both sides of a migration
         patch.object(ScheduleLoop, "start"),
     ):
         node = InProcessNode(Path(directory))
@@ -84,28 +84,28 @@ async def recorded() -> AsyncIterator[tuple[InProcessNode, list[bytes]]]:
         await node.stop()
 
 
-async def carry_out(node: InProcessNode) -> None:
-    """Everything, each call in a life of its own where it needs one."""
+async def run_scenarios(node: InProcessNode) -> None:
+    """Run every scenario on the node."""
     await node.upload(CONTENT)
     await prepare(node)
     await create_known_backup(node, "plain")
     for key, (first, second) in REQUESTS.items():
         for request in (first, second):
-            # Many refuse each other; a refusal is worth recording as well.
+            # Many requests conflict with each other; refusals are recorded too.
             with contextlib.suppress(BlixardError):
                 await perform(node, key, request)
-            await nobody_drained(node)
-    for name in ("n4", "n5"):  # which are none, and would make no VMs
+            await cancel_drains(node)
+    for name in ("n4", "n5"):  # these nodes do not run, so they would never create a VM
         await node.propose(c.CordonNode(node=name))
     await perform(node, "VmService/ImportVm", r.ImportVmRequest(name="imported"))
     await live_changes(node)
     await ended_tokens(node)
-    await handovers(node)
+    await tenant_transfers(node)
     await image_names(node)
     await platforms(node)
     await addresses(node)
     await clones_and_forwards(node)
-    await moves(node)
+    await migrations(node)
     await full_nodes(node)
     await groups(node)
     await hardware(node)
@@ -115,7 +115,7 @@ async def carry_out(node: InProcessNode) -> None:
 
 
 async def live_changes(node: InProcessNode) -> None:
-    """What changes while a guest runs."""
+    """Change a VM while its guest runs."""
     await node.apply(
         "live", image="tiny", max_vcpus=4, max_memory_mib=2048, state=DesiredState.STARTED
     )
@@ -134,13 +134,13 @@ async def live_changes(node: InProcessNode) -> None:
     await node.until(lambda: node.vm("live").detaching is UNSET)
     command = r.ExecInVmRequest(name="live", command=("true",))
     assert [item async for item in node.stream("VmService/ExecInVm", command)]
-    await saved(node)
+    await saved_guest(node)
     await node.apply("live", state=DesiredState.ABSENT, force=True)
     await node.wait("live", WaitCondition.ABSENT)
 
 
 async def clones_and_forwards(node: InProcessNode) -> None:
-    """A clone of a running VM with a volume, and a forwarded port that another VM asks for."""
+    """Clone a running VM with a volume, then request its forwarded port for the clone."""
     nics = (NicSpec(network="nat", forwards=(Forward(host_port=62222, guest_port=22),)),)
     disks = (DiskSpec(volume="original-data", size_mib=1),)
     await node.apply("original", image="tiny", nics=nics, disks=disks, state=DesiredState.STARTED)
@@ -157,8 +157,8 @@ async def clones_and_forwards(node: InProcessNode) -> None:
         await node.wait(name, WaitCondition.ABSENT)
 
 
-async def saved(node: InProcessNode) -> None:
-    """A guest that somebody has saved with its memory, of which nobody gets the disk."""
+async def saved_guest(node: InProcessNode) -> None:
+    """Try to snapshot a guest whose memory was saved to disk, which is refused."""
     vm = node.vm("live")
     off = VmReport(state=VmState.STOPPED, power_generation=vm.power_generation, saved=True)
     await node.propose(c.ReportVm(uuid=vm.uuid, report=off))
@@ -166,12 +166,12 @@ async def saved(node: InProcessNode) -> None:
     assert (await node.propose(snapshot)).code is Code.FAILED_PRECONDITION
 
 
-async def handovers(node: InProcessNode) -> None:
-    """VMs that go to another tenant with what is theirs, and a delegated token that ends."""
+async def tenant_transfers(node: InProcessNode) -> None:
+    """Transfer VMs with their volumes and images to another tenant; revoke a delegated token."""
     await node.upload(b"own" * 400, name="own", tenant="lab")
     disks = (DiskSpec(volume="lab-data", size_mib=1),)
-    for name, more in (("one", {"disks": disks}), ("two", {})):
-        await node.apply(name, image="own", tenant="lab", **more)
+    for name, overrides in (("one", {"disks": disks}), ("two", {})):
+        await node.apply(name, image="own", tenant="lab", **overrides)
         await node.wait(name, WaitCondition.DEFINED)
     for name, tenant in (("one", "acme"), ("two", "acme"), ("one", "default")):
         await node.apply(name, new_tenant=tenant)
@@ -182,7 +182,9 @@ async def handovers(node: InProcessNode) -> None:
         spec=replace(vm.spec, disks=()),
         tenant="lab",
     )
-    assert (await node.propose(gone)).code is Code.FAILED_PRECONDITION, "its volume is another's"
+    assert (await node.propose(gone)).code is Code.FAILED_PRECONDITION, (
+        "the volume would stay behind"
+    )
     quota = c.PutQuota(quota=QuotaRecord(tenant="lab", limits=Amounts(vms=1, disk_mib=1)))
     await node.propose(quota)
     full = await node.propose(replace(gone, spec=vm.spec))
@@ -205,11 +207,11 @@ async def handovers(node: InProcessNode) -> None:
 
 
 async def image_names(node: InProcessNode) -> None:
-    """Images whose content has another name, under a VM, in its drive and in its snapshot's."""
+    """Change image aliases that a VM uses for its root disk, its CD-ROM and a snapshot."""
     tiny = node.state.images["tiny:1"]
     names = [replace(tiny, version=version) for version in ("disc", "spare")]
-    for one in names:
-        await node.propose(c.PutImage(image=one))
+    for name in names:
+        await node.propose(c.PutImage(image=name))
     source = SourceFile(form="vmdk in tar", sha256="cd" * 32, sha512="ef" * 64)
     await node.propose(c.PutImage(image=replace(names[1], source=source)))
     await node.apply("named", image="tiny:1", cdrom="tiny:disc")
@@ -227,7 +229,7 @@ async def image_names(node: InProcessNode) -> None:
 
 
 async def platforms(node: InProcessNode) -> None:
-    """Newer ones, decided on late, and VMs that take them up, or one that is not there."""
+    """Propose current and stale CPU baselines, and assign existing and missing ones to a VM."""
     newest = node.state.platform
     assert newest is not None
     await node.apply("moved", image="tiny:1")
@@ -249,7 +251,7 @@ async def platforms(node: InProcessNode) -> None:
 
 
 async def addresses(node: InProcessNode) -> None:
-    """What a node gives to interfaces on network nat, and what it cannot give."""
+    """Assign valid and invalid addresses to interfaces on the network nat."""
     fixed, other = (f"192.168.147.{last}" for last in (77, 78))
     nat = NicSpec(network="nat")
     await node.apply("here", image="tiny", nics=(nat, replace(nat, address=fixed)))
@@ -275,8 +277,8 @@ async def addresses(node: InProcessNode) -> None:
         await node.wait(name, WaitCondition.ABSENT)
 
 
-async def moves(node: InProcessNode) -> None:
-    """A VM that goes to another node and is lost with it, and what is refused on the way."""
+async def migrations(node: InProcessNode) -> None:
+    """Migrate a VM to a node that is removed later, with refused commands along the way."""
     await node.apply("goer", image="tiny", disks=(DiskSpec(volume="goes-too", size_mib=1),))
     await node.until(lambda: node.vm("goer").report.state is VmState.STOPPED)
     await node.propose(c.UncordonNode(node="n5"))
@@ -315,14 +317,16 @@ async def moves(node: InProcessNode) -> None:
     await node.propose(c.CordonNode(node="n5"))
 
 
-async def nobody_drained(node: InProcessNode) -> None:
-    """End what empties nodes, whose VMs would stay on their way: nobody drives their moves here."""
+async def cancel_drains(node: InProcessNode) -> None:
+    """Cancel all drains, which would never finish because the migration loop is disabled."""
     for name in sorted(node.state.cordons):
-        if name != "n5":  # which does not answer
+        if name != "n5":  # n5 is unreachable
             await node.propose(c.UncordonNode(node=name))
-    for one in node.state.operations_sorted():
-        if one.part_of is not UNSET and not one.ended:
-            await advance_migration(node, one.id, one.source, one.state, OperationState.CANCELLED)
+    for operation in node.state.operations_sorted():
+        if operation.part_of is not UNSET and not operation.ended:
+            await advance_migration(
+                node, operation.id, operation.source, operation.state, OperationState.CANCELLED
+            )
     if (plan := active_batch(node.state)) is not None:
         with contextlib.suppress(BlixardError):
             await node.call(
@@ -332,25 +336,25 @@ async def nobody_drained(node: InProcessNode) -> None:
 
 
 async def full_nodes(node: InProcessNode) -> None:
-    """VMs that do not fit, and who tells of which disk."""
+    """Propose VMs that exceed the capacity, and disk reports from the right and wrong node."""
     await node.apply("large", image="tiny", memory_mib=4096)
     await node.until(lambda: node.vm("large").report.state is VmState.STOPPED)
-    vm, usual = node.vm("large"), PlacementRules()
-    room = RoomRecord(node="n1", disk_mib=1000, free_mib=10)
+    vm, default_rules = node.vm("large"), PlacementRules()
+    disk_report = RoomRecord(node="n1", disk_mib=1000, free_mib=10)
     on = replace(vm, power=Power.RUNNING, power_generation=1, report=VmReport())
     start = c.ChangeVm(uuid=vm.uuid, expect_revision=vm.revision, spec=vm.spec, power=Power.RUNNING)
     for proposer, body in (
-        ("n1", c.SetPlacementRules(rules=replace(usual, memory_per_mille=100))),
+        ("n1", c.SetPlacementRules(rules=replace(default_rules, memory_per_mille=100))),
         ("n1", start),
         ("n1", c.CreateVm(vm=replace(on, name="late", uuid="late"))),
-        ("n1", c.SetPlacementRules(rules=replace(usual, cpus_per_mille=1))),
+        ("n1", c.SetPlacementRules(rules=replace(default_rules, cpus_per_mille=1))),
         ("n1", start),
-        ("n1", c.SetPlacementRules(rules=replace(usual, cpus_per_mille=1, enforced=False))),
+        ("n1", c.SetPlacementRules(rules=replace(default_rules, cpus_per_mille=1, enforced=False))),
         ("n1", start),
-        ("n1", c.SetPlacementRules(rules=usual)),
-        ("n9", c.ReportRoom(room=room)),
-        ("n1", c.ReportRoom(room=room)),
-        ("n1", c.ReportRoom(room=replace(room, free_mib=900))),
+        ("n1", c.SetPlacementRules(rules=default_rules)),
+        ("n9", c.ReportRoom(room=disk_report)),
+        ("n1", c.ReportRoom(room=disk_report)),
+        ("n1", c.ReportRoom(room=replace(disk_report, free_mib=900))),
     ):
         await node.propose(body, proposer)
     await node.apply("large", state=DesiredState.ABSENT, force=True)
@@ -358,7 +362,7 @@ async def full_nodes(node: InProcessNode) -> None:
 
 
 async def groups(node: InProcessNode) -> None:
-    """VMs that are to be on different nodes, and one that must not be here."""
+    """Propose VMs that violate anti-affinity or a node label rule."""
     await node.apply("apart1", image="tiny", placement=PlacementSpec(apart=("web",)), on_node="n1")
     await node.until(lambda: node.vm("apart1").report.state is VmState.STOPPED)
     vm = node.vm("apart1")
@@ -375,7 +379,7 @@ async def groups(node: InProcessNode) -> None:
 
 
 async def hardware(node: InProcessNode) -> None:
-    """A VM with all that Windows needs, which gets a second disc and no snapshot."""
+    """Create a Windows VM, add a drivers disc, and try a snapshot, which is refused."""
     await node.apply("desk1", image="tiny", os=GuestOs.WINDOWS_11, memory_mib=64, on_node="n1")
     await node.wait("desk1", WaitCondition.DEFINED)
     await node.apply("desk1", drivers="tiny")
@@ -386,7 +390,7 @@ async def hardware(node: InProcessNode) -> None:
 
 
 async def schedules(node: InProcessNode) -> None:
-    """Schedules of backups and their runs, on a node that takes none by itself."""
+    """Propose backup schedules and their runs. The node's schedule loop is disabled."""
     await node.apply("timed", image="tiny", memory_mib=64, on_node="n1")
     await node.wait("timed", WaitCondition.DEFINED)
     uuid, spec = node.vm("timed").uuid, BackupScheduleSpec(vms=("timed",), every_seconds=60)
@@ -406,12 +410,12 @@ async def schedules(node: InProcessNode) -> None:
 
 
 async def drains(node: InProcessNode) -> None:
-    """Nodes that take no VMs, and what is said of operations with several VMs, in time or late."""
+    """Cordon a node, and propose current and stale commands for a drain."""
     await node.apply("stays", image="tiny", on_node="n1", state=DesiredState.STARTED)
     await node.wait("stays", WaitCondition.RUNNING)
     vm, state = node.vm("stays"), OperationState
     step = StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.LEAVE, state=StepState.DONE)
-    one = replace(
+    drain = replace(
         migration_record("0000000e", "", source="n1", target="", way=MigrationWay.LIVE),
         kind=OperationKind.DRAIN_NODE,
         plan=PlanRecord(steps=()),
@@ -426,12 +430,12 @@ async def drains(node: InProcessNode) -> None:
         ("n1", c.CreateVm(vm=new)),
         ("n1", c.UncordonNode(node="never")),
         ("n1", c.UncordonNode(node="n1")),
-        ("n1", c.BeginPlan(operation=replace(one, plan=UNSET))),
-        ("n1", c.BeginPlan(operation=one)),
-        ("n1", c.BeginPlan(operation=replace(one, plan=PlanRecord(steps=steps)))),
-        ("n1", c.BeginPlan(operation=replace(one, id="0000000f"))),
+        ("n1", c.BeginPlan(operation=replace(drain, plan=UNSET))),
+        ("n1", c.BeginPlan(operation=drain)),
+        ("n1", c.BeginPlan(operation=replace(drain, plan=PlanRecord(steps=steps)))),
+        ("n1", c.BeginPlan(operation=replace(drain, id="0000000f"))),
         ("n1", c.AdvancePlan(id="never", state=state.COMPLETED, turn=0)),
-        ("n1", c.AdvancePlan(id=one.id, state=state.COMPLETED, turn=99)),
+        ("n1", c.AdvancePlan(id=drain.id, state=state.COMPLETED, turn=99)),
         ("n1", c.UncordonNode(node="n1")),
     ):
         await node.propose(body, proposer)
@@ -441,7 +445,7 @@ async def drains(node: InProcessNode) -> None:
 
 
 async def ended_tokens(node: InProcessNode) -> None:
-    """Tokens that ended long ago, or nobody knows when, and others made after them."""
+    """Create tokens that expired long ago or were revoked at an unknown time, then new ones."""
     token = TokenRecord(
         id="expired",
         name="expired",
@@ -470,8 +474,8 @@ async def ended_tokens(node: InProcessNode) -> None:
     assert "expired" not in {*node.state.tokens, *node.state.enrolments}
 
 
-async def copies(node: InProcessNode) -> None:
-    """Where images are to be, and who gives up what."""
+async def image_replicas(node: InProcessNode) -> None:
+    """Place, add and remove image replicas."""
     image = node.state.images_sorted()[0]
     pinned = Placing(replicas=2, pins=("n1", "zone=a"), prefetch=("*", "n10"))
     place = c.PlaceImage(name=image.name, version=image.version, before=Placing(), after=pinned)
@@ -480,39 +484,42 @@ async def copies(node: InProcessNode) -> None:
     for proposer, body in (
         ("n1", c.SetImageRules(rules=ImageRules(replicas=2, unused_days=30, versions=1))),
         ("n1", place),
-        ("n1", place),  # decided on what is no more
+        ("n1", place),  # based on stale state
         ("n1", replace(place, version="never")),
         ("n1", hold),
         ("n9", hold),
-        ("n9", replace(hold, manifest=str(image.manifest))),  # its second witness
+        ("n9", replace(hold, manifest=str(image.manifest))),  # a second node confirms the manifest
         ("n9", replace(hold, sha256="00" * 32)),
         ("n9", drop),
         ("n1", drop),  # pinned
         ("n1", replace(place, before=pinned, after=Placing())),
-        ("n1", drop),  # the rules ask for two
+        ("n1", drop),  # the rules require two replicas
         ("n1", c.SetImageRules(rules=ImageRules())),
         ("n1", drop),
         ("n9", replace(drop, node="n9")),
         ("n9", replace(drop, node="n9", confirmed=("n1",))),
-        ("n9", c.ReportImage(sha256=image.sha256, node="n9", damaged=True)),  # of what it gave up
+        (
+            "n9",
+            c.ReportImage(sha256=image.sha256, node="n9", damaged=True),
+        ),  # a replica that n9 has removed
         ("n1", replace(hold, node="n1")),
     ):
         await node.propose(body, proposer)
 
 
-async def standbys(node: InProcessNode) -> None:
-    """Copies of a VM on other nodes: who may say what of them. The last goes with its holder."""
+async def vm_replicas(node: InProcessNode) -> None:
+    """Report VM replicas from the right and wrong node. The last is removed with its node."""
     vm = node.state.vms_sorted()[0]
-    whole = StandbyRecord(node="n9", checkpoint="one", taken_at_ms=1, size_bytes=4096)
-    report = ReportStandbys(uuid=vm.uuid, epoch=vm.permit_epoch, standbys=(whole,))
+    replica = StandbyRecord(node="n9", checkpoint="one", taken_at_ms=1, size_bytes=4096)
+    report = ReportStandbys(uuid=vm.uuid, epoch=vm.permit_epoch, standbys=(replica,))
     lose = LoseStandby(uuid=vm.uuid, node="n9", checkpoint="one", error="it is gone")
     disks = (DiskDamageRecord(volume="", problem="has a damaged header"),)
     damage = ReportDiskDamage(uuid=vm.uuid, epoch=vm.permit_epoch, disks=disks)
     for proposer, body in (
         ("n9", report),
         ("n1", replace(report, epoch=99)),
-        ("n1", replace(report, standbys=(whole, whole))),
-        ("n1", replace(report, standbys=(replace(whole, node="never"),))),
+        ("n1", replace(report, standbys=(replica, replica))),
+        ("n1", replace(report, standbys=(replace(replica, node="never"),))),
         ("n1", report),
         ("n1", lose),
         ("n9", replace(lose, checkpoint="older")),
@@ -525,20 +532,20 @@ async def standbys(node: InProcessNode) -> None:
         await node.propose(body, proposer)
 
 
-async def recoveries(node: InProcessNode) -> None:
-    """A VM of a silent host starts from its copy; another one stays when that host is removed."""
-    like = node.state.vms_sorted()[0]
+async def failovers(node: InProcessNode) -> None:
+    """Fail over a VM of an unreachable host. A second VM fails over when the host is removed."""
+    template = node.state.vms_sorted()[0]
     for name in ("saved", "kept"):
-        spec = VmSpec(name=name, image=like.image, vcpus=1, memory_mib=64)
+        spec = VmSpec(name=name, image=template.image, vcpus=1, memory_mib=64)
         vm = VmRecord(
             name=name,
             uuid=f"00000000-0000-4000-8000-{name.encode().hex():0>12}",
             spec=spec,
             node="n9",
-            image=like.image,
-            image_sha256=like.image_sha256,
-            image_format=like.image_format,
-            disk_bytes=like.disk_bytes,
+            image=template.image,
+            image_sha256=template.image_sha256,
+            image_format=template.image_format,
+            disk_bytes=template.disk_bytes,
         )
         copy = StandbyRecord(node="n4", checkpoint="one", taken_at_ms=1, size_bytes=4096)
         await node.propose(c.CreateVm(vm=vm))
@@ -559,7 +566,7 @@ async def recoveries(node: InProcessNode) -> None:
         ("n1", c.NoteSilence(node="n9", silent=False)),
     ):
         await node.propose(body, proposer)
-    (old,) = (key for key, one in node.state.old_disks.items() if one.vm == uuid)
+    (old,) = (key for key, old_disk in node.state.old_disks.items() if old_disk.vm == uuid)
     kept = c.ReportOldDisk(id=old, paths=("/root.qcow2",), size_bytes=4096)
     for proposer, body in (
         ("n1", c.ReportSplitBrain(id=old)),
@@ -574,17 +581,17 @@ async def recoveries(node: InProcessNode) -> None:
 
 
 async def membership(node: InProcessNode) -> None:
-    """Two hosts join and go again, one with what only it had; in between it tells of others'."""
+    """Let two hosts join, run the scenarios that need them, and remove them with their data."""
     now_ms = node.state.clock_ms
-    for body in joining(now_ms):
+    for body in join_commands(now_ms):
         await node.propose(body)
     for name, sharing in (("n1", UNSET), ("n9", False)):
         record = replace(node.state.nodes["n1"], name=name, image_sharing=sharing)
         await node.propose(c.PutNode(node=record), name)
-    await strangers(node)
-    await copies(node)
-    await standbys(node)
-    await recoveries(node)
+    await invalid_proposals(node)
+    await image_replicas(node)
+    await vm_replicas(node)
+    await failovers(node)
     volume = replace(node.state.volumes_sorted()[0], name="far", uuid="far", node="n9")
     volume = replace(volume, report=VolumeReport(), deleting=False)
     ten, four = node.state.members["n10"].id, node.state.members["n4"].id
@@ -612,8 +619,8 @@ async def membership(node: InProcessNode) -> None:
     assert not {"n5", "n9", "n10"} & set(node.state.members)
 
 
-def joining(now_ms: int) -> Iterator[c.Body]:
-    """The founder, the tokens of others, and who comes by them."""
+def join_commands(now_ms: int) -> Iterator[c.Body]:
+    """Yield the commands that admit the first node, create tokens, and admit further nodes."""
     founder = MemberRecord(name="n1", id=1, role=MemberRole.VOTER, address="n1:7002")
     yield c.AdmitMember(member=founder, level=c.FEATURE_LEVEL)
     for name, role, uses in (("many", "learner", 2), ("gone", "voter", 1), ("bad", "voter", 2)):
@@ -639,10 +646,8 @@ def joining(now_ms: int) -> Iterator[c.Body]:
         yield c.AdmitMember(member=member, enrolment=token, level=c.FEATURE_LEVEL)
 
 
-async def strangers(node: InProcessNode) -> None:
-    """Proposals that the rules refuse, of another node, of old decisions, of nothing; and what a
-    node tells of its images.
-    """
+async def invalid_proposals(node: InProcessNode) -> None:
+    """Propose commands that are unauthorized, stale or about nothing, and report image damage."""
     vm, image = node.state.vms_sorted()[0], node.state.images_sorted()[0]
     bodies: tuple[c.Body, ...] = (
         c.ReportVm(uuid=vm.uuid, report=VmReport(state=VmState.FAILED)),
@@ -652,13 +657,13 @@ async def strangers(node: InProcessNode) -> None:
         c.ChangeVm(uuid=vm.uuid, expect_revision=vm.revision, spec=replace(vm.spec, image="x")),
         c.RevertVm(uuid=vm.uuid, expect_revision=vm.revision, snapshot="never", power=vm.power),
     )
-    told = [c.ReportImage(sha256=image.sha256, node="n1", damaged=on) for on in (True, False)]
-    for proposer, body in [*(("n9", body) for body in bodies), *(("n1", body) for body in told)]:
+    reports = [c.ReportImage(sha256=image.sha256, node="n1", damaged=on) for on in (True, False)]
+    for proposer, body in [*(("n9", body) for body in bodies), *(("n1", body) for body in reports)]:
         await node.propose(body, proposer)
 
 
-def text(entries: list[bytes]) -> str:
-    """The lines of the file."""
+def format_history(entries: list[bytes]) -> str:
+    """Return the content of a history file."""
     machine, lines = StateMachine(), []
     for index, entry in enumerate(entries, 1):
         outcome = machine.apply(index, entry)
@@ -667,11 +672,11 @@ def text(entries: list[bytes]) -> str:
 
 
 async def main(target: Path) -> None:
-    """Record, and say what is in it."""
-    async with recorded() as (node, entries):
-        await carry_out(node)
-        history = text(entries.copy())
-        assert history.splitlines()[-1] == node.digest(), "replaying leads elsewhere"
+    """Record a history, and print the kinds of command that it contains."""
+    async with recording_node() as (node, entries):
+        await run_scenarios(node)
+        history = format_history(entries.copy())
+        assert history.splitlines()[-1] == node.digest(), "replaying gives a different state"
         target.write_text(history)
     *lines, _ = history.splitlines()
     kinds = {type(c.decode(entry).body).__name__ for entry in entries}

@@ -1,4 +1,4 @@
-"""The rules of apply: what is refused, what a repeat answers, and that nothing else changes."""
+"""The rules of `apply`: refusals, idempotent requests, and determinism."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ def run(state: ClusterState, *bodies: c.Body, **extra: typing.Any) -> ClusterSta
 
 
 def refused(state: ClusterState, body: c.Body, **extra: typing.Any) -> Outcome:
-    """Apply a body that must be refused and must change nothing but the clock."""
+    """Apply a command that must be refused and must change nothing but the clock."""
     after, outcome = apply(state, command(body, **extra))
     assert outcome.code is not None
     assert codec.encode(replace(after, clock_ms=0)) == codec.encode(replace(state, clock_ms=0))
@@ -97,7 +97,7 @@ def change(state: ClusterState, **extra: typing.Any) -> c.ChangeVm:
     return c.ChangeVm(uuid="u1", expect_revision=record.revision, spec=spec, **extra)
 
 
-def test_create_then_read(base: ClusterState) -> None:
+def test_created_vm_is_stored_with_its_creation_time(base: ClusterState) -> None:
     state = run(base, c.CreateVm(vm=vm()), at_ms=50)
     record = state.vm("web1")
     assert record is not None
@@ -119,20 +119,22 @@ def test_create_then_read(base: ClusterState) -> None:
         (vm("web2", "u2", deleting=True), Code.INVALID_ARGUMENT, ""),
     ],
 )
-def test_create_refused(base: ClusterState, record: VmRecord, code: Code, field: str) -> None:
+def test_invalid_vm_creation_is_refused(
+    base: ClusterState, record: VmRecord, code: Code, field: str
+) -> None:
     state = run(base, c.CreateVm(vm=vm()))
     outcome = refused(state, c.CreateVm(vm=record))
     assert (outcome.code, outcome.field) == (code, field)
 
 
-def test_a_change_decided_on_an_old_revision_conflicts(base: ClusterState) -> None:
+def test_change_decided_on_an_old_revision_conflicts(base: ClusterState) -> None:
     state = run(base, c.CreateVm(vm=vm()))
     stale = change(state, power=Power.RUNNING)
     state = run(state, change(state, spec={"description": "new"}))
     assert refused(state, stale).code is Code.CONFLICT
 
 
-def test_a_removal_decided_on_an_old_revision_conflicts(base: ClusterState) -> None:
+def test_removal_decided_on_an_old_revision_conflicts(base: ClusterState) -> None:
     state = run(base, c.CreateVm(vm=vm()))
     state = run(state, change(state, power=Power.RUNNING))
     stale = c.DeleteVm(uuid="u1", stop_force=False, stop_timeout_seconds=1, expect_revision=1)
@@ -141,7 +143,7 @@ def test_a_removal_decided_on_an_old_revision_conflicts(base: ClusterState) -> N
     assert run(state, replace(stale, expect_revision=0)).vms["u1"].deleting
 
 
-def test_only_reboot_fields_ask_for_a_reboot(base: ClusterState) -> None:
+def test_only_fields_that_need_a_reboot_set_reboot_required(base: ClusterState) -> None:
     state = run(
         base,
         c.CreateVm(vm=vm()),
@@ -164,11 +166,11 @@ def test_only_reboot_fields_ask_for_a_reboot(base: ClusterState) -> None:
         (0, msgspec.UNSET, 2, False),  # off
         (2, msgspec.UNSET, 2, False),
         (1, msgspec.UNSET, 2, True),
-        (2, 2, 3, False),  # the third revision came live
-        (1, 2, 3, True),  # the second did not
+        (2, 2, 3, False),  # revision 3 was applied live
+        (1, 2, 3, True),  # revision 2 needs a reboot
     ],
 )
-def test_a_guest_booted_before_a_change_that_needs_it_must_boot_again(
+def test_reboot_is_required_if_the_guest_booted_before_a_change_that_needs_it(
     boot: int, reboot: int | msgspec.UnsetType, config: int, expected: bool
 ) -> None:
     report = VmReport(state=VmState.RUNNING, boot_revision=boot)
@@ -179,7 +181,7 @@ def test_a_guest_booted_before_a_change_that_needs_it_must_boot_again(
 @pytest.mark.parametrize(
     "spec", [{"image": "other"}, {"disk_mib": 9}, {"user_data": "x"}, {"name": "web9"}]
 )
-def test_fields_that_never_change_are_refused_by_name(
+def test_changing_an_immutable_field_is_refused_with_its_name(
     base: ClusterState, spec: dict[str, typing.Any]
 ) -> None:
     state = run(base, c.CreateVm(vm=vm()))
@@ -188,11 +190,11 @@ def test_fields_that_never_change_are_refused_by_name(
     assert outcome.field == f"spec.{next(iter(spec))}"
 
 
-def test_a_disk_grows_and_never_shrinks(base: ClusterState) -> None:
+def test_disk_grows_and_never_shrinks(base: ClusterState) -> None:
     spec = VmSpec(name="web1", image="tiny:1", memory_mib=128, disk_mib=1)
     state = run(base, c.CreateVm(vm=vm(spec=spec)))
     state = run(state, change(state, spec={"description": "x"}))
-    assert state.vms["u1"].disk_bytes == 1, "what ends in mid-MiB is not rounded up for it"
+    assert state.vms["u1"].disk_bytes == 1, "an unrelated change does not round the size up"
     assert refused(state, change(state, spec={"disk_mib": 9})).field == "spec.disk_mib"
     state = run(state, change(state, spec={"disk_mib": 9}, disk_bytes=9 * 2**20))
     record = state.vms["u1"]
@@ -201,7 +203,7 @@ def test_a_disk_grows_and_never_shrinks(base: ClusterState) -> None:
     assert (outcome.code, outcome.field) == (Code.FAILED_PRECONDITION, "spec.disk_mib")
 
 
-def test_orders_show_until_carried_out(base: ClusterState) -> None:
+def test_state_is_transitional_until_the_node_reports(base: ClusterState) -> None:
     state = run(base, c.CreateVm(vm=vm()))
     off = VmReport(state=VmState.STOPPED)
     state = run(state, c.ReportVm(uuid="u1", report=off))
@@ -214,7 +216,7 @@ def test_orders_show_until_carried_out(base: ClusterState) -> None:
     assert state.vms["u1"].state is VmState.STOPPING
 
 
-def test_a_restart_is_two_orders_and_what_is_ordered_next_has_no_action(
+def test_restart_takes_two_generations_and_the_next_request_clears_the_action(
     base: ClusterState,
 ) -> None:
     state = run(base, c.CreateVm(vm=vm()))
@@ -227,13 +229,13 @@ def test_a_restart_is_two_orders_and_what_is_ordered_next_has_no_action(
     assert record.state is VmState.STARTING
     assert codec.decode(codec.encode(state)).vms["u1"] == record
     state = run(state, c.ReportVm(uuid="u1", report=replace(running, power_generation=1)))
-    assert not state.vms["u1"].settled, "off is only half of it"
+    assert not state.vms["u1"].settled, "the stop is only the first half"
     state = run(state, change(state, power=Power.PAUSED))
     assert (state.vms["u1"].power_generation, state.vms["u1"].action) == (3, msgspec.UNSET)
     assert state.vms["u1"].state is VmState.RUNNING, "it runs until it is paused"
 
 
-def test_delete_is_ordered_then_confirmed_by_the_owner(base: ClusterState) -> None:
+def test_deletion_is_requested_then_confirmed_by_the_vms_node(base: ClusterState) -> None:
     state = run(base, c.CreateVm(vm=vm()))
     assert refused(state, c.RemoveVm(uuid="u1")).code is Code.FAILED_PRECONDITION
     order = c.DeleteVm(uuid="u1", stop_force=False, stop_timeout_seconds=5)
@@ -249,7 +251,7 @@ def test_delete_is_ordered_then_confirmed_by_the_owner(base: ClusterState) -> No
     run(state, c.CreateVm(vm=vm(uuid="u2")))
 
 
-def test_only_the_owner_reports_and_only_legal_transitions(base: ClusterState) -> None:
+def test_only_the_vms_node_reports_and_only_legal_transitions(base: ClusterState) -> None:
     state = run(base, c.CreateVm(vm=vm()))
     report = c.ReportVm(uuid="u1", report=VmReport(state=VmState.STOPPED))
     assert refused(state, report, proposer="n2").code is Code.PERMISSION_DENIED
@@ -260,7 +262,9 @@ def test_only_the_owner_reports_and_only_legal_transitions(base: ClusterState) -
     assert refused(state, invented).code is Code.INVALID_ARGUMENT
 
 
-def test_an_images_content_never_changes_but_metadata_and_holders_do(base: ClusterState) -> None:
+def test_image_content_is_immutable_but_metadata_and_replica_nodes_are_not(
+    base: ClusterState,
+) -> None:
     outcome = refused(base, c.PutImage(image=image(sha="cd" * 32)))
     assert (outcome.code, outcome.field) == (Code.ALREADY_EXISTS, "version")
     state = run(base, c.PutImage(image=image(metadata={"os": "debian"})))
@@ -270,7 +274,7 @@ def test_an_images_content_never_changes_but_metadata_and_holders_do(base: Clust
     assert refused(base, foreign).code is Code.PERMISSION_DENIED
 
 
-def test_an_image_in_use_stays(base: ClusterState) -> None:
+def test_image_in_use_cannot_be_deleted(base: ClusterState) -> None:
     state = run(base, c.CreateVm(vm=vm()))
     drop = c.DropImage(name="tiny", version="1")
     outcome = refused(state, drop)
@@ -281,7 +285,7 @@ def test_an_image_in_use_stays(base: ClusterState) -> None:
     assert refused(renamed, c.DropImage(name="tiny", version="9")).code is Code.NOT_FOUND
 
 
-def test_tokens(base: ClusterState) -> None:
+def test_token_ids_are_unique_and_revocation_is_idempotent(base: ClusterState) -> None:
     token = TokenRecord(id="a", name="ci", role=Role.VIEWER, secret_sha256=SHA, created_at_ms=1)
     state = run(base, c.CreateToken(token=token))
     assert refused(state, c.CreateToken(token=token)).code is Code.ALREADY_EXISTS
@@ -290,22 +294,26 @@ def test_tokens(base: ClusterState) -> None:
     assert refused(state, c.RevokeToken(id="b")).code is Code.NOT_FOUND
 
 
-def test_good_tokens_have_names_of_their_own(base: ClusterState) -> None:
+def test_names_of_valid_tokens_are_unique(base: ClusterState) -> None:
     first = TokenRecord(id="a", name="ci", role=Role.VIEWER, secret_sha256=SHA, created_at_ms=1)
     second = c.CreateToken(token=replace(first, id="b"))
 
-    def named(state: ClusterState, at_ms: int = 1, level: int = c.TOKEN_NAMES_LEVEL) -> Outcome:
+    def create_second(
+        state: ClusterState, at_ms: int = 1, level: int = c.TOKEN_NAMES_LEVEL
+    ) -> Outcome:
         return apply(state, replace(command(second, at_ms), level=level)).outcome
 
     state = run(base, c.CreateToken(token=first))
-    assert (named(state).code, named(state).field) == (Code.ALREADY_EXISTS, "name")
-    assert named(run(state, c.RevokeToken(id="a"))).code is None
+    assert (create_second(state).code, create_second(state).field) == (Code.ALREADY_EXISTS, "name")
+    assert create_second(run(state, c.RevokeToken(id="a"))).code is None
     brief = run(base, c.CreateToken(token=replace(first, expires_at_ms=50)))
-    assert [named(brief, at_ms).code for at_ms in (49, 50)] == [Code.ALREADY_EXISTS, None]
-    assert named(state, level=c.TOKEN_NAMES_LEVEL - 1).code is None, "rules never change"
+    assert [create_second(brief, at_ms).code for at_ms in (49, 50)] == [Code.ALREADY_EXISTS, None]
+    assert create_second(state, level=c.TOKEN_NAMES_LEVEL - 1).code is None, (
+        "older levels are unchanged"
+    )
 
 
-def test_a_repeated_request_is_answered_from_the_record(base: ClusterState) -> None:
+def test_repeated_request_returns_the_stored_result(base: ClusterState) -> None:
     request = {"request_id": "r1", "digest": "d1", "memo": b"m"}
     first_state, first = apply(base, command(c.CreateVm(vm=vm()), **request))
     again_state, again = apply(first_state, command(c.CreateVm(vm=vm(uuid="u2")), **request))
@@ -316,7 +324,7 @@ def test_a_repeated_request_is_answered_from_the_record(base: ClusterState) -> N
     assert (outcome.code, outcome.field) == (Code.INVALID_ARGUMENT, "request_id")
 
 
-def test_refusals_are_recorded_but_conflicts_are_decided_again(base: ClusterState) -> None:
+def test_refusals_are_stored_but_conflicts_are_not(base: ClusterState) -> None:
     state, outcome = apply(
         base, command(c.DropImage(name="x", version="1"), request_id="r1", digest="d")
     )
@@ -328,7 +336,7 @@ def test_refusals_are_recorded_but_conflicts_are_decided_again(base: ClusterStat
     assert "r2" not in state.results
 
 
-def test_results_are_forgotten_after_the_window(base: ClusterState) -> None:
+def test_results_are_evicted_after_the_window(base: ClusterState) -> None:
     drop = c.DropImage(name="x", version="1")
     state, _ = apply(base, command(drop, at_ms=10, request_id="r1", digest="d"))
     edge = 10 + WINDOW_MS + FUTURE_SLACK_MS
@@ -339,33 +347,33 @@ def test_results_are_forgotten_after_the_window(base: ClusterState) -> None:
     assert list(gone.result_order) == ["r2", "r3"]
 
 
-def test_how_far_results_were_forgotten_is_remembered_from_level_2_on(base: ClusterState) -> None:
+def test_eviction_time_is_tracked_from_level_2_on(base: ClusterState) -> None:
     drop = c.DropImage(name="x", version="1")
 
     def after(state: ClusterState, at_ms: int, request_id: str, level: int = 2) -> ClusterState:
-        one = command(drop, at_ms=at_ms, request_id=request_id, digest="d")
-        return apply(state, replace(one, level=level)).state
+        entry = command(drop, at_ms=at_ms, request_id=request_id, digest="d")
+        return apply(state, replace(entry, level=level)).state
 
     day = 86_400_000
     old = after(base, 10, "r1", level=1)
     assert old.evicted_ms is msgspec.UNSET
     assert earliest_accepted_ms(old, 0) == 10 - WINDOW_MS
     new = after(after(base, 10, "r1"), 20, "r2")
-    assert (new.evicted_ms, earliest_accepted_ms(new, 0)) == (0, 0), "nothing was forgotten"
-    # A clock that ran ahead: what was forgotten is as old as it is, not as old as the clock says.
+    assert (new.evicted_ms, earliest_accepted_ms(new, 0)) == (0, 0), "nothing was evicted"
+    # After a clock jump, the eviction time is that of the evicted result, not of the clock.
     ahead = after(new, day, "r3")
     assert (set(ahead.results), ahead.clock_ms, ahead.evicted_ms) == ({"r3"}, day, 20)
     assert earliest_accepted_ms(ahead, 0) == 20 + FUTURE_SLACK_MS + 1
     back = after(ahead, 30, "r4")
     assert (set(back.results), back.evicted_ms) == ({"r3", "r4"}, 20)
     assert codec.decode(codec.encode(back)).evicted_ms == 20
-    # What an older level has forgotten is not known: it was older than its window.
+    # Level 1 does not track evictions, so everything older than its window counts as evicted.
     upgraded = after(after(old, day, "r5", level=1), day, "r6")
     assert upgraded.evicted_ms == day - WINDOW_MS - FUTURE_SLACK_MS
     assert earliest_accepted_ms(upgraded, 0) == day - WINDOW_MS + 1
 
 
-def test_a_request_is_not_carried_out_again_when_its_result_is_forgotten(
+def test_request_is_not_applied_again_after_its_result_is_evicted(
     base: ClusterState,
 ) -> None:
     def at(at_ms: int, body: c.Body, request_id: str) -> c.Command:
@@ -378,7 +386,7 @@ def test_a_request_is_not_carried_out_again_when_its_result_is_forgotten(
     create = at(10, c.CreateVm(vm=vm()), ids.new(10, bytes(10)))
     state, first = apply(base, create)
     assert first.code is None
-    # The log holds it twice, and between the two a command of a node whose clock runs ahead.
+    # The request is in the log twice, around a command from a node whose clock is ahead.
     ahead, _ = apply(state, at(day, drop, ids.new(day, bytes(10))))
     assert create.request_id not in ahead.results
     again, outcome = apply(ahead, create)
@@ -392,32 +400,41 @@ def test_a_request_is_not_carried_out_again_when_its_result_is_forgotten(
     assert apply(ahead, later).outcome.code is None
 
 
-def test_the_clock_never_goes_back(base: ClusterState) -> None:
+def test_clock_never_goes_back(base: ClusterState) -> None:
     state = run(base, c.RevokeToken(id="a"), at_ms=90) if "a" in base.tokens else base
     state, _ = apply(state, command(c.DropImage(name="x", version="1"), at_ms=90))
     state, _ = apply(state, command(c.DropImage(name="x", version="1"), at_ms=40))
     assert state.clock_ms == 90
 
 
-def test_a_newer_level_halts(base: ClusterState) -> None:
+def test_command_of_a_newer_level_halts_the_state_machine(base: ClusterState) -> None:
     newer = replace(command(c.RevokeToken(id="a")), level=c.FEATURE_LEVEL + 1)
     with pytest.raises(UnknownLevel, match="install the version"):
         apply(base, newer)
 
 
-def test_commands_survive_the_log() -> None:
+def test_command_encoding_round_trips() -> None:
     sent = command(c.CreateVm(vm=vm()), request_id="r", digest="d", memo=b"\0")
     assert c.decode(c.encode(sent)) == sent
     with pytest.raises(msgspec.DecodeError):
         c.decode(c.encode(sent)[:-1])
 
 
-def test_a_snapshot_holds_every_table() -> None:
+def test_snapshot_holds_every_table() -> None:
     tables = set(ClusterState.__struct_fields__)
     stored = set(codec.Snapshot.__struct_fields__)
     indexes = {
-        *("vm_names", "residents", "macs", "addresses", "clones", "loads", "groups", "fullness"),
-        *("holdings", "result_order", "vm_writes"),
+        *(
+            "vm_names",
+            "vms_by_node",
+            "macs",
+            "addresses",
+            "clones",
+            "loads",
+            "groups",
+            "memory_usage",
+        ),
+        *("replicas_by_node", "result_order", "vm_writes"),
     }
     assert tables - stored == indexes
     assert stored - tables == {"format"}
@@ -474,7 +491,7 @@ def test_replay_and_snapshots_agree(history: list[tuple[c.Body, str, int]], cut:
     assert {vm.uuid for vm in straight.state.vms_on("n1")} == set(straight.state.vms)
 
 
-def test_two_vms_may_share_a_mac_in_an_old_log_alone() -> None:
+def test_duplicate_macs_are_accepted_only_in_an_old_log() -> None:
     state = run(
         ClusterState(),
         c.Initialise(cluster_id="c", result_window_ms=WINDOW_MS),
@@ -518,5 +535,5 @@ def test_interfaces_change_from_level_two_on() -> None:
     state, outcome = apply(state, replace(command(body), level=2))
     assert outcome.code is None
     record = state.vms["u1"]
-    assert (record.config_revision, record.needs_boot_of) == (2, 1), "a running guest takes it up"
+    assert (record.config_revision, record.needs_boot_of) == (2, 1), "applied live"
     assert dict(state.macs.items()) == {"52:54:00:00:00:02": ("u1",)}

@@ -1,4 +1,4 @@
-"""A state's bytes are made in pieces, and are those that the encoder would make of the whole."""
+"""The state is encoded in parts, which together equal the output of a single encoding."""
 
 from __future__ import annotations
 
@@ -26,25 +26,25 @@ def state() -> ClusterState:
 
 
 @pytest.mark.parametrize("count", [0, 1, 15, 16, 2 * codec.RECORDS_PER_PART + 1, 1 << 16])
-def test_pieces_amount_to_the_whole(state: ClusterState, count: int) -> None:
-    some = next(iter(state.vms.values()))
-    vms = {f"{number:08}": replace(some, uuid=f"{number:08}") for number in range(count)}
-    pieces = list(codec.encode_parts(replace(state, vms=HashTrieMap(vms))))
-    whole = b"".join(pieces)
-    # What msgpack reads and writes again is written in the shortest form.
-    assert msgspec.msgpack.encode(msgspec.msgpack.decode(whole)) == whole
-    assert len(msgspec.msgpack.decode(whole)["vms"]) == count
+def test_parts_concatenate_to_the_canonical_encoding(state: ClusterState, count: int) -> None:
+    template = next(iter(state.vms.values()))
+    vms = {f"{number:08}": replace(template, uuid=f"{number:08}") for number in range(count)}
+    parts = list(codec.encode_parts(replace(state, vms=HashTrieMap(vms))))
+    encoded = b"".join(parts)
+    # Decoding and encoding again yields the shortest msgpack form.
+    assert msgspec.msgpack.encode(msgspec.msgpack.decode(encoded)) == encoded
+    assert len(msgspec.msgpack.decode(encoded)["vms"]) == count
     if count > 1000:
-        assert max(map(len, pieces)) < len(whole) / 100
+        assert max(map(len, parts)) < len(encoded) / 100
 
 
-def test_what_is_decoded_is_what_was_encoded(state: ClusterState) -> None:
+def test_state_encoding_round_trips(state: ClusterState) -> None:
     data = codec.encode(state)
     assert codec.encode(codec.decode(data)) == data
 
 
 @pytest.mark.parametrize(
-    ("change", "said"),
+    ("change", "expected_text"),
     [
         ({"shelves": []}, "shelves"),
         ({"cluster_id": None}, "cluster_id"),
@@ -52,10 +52,12 @@ def test_what_is_decoded_is_what_was_encoded(state: ClusterState) -> None:
         ({"format": 2}, "format 2"),
     ],
 )
-def test_what_is_no_snapshot_of_this_version_is_refused(
-    state: ClusterState, change: dict[str, object], said: str
+def test_invalid_or_newer_snapshot_is_refused(
+    state: ClusterState, change: dict[str, object], expected_text: str
 ) -> None:
     tables = msgspec.msgpack.decode(codec.encode(state)) | change
-    data = msgspec.msgpack.encode({key: one for key, one in tables.items() if one is not None})
-    with pytest.raises(ValueError, match=said):
+    data = msgspec.msgpack.encode(
+        {key: table for key, table in tables.items() if table is not None}
+    )
+    with pytest.raises(ValueError, match=expected_text):
         codec.decode(data)

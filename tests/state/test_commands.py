@@ -1,4 +1,4 @@
-"""Each command has its row in the table."""
+"""The table that describes each command."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ from blixard.state.commands import COMMANDS
 from blixard.state.feature_levels import level_blocker
 
 
-def test_each_command_has_its_row() -> None:
+def test_every_command_has_a_row() -> None:
     assert set(COMMANDS) == set(typing.get_args(c.Body))
 
 
-def test_what_is_said_of_a_command_is_in_it() -> None:
+def test_audit_resource_templates_name_existing_fields() -> None:
     for body, row in COMMANDS.items():
         if isinstance(row.audit_resource, str) and "{" in row.audit_resource:
             first = row.audit_resource.partition("{0.")[2].partition("}")[0].partition(".")[0]
             assert first in body.__struct_fields__, body
 
 
-def test_what_older_members_lack_is_said() -> None:
+def test_level_blocker_names_the_missing_feature() -> None:
     old = ClusterState(level=c.MEMBERS_LEVEL)
     assert level_blocker(old, COMMANDS[c.PutQuota].level) == (
-        "not all members know of tenants, quotas and policies: install this version on each of "
-        "them first"
+        "not all nodes support tenants, quotas and policies: install this version on each "
+        "node first"
     )
     assert not level_blocker(old, COMMANDS[c.CreateVm].level)

@@ -40,12 +40,12 @@ def test_each_message_of_level_13_is_still_stored_verbatim() -> None:
     assert set(RECORDED.read_text().splitlines()) - stored == set()
 
 
-def test_the_table_has_no_unused_row() -> None:
+def test_table_has_no_unused_row() -> None:
     current = {message.replace("{}", "VALUE") for message in LEGACY_WORDING}
     assert current - messages_in_source() == set()
 
 
-def test_a_composed_message_is_converted_part_by_part() -> None:
+def test_composed_message_is_converted_part_by_part() -> None:
     message = (
         "VM db is off, and node n1 is cordoned (new RAM): no VM is placed or started there until "
         "you run 'blixard node uncordon n1'"
@@ -56,7 +56,7 @@ def test_a_composed_message_is_converted_part_by_part() -> None:
     )
 
 
-def test_a_reason_is_stored_only_from_its_level_on() -> None:
+def test_reason_is_stored_only_from_its_level_on() -> None:
     outcome = Refused(Code.ALREADY_EXISTS, "taken", reason=Reason.NAME_IN_USE, key="db").outcome
     assert stored_outcome(REASONS_LEVEL, outcome) == outcome
     legacy = stored_outcome(REASONS_LEVEL - 1, outcome)

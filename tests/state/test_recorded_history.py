@@ -1,8 +1,8 @@
-"""Recorded histories end in their digests, on every Python and every version from now on.
+"""Recorded histories must replay to their digests on every Python and Blixard version.
 
-The rules of a feature level never change: a log written by an old version must lead a new one to
-the very same state. A failure here means that they did; the remedy is a new level, not a new
-digest. tests/state/record_history.py records one for each level.
+The rules of a feature level never change: a log written by an old version must lead a new version
+to the same state. A failure here means that a rule changed. The remedy is a new level, not a new
+digest. tests/state/record_history.py records one history for each level.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ RECORDED = sorted(
 
 
 def code_of(outcome: Outcome) -> str:
-    """The word for an outcome in a recorded history."""
+    """Return the label of an outcome in a recorded history."""
     return "ok" if outcome.code is None else outcome.code.value
 
 
 @pytest.mark.parametrize("path", RECORDED, ids=lambda path: path.stem)
-def test_a_recorded_history_ends_where_it_did(path: Path) -> None:
-    """Lines: ``OUTCOME BASE64-COMMAND``, and the digest of the state last."""
+def test_recorded_history_replays_to_its_digest(path: Path) -> None:
+    """Each line is ``OUTCOME BASE64-COMMAND``; the last line is the digest of the state."""
     *entries, last = path.read_text().splitlines()
     machine = StateMachine()
     outcomes = set()
@@ -42,13 +42,13 @@ def test_a_recorded_history_ends_where_it_did(path: Path) -> None:
         assert code == expected, f"line {index}"
         outcomes.add(code)
     assert codec.digest(machine.state) == last
-    # The history is worth something only while it meets refusals as well.
+    # A history must cover refusals too.
     assert {"ok", Code.CONFLICT.value, Code.PERMISSION_DENIED.value} <= outcomes
 
 
-def test_each_level_is_recorded_and_the_last_with_every_command() -> None:
+def test_each_level_has_a_history_and_the_latest_covers_every_command() -> None:
     assert len(RECORDED) == c.FEATURE_LEVEL
     *entries, _ = RECORDED[-1].read_text().splitlines()
     kinds = {type(c.decode(base64.b64decode(line.split()[1])).body) for line in entries}
-    # Only nodes that were 0.1.0 have secrets to seal.
+    # Only nodes upgraded from 0.1.0 have secrets to seal.
     assert kinds == set(typing.get_args(c.Body)) - {c.SealVm}

@@ -1,4 +1,4 @@
-"""A team's own tokens and audit log: by a delegated token, and by none that was made before."""
+"""Delegated tokens manage the tokens and read the audit log of their own tenants."""
 
 from __future__ import annotations
 
@@ -32,10 +32,10 @@ DENIED = Code.PERMISSION_DENIED
 DAY = 24 * 3600
 
 
-async def make(
+async def create_token(
     node: InProcessNode, name: str, by: Principal | None = None, **fields: Any
 ) -> Principal:
-    """Whoever calls with a new token, which an admin on the host makes, or `by`."""
+    """Create a token as `by` (by default as root on the host), and return its principal."""
     text, stored = tokens.mint(secrets.token_bytes)
     request = r.CreateTokenRequest(
         id=stored.id,
@@ -43,11 +43,11 @@ async def make(
         secret_sha256=stored.secret_sha256,
         **({"role": Role.ADMIN} | fields),
     )
-    await ask(node, CREATE, request, by or node.pipeline.unix_principal(0))
+    await call_as(node, CREATE, request, by or node.pipeline.unix_principal(0))
     return node.pipeline.authenticate(text)
 
 
-async def ask(node: InProcessNode, key: str, request: Any, by: Principal) -> Any:
+async def call_as(node: InProcessNode, key: str, request: Any, by: Principal) -> Any:
     return await node.pipeline.unary(
         Call(method=BY_KEY[key], request=request, principal=by, transport="test")
     )
@@ -63,18 +63,18 @@ async def events(node: InProcessNode, by: Principal, **filters: Any) -> list[Aud
     return [item.event async for item in node.pipeline.stream(call)]
 
 
-async def listed(node: InProcessNode, by: Principal) -> list[str]:
-    return [one.name for one in (await ask(node, LIST, r.ListTokensRequest(), by)).tokens]
+async def token_names(node: InProcessNode, by: Principal) -> list[str]:
+    return [token.name for token in (await call_as(node, LIST, r.ListTokensRequest(), by)).tokens]
 
 
-async def refusal(what: Any) -> tuple[Code, str]:
+async def refusal(call: Any) -> tuple[Code, str]:
     with pytest.raises(BlixardError) as caught:
-        await what
+        await call
     return caught.value.code, caught.value.field
 
 
-async def test_a_token_that_was_made_before_gains_nothing(node: InProcessNode) -> None:
-    """Its record has the bytes that 0.5.0 wrote: no word of delegation."""
+async def test_token_from_an_older_version_is_not_delegated(node: InProcessNode) -> None:
+    """The record has the encoding of version 0.5.0, which has no `delegated` field."""
     text, stored = tokens.mint(secrets.token_bytes)
     record = TokenRecord(
         id=stored.id,
@@ -90,11 +90,11 @@ async def test_a_token_that_was_made_before_gains_nothing(node: InProcessNode) -
     assert b"delegated" not in old.encode()
     tried = 0
     for method in METHODS:
-        if method.permission not in {right.value for right in DELEGABLE}:
+        if method.permission not in {permission.value for permission in DELEGABLE}:
             continue
         tried += 1
         call = Call(method=method, request=method.request(), principal=old, transport="test")
-        with pytest.raises(BlixardError, match="concerns the whole cluster") as caught:
+        with pytest.raises(BlixardError, match="is a cluster-wide permission") as caught:
             if method.kind is Kind.SERVER_STREAM:
                 await anext(node.pipeline.stream(call))
             await node.pipeline.unary(call)
@@ -102,37 +102,45 @@ async def test_a_token_that_was_made_before_gains_nothing(node: InProcessNode) -
     assert tried == 6
 
 
-async def test_what_is_the_clusters_is_not_delegated(node: InProcessNode) -> None:
-    """Though it takes the same rights as what is."""
-    lead = await make(node, "lead", tenants=("acme",), delegated=True)
-    rest = {one.key for one in METHODS if one.permission in {right.value for right in DELEGABLE}}
-    for key in rest - delegation.DELEGATED_METHODS:
-        assert (await refusal(ask(node, key, BY_KEY[key].request(), lead)))[0] is DENIED
-    assert rest > delegation.DELEGATED_METHODS
-    backup = ask(node, "MemberService/BackupState", r.BackupStateRequest(), lead)
+async def test_cluster_wide_methods_are_not_delegated(node: InProcessNode) -> None:
+    """These methods require the same permissions as the delegated methods."""
+    lead = await create_token(node, "lead", tenants=("acme",), delegated=True)
+    same_permission = {
+        method.key
+        for method in METHODS
+        if method.permission in {permission.value for permission in DELEGABLE}
+    }
+    for key in same_permission - delegation.DELEGATED_METHODS:
+        assert (await refusal(call_as(node, key, BY_KEY[key].request(), lead)))[0] is DENIED
+    assert same_permission > delegation.DELEGATED_METHODS
+    backup = call_as(node, "MemberService/BackupState", r.BackupStateRequest(), lead)
     assert (await refusal(backup))[0] is DENIED
 
 
-async def test_a_team_makes_lists_and_revokes_its_own(node: InProcessNode) -> None:
-    lead = await make(node, "lead", tenants=("acme",), delegated=True)
-    lab = await make(node, "lab-ci", tenants=("lab",))
-    await make(node, "both", tenants=("acme", "lab"))
-    await make(node, "all")
-    dev = await make(node, "dev", lead, role=Role.OPERATOR)
+async def test_delegated_token_creates_lists_and_revokes_tokens_of_its_tenant(
+    node: InProcessNode,
+) -> None:
+    lead = await create_token(node, "lead", tenants=("acme",), delegated=True)
+    lab = await create_token(node, "lab-ci", tenants=("lab",))
+    await create_token(node, "both", tenants=("acme", "lab"))
+    await create_token(node, "all")
+    dev = await create_token(node, "dev", lead, role=Role.OPERATOR)
     assert (dev.role, dev.tenants, dev.delegated) == (Role.OPERATOR, ("acme",), False)
-    assert await listed(node, lead) == ["lead", "dev"]
-    await ask(node, REVOKE, r.RevokeTokenRequest(id=dev.token), lead)
+    assert await token_names(node, lead) == ["lead", "dev"]
+    await call_as(node, REVOKE, r.RevokeTokenRequest(id=dev.token), lead)
     assert node.state.tokens[dev.token].revoked
     for other in (lab.token, "0" * 12):
-        found = await refusal(ask(node, REVOKE, r.RevokeTokenRequest(id=other), lead))
+        found = await refusal(call_as(node, REVOKE, r.RevokeTokenRequest(id=other), lead))
         assert found == (Code.NOT_FOUND, "id")
 
 
-async def test_what_it_makes_reaches_no_further(node: InProcessNode) -> None:
-    lead = await make(node, "lead", tenants=("acme", "web"), delegated=True, ttl_seconds=DAY)
+async def test_created_token_cannot_exceed_its_creator(node: InProcessNode) -> None:
+    lead = await create_token(
+        node, "lead", tenants=("acme", "web"), delegated=True, ttl_seconds=DAY
+    )
     text = 'permit (principal == Caller::"token:pager", action, resource);'
     await node.call("PolicyService/SetPolicy", g.SetPolicyRequest(name="pager", text=text))
-    await make(node, "lab-ci", tenants=("lab",))
+    await create_token(node, "lab-ci", tenants=("lab",))
     acme: dict[str, Any] = {"tenants": ("acme",)}
     for name, fields, expected in (
         ("a", {"tenants": ("acme", "lab")}, (DENIED, "tenants")),
@@ -142,54 +150,60 @@ async def test_what_it_makes_reaches_no_further(node: InProcessNode) -> None:
         ("pager", acme, (DENIED, "name")),
         ("lab-ci", acme, (Code.ALREADY_EXISTS, "name")),
     ):
-        assert await refusal(make(node, name, lead, **fields)) == expected
-    made = await make(node, "a", lead, **acme)
-    ends = [node.state.tokens[one.token].expires_at_ms for one in (lead, made)]
-    assert ends[0] == ends[1] > 0, "without an end of its own it has its maker's"
+        assert await refusal(create_token(node, name, lead, **fields)) == expected
+    created = await create_token(node, "a", lead, **acme)
+    expiries = [node.state.tokens[item.token].expires_at_ms for item in (lead, created)]
+    assert expiries[0] == expiries[1] > 0, "the token inherits its creator's expiry"
 
 
-async def test_its_own_role_is_the_most_it_gives_and_takes(node: InProcessNode) -> None:
-    """A policy may let an operator make tokens: an admin's is beyond it."""
-    rights = 'permit (principal, action in Action::"token.write", resource);'
-    await node.call("PolicyService/SetPolicy", g.SetPolicyRequest(name="own", text=rights))
-    auditor = await make(node, "auditor", role=Role.AUDITOR, tenants=("acme",), delegated=True)
-    admin = await make(node, "admin", tenants=("acme",))
+async def test_delegated_token_cannot_create_or_revoke_a_higher_role(node: InProcessNode) -> None:
+    """The limit holds even if a policy lets a lower role manage tokens."""
+    policy = 'permit (principal, action in Action::"token.write", resource);'
+    await node.call("PolicyService/SetPolicy", g.SetPolicyRequest(name="own", text=policy))
+    auditor = await create_token(
+        node, "auditor", role=Role.AUDITOR, tenants=("acme",), delegated=True
+    )
+    admin = await create_token(node, "admin", tenants=("acme",))
     for role in (Role.ADMIN, Role.OPERATOR):
-        assert await refusal(make(node, "a", auditor, role=role)) == (
+        assert await refusal(create_token(node, "a", auditor, role=role)) == (
             Code.PERMISSION_DENIED,
             "role",
         )
-    found = await refusal(ask(node, REVOKE, r.RevokeTokenRequest(id=admin.token), auditor))
+    found = await refusal(call_as(node, REVOKE, r.RevokeTokenRequest(id=admin.token), auditor))
     assert found == (DENIED, "role")
-    assert (await make(node, "a", auditor, role=Role.VIEWER)).role is Role.VIEWER
+    assert (await create_token(node, "a", auditor, role=Role.VIEWER)).role is Role.VIEWER
 
 
-async def test_what_it_has_made_outlives_it_and_is_known(node: InProcessNode) -> None:
-    """A policy on the maker's name leaves out what it makes; one on the tenant does not."""
+async def test_created_token_outlives_its_creator_and_is_audited(node: InProcessNode) -> None:
+    """A policy on the creator's name does not cover its tokens; a policy on the tenant does."""
     root = node.pipeline.unix_principal(0)
-    lead = await make(node, "lead", tenants=("acme",), delegated=True)
-    dev = await make(node, "dev", lead)
-    await ask(node, REVOKE, r.RevokeTokenRequest(id=lead.token), root)
+    lead = await create_token(node, "lead", tenants=("acme",), delegated=True)
+    dev = await create_token(node, "dev", lead)
+    await call_as(node, REVOKE, r.RevokeTokenRequest(id=lead.token), root)
     assert not node.state.tokens[dev.token].revoked
-    (made,) = await events(node, root, principal="lead", method="CreateToken")
-    assert "name=dev" in made.fields
-    look = r.ListVmsRequest()
-    for whom, bound in (
+    (created,) = await events(node, root, principal="lead", method="CreateToken")
+    assert "name=dev" in created.fields
+    read_request = r.ListVmsRequest()
+    for scope, is_denied in (
         ('principal == Caller::"token:lead", action, resource)', False),
         ('principal, action, resource) when { principal.tenants.contains("acme") }', True),
     ):
-        text = f"forbid ({whom};"
-        await ask(node, "PolicyService/SetPolicy", g.SetPolicyRequest(name="a", text=text), root)
-        if bound:
-            assert (await refusal(ask(node, "VmService/ListVms", look, dev)))[0] is DENIED
+        text = f"forbid ({scope};"
+        await call_as(
+            node, "PolicyService/SetPolicy", g.SetPolicyRequest(name="a", text=text), root
+        )
+        if is_denied:
+            assert (await refusal(call_as(node, "VmService/ListVms", read_request, dev)))[
+                0
+            ] is DENIED
         else:
-            await ask(node, "VmService/ListVms", look, dev)
+            await call_as(node, "VmService/ListVms", read_request, dev)
 
 
-async def test_any_node_will_do(node: InProcessNode, tmp_path: Path) -> None:
-    """What is delegated, and until when, is known to the node that decides."""
-    lead = await make(node, "lead", tenants=("acme",), delegated=True, ttl_seconds=DAY)
-    lab = await make(node, "lab-ci", tenants=("lab",))
+async def test_delegation_works_through_any_node(node: InProcessNode, tmp_path: Path) -> None:
+    """A forwarded call carries the delegation and its expiry to the node that handles it."""
+    lead = await create_token(node, "lead", tenants=("acme",), delegated=True, ttl_seconds=DAY)
+    lab = await create_token(node, "lab-ci", tenants=("lab",))
     await node.apply("ours", image="tiny:1", tenant="acme")
     async with pair(node, tmp_path / "n2") as both:
         text, stored = tokens.mint(secrets.token_bytes)
@@ -199,13 +213,13 @@ async def test_any_node_will_do(node: InProcessNode, tmp_path: Path) -> None:
         await both.routers[2].unary(
             Call(method=BY_KEY[CREATE], request=request, principal=lead, transport="test")
         )
-        made = node.state.tokens[node.pipeline.authenticate(text).token]
-        assert (made.tenants, made.expires_at_ms > 0) == (("acme",), True)
+        created = node.state.tokens[node.pipeline.authenticate(text).token]
+        assert (created.tenants, created.expires_at_ms > 0) == (("acme",), True)
         for number in (1, 2):
-            look = r.GetVmStatusRequest(name="ours")
+            read_request = r.GetVmStatusRequest(name="ours")
             call = Call(
                 method=BY_KEY["VmService/GetVmStatus"],
-                request=look,
+                request=read_request,
                 principal=lab,
                 transport="test",
             )
@@ -217,85 +231,96 @@ async def test_any_node_will_do(node: InProcessNode, tmp_path: Path) -> None:
             transport="test",
         )
         found = [item.event async for item in both.routers[1].stream(read)]
-        assert [(one.node, one.resource) for one in found] == [("n1", "vm/ours"), ("n2", "vm/ours")]
+        assert [(entry.node, entry.resource) for entry in found] == [
+            ("n1", "vm/ours"),
+            ("n2", "vm/ours"),
+        ]
 
 
-async def test_a_delegation_has_to_mean_something(node: InProcessNode) -> None:
-    assert await refusal(make(node, "a", delegated=True)) == (Code.INVALID_ARGUMENT, "delegated")
-    operator = make(node, "a", delegated=True, tenants=("acme",), role=Role.OPERATOR)
+async def test_delegation_requires_tenants_and_a_suitable_role(node: InProcessNode) -> None:
+    assert await refusal(create_token(node, "a", delegated=True)) == (
+        Code.INVALID_ARGUMENT,
+        "delegated",
+    )
+    operator = create_token(node, "a", delegated=True, tenants=("acme",), role=Role.OPERATOR)
     assert await refusal(operator) == (Code.INVALID_ARGUMENT, "role")
 
 
-async def test_a_team_reads_its_own_part_of_the_log(node: InProcessNode) -> None:
-    auditor = await make(node, "aud", role=Role.AUDITOR, tenants=("acme",), delegated=True)
-    lab = await make(node, "lab-ci", role=Role.OPERATOR, tenants=("lab",))
+async def test_delegated_token_reads_only_the_audit_events_of_its_tenant(
+    node: InProcessNode,
+) -> None:
+    auditor = await create_token(node, "aud", role=Role.AUDITOR, tenants=("acme",), delegated=True)
+    lab = await create_token(node, "lab-ci", role=Role.OPERATOR, tenants=("lab",))
     await node.apply("ours", image="tiny:1", tenant="acme")
     await node.apply("theirs", image="tiny:1", tenant="lab")
     await node.apply("theirs", new_tenant="acme")
     await node.apply("theirs", new_tenant="lab")
-    gone = r.DeleteVmRequest(name="ours", force=True)
-    assert (await refusal(ask(node, "VmService/DeleteVm", gone, lab)))[0] is Code.NOT_FOUND
+    delete = r.DeleteVmRequest(name="ours", force=True)
+    assert (await refusal(call_as(node, "VmService/DeleteVm", delete, lab)))[0] is Code.NOT_FOUND
     found = [
-        (one.resource, one.fields, one.tenant, one.code) for one in await events(node, auditor)
+        (event.resource, event.fields, event.tenant, event.code)
+        for event in await events(node, auditor)
     ]
     ok, fields = "ok", ("name=aud", "role=auditor", "tenant=acme", "delegated", "ttl_seconds=never")
     assert found == [
         (f"token/{auditor.token}", fields, "", ok),
         ("vm/ours", ("created",), "acme", ok),
-        ("vm/theirs", ("tenant=acme",), "", ok),  # not from whom
-        ("vm/theirs", ("tenant",), "acme", ok),  # nor to whom
+        ("vm/theirs", ("tenant=acme",), "", ok),  # the previous tenant is hidden
+        ("vm/theirs", ("tenant",), "acme", ok),  # the new tenant is hidden
         ("vm/ours", (), "acme", "permission_denied"),
     ]
-    assert [one.principal for one in await events(node, auditor, result="refused")] == [
+    assert [event.principal for event in await events(node, auditor, result="refused")] == [
         "token:lab-ci (operator)"
     ]
     assert await events(node, auditor, vm="theirs", tenant="lab") == []
-    verify = ask(node, "AuditService/VerifyAudit", r.VerifyAuditRequest(), auditor)
+    verify = call_as(node, "AuditService/VerifyAudit", r.VerifyAuditRequest(), auditor)
     assert (await refusal(verify))[0] is DENIED
 
 
-async def test_looks_at_anothers_things_are_in_the_log_and_a_loop_is_counted(
+async def test_denied_reads_are_audited_and_repeats_are_aggregated(
     node: InProcessNode,
 ) -> None:
     root = node.pipeline.unix_principal(0)
-    lab = await make(node, "lab-ci", role=Role.VIEWER, tenants=("lab",))
+    lab = await create_token(node, "lab-ci", role=Role.VIEWER, tenants=("lab",))
     await node.apply("ours", image="tiny:1", tenant="acme")
     for _ in range(50):
-        look = ask(node, "VmService/GetVmStatus", r.GetVmStatusRequest(name="ours"), lab)
-        assert (await refusal(look))[0] is Code.NOT_FOUND
-    await refusal(ask(node, "VmService/ListVms", r.ListVmsRequest(tenant="acme"), lab))
+        read_request = call_as(
+            node, "VmService/GetVmStatus", r.GetVmStatusRequest(name="ours"), lab
+        )
+        assert (await refusal(read_request))[0] is Code.NOT_FOUND
+    await refusal(call_as(node, "VmService/ListVms", r.ListVmsRequest(tenant="acme"), lab))
     quota = g.GetTenantQuotaRequest(tenant="acme")
-    await refusal(ask(node, "QuotaService/GetTenantQuota", quota, lab))
-    await refusal(ask(node, "VmService/GetVmStatus", r.GetVmStatusRequest(name="none"), lab))
+    await refusal(call_as(node, "QuotaService/GetTenantQuota", quota, lab))
+    await refusal(call_as(node, "VmService/GetVmStatus", r.GetVmStatusRequest(name="none"), lab))
     found = await events(node, root, tenant="acme", result="refused")
-    assert {one.principal for one in found} == {"token:lab-ci (viewer)"}
+    assert {item.principal for item in found} == {"token:lab-ci (viewer)"}
     counts: Counter[tuple[str, str]] = Counter()
-    for one in found:
-        counts[one.method, one.resource] += one.count
+    for item in found:
+        counts[item.method, item.resource] += item.count
     assert counts == {
         ("QuotaService/GetTenantQuota", "quota/acme"): 1,
         ("VmService/GetVmStatus", "vm/ours"): 50,
         ("VmService/ListVms", "vm"): 1,
     }
-    assert len(found) <= 4, "the first one, and the rest"
+    assert len(found) <= 4, "the first read, and one event for the repeats"
 
 
-async def test_what_a_team_sees_of_its_own_is_no_attempt(node: InProcessNode) -> None:
-    lab = await make(node, "lab-ci", role=Role.OPERATOR, tenants=("lab",))
+async def test_reads_within_the_own_tenant_are_not_audited_as_denied(node: InProcessNode) -> None:
+    lab = await create_token(node, "lab-ci", role=Role.OPERATOR, tenants=("lab",))
     await node.apply("a", image="tiny:1", tenant="lab")
-    await ask(node, "VmService/GetVmStatus", r.GetVmStatusRequest(name="a"), lab)
-    await ask(node, "VmService/ListVms", r.ListVmsRequest(tenant="lab"), lab)
+    await call_as(node, "VmService/GetVmStatus", r.GetVmStatusRequest(name="a"), lab)
+    await call_as(node, "VmService/ListVms", r.ListVmsRequest(tenant="lab"), lab)
     assert await events(node, node.pipeline.unix_principal(0), result="refused") == []
 
 
-async def test_members_that_know_no_teams_are_sent_none(
+async def test_delegation_and_tenant_transfer_require_their_feature_level(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await node.apply("ours", image="tiny:1", tenant="acme")
     monkeypatch.setattr("blixard.model.command.TEAMS_LEVEL", 99)
     for attempt in (
-        make(node, "lead", tenants=("acme",), delegated=True),
+        create_token(node, "lead", tenants=("acme",), delegated=True),
         node.apply("ours", new_tenant="lab"),
     ):
-        with pytest.raises(BlixardError, match="not all members know feature level 99"):
+        with pytest.raises(BlixardError, match="not all nodes support feature level 99"):
             await attempt

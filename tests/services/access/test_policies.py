@@ -1,4 +1,4 @@
-"""The operator's policies at work: taken when they make sense, and binding at once."""
+"""Cedar policies on a running node: validation, and immediate enforcement."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from blixard.model import command as c
 from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.cluster import Role
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.vm import DesiredState, DiskSpec, VmSpec, WaitCondition
 from blixard.schema.methods import BY_KEY
 from blixard.security import tokens
@@ -27,6 +27,7 @@ NOTHING_FOR_TOKENS = 'forbid (principal, action, resource) when { principal.kind
 
 
 async def by_unix(node: InProcessNode, key: str, request: object) -> object:
+    """Call a method as root on the Unix socket."""
     call = Call(
         method=BY_KEY[key],
         request=request,  # type: ignore[arg-type]
@@ -36,7 +37,7 @@ async def by_unix(node: InProcessNode, key: str, request: object) -> object:
     return await node.pipeline.unary(call)
 
 
-async def test_a_policy_binds_once_it_is_set_and_until_it_is_deleted(node: InProcessNode) -> None:
+async def test_policy_applies_from_creation_until_deletion(node: InProcessNode) -> None:
     await node.apply("web1", image="tiny")
     start = r.StartVmRequest(name="web1")
     with pytest.raises(BlixardError):
@@ -49,14 +50,15 @@ async def test_a_policy_binds_once_it_is_set_and_until_it_is_deleted(node: InPro
     assert (reply.changed, reply.policy.text) == (True, permit)
     assert not (await node.call(SET, g.SetPolicyRequest(name="starters", text=permit))).changed
     await node.call("VmService/StartVm", start, role=Role.VIEWER)
-    with pytest.raises(BlixardError, match=r"lacks the permission vm\.write"):
+    with pytest.raises(BlixardError, match=r"lacks the permission vm\.write") as caught:
         await node.call("VmService/StopVm", r.StopVmRequest(name="web1"), role=Role.VIEWER)
+    assert caught.value.reason == Reason.ROLE_REQUIRED
     await node.call(DELETE, g.DeletePolicyRequest(name="starters"))
     with pytest.raises(BlixardError, match=r"lacks the permission vm\.write"):
         await node.call("VmService/StartVm", start, role=Role.VIEWER)
 
 
-async def test_whoever_has_the_host_cannot_be_locked_out(node: InProcessNode) -> None:
+async def test_policies_do_not_apply_on_the_unix_socket(node: InProcessNode) -> None:
     await node.call(SET, g.SetPolicyRequest(name="oops", text=NOTHING_FOR_TOKENS))
     for key, request in (
         ("VmService/ListVms", r.ListVmsRequest()),
@@ -65,6 +67,7 @@ async def test_whoever_has_the_host_cannot_be_locked_out(node: InProcessNode) ->
         with pytest.raises(BlixardError, match="by policy oops") as caught:
             await node.call(key, request)
         assert caught.value.code is Code.PERMISSION_DENIED
+        assert caught.value.reason == Reason.POLICY_FORBIDS
     admin = Principal(kind="token", name="ci", role=Role.ADMIN)
     with pytest.raises(BlixardError, match="by policy oops"):
         await node.pipeline.metrics_text(admin)
@@ -73,18 +76,18 @@ async def test_whoever_has_the_host_cannot_be_locked_out(node: InProcessNode) ->
     assert await node.pipeline.metrics_text(admin)
 
 
-async def test_a_tenant_is_not_widened_by_a_permit(node: InProcessNode) -> None:
+async def test_permit_policy_does_not_lift_a_tenant_restriction(node: InProcessNode) -> None:
     await node.apply("web1", image="tiny")
     permit = "permit (principal, action, resource);"
     await node.call(SET, g.SetPolicyRequest(name="all", text=permit))
     with pytest.raises(BlixardError) as caught:
         await node.call("VmService/StartVm", r.StartVmRequest(name="web1"), tenants=("acme",))
     assert caught.value.code is Code.NOT_FOUND
-    with pytest.raises(BlixardError, match="may act for acme alone"):
+    with pytest.raises(BlixardError, match="is restricted to acme"):
         await node.call("TokenService/ListTokens", r.ListTokensRequest(), tenants=("acme",))
 
 
-async def test_what_makes_no_sense_is_not_kept(node: InProcessNode) -> None:
+async def test_invalid_policy_is_refused(node: InProcessNode) -> None:
     bad = 'forbid (principal, action, resource) when { principal.rolle == "viewer" };'
     for key, request in (
         (SET, g.SetPolicyRequest(name="bad", text=bad)),
@@ -99,8 +102,11 @@ async def test_what_makes_no_sense_is_not_kept(node: InProcessNode) -> None:
     )
     assert checked.policies == 1
     listed = await node.call("PolicyService/ListPolicies", g.ListPoliciesRequest())
-    assert {one.name for one in listed.policies} == {*(role.value for role in Role), "tenants"}
-    with pytest.raises(BlixardError, match="too many"):
+    assert {policy.name for policy in listed.policies} == {
+        *(role.value for role in Role),
+        "tenants",
+    }
+    with pytest.raises(BlixardError, match="too large"):
         await node.call(SET, g.SetPolicyRequest(name="bad", text="/" * 20_000))
 
 
@@ -113,8 +119,8 @@ async def test_policies_survive_a_restart(node: InProcessNode) -> None:
         await node.apply("a", image="tiny")
 
 
-async def test_a_copy_is_judged_by_what_it_is_made_of(node: InProcessNode) -> None:
-    """Else who may not touch a VM could have all that is on its disk."""
+async def test_cloning_is_authorized_against_the_source_vm(node: InProcessNode) -> None:
+    """Otherwise a caller could read the disk of a forbidden VM through a clone."""
     await node.apply("secret", image="tiny")
     await node.wait("secret", WaitCondition.DEFINED)
     forbid = 'forbid (principal, action, resource == Vm::"secret");'
@@ -129,7 +135,7 @@ async def test_a_copy_is_judged_by_what_it_is_made_of(node: InProcessNode) -> No
     assert node.state.vm("copy") is None
 
 
-async def test_a_vm_is_judged_by_its_image(node: InProcessNode) -> None:
+async def test_creating_a_vm_is_authorized_against_its_image(node: InProcessNode) -> None:
     await node.upload(b"secret" * 300, name="secret")
     await node.apply("before", image="secret")
     forbid = (
@@ -149,13 +155,13 @@ async def test_a_vm_is_judged_by_its_image(node: InProcessNode) -> None:
     disc = VmSpec(name="other", image="tiny", cdrom="secret")
     with pytest.raises(BlixardError, match="by policy licence"):
         await node.call("VmService/CreateVm", r.CreateVmRequest(spec=disc))
-    await node.apply("before", image="secret", vcpus=2)  # it has it already
+    await node.apply("before", image="secret", vcpus=2)  # the VM already uses the image
     await node.apply("other", image="tiny")
 
 
-async def test_a_copy_is_judged_as_of_the_tenant_that_it_goes_to(node: InProcessNode) -> None:
-    made = r.CreateVmRequest(spec=VmSpec(name="theirs", image="tiny:1"), tenant="acme")
-    await node.call("VmService/CreateVm", made)
+async def test_clone_is_authorized_with_the_tenant_that_it_gets(node: InProcessNode) -> None:
+    create = r.CreateVmRequest(spec=VmSpec(name="theirs", image="tiny:1"), tenant="acme")
+    await node.call("VmService/CreateVm", create)
     await node.wait("theirs", WaitCondition.DEFINED)
     forbid = (
         'forbid (principal, action == Action::"VmService/CloneVm", resource)\n'
@@ -167,7 +173,9 @@ async def test_a_copy_is_judged_as_of_the_tenant_that_it_goes_to(node: InProcess
         await node.call("VmService/CloneVm", request)
 
 
-async def test_a_vm_that_has_its_new_name_is_judged_by_it(node: InProcessNode) -> None:
+async def test_apply_of_a_completed_rename_is_authorized_by_the_new_name(
+    node: InProcessNode,
+) -> None:
     await node.apply("secret", image="tiny")
     forbid = 'forbid (principal, action, resource == Vm::"secret");'
     await node.call(SET, g.SetPolicyRequest(name="hands-off", text=forbid))
@@ -177,7 +185,7 @@ async def test_a_vm_that_has_its_new_name_is_judged_by_it(node: InProcessNode) -
     assert node.vm("secret").spec.vcpus == 1
 
 
-async def test_who_may_not_touch_a_volume_cannot_give_it_to_a_vm(node: InProcessNode) -> None:
+async def test_attaching_a_volume_is_authorized_against_the_volume(node: InProcessNode) -> None:
     await node.apply("has", image="tiny", disks=(DiskSpec(volume="db", size_mib=1),))
     await node.call("VolumeService/CreateVolume", r.CreateVolumeRequest(name="free", size_mib=1))
     forbid = "forbid (principal, action, resource) when { resource is Volume };"
@@ -193,29 +201,31 @@ async def test_who_may_not_touch_a_volume_cannot_give_it_to_a_vm(node: InProcess
     assert node.vm("has").spec.vcpus == 2
 
 
-async def test_who_is_locked_out_is_told_of_the_way_back(node: InProcessNode) -> None:
+async def test_locked_out_admin_is_told_how_to_delete_the_policy(node: InProcessNode) -> None:
     await node.call(SET, g.SetPolicyRequest(name="oops", text=NOTHING_FOR_TOKENS))
-    for role, told in ((Role.ADMIN, True), (Role.OPERATOR, False)):
+    for role, has_hint in ((Role.ADMIN, True), (Role.OPERATOR, False)):
         with pytest.raises(BlixardError) as caught:
             await node.call("VmService/ListVms", r.ListVmsRequest(), role=role)
-        assert ("Unix socket: there, sudo blixard policy delete oops" in str(caught.value)) is told
-    one = 'forbid (principal, action == Action::"VmService/ListVms", resource);'
-    await by_unix(node, SET, g.SetPolicyRequest(name="oops", text=one))
+        assert (
+            "Unix socket, so run on a node: sudo blixard policy delete oops" in str(caught.value)
+        ) is has_hint
+    forbid_list = 'forbid (principal, action == Action::"VmService/ListVms", resource);'
+    await by_unix(node, SET, g.SetPolicyRequest(name="oops", text=forbid_list))
     with pytest.raises(BlixardError) as caught:
         await node.call("VmService/ListVms", r.ListVmsRequest())
-    assert str(caught.value).endswith("refused read (ListVms) on vm by policy oops")
+    assert str(caught.value).endswith("denied read (ListVms) on vm by policy oops")
 
 
-async def test_what_a_policy_never_matches_is_told_when_it_is_set(node: InProcessNode) -> None:
+async def test_policy_that_can_never_match_gives_a_warning(node: InProcessNode) -> None:
     text = 'forbid (principal == Caller::"lab-ops", action, resource);'
     reply = await node.call(SET, g.SetPolicyRequest(name="lab", text=text))
     assert reply.changed
-    assert reply.warnings[0].startswith('line 1, column 22: Caller::"lab-ops" is nobody')
+    assert reply.warnings[0].startswith('line 1, column 22: Caller::"lab-ops" matches no caller')
     checked = await node.call("PolicyService/CheckPolicy", g.CheckPolicyRequest(text=text))
     assert checked.warnings == reply.warnings
 
 
-async def test_policies_speak_of_labels_nodes_and_the_time(node: InProcessNode) -> None:
+async def test_policies_can_match_labels_nodes_and_the_time(node: InProcessNode) -> None:
     await node.apply("db", image="tiny", labels={"protected": "true", "team": "a"})
     await node.apply("web", image="tiny")
     for condition in (
@@ -230,18 +240,18 @@ async def test_policies_speak_of_labels_nodes_and_the_time(node: InProcessNode) 
         assert (await node.apply("web", state=DesiredState.ABSENT, dry_run=True)).changed
 
 
-async def test_a_new_vm_goes_to_no_node_that_is_forbidden(node: InProcessNode) -> None:
+async def test_new_vm_is_not_placed_on_a_forbidden_node(node: InProcessNode) -> None:
     text = 'forbid (principal, action, resource) when { resource.node == "n1" };'
     await node.call(SET, g.SetPolicyRequest(name="not-there", text=text))
-    with pytest.raises(BlixardError, match="a policy forbids the VM there") as caught:
+    with pytest.raises(BlixardError, match="a policy forbids the VM on this node") as caught:
         await node.apply("web", image="tiny")
     assert caught.value.code is Code.PERMISSION_DENIED
     with pytest.raises(BlixardError, match="by policy not-there"):
         await node.apply("web", image="tiny", on_node="n1")
 
 
-async def test_a_vm_has_no_home_where_it_may_not_be(node: InProcessNode) -> None:
-    """Whoever has the VMs of that node back would bring it there."""
+async def test_forbidden_node_cannot_become_the_home_node(node: InProcessNode) -> None:
+    """Returning VMs to their home node would otherwise bypass the policy."""
     await node.apply("web", image="tiny", on_node="*")
     text = 'forbid (principal, action, resource) when { resource.node == "n1" };'
     await node.call(SET, g.SetPolicyRequest(name="not-there", text=text.replace("n1", "n2")))
@@ -253,7 +263,7 @@ async def test_a_vm_has_no_home_where_it_may_not_be(node: InProcessNode) -> None
     assert (await node.apply("web", on_node="n1")).changed
 
 
-async def test_no_policy_speaks_of_what_a_member_does_not_know(
+async def test_policy_that_needs_a_higher_feature_level_is_refused(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     needed = {"hour": 99}
@@ -262,21 +272,23 @@ async def test_no_policy_speaks_of_what_a_member_does_not_know(
         lambda text, _: next((level for word, level in needed.items() if word in text), 4),
     )
     text = "forbid (principal, action, resource) when { context.hour > 24 };"
-    with pytest.raises(BlixardError, match="not all members know") as caught:
+    with pytest.raises(BlixardError, match="not all nodes support") as caught:
         await node.call(SET, g.SetPolicyRequest(name="night", text=text))
     assert caught.value.code is Code.FAILED_PRECONDITION
     await node.call(SET, g.SetPolicyRequest(name="night", text=NOTHING_FOR_TOKENS))
 
 
-async def test_what_new_things_must_have_is_judged_when_it_is_known(node: InProcessNode) -> None:
-    """ "Only on n1" and "only with a label" are refusals of what a call does not say yet."""
+async def test_conditions_on_new_resources_are_evaluated_once_their_values_are_known(
+    node: InProcessNode,
+) -> None:
+    """Rules such as "only on n1" depend on values that the request may leave open."""
     text = (
         'forbid (principal, action in Action::"vm.write", resource) when { resource.node != "n1" };'
         'forbid (principal, action == Action::"VmService/CreateVm", resource)\n'
         'unless { resource is Volume || resource.labels.contains("team=a") };'
     )
     await node.call(SET, g.SetPolicyRequest(name="rules", text=text))
-    for spec, good in (
+    for spec, is_allowed in (
         (VmSpec(name="a", image="tiny", labels={"team": "a"}), True),
         (VmSpec(name="b", image="tiny"), False),
     ):
@@ -284,7 +296,7 @@ async def test_what_new_things_must_have_is_judged_when_it_is_known(node: InProc
             ("ApplyVm", r.ApplyVmRequest(spec=spec, dry_run=True)),
             ("CreateVm", r.CreateVmRequest(spec=spec)),
         ):
-            if good:
+            if is_allowed:
                 await node.call(f"VmService/{key}", request)
                 continue
             with pytest.raises(BlixardError) as caught:
@@ -293,20 +305,22 @@ async def test_what_new_things_must_have_is_judged_when_it_is_known(node: InProc
     await node.call("VolumeService/CreateVolume", r.CreateVolumeRequest(name="v", size_mib=1))
 
 
-async def test_a_list_is_judged_as_a_whole(node: InProcessNode) -> None:
+async def test_list_is_authorized_once_not_per_item(node: InProcessNode) -> None:
     await node.apply("web1", image="tiny")
-    for which, seen in (('resource == Vm::"web1"', True), ("resource", False)):
-        text = f'forbid (principal, action == Action::"VmService/ListVms", {which});'
+    for resource, is_allowed in (('resource == Vm::"web1"', True), ("resource", False)):
+        text = f'forbid (principal, action == Action::"VmService/ListVms", {resource});'
         await node.call(SET, g.SetPolicyRequest(name="list", text=text))
-        if seen:
+        if is_allowed:
             assert len((await node.call("VmService/ListVms", r.ListVmsRequest())).vms) == 1
         else:
             with pytest.raises(BlixardError, match="by policy list"):
                 await node.call("VmService/ListVms", r.ListVmsRequest())
 
 
-async def test_a_label_protects_where_it_cannot_be_taken_away(node: InProcessNode) -> None:
-    """Nor does a VM lose it on its way to another tenant."""
+async def test_label_protects_a_vm_only_if_removing_the_label_is_forbidden(
+    node: InProcessNode,
+) -> None:
+    """A transfer to another tenant does not remove the protection either."""
     kept = 'when { resource.labels.contains("protected=true") };'
     await node.apply("web1", image="tiny", labels={"protected": "true"})
     text = f'forbid (principal, action == Action::"VmService/DeleteVm", resource) {kept}'
@@ -325,7 +339,7 @@ async def test_a_label_protects_where_it_cannot_be_taken_away(node: InProcessNod
     await node.call("VmService/DeleteVm", delete)
 
 
-async def test_a_policy_binds_on_every_node(node: InProcessNode, tmp_path: Path) -> None:
+async def test_policy_applies_on_every_node(node: InProcessNode, tmp_path: Path) -> None:
     async with pair(node, tmp_path / "n2") as both:
         setting = node._call(SET, g.SetPolicyRequest(name="oops", text=NOTHING_FOR_TOKENS))
         await both.routers[2].unary(setting)
@@ -334,7 +348,7 @@ async def test_a_policy_binds_on_every_node(node: InProcessNode, tmp_path: Path)
                 await router.unary(node._call("VmService/ListVms", r.ListVmsRequest()))
 
 
-async def test_whoever_has_the_host_is_not_limited(node: InProcessNode) -> None:
+async def test_rate_limit_applies_to_tokens_but_not_to_the_unix_socket(node: InProcessNode) -> None:
     node.pipeline._rates = RateLimiter(1, 1)
     text, stored = tokens.mint(secrets.token_bytes)
     request = r.CreateTokenRequest(
@@ -344,5 +358,5 @@ async def test_whoever_has_the_host_is_not_limited(node: InProcessNode) -> None:
         await by_unix(node, "TokenService/ListTokens", r.ListTokensRequest())
     await by_unix(node, "TokenService/CreateToken", request)
     node.pipeline.authenticate(text)
-    with pytest.raises(BlixardError, match="at most 1 calls a second"):
+    with pytest.raises(BlixardError, match="rate limit of 1 calls per second"):
         node.pipeline.authenticate(text)

@@ -1,4 +1,4 @@
-"""Tenants: whose things are whose, and that nobody learns of another's."""
+"""Tenants: ownership of resources, and isolation between tenants."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.cluster import Role
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.image import Placing
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, VmSpec, WaitCondition
 from blixard.schema.methods import BY_KEY, Kind
@@ -41,38 +41,40 @@ async def node(node: InProcessNode) -> InProcessNode:
 
 
 async def refused(
-    node: InProcessNode, key: str, request: Any, **more: Any
+    node: InProcessNode, key: str, request: Any, **overrides: Any
 ) -> tuple[Code, str, str]:
     with pytest.raises(BlixardError) as caught:
         if BY_KEY[key].kind in {Kind.SERVER_STREAM, Kind.BIDIRECTIONAL}:
-            [item async for item in node.stream(key, request, **more)]
+            [item async for item in node.stream(key, request, **overrides)]
         else:
-            await node.call(key, request, body=iter_chunks(b""), **more)
+            await node.call(key, request, body=iter_chunks(b""), **overrides)
     return caught.value.code, caught.value.message, caught.value.field
 
 
-async def test_things_belong_to_who_makes_them(node: InProcessNode) -> None:
+async def test_resources_belong_to_the_tenant_of_their_creator(node: InProcessNode) -> None:
     assert [node.vm(name).owner for name in ("mine", "plain")] == ["acme", "default"]
     assert node.state.volumes["data"].owner == "acme"
     assert node.state.images["own:1"].owner == "acme"
-    assert node.vm("plain").tenant is UNSET, "states without tenants keep their bytes"
+    assert node.vm("plain").tenant is UNSET, "the default tenant is not encoded"
     assert codec.digest(codec.decode(codec.encode(node.state))) == node.digest()
 
 
-async def test_lists_have_what_the_caller_may_see(node: InProcessNode) -> None:
-    async def seen(**more: Any) -> tuple[list[str], list[str], list[str]]:
-        vms = await node.call("VmService/ListVms", r.ListVmsRequest(), **more)
-        volumes = await node.call("VolumeService/ListVolumes", r.ListVolumesRequest(), **more)
-        images = await node.call("VmImageService/ListVmImages", r.ListVmImagesRequest(), **more)
+async def test_lists_contain_only_what_the_caller_may_see(node: InProcessNode) -> None:
+    async def visible(**overrides: Any) -> tuple[list[str], list[str], list[str]]:
+        vms = await node.call("VmService/ListVms", r.ListVmsRequest(), **overrides)
+        volumes = await node.call("VolumeService/ListVolumes", r.ListVolumesRequest(), **overrides)
+        images = await node.call(
+            "VmImageService/ListVmImages", r.ListVmImagesRequest(), **overrides
+        )
         return (
             [vm.spec.name for vm in vms.vms],
             [volume.name for volume in volumes.volumes],
             [image.name for image in images.images],
         )
 
-    assert await seen() == (["mine", "plain"], ["data"], ["own", "tiny"])
-    assert await seen(**ACME) == (["mine"], ["data"], ["own", "tiny"])
-    assert await seen(**OTHER) == ([], [], ["tiny"])
+    assert await visible() == (["mine", "plain"], ["data"], ["own", "tiny"])
+    assert await visible(**ACME) == (["mine"], ["data"], ["own", "tiny"])
+    assert await visible(**OTHER) == ([], [], ["tiny"])
     filtered = await node.call("VmService/ListVms", r.ListVmsRequest(tenant="acme"))
     assert [(vm.spec.name, vm.tenant) for vm in filtered.vms] == [("mine", "acme")]
     status = await node.call(
@@ -88,16 +90,16 @@ NAMED = [
     and "name" in method.request.__struct_fields__
     and "tenant" not in method.request.__struct_fields__
     and method.permission not in {"image.import_path", "member.write"}  # no tenant has these
-    and method.name != "GetVmImageUpload"  # of the caller's own upload; it looks at no image
-    and not method.name.endswith("VmBackups")  # also of VMs that are gone: see tests/backups
+    and method.name != "GetVmImageUpload"  # concerns the caller's upload, not an image
+    and not method.name.endswith("VmBackups")  # these also cover deleted VMs: see tests/backups
 ]
 
 
 @pytest.mark.parametrize("key", NAMED)
-async def test_what_is_anothers_is_answered_as_what_is_not_there(
+async def test_resource_of_another_tenant_looks_like_a_missing_one(
     node: InProcessNode, key: str
 ) -> None:
-    """The very same refusal, but for the name."""
+    """The two errors differ only in the name."""
     fill = {
         "snapshot": "s",
         "new_name": "fresh",
@@ -123,10 +125,10 @@ async def test_what_is_anothers_is_answered_as_what_is_not_there(
     assert (await ask(theirs))[0] is Code.NOT_FOUND
     assert node.vm("mine").deleting is False
     assert "own:1" in node.state.images
-    assert before  # refusals are recorded, so that the digest may move
+    assert before  # refusals are recorded, so the digest may change
 
 
-async def test_specs_cannot_reach_for_anothers_things(node: InProcessNode) -> None:
+async def test_spec_cannot_refer_to_resources_of_another_tenant(node: InProcessNode) -> None:
     for spec, code in (
         (VmSpec(name="a", image="own"), Code.NOT_FOUND),
         (VmSpec(name="a", image="tiny", cdrom="own"), Code.NOT_FOUND),
@@ -134,8 +136,8 @@ async def test_specs_cannot_reach_for_anothers_things(node: InProcessNode) -> No
         (VmSpec(name="mine", image="tiny"), Code.ALREADY_EXISTS),
     ):
         request = r.CreateVmRequest(spec=spec)
-        found, message, _ = await refused(node, "VmService/CreateVm", request, **OTHER)
-        assert found is code
+        actual_code, message, _ = await refused(node, "VmService/CreateVm", request, **OTHER)
+        assert actual_code is code
         assert "acme" not in message
         assert "own:1" not in message
     clone = r.CloneVmRequest(name="mine", spec=VmSpec(name="a"))
@@ -145,7 +147,7 @@ async def test_specs_cannot_reach_for_anothers_things(node: InProcessNode) -> No
     assert not node.vm("mine").deleting
 
 
-async def test_who_knows_a_hash_does_not_have_the_bytes(node: InProcessNode) -> None:
+async def test_knowing_a_hash_does_not_give_access_to_the_content(node: InProcessNode) -> None:
     sha256 = node.state.images["own:1"].sha256
     request = r.ApplyVmImageRequest(name="stolen", version="1", sha256=sha256)
     assert (await node.call("VmImageService/ApplyVmImage", request, **OTHER)).needs_content
@@ -153,35 +155,37 @@ async def test_who_knows_a_hash_does_not_have_the_bytes(node: InProcessNode) -> 
         await node.upload(b"guess", name="stolen", sha256=sha256, **OTHER)
     sent = await node.upload(b"own" * 400, name="sent", sha256=sha256, **OTHER)
     assert (sent.image.tenant, sent.image.sha256) == ("other", sha256)
-    with pytest.raises(BlixardError, match="not yours") as caught:
+    with pytest.raises(BlixardError, match="belongs to another tenant") as caught:
         await node.upload(b"own" * 400, name="own", **OTHER)
     assert caught.value.code is Code.ALREADY_EXISTS
 
 
-async def test_shared_images_are_used_by_all_and_changed_by_the_cluster(
+async def test_tenants_cannot_change_or_create_shared_images(
     node: InProcessNode,
 ) -> None:
     delete = r.DeleteVmImageRequest(name="tiny", version="1")
     code, message, _ = await refused(node, "VmImageService/DeleteVmImage", delete, **ACME)
-    assert (code, "belongs to shared" in message) == (Code.PERMISSION_DENIED, True)
+    assert (code, "belong to shared" in message) == (Code.PERMISSION_DENIED, True)
     share = r.ApplyVmImageRequest(
         name="own", version="1", sha256=node.state.images["own:1"].sha256, tenant="shared"
     )
-    found = await refused(node, "VmImageService/ApplyVmImage", share, **ACME)
-    assert found[0] is Code.PERMISSION_DENIED
+    refusal = await refused(node, "VmImageService/ApplyVmImage", share, **ACME)
+    assert refusal[0] is Code.PERMISSION_DENIED
     back = replace(share, name="tiny", sha256=node.state.images["tiny:1"].sha256, tenant="default")
     await node.call("VmImageService/ApplyVmImage", back)
     assert node.state.images["tiny:1"].tenant is UNSET
 
 
-async def test_a_shared_image_can_be_had_and_put_back_as_it_was(node: InProcessNode) -> None:
+async def test_tenant_can_export_a_shared_image_and_reapply_it_unchanged(
+    node: InProcessNode,
+) -> None:
     items = node.stream(
         "VmImageService/ExportVmImage", r.ExportVmImageRequest(name="tiny", version="1"), **ACME
     )
     data = b"".join([bytes(part.zeros) + part.data async for part in items])
     assert data == CONTENT
     listed = await node.call("VmImageService/ListVmImages", r.ListVmImagesRequest(), **ACME)
-    image = next(one for one in listed.images if one.tenant == "shared")
+    image = next(item for item in listed.images if item.tenant == "shared")
     same = r.ApplyVmImageRequest(
         name=image.name,
         version=image.version,
@@ -203,31 +207,33 @@ async def test_a_shared_image_can_be_had_and_put_back_as_it_was(node: InProcessN
         replace(same, placing=Placing(replicas=2)),
         replace(same, absent=True),
     ):
-        found = await refused(node, "VmImageService/ApplyVmImage", other, **ACME)
-        assert found[0] is Code.PERMISSION_DENIED
+        refusal = await refused(node, "VmImageService/ApplyVmImage", other, **ACME)
+        assert refusal[0] is Code.PERMISSION_DENIED
     viewer = ACME | {"role": Role.VIEWER}
-    found = await refused(node, "VmImageService/ApplyVmImage", same, **viewer)
-    assert found[0] is Code.PERMISSION_DENIED
+    refusal = await refused(node, "VmImageService/ApplyVmImage", same, **viewer)
+    assert refusal[0] is Code.PERMISSION_DENIED
     assert node.state.images is before
 
 
-async def test_a_tenant_is_named_where_it_is_not_clear(node: InProcessNode) -> None:
+async def test_caller_with_several_tenants_must_name_one_of_them(node: InProcessNode) -> None:
     both: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("acme", "other")}
     request = r.CreateVmRequest(spec=VmSpec(name="a", image="tiny"))
-    found = await refused(node, "VmService/CreateVm", request, **both)
-    assert found == (Code.INVALID_ARGUMENT, "missing: one of acme, other", "tenant")
-    made = await node.call("VmService/CreateVm", replace(request, tenant="other"), **both)
-    assert made.vm.tenant == "other"
-    stranger = r.CreateVmRequest(spec=VmSpec(name="b", image="tiny"), tenant="third")
-    assert (await refused(node, "VmService/CreateVm", stranger, **both))[
+    refusal = await refused(node, "VmService/CreateVm", request, **both)
+    assert refusal == (Code.INVALID_ARGUMENT, "missing: one of acme, other", "tenant")
+    created = await node.call("VmService/CreateVm", replace(request, tenant="other"), **both)
+    assert created.vm.tenant == "other"
+    foreign_tenant = r.CreateVmRequest(spec=VmSpec(name="b", image="tiny"), tenant="third")
+    assert (await refused(node, "VmService/CreateVm", foreign_tenant, **both))[
         0
     ] is Code.PERMISSION_DENIED
     moved = r.ApplyVmRequest(spec=VmSpec(name="a"), tenant="acme")
-    found = await refused(node, "VmService/ApplyVm", moved)
-    assert (found[0], found[2]) == (Code.FAILED_PRECONDITION, "tenant")
+    refusal = await refused(node, "VmService/ApplyVm", moved)
+    assert (refusal[0], refusal[2]) == (Code.FAILED_PRECONDITION, "tenant")
 
 
-async def test_a_clone_stays_in_the_tenant_and_a_volume_with_its_vms(node: InProcessNode) -> None:
+async def test_clone_stays_in_its_tenant_and_volumes_do_not_cross_tenants(
+    node: InProcessNode,
+) -> None:
     await node.apply("small", image="tiny", **ACME)
     await node.wait("small", WaitCondition.DEFINED)
     clone = r.CloneVmRequest(name="small", spec=VmSpec(name="copy"))
@@ -238,19 +244,19 @@ async def test_a_clone_stays_in_the_tenant_and_a_volume_with_its_vms(node: InPro
     assert (code, "belongs to tenant default" in message) == (Code.FAILED_PRECONDITION, True)
 
 
-async def test_the_clusters_own_matters_are_not_a_tenants(node: InProcessNode) -> None:
+async def test_tenant_admin_cannot_call_cluster_wide_methods(node: InProcessNode) -> None:
     admin: dict[str, Any] = {"role": Role.ADMIN, "tenants": ("acme",)}
     for key in (
         "TokenService/CreateToken",
         "AuditService/VerifyAudit",
         "MemberService/BackupState",
     ):
-        found = await refused(node, key, BY_KEY[key].request(), **admin)
-        assert found[0] is Code.PERMISSION_DENIED
+        refusal = await refused(node, key, BY_KEY[key].request(), **admin)
+        assert refusal[0] is Code.PERMISSION_DENIED
     assert (await node.upload(CONTENT, name="copy", **admin)).image.tenant == "acme"
 
 
-async def test_an_image_that_others_use_is_kept_without_naming_their_vms(
+async def test_image_that_others_use_is_kept_without_naming_their_vms(
     node: InProcessNode,
 ) -> None:
     await node.upload(b"own" * 400, name="same", **OTHER)
@@ -268,17 +274,17 @@ async def test_an_image_that_others_use_is_kept_without_naming_their_vms(
     assert (code, "hidden" in message) == (Code.FAILED_PRECONDITION, False), message
 
 
-async def test_an_archive_does_not_touch_the_image_of_another_tenant(node: InProcessNode) -> None:
+async def test_archive_does_not_touch_the_image_of_another_tenant(node: InProcessNode) -> None:
     await node.apply("small", image="tiny", **ACME)
     await node.wait("small", WaitCondition.DEFINED)
     items = node.stream("VmService/ExportVm", r.ExportVmRequest(name="small"), **ACME)
     data = b"".join([bytes(part.zeros) + part.data async for part in items])
 
-    async def take_in(name: str, **more: Any) -> Any:
+    async def import_archive(name: str, **overrides: Any) -> Any:
         request = r.ImportVmRequest(name=name)
-        return await node.call("VmService/ImportVm", request, body=iter_chunks(data), **more)
+        return await node.call("VmService/ImportVm", request, body=iter_chunks(data), **overrides)
 
-    key = (await take_in("web", **ACME)).vm.image
+    key = (await import_archive("web", **ACME)).vm.image
     name, _, version = key.partition(":")
     label = r.ApplyVmImageRequest(
         name=name, version=version, sha256=node.state.images[key].sha256, metadata={"os": "debian"}
@@ -287,14 +293,16 @@ async def test_an_archive_does_not_touch_the_image_of_another_tenant(node: InPro
     await node.call("VmService/DeleteVm", r.DeleteVmRequest(name="web", force=True), **ACME)
     await node.until(lambda: node.state.vm("web") is None)
     before = node.state.images[key]
-    with pytest.raises(BlixardError, match="not yours") as caught:
-        await take_in("web", **OTHER)
+    with pytest.raises(BlixardError, match="belongs to another tenant") as caught:
+        await import_archive("web", **OTHER)
     assert caught.value.code is Code.ALREADY_EXISTS
     assert node.state.images[key] == before
-    assert (await take_in("web2", **OTHER)).vm.tenant == "other"
+    assert (await import_archive("web2", **OTHER)).vm.tenant == "other"
 
 
-async def test_a_name_without_a_version_is_no_other_tenants_image(node: InProcessNode) -> None:
+async def test_image_name_without_a_version_never_selects_another_tenants_image(
+    node: InProcessNode,
+) -> None:
     await node.upload(b"theirs" * 200, version="9", tenant="acme")
     await node.apply("new", image="tiny")
     assert node.vm("new").image == "tiny:1"
@@ -306,13 +314,15 @@ async def test_a_name_without_a_version_is_no_other_tenants_image(node: InProces
     await node.apply("newer", image="tiny")
     assert node.vm("newer").image == "tiny:10"
     await node.upload(b"only" * 200, name="only", tenant="acme")
-    with pytest.raises(BlixardError, match="to use that of tenant acme, write only:1") as caught:
+    with pytest.raises(
+        BlixardError, match="to use the image of tenant acme, specify only:1"
+    ) as caught:
         await node.apply("other", image="only")
     assert caught.value.code is Code.NOT_FOUND
     await node.apply("other", image="only:1")
 
 
-async def test_a_name_that_others_have_is_taken_and_no_more(node: InProcessNode) -> None:
+async def test_name_used_by_another_tenant_is_refused_without_details(node: InProcessNode) -> None:
     disks = (DiskSpec(volume="data", size_mib=1),)
     for key, request, name in (
         ("CreateVm", r.CreateVmRequest(spec=VmSpec(name="mine", image="tiny")), "mine"),
@@ -320,24 +330,42 @@ async def test_a_name_that_others_have_is_taken_and_no_more(node: InProcessNode)
         ("ApplyVm", r.ApplyVmRequest(spec=VmSpec(name="mine", image="tiny"), dry_run=True), "mine"),
         ("CreateVm", r.CreateVmRequest(spec=VmSpec(name="a", image="tiny", disks=disks)), "data"),
     ):
-        found = await refused(node, f"VmService/{key}", request, **OTHER)
-        said = f"the name {name} is taken: names are the whole cluster's, choose another"
-        assert found[:2] == (Code.ALREADY_EXISTS, said)
+        refusal = await refused(node, f"VmService/{key}", request, **OTHER)
+        expected = (
+            f"the name {name} is already in use: names are unique across the cluster, so choose "
+            "another name"
+        )
+        assert refusal[:2] == (Code.ALREADY_EXISTS, expected)
     again = r.CreateVmRequest(spec=VmSpec(name="mine", image="tiny"))
     assert "VM mine exists already" in (await refused(node, "VmService/CreateVm", again, **ACME))[1]
 
 
-def test_a_call_that_names_nothing_is_about_nothing() -> None:
-    """It is refused for what it lacks, by rules that come later."""
+def test_empty_request_names_no_records() -> None:
+    """Validation refuses such a request later."""
     for method in BY_KEY.values():
         call = Call(method=method, request=method.request(), principal=local(), transport="test")
         assert named_records(call, ClusterState()) == {}
         assert len(call_resources(call, ClusterState())) == 1
 
 
-async def test_a_mac_of_anothers_is_taken_and_no_more_is_said(node: InProcessNode) -> None:
+@pytest.mark.parametrize(
+    ("caller", "reason"), [(ACME, Reason.NAME_IN_USE), (OTHER, Reason.NAME_UNAVAILABLE)]
+)
+async def test_reason_for_a_used_name_depends_on_whether_the_caller_sees_it(
+    node: InProcessNode, caller: dict[str, Any], reason: Reason
+) -> None:
+    for key, request in (
+        ("VmService/CreateVm", r.CreateVmRequest(spec=VmSpec(name="mine", image="tiny"))),
+        ("VolumeService/CreateVolume", r.CreateVolumeRequest(name="data", size_mib=1)),
+    ):
+        with pytest.raises(BlixardError) as caught:
+            await node.call(key, request, **caller)
+        assert (caught.value.code, caught.value.reason) == (Code.ALREADY_EXISTS, reason), key
+
+
+async def test_mac_used_by_another_tenant_is_refused_without_details(node: InProcessNode) -> None:
     mac = node.vm("mine").spec.nics[0].mac
     with pytest.raises(BlixardError) as caught:
         await node.apply("theirs", image="tiny", nics=(NicSpec(mac=mac),), **OTHER)
-    said = f"{mac} is taken: leave it out, and one that is free is drawn"
-    assert (caught.value.code, caught.value.message) == (Code.ALREADY_EXISTS, said)
+    expected = f"{mac} is taken: omit the MAC address to have a free one assigned"
+    assert (caught.value.code, caught.value.message) == (Code.ALREADY_EXISTS, expected)

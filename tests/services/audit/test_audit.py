@@ -1,4 +1,4 @@
-"""What the audit log of a running node records, and who may read it."""
+"""The events that a running node writes to its audit log, and who may read them."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ async def verified(node: InProcessNode) -> r.VerifyAuditReply:
     return reply
 
 
-async def test_each_change_is_recorded_with_who_and_what(node: InProcessNode) -> None:
+async def test_each_change_is_recorded_with_its_principal_and_fields(node: InProcessNode) -> None:
     request_id = node.new_id()
     await node.apply(image="tiny", user_data=SECRET, role=Role.OPERATOR, request_id=request_id)
     await node.wait("web1", WaitCondition.DEFINED)
@@ -48,7 +48,7 @@ async def test_each_change_is_recorded_with_who_and_what(node: InProcessNode) ->
     await node.apply(state=DesiredState.ABSENT, force=True)
     await node.wait("web1", WaitCondition.ABSENT)
     found = await vm_events(node)
-    assert [(one.method, one.fields, one.code) for one in found] == [
+    assert [(item.method, item.fields, item.code) for item in found] == [
         ("VmService/ApplyVm", ("created",), "ok"),
         ("VmService/ApplyVm", ("memory_mib", "power=running"), "ok"),
         ("VmService/ApplyVm", ("deleted",), "ok"),
@@ -57,48 +57,48 @@ async def test_each_change_is_recorded_with_who_and_what(node: InProcessNode) ->
     first, *_, last = found
     assert (first.principal, first.request_id) == ("token:the-operator (operator)", request_id)
     assert (last.principal, last.node, last.request_id) == ("local blixardd", "n1", "")
-    assert all(one.index and one.at_ms for one in found)
+    assert all(item.index and item.at_ms for item in found)
     everything = await events(node)
     assert "horse" not in repr(everything)
-    assert {one.resource for one in everything} >= {"image/tiny:1", "node/n1", "vm/web1"}
-    assert [one.sequence for one in everything] == list(range(1, len(everything) + 1))
+    assert {item.resource for item in everything} >= {"image/tiny:1", "node/n1", "vm/web1"}
+    assert [item.sequence for item in everything] == list(range(1, len(everything) + 1))
     assert (await verified(node)).whole
 
 
-async def test_the_log_knows_a_token_that_the_state_will_forget(node: InProcessNode) -> None:
+async def test_token_events_include_the_token_name(node: InProcessNode) -> None:
     await node.call("TokenService/CreateToken", TOKEN)
     await node.call("TokenService/RevokeToken", r.RevokeTokenRequest(id=TOKEN.id))
-    found = [one for one in await events(node) if one.resource == f"token/{TOKEN.id}"]
-    assert [(one.method, one.fields) for one in found] == [
+    found = [event for event in await events(node) if event.resource == f"token/{TOKEN.id}"]
+    assert [(item.method, item.fields) for item in found] == [
         ("TokenService/CreateToken", ("name=ci", "role=viewer", "ttl_seconds=never")),
         ("TokenService/RevokeToken", ("revoked", "name=ci")),
     ]
 
 
-async def test_a_repeated_request_is_recorded_once(node: InProcessNode) -> None:
+async def test_repeated_request_is_recorded_once(node: InProcessNode) -> None:
     request_id = node.new_id()
     for _ in range(3):
         await node.apply(image="tiny", request_id=request_id)
     assert len(await vm_events(node)) == 1
 
 
-async def test_since_leaves_out_what_is_older(node: InProcessNode) -> None:
+async def test_since_filter_omits_older_events(node: InProcessNode) -> None:
     before = await events(node)
     node.clock_offset_ms = 60_000
     await node.apply(image="tiny")
     newer = await events(node, since_ms=before[-1].at_ms + 30_000)
-    assert {one.resource for one in newer} == {"vm/web1"}
+    assert {item.resource for item in newer} == {"vm/web1"}
     assert await events(node, since_ms=before[-1].at_ms + 600_000) == []
 
 
-async def test_the_callers_own_name_is_kept(node: InProcessNode) -> None:
+async def test_caller_name_is_recorded(node: InProcessNode) -> None:
     call = node._call("TokenService/CreateToken", TOKEN)
     await node.pipeline.unary(replace(call, caller="AWX job 42"))
     assert (await events(node))[-1].caller == "AWX job 42"
 
 
 @pytest.mark.parametrize("caller", ["x" * 129, "a\nb", "caf\u00e9", "\x1b[2J"])
-async def test_a_name_that_would_spoil_the_log_is_refused(node: InProcessNode, caller: str) -> None:
+async def test_invalid_caller_name_is_refused(node: InProcessNode, caller: str) -> None:
     before = await events(node)
     call = replace(node._call("TokenService/CreateToken", TOKEN), caller=caller)
     with pytest.raises(BlixardError) as caught:
@@ -107,22 +107,22 @@ async def test_a_name_that_would_spoil_the_log_is_refused(node: InProcessNode, c
     assert await events(node) == before
 
 
-async def test_denied_changes_are_recorded_and_equal_ones_together(node: InProcessNode) -> None:
-    await events(node)  # flushes what came before
+async def test_denied_changes_are_recorded_and_repeats_are_aggregated(node: InProcessNode) -> None:
+    await events(node)  # flushes earlier events
     node.node._audit_writer._task.cancel()  # type: ignore[union-attr] # no flush in between
     for name in ("web1", "web1", "web1", "web2", "../../etc/\n"):
         with pytest.raises(BlixardError):
             await node.apply(name, image="tiny", role=Role.VIEWER)
     with pytest.raises(BlixardError):
         await node.call("TokenService/ListTokens", r.ListTokensRequest(), role=Role.VIEWER)
-    denied = [one for one in await events(node) if one.chain == "denied"]
-    assert [(one.resource, one.count) for one in denied] == [
+    denied = [event for event in await events(node) if event.chain == "denied"]
+    assert [(item.resource, item.count) for item in denied] == [
         ("vm/web1", 3),
         ("vm/web2", 1),
         ("vm", 1),
     ]
-    assert {one.principal for one in denied} == {"token:the-viewer (viewer)"}
-    assert {one.code for one in denied} == {Code.PERMISSION_DENIED.value}
+    assert {item.principal for item in denied} == {"token:the-viewer (viewer)"}
+    assert {item.code for item in denied} == {Code.PERMISSION_DENIED.value}
     assert (await verified(node)).whole
 
 
@@ -131,22 +131,24 @@ async def test_unauthenticated_changes_are_recorded(node: InProcessNode) -> None
         with (
             pytest.raises(BlixardError),
             observe_call(
-                lambda wire, key, code, _: node.pipeline.observe(wire, key, code), "http", key
+                lambda transport, key, code, _: node.pipeline.observe(transport, key, code),
+                "http",
+                key,
             ),
         ):
             raise BlixardError(Code.UNAUTHENTICATED, "the token is unknown here")
-    denied = [one for one in await events(node) if one.chain == "denied"]
-    assert [(one.principal, one.method, one.code) for one in denied] == [
+    denied = [event for event in await events(node) if event.chain == "denied"]
+    assert [(item.principal, item.method, item.code) for item in denied] == [
         ("unauthenticated (http)", "VmService/DeleteVm", "unauthenticated")
     ]
 
 
 @pytest.mark.parametrize("role", Role)
-async def test_auditors_and_admins_alone_may_read_it(node: InProcessNode, role: Role) -> None:
+async def test_only_auditors_and_admins_may_read_the_log(node: InProcessNode, role: Role) -> None:
     async def read() -> None:
         request = r.ListAuditEventsRequest()
         assert [
-            one async for one in node.stream("AuditService/ListAuditEvents", request, role=role)
+            item async for item in node.stream("AuditService/ListAuditEvents", request, role=role)
         ]
         await node.call("AuditService/VerifyAudit", r.VerifyAuditRequest(), role=role)
 
@@ -158,7 +160,7 @@ async def test_auditors_and_admins_alone_may_read_it(node: InProcessNode, role: 
     assert caught.value.code is Code.PERMISSION_DENIED
 
 
-async def test_tampering_is_named_by_the_api(node: InProcessNode) -> None:
+async def test_tampering_is_reported_by_the_api(node: InProcessNode) -> None:
     await node.apply(image="tiny")
     await events(node)
     (path,) = (node.root / "audit").glob("changes-*.jsonl")
@@ -166,11 +168,11 @@ async def test_tampering_is_named_by_the_api(node: InProcessNode) -> None:
     reply = await verified(node)
     assert not reply.whole
     assert "was edited" in reply.chains[0].problem and reply.chains[1].problem == ""
-    with pytest.raises(BlixardError, match="the audit log is broken"):
+    with pytest.raises(BlixardError, match="the audit log is corrupt"):
         await events(node)
 
 
-async def test_the_chain_goes_on_after_a_restart_and_across_snapshots(tmp_path: Path) -> None:
+async def test_chain_continues_across_restarts_and_snapshots(tmp_path: Path) -> None:
     node = InProcessNode(tmp_path)
     await node.start()
     await node.upload(CONTENT)
@@ -184,13 +186,15 @@ async def test_the_chain_goes_on_after_a_restart_and_across_snapshots(tmp_path: 
         await node.node.consensus.snapshot()
     after = await events(node)
     assert after[: len(before)] == before
-    assert [one.fields for one in after if one.resource == "vm/web1"][-3:] == [("description",)] * 3
-    assert [one.sequence for one in after] == list(range(1, len(after) + 1))
-    assert len({one.index for one in after}) == len(after)
+    assert [item.fields for item in after if item.resource == "vm/web1"][-3:] == [
+        ("description",)
+    ] * 3
+    assert [item.sequence for item in after] == list(range(1, len(after) + 1))
+    assert len({item.index for item in after}) == len(after)
     await node.stop()
 
 
-async def test_a_log_that_was_moved_away_begins_anew_and_says_what_it_lacks(tmp_path: Path) -> None:
+async def test_removed_log_restarts_and_records_the_missing_entries(tmp_path: Path) -> None:
     node = InProcessNode(tmp_path)
     await node.start()
     await node.upload(CONTENT)
@@ -205,8 +209,8 @@ async def test_a_log_that_was_moved_away_begins_anew_and_says_what_it_lacks(tmp_
     await node.stop()
 
 
-async def test_a_snapshot_waits_for_the_audit_log(node: InProcessNode) -> None:
-    """Else a crash would take the entries that the chain lacks."""
+async def test_snapshot_waits_for_the_audit_log(node: InProcessNode) -> None:
+    """Otherwise a crash would lose the entries that are not yet in the audit log."""
     trail = node.node.audit
     node.node._audit_writer._task.cancel()  # type: ignore[union-attr]
 

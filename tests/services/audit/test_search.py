@@ -1,4 +1,4 @@
-"""What an auditor asks of the whole cluster: who deleted it, what did they do, who tried?"""
+"""Searching the audit log of the whole cluster by VM, principal, tenant and result."""
 
 from __future__ import annotations
 
@@ -34,12 +34,14 @@ async def node(node: InProcessNode) -> InProcessNode:
     return node
 
 
-def told(found: list[AuditEvent]) -> list[tuple[str, str, tuple[str, ...], str]]:
-    return [(one.method, one.resource, one.fields, one.code) for one in found]
+def summaries(found: list[AuditEvent]) -> list[tuple[str, str, tuple[str, ...], str]]:
+    return [(item.method, item.resource, item.fields, item.code) for item in found]
 
 
-async def test_who_tried_to_change_or_see_what_is_anothers(node: InProcessNode) -> None:
-    """They are told that it is not there; the auditor that they tried."""
+async def test_attempts_on_resources_of_another_tenant_are_recorded_as_denied(
+    node: InProcessNode,
+) -> None:
+    """The caller gets NOT_FOUND, while the audit log records a denial."""
     for key, request in (
         ("VmService/DeleteVm", r.DeleteVmRequest(name="web1")),
         ("VolumeService/DeleteVolume", r.DeleteVolumeRequest(name="data")),
@@ -53,27 +55,31 @@ async def test_who_tried_to_change_or_see_what_is_anothers(node: InProcessNode) 
         await node.apply("mine", image="tiny", disks=(taken,), **OTHER)
     denied = "permission_denied"
     found = await events(node, tenant="acme", result="refused")
-    assert told(found) == [
+    assert summaries(found) == [
         ("VmService/DeleteVm", "vm/web1", (), denied),
         ("VolumeService/DeleteVolume", "volume/data", (), denied),
         ("VmService/GetVmStatus", "vm/web1", (), denied),
         ("VmService/ApplyVm", "volume/data", (), denied),
     ]
-    assert {one.principal for one in found} == {"token:the-admin (admin)"}
+    assert {item.principal for item in found} == {"token:the-admin (admin)"}
 
 
-async def test_what_is_the_callers_own_or_shared_is_no_attempt(node: InProcessNode) -> None:
+async def test_use_of_own_or_shared_resources_is_not_recorded_as_denied(
+    node: InProcessNode,
+) -> None:
     await node.upload(b"newer" * 200, name="tiny", version="2", **ACME)
-    await node.apply("mine", image="tiny", **OTHER)  # the newest tiny is acme's, this one shared
+    await node.apply(
+        "mine", image="tiny", **OTHER
+    )  # acme has the newest tiny; this gets the shared one
     with pytest.raises(BlixardError):
         await node.call("VmService/DeleteVm", r.DeleteVmRequest(name="absent"), **OTHER)
-    assert [one for one in await events(node) if one.chain == "denied"] == []
+    assert [event for event in await events(node) if event.chain == "denied"] == []
 
 
-async def test_a_vm_is_followed_through_its_names(node: InProcessNode) -> None:
+async def test_vm_filter_follows_renames(node: InProcessNode) -> None:
     rename = r.RenameVmRequest(name="web1", new_name="shop")
     await node.call("VmService/RenameVm", rename, **ACME)
-    await node.apply(image="tiny", **ACME)  # another one of the old name
+    await node.apply(image="tiny", **ACME)  # a new VM with the old name
     await node.apply("shop", state=DesiredState.ABSENT, **ACME)
     await node.wait("shop", WaitCondition.ABSENT)
     shop = [
@@ -82,28 +88,36 @@ async def test_a_vm_is_followed_through_its_names(node: InProcessNode) -> None:
         ("VmService/ApplyVm", "vm/shop", ("deleted",), "ok"),
         ("remove_vm", "vm/shop", (), "ok"),
     ]
-    assert [one for one in told(await events(node, vm="shop")) if "Detach" not in one[0]] == shop
-    asked = told(await events(node, vm="web1"))
-    assert asked == [*shop[:2], ("VmService/ApplyVm", "vm/web1", ("created",), "ok"), *shop[2:]]
+    assert [
+        item for item in summaries(await events(node, vm="shop")) if "Detach" not in item[0]
+    ] == shop
+    by_old_name = summaries(await events(node, vm="web1"))
+    assert by_old_name == [
+        *shop[:2],
+        ("VmService/ApplyVm", "vm/web1", ("created",), "ok"),
+        *shop[2:],
+    ]
 
 
-async def test_each_filter(node: InProcessNode) -> None:
+async def test_filters_select_by_principal_method_tenant_time_and_result(
+    node: InProcessNode,
+) -> None:
     await node.apply("plain", image="tiny")
     create = ("VmService/ApplyVm", "vm/plain", ("created",), "ok")
-    for who in ("token:the-admin (admin)", "token:the-admin", "the-admin"):
-        assert told(await events(node, principal=who))[-1] == create
+    for principal in ("token:the-admin (admin)", "token:the-admin", "the-admin"):
+        assert summaries(await events(node, principal=principal))[-1] == create
     for method in ("VmService/ApplyVm", "ApplyVm"):
         found = await events(node, method=method, tenant="default")
-        assert told(found) == [create]
+        assert summaries(found) == [create]
     assert await events(node, principal="the") == []
     for wrong in ({"method": "DeletVm"}, {"result": "denied"}):
-        with pytest.raises(BlixardError, match="is never recorded"):
+        with pytest.raises(BlixardError, match="never occurs in the audit log"):
             await events(node, **wrong)
     assert await events(node, until_ms=found[0].at_ms, since_ms=found[0].at_ms) == []
     assert found[0] in await events(node, until_ms=found[0].at_ms + 1, result="ok")
 
 
-async def test_what_tokens_policies_and_quotas_changed_to(node: InProcessNode) -> None:
+async def test_token_policy_and_quota_events_include_the_new_values(node: InProcessNode) -> None:
     token = r.CreateTokenRequest(
         id="0123456789ab",
         name="ci",
@@ -120,7 +134,7 @@ async def test_what_tokens_policies_and_quotas_changed_to(node: InProcessNode) -
         request = g.SetTenantQuotaRequest(tenant="acme", limits=limits)
         await node.call("QuotaService/SetTenantQuota", request)
     await node.call("QuotaService/RemoveTenantQuota", g.RemoveTenantQuotaRequest(tenant="acme"))
-    assert [one.fields for one in await events(node)][-6:] == [
+    assert [event.fields for event in await events(node)][-6:] == [
         ("name=ci", "role=viewer", "tenant=acme", "tenant=other", "ttl_seconds=3600"),
         (f"text={text}",),
         ("deleted",),
@@ -130,7 +144,7 @@ async def test_what_tokens_policies_and_quotas_changed_to(node: InProcessNode) -
     ]
 
 
-async def test_records_of_older_levels_stay_as_members_that_know_no_more_write_them(
+async def test_events_of_older_feature_levels_keep_their_old_format(
     node: InProcessNode,
 ) -> None:
     body = c.PutQuota(quota=QuotaRecord(tenant="acme", limits=Amounts(vms=2)))
@@ -146,42 +160,42 @@ async def test_records_of_older_levels_stay_as_members_that_know_no_more_write_t
 
 @pytest.fixture
 async def both(node: InProcessNode, tmp_path: Path) -> AsyncIterator[Pair]:
-    async with pair(node, tmp_path / "n2") as made:
-        yield made
+    async with pair(node, tmp_path / "n2") as nodes:
+        yield nodes
 
 
-async def asked(both: Pair, number: int, **filters: Any) -> list[AuditEvent]:
+async def events_via(both: Pair, number: int, **filters: Any) -> list[AuditEvent]:
     request = r.ListAuditEventsRequest(**filters)
     call = both.first._call("AuditService/ListAuditEvents", request)
     items = [item async for item in both.routers[number].stream(call)]
     return [item.event for item in items if isinstance(item, r.ListAuditEventsReply) and item.event]
 
 
-async def test_one_node_tells_what_every_node_denied(both: Pair) -> None:
+async def test_any_node_lists_the_denials_of_all_nodes(both: Pair) -> None:
     for number in (2, 1):
         request = r.CreateVolumeRequest(name=f"by{number}", size_mib=1)
         call = both.first._call("VolumeService/CreateVolume", request, role=Role.VIEWER)
         with pytest.raises(BlixardError):
             await both.routers[number].unary(call)
-    found = await asked(both, 1, principal="the-viewer")
-    assert {(one.node, one.resource) for one in found} == {
+    found = await events_via(both, 1, principal="the-viewer")
+    assert {(item.node, item.resource) for item in found} == {
         ("n1", "volume/by1"),
         ("n2", "volume/by2"),
     }
-    assert [one.at_ms for one in found] == sorted(one.at_ms for one in found)
-    again = await asked(both, 2, principal="the-viewer")
-    assert {one.node for one in again} == {"n1", "n2"}
+    assert [item.at_ms for item in found] == sorted(item.at_ms for item in found)
+    again = await events_via(both, 2, principal="the-viewer")
+    assert {item.node for item in again} == {"n1", "n2"}
     assert len(again) == len(found) == 2
 
 
 async def test_changes_from_an_index_need_no_other_node(both: Pair) -> None:
-    changes = [one for one in await asked(both, 1) if one.index]
+    changes = [item for item in await events_via(both, 1) if item.index]
     await both.propose("n1", c.NoteSilence(node="n2", silent=True))
     assert len(changes) > 2
-    assert await asked(both, 1, from_index=changes[-2].index) == changes[-2:]
+    assert await events_via(both, 1, from_index=changes[-2].index) == changes[-2:]
 
 
-async def test_a_node_that_does_not_answer_is_named(both: Pair) -> None:
+async def test_unreachable_node_is_reported_in_the_results(both: Pair) -> None:
     await both.propose("n1", c.NoteSilence(node="n2", silent=True))
-    *_, last = await asked(both, 1, vm="web1")
+    *_, last = await events_via(both, 1, vm="web1")
     assert (last.method, last.resource, last.code) == ("unread", "node/n2", "unavailable")

@@ -1,4 +1,4 @@
-"""What is drawn when a decision is proposed, and that most draw nothing."""
+"""UUIDs and sealed secrets that are generated when a command is proposed."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ VM = VmRecord(
 VOLUMES = tuple(VolumeRecord(name=name, uuid="", node="n1", size_mib=1) for name in "ab")
 
 
-def refuse(size: int) -> bytes:
-    raise AssertionError(f"{size} bytes were drawn")
+def no_randomness(size: int) -> bytes:
+    raise AssertionError(f"{size} bytes of randomness were requested")
 
 
 def created(vm: VmRecord) -> c.CreateVm:
@@ -40,21 +40,21 @@ def created(vm: VmRecord) -> c.CreateVm:
     return body
 
 
-def test_an_order_draws_nothing() -> None:
+def test_vm_change_needs_no_randomness() -> None:
     stop = c.ChangeVm(uuid="u", expect_revision=1, spec=VmSpec())
-    assert with_generated_values(stop, BOX, refuse) is stop
+    assert with_generated_values(stop, BOX, no_randomness) is stop
 
 
-def test_what_is_new_has_a_uuid_of_its_own_and_its_secret_in_a_box() -> None:
-    made = created(VM)
-    assert len({made.vm.uuid, *(volume.uuid for volume in made.volumes)} - {""}) == 3
-    assert "a secret" not in repr(made)
-    assert made.vm.sealed_user_data is not UNSET
-    assert BOX.open(made.vm.sealed_user_data, user_data_of(made.vm.uuid)) == "a secret"
+def test_new_vm_and_volumes_get_unique_uuids_and_user_data_is_sealed() -> None:
+    command = created(VM)
+    assert len({command.vm.uuid, *(volume.uuid for volume in command.volumes)} - {""}) == 3
+    assert "a secret" not in repr(command)
+    assert command.vm.sealed_user_data is not UNSET
+    assert BOX.open(command.vm.sealed_user_data, user_data_of(command.vm.uuid)) == "a secret"
 
 
-def test_the_secret_of_a_clone_is_sealed_anew_for_it() -> None:
+def test_user_data_of_a_clone_is_sealed_again_for_its_uuid() -> None:
     source = created(VM).vm
-    made = created(replace(source, uuid="", clone_of=source.uuid)).vm
-    assert made.sealed_user_data is not UNSET
-    assert BOX.open(made.sealed_user_data, user_data_of(made.uuid)) == "a secret"
+    clone = created(replace(source, uuid="", clone_of=source.uuid)).vm
+    assert clone.sealed_user_data is not UNSET
+    assert BOX.open(clone.sealed_user_data, user_data_of(clone.uuid)) == "a secret"

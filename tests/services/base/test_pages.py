@@ -1,4 +1,4 @@
-"""Long lists in pages."""
+"""Pagination of list methods."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ async def pages(node: InProcessNode, key: str, request: Any, field: str) -> list
         request = replace(request, page_token=reply.next_page_token)
 
 
-async def test_the_pages_are_the_list(node: InProcessNode) -> None:
+async def test_pages_concatenate_to_the_complete_list(node: InProcessNode) -> None:
     for number in range(4):
         await node.upload(b"boot" * (number + 1), version=str(9 - number))
         await node.call("VolumeService/CreateVolume", r.CreateVolumeRequest(f"v{number}", 1))
@@ -36,15 +36,15 @@ async def test_the_pages_are_the_list(node: InProcessNode) -> None:
         ("VmImageService/ListVmImages", r.ListVmImagesRequest(), "images", [2, 2, 1]),
         ("VolumeService/ListVolumes", r.ListVolumesRequest(), "volumes", [2, 2]),
     ):
-        (whole,) = await pages(node, key, request, field)
+        (complete,) = await pages(node, key, request, field)
         found = await pages(node, key, replace(request, page_size=2), field)
-        assert [len(one) for one in found] == sizes
-        assert [(one.name, getattr(one, "version", "")) for part in found for one in part] == [
-            (one.name, getattr(one, "version", "")) for one in whole
+        assert [len(item) for item in found] == sizes
+        assert [(item.name, getattr(item, "version", "")) for part in found for item in part] == [
+            (item.name, getattr(item, "version", "")) for item in complete
         ]
 
 
-async def test_what_comes_or_goes_between_pages_shifts_nothing(node: InProcessNode) -> None:
+async def test_changes_between_pages_do_not_shift_items(node: InProcessNode) -> None:
     for name in "bcdef":
         await node.apply(name, image="tiny", labels={"kept": str(name != "d")})
     request = r.ListVmsRequest(labels={"kept": "True"}, page_size=2)
@@ -61,7 +61,7 @@ async def test_what_comes_or_goes_between_pages_shifts_nothing(node: InProcessNo
         assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "page_token")
 
 
-def test_a_list_with_the_newest_first() -> None:
+def test_pagination_in_descending_order() -> None:
     request, found = r.ListOperationsRequest(page_size=2), []
     for _ in range(3):
         part, token = paginate([9, 7, 5, 3, 1], request, lambda at: ("", at, ""), descending=True)
@@ -71,5 +71,5 @@ def test_a_list_with_the_newest_first() -> None:
 
 
 @pytest.mark.parametrize("method", PAGED, ids=lambda method: method.name)
-def test_older_daemons_hear_nothing_of_pages(method) -> None:
+def test_page_fields_are_not_sent_to_older_daemons(method) -> None:
     assert b"page_" not in older_form(msgspec.json.encode(method.request()))

@@ -1,4 +1,4 @@
-"""The YAML of diffs is PyYAML's, byte for byte."""
+"""The YAML in diffs equals PyYAML's output, byte for byte."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def by_pyyaml(value: object) -> str:
 
 
 @given(st.dictionaries(WORDS, VALUES, max_size=4))
-def test_every_document_is_as_pyyaml_writes_it(value: dict[str, object]) -> None:
+def test_every_document_equals_the_output_of_pyyaml(value: dict[str, object]) -> None:
     assert dump(value) == by_pyyaml(value)
 
 
@@ -47,7 +47,7 @@ VM = {
 }
 
 
-def test_an_ordinary_document_does_without_pyyaml(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_ordinary_document_is_written_without_pyyaml(monkeypatch: pytest.MonkeyPatch) -> None:
     expected = by_pyyaml(VM)
     monkeypatch.setattr(yaml_text.yaml, "safe_dump", None)
     assert dump(VM) == expected

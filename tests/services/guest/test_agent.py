@@ -1,4 +1,4 @@
-"""Into a guest through the whole node: who may, what is recorded, what is refused."""
+"""Guest agent calls on an in-process node: authorization, auditing and validation."""
 
 from __future__ import annotations
 
@@ -22,54 +22,56 @@ SHA = "ab" * 32
 
 
 @pytest.fixture
-async def on(node: InProcessNode) -> InProcessNode:
+async def running(node: InProcessNode) -> InProcessNode:
     """A node on which web1 runs."""
     await node.apply("web1", image="tiny", state=DesiredState.STARTED)
     await node.wait("web1", WaitCondition.AGENT, WaitCondition.ADDRESS)
     return node
 
 
-async def execute(node: InProcessNode, *command: str, **more: Any) -> list[r.ExecInVmReply]:
-    outer = {key: more.pop(key) for key in ("role",) if key in more}
-    request = r.ExecInVmRequest(**({"name": "web1", "command": command} | more))
-    return [item async for item in node.stream("VmService/ExecInVm", request, **outer)]
+async def execute(node: InProcessNode, *command: str, **overrides: Any) -> list[r.ExecInVmReply]:
+    call_options = {key: overrides.pop(key) for key in ("role",) if key in overrides}
+    request = r.ExecInVmRequest(**({"name": "web1", "command": command} | overrides))
+    return [item async for item in node.stream("VmService/ExecInVm", request, **call_options)]
 
 
-async def put(node: InProcessNode, content: bytes, **more: Any) -> r.CopyToVmReply:
-    request = r.CopyToVmRequest(**({"name": "web1", "path": "/root/x"} | more))
+async def copy_to(node: InProcessNode, content: bytes, **overrides: Any) -> r.CopyToVmReply:
+    request = r.CopyToVmRequest(**({"name": "web1", "path": "/root/x"} | overrides))
     reply: r.CopyToVmReply = await node.call(
         "VmService/CopyToVm", request, body=iter_chunks(content, 5000)
     )
     return reply
 
 
-async def take(node: InProcessNode, path: str = "/root/x") -> list[r.CopyFromVmReply]:
+async def copy_from(node: InProcessNode, path: str = "/root/x") -> list[r.CopyFromVmReply]:
     request = r.CopyFromVmRequest(name="web1", path=path)
     return [item async for item in node.stream("VmService/CopyFromVm", request)]
 
 
-async def test_output_comes_and_the_last_item_says_how_it_ended(on: InProcessNode) -> None:
-    items = await execute(on, "sh", "-c", "echo a; echo b >&2; exit 4")
+async def test_output_is_streamed_and_the_last_item_has_the_exit_status(
+    running: InProcessNode,
+) -> None:
+    items = await execute(running, "sh", "-c", "echo a; echo b >&2; exit 4")
     assert b"".join(item.stdout for item in items) == b"a\n"
     assert b"".join(item.stderr for item in items) == b"b\n"
     assert [item.exited for item in items] == [False, False, True]
     assert (items[-1].exit_code, items[-1].signal, items[-1].truncated) == (4, 0, False)
 
 
-async def test_input_environment_and_time_reach_the_guest(on: InProcessNode) -> None:
-    assert (await execute(on, "cat", stdin=b"typed"))[0].stdout == b"typed"
-    assert b"A=1\n" in (await execute(on, "env", environment={"A": "1"}))[0].stdout
+async def test_stdin_environment_and_timeout_reach_the_guest(running: InProcessNode) -> None:
+    assert (await execute(running, "cat", stdin=b"typed"))[0].stdout == b"typed"
+    assert b"A=1\n" in (await execute(running, "env", environment={"A": "1"}))[0].stdout
     with pytest.raises(BlixardError) as caught:
-        await execute(on, "sleep", "50", timeout_seconds=1)
+        await execute(running, "sleep", "50", timeout_seconds=1)
     assert (caught.value.code, caught.value.field) == (Code.DEADLINE_EXCEEDED, "timeout_seconds")
 
 
-async def test_a_file_goes_there_and_back(on: InProcessNode) -> None:
+async def test_file_is_copied_to_the_guest_and_back(running: InProcessNode) -> None:
     content = b"content" * 5000
     sha256 = hashlib.sha256(content).hexdigest()
-    reply = await put(on, content, size_bytes=len(content), sha256=sha256)
+    reply = await copy_to(running, content, size_bytes=len(content), sha256=sha256)
     assert (reply.size_bytes, reply.mode, reply.sha256) == (len(content), 0o644, sha256)
-    first, *data, last = await take(on)
+    first, *data, last = await copy_from(running)
     assert (first.size_bytes, first.mode, first.done) == (len(content), 0o644, False)
     assert b"".join(item.data for item in data) == content
     assert (last.done, last.sha256, last.verified) == (True, sha256, True)
@@ -83,27 +85,29 @@ async def test_a_file_goes_there_and_back(on: InProcessNode) -> None:
         ({"sha256": SHA}, "sha256"),
     ],
 )
-async def test_what_is_not_as_declared_changes_nothing(
-    on: InProcessNode, declared: dict[str, Any], field: str
+async def test_file_with_a_wrong_size_or_hash_is_not_written(
+    running: InProcessNode, declared: dict[str, Any], field: str
 ) -> None:
     with pytest.raises(BlixardError) as caught:
-        await put(on, b"0123456789", **declared)
+        await copy_to(running, b"0123456789", **declared)
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, field)
     with pytest.raises(BlixardError) as caught:
-        await take(on)
+        await copy_from(running)
     assert caught.value.code is Code.NOT_FOUND
 
 
-async def test_each_is_recorded_by_its_subject_alone_before_it_happens(on: InProcessNode) -> None:
-    before = len(await vm_events(on))
+async def test_calls_are_audited_in_advance_without_arguments_or_content(
+    running: InProcessNode,
+) -> None:
+    before = len(await vm_events(running))
     secret = {"stdin": b"horse-in", "environment": {"TOKEN": "horse-env"}}
-    await execute(on, "echo", "horse-argument", role=Role.OPERATOR, **secret)
-    await put(on, b"horse-content")
-    await take(on)
+    await execute(running, "echo", "horse-argument", role=Role.OPERATOR, **secret)
+    await copy_to(running, b"horse-content")
+    await copy_from(running)
     with pytest.raises(BlixardError):
-        await execute(on, "no-such-program")
-    found = (await vm_events(on))[before:]
-    assert [(one.method, one.fields, one.code) for one in found] == [
+        await execute(running, "no-such-program")
+    found = (await vm_events(running))[before:]
+    assert [(item.method, item.fields, item.code) for item in found] == [
         ("VmService/ExecInVm", ("command=echo",), "ok"),
         ("VmService/CopyToVm", ("path=/root/x",), "ok"),
         ("VmService/CopyFromVm", ("path=/root/x",), "ok"),
@@ -111,81 +115,83 @@ async def test_each_is_recorded_by_its_subject_alone_before_it_happens(on: InPro
     ]
     assert found[0].principal == "token:the-operator (operator)"
     assert "horse" not in repr(found)
-    assert (await verified(on)).whole
+    assert (await verified(running)).whole
 
 
-async def test_what_cannot_be_recorded_is_not_done(
-    on: InProcessNode, monkeypatch: pytest.MonkeyPatch
+async def test_command_does_not_run_if_it_cannot_be_audited(
+    running: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def full(payload: bytes) -> object:
         raise BlixardError(Code.RESOURCE_EXHAUSTED, "no space left for the log")
 
-    monkeypatch.setattr(on.node.consensus, "propose", full)
+    monkeypatch.setattr(running.node.consensus, "propose", full)
     with pytest.raises(BlixardError, match="no space left for the log"):
-        await execute(on, "true")
-    assert on.calls["run_in_guest"] == 0
+        await execute(running, "true")
+    assert running.calls["run_in_guest"] == 0
 
 
-async def test_a_viewer_may_not_and_that_is_recorded(on: InProcessNode) -> None:
+async def test_viewer_is_denied_and_the_denial_is_audited(running: InProcessNode) -> None:
     with pytest.raises(BlixardError) as caught:
-        await execute(on, "true", role=Role.VIEWER)
+        await execute(running, "true", role=Role.VIEWER)
     assert caught.value.code is Code.PERMISSION_DENIED
     assert "vm.exec" in caught.value.message
-    last = (await vm_events(on))[-1]
+    last = (await vm_events(running))[-1]
     assert (last.method, last.code) == ("VmService/ExecInVm", "permission_denied")
 
 
-async def test_a_vm_that_is_off_or_unknown_or_without_an_agent(on: InProcessNode) -> None:
+async def test_exec_is_refused_for_an_unknown_or_stopped_vm_or_a_missing_agent(
+    running: InProcessNode,
+) -> None:
     with pytest.raises(BlixardError) as caught:
-        await execute(on, "true", name="web2")
+        await execute(running, "true", name="web2")
     assert caught.value.code is Code.NOT_FOUND
-    on.backend.faults.lacks_agent = lambda uuid: True
+    running.backend.faults.lacks_agent = lambda uuid: True
     with pytest.raises(BlixardError) as caught:
-        await execute(on, "true")
+        await execute(running, "true")
     assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "agent")
     assert "no guest agent is connected in VM web1" in caught.value.message
     assert "qemu-guest-agent" in caught.value.message
-    await on.apply("web1", state=DesiredState.STOPPED, force=True)
-    await on.wait("web1", WaitCondition.STOPPED)
+    await running.apply("web1", state=DesiredState.STOPPED, force=True)
+    await running.wait("web1", WaitCondition.STOPPED)
     with pytest.raises(BlixardError) as caught:
-        await execute(on, "true")
+        await execute(running, "true")
     assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "name")
     assert "VM web1 is stopped" in caught.value.message
 
 
-async def test_an_agent_is_seen_and_waited_for(on: InProcessNode) -> None:
-    reply = await on.call("VmService/GetVmStatus", r.GetVmStatusRequest(name="web1"))
+async def test_agent_connection_is_reported_and_can_be_waited_for(running: InProcessNode) -> None:
+    reply = await running.call("VmService/GetVmStatus", r.GetVmStatusRequest(name="web1"))
     assert reply.vm.status.agent_connected
-    on.backend.faults.lacks_agent = lambda uuid: True
-    await on.apply("web1", state=DesiredState.RESTARTED, force=True)
-    await on.wait("web1", WaitCondition.RUNNING)
-    reply = await on.call("VmService/GetVmStatus", r.GetVmStatusRequest(name="web1"))
+    running.backend.faults.lacks_agent = lambda uuid: True
+    await running.apply("web1", state=DesiredState.RESTARTED, force=True)
+    await running.wait("web1", WaitCondition.RUNNING)
+    reply = await running.call("VmService/GetVmStatus", r.GetVmStatusRequest(name="web1"))
     assert not reply.vm.status.agent_connected
     with pytest.raises(BlixardError, match="still waiting for: agent"):
-        await on.wait("web1", WaitCondition.AGENT, seconds=0.05)
+        await running.wait("web1", WaitCondition.AGENT, seconds=0.05)
 
 
-async def test_a_caller_who_hangs_up_ends_the_command(on: InProcessNode) -> None:
-    async def listen() -> None:
-        await execute(on, "sleep", "3600", timeout_seconds=3600)
+async def test_disconnecting_caller_ends_the_command(running: InProcessNode) -> None:
+    async def run_command() -> None:
+        await execute(running, "sleep", "3600", timeout_seconds=3600)
 
-    listening = asyncio.get_running_loop().create_task(listen())
-    await on.wait_called("run_in_guest")
-    listening.cancel()
-    await asyncio.gather(listening, return_exceptions=True)
-    assert listening.cancelled()
+    command_task = asyncio.get_running_loop().create_task(run_command())
+    await running.wait_called("run_in_guest")
+    command_task.cancel()
+    await asyncio.gather(command_task, return_exceptions=True)
+    assert command_task.cancelled()
 
 
-async def test_a_node_that_stops_ends_the_command(on: InProcessNode) -> None:
-    async def listen() -> None:
-        await execute(on, "sleep", "3600", timeout_seconds=3600)
+async def test_node_shutdown_ends_the_command(running: InProcessNode) -> None:
+    async def run_command() -> None:
+        await execute(running, "sleep", "3600", timeout_seconds=3600)
 
-    listening = start_task(listen())
-    await on.wait_called("run_in_guest")
-    on.pipeline.shutdown.stop()
+    command_task = start_task(run_command())
+    await running.wait_called("run_in_guest")
+    running.pipeline.shutdown.stop()
     async with asyncio.timeout(60):
         with pytest.raises(BlixardError, match="this node is stopping"):
-            await listening
+            await command_task
 
 
 @pytest.mark.parametrize(
@@ -215,24 +221,26 @@ async def test_a_node_that_stops_ends_the_command(on: InProcessNode) -> None:
     ],
 )
 async def test_malformed_requests_name_their_field(
-    on: InProcessNode, request_: Any, field: str
+    running: InProcessNode, request_: Any, field: str
 ) -> None:
     key = f"VmService/{type(request_).__name__.removesuffix('Request')}"
     with pytest.raises(BlixardError) as caught:
         if key.endswith("CopyToVm"):
-            await on.call(key, request_, body=iter_chunks(b"x"))
+            await running.call(key, request_, body=iter_chunks(b"x"))
         else:
-            async for _ in on.stream(key, request_):
+            async for _ in running.stream(key, request_):
                 pass
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, field)
 
 
-async def test_a_directory_is_copied_as_an_archive(on: InProcessNode) -> None:
-    await put(on, b"text")
+async def test_directory_is_copied_as_an_archive(running: InProcessNode) -> None:
+    await copy_to(running, b"text")
     request = r.CopyFromVmRequest(name="web1", directory="/root/")
-    archive = b"".join([item.data async for item in on.stream("VmService/CopyFromVm", request)])
-    await put(on, archive, path="", directory="/var/home/.")
-    assert b"".join(item.data for item in await take(on, "/var/home/x")) == b"text"
+    archive = b"".join(
+        [item.data async for item in running.stream("VmService/CopyFromVm", request)]
+    )
+    await copy_to(running, archive, path="", directory="/var/home/.")
+    assert b"".join(item.data for item in await copy_from(running, "/var/home/x")) == b"text"
     for wrong, field in (
         ({"directory": "/var"}, "directory"),
         ({"path": "", "directory": "var"}, "directory"),
@@ -240,5 +248,5 @@ async def test_a_directory_is_copied_as_an_archive(on: InProcessNode) -> None:
         ({"path": ""}, "path"),
     ):
         with pytest.raises(BlixardError) as caught:
-            await put(on, archive, **wrong)
+            await copy_to(running, archive, **wrong)
         assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, field)

@@ -1,4 +1,4 @@
-"""Consoles and programs of guests that move between hosts, by real moves of fake guests."""
+"""Consoles, displays and guest programs during live migrations of fake guests."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 
 from blixard.model import requests as r
 from blixard.model.base import Value
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.vm import Graphics
 from blixard.schema.methods import method
 from blixard.security.identity import local
@@ -32,8 +32,8 @@ from tests.support.tasks import start_task
 SECONDS = 60
 
 
-class Parts:
-    """What the services of one host need of its Core."""
+class FakeNodeContext:
+    """The part of `NodeContext` that the guest services of one host need."""
 
     def __init__(self, host: Host) -> None:
         self.node = host.name
@@ -64,7 +64,7 @@ async def hosts(tmp_path: Path) -> AsyncIterator[Hosts]:
 
 
 class Reader:
-    """Who reads a console through the whole cluster."""
+    """A client that reads a console across all hosts."""
 
     def __init__(self, hosts: Hosts, request: Value, inputs: Any = None) -> None:
         self._hosts = hosts
@@ -77,15 +77,15 @@ class Reader:
             transport="test",
             inputs=inputs,
         )
-        self.items = stream_across_migrations(call, self._carry_out, lambda: hosts.state)
+        self.items = stream_across_migrations(call, self._dispatch, lambda: hosts.state)
         self.seen = b""
         self.nodes: list[str] = []
 
-    async def _carry_out(self, call: Call) -> AsyncGenerator[Value, None]:
+    async def _dispatch(self, call: Call) -> AsyncGenerator[Value, None]:
         request: Any = call.request
         vm = self._hosts.state.vm(request.name)
         assert vm is not None
-        node_ctx = cast("NodeContext", Parts(self._hosts[vm.node]))
+        node_ctx = cast("NodeContext", FakeNodeContext(self._hosts[vm.node]))
         items: Any
         if isinstance(request, r.ReadVmConsoleRequest):
             items = read_console(node_ctx, vm.uuid, request)
@@ -106,36 +106,36 @@ class Reader:
 
 
 class _Context:
-    def __init__(self, core: NodeContext, call: Call) -> None:
-        self.node_ctx = core
+    def __init__(self, node_ctx: NodeContext, call: Call) -> None:
+        self.node_ctx = node_ctx
         self.call = call
 
 
-def prints(hosts: Hosts, node: str, uuid: str, text: bytes) -> None:
+def append_to_log(hosts: Hosts, node: str, uuid: str, text: bytes) -> None:
     with hosts[node].layout.vm(uuid).console_log.open("ab") as log:
         log.write(text)
 
 
-async def test_who_follows_a_log_follows_the_guest(hosts: Hosts) -> None:
+async def test_followed_log_continues_after_a_migration(hosts: Hosts) -> None:
     vm = await hosts.vm()
-    prints(hosts, "n1", vm.uuid, b"one\n")
+    append_to_log(hosts, "n1", vm.uuid, b"one\n")
     reader = Reader(hosts, r.ReadVmConsoleRequest(name="web1", follow=True, tail_bytes=4))
     async with aclosing(reader.items):
         await reader.until(b"one\n")
         for node, text in (("n2", b"two\n"), ("n3", b"three\n")):
             old = hosts.state.vms[vm.uuid].node
-            prints(hosts, old, vm.uuid, b"last words\n")
+            append_to_log(hosts, old, vm.uuid, b"last words\n")
             await hosts.wait_finished(hosts.migrate("web1", node))
-            # As real hypervisors do: what it printed elsewhere is an older file of the log.
+            # As with real hypervisors, output from the previous host is a rotated file of the log.
             log = hosts[node].layout.vm(vm.uuid).console_log
             log.with_name("console.log.0").write_bytes(b"of before\n")
-            prints(hosts, node, vm.uuid, text)
+            append_to_log(hosts, node, vm.uuid, text)
             await reader.until(text)
     assert reader.nodes == ["n2", "n3"]
     assert reader.seen == b"one\nlast words\ntwo\nlast words\nthree\n"
 
 
-async def test_who_types_goes_on_at_the_new_node(hosts: Hosts) -> None:
+async def test_interactive_console_continues_on_the_target_node(hosts: Hosts) -> None:
     typed = asyncio.Queue[bytes]()
 
     async def keys() -> AsyncIterator[Value]:
@@ -147,19 +147,19 @@ async def test_who_types_goes_on_at_the_new_node(hosts: Hosts) -> None:
     async with aclosing(reader.items):
         typed.put_nowait(b"echo here\r")
         await reader.until(b"\r\nhere\r\n")
-        moving = hosts.migrate("web1", "n2")
+        migration = hosts.migrate("web1", "n2")
         reading = start_task(reader.until(b"\r\nthere\r\n"))
-        await hosts.wait_finished(moving)
-        prints(hosts, "n2", vm.uuid, b"[it goes on]")
+        await hosts.wait_finished(migration)
+        append_to_log(hosts, "n2", vm.uuid, b"[it goes on]")
         typed.put_nowait(b"echo there\r")
         await reading
     assert reader.nodes == ["n2"]
-    assert reader.seen.count(b"[it goes on]") == 1, "also what was printed while nobody listened"
+    assert reader.seen.count(b"[it goes on]") == 1, "output during the reconnect is delivered once"
 
 
-async def test_a_console_ends_with_its_guest(hosts: Hosts) -> None:
+async def test_console_ends_with_its_guest(hosts: Hosts) -> None:
     vm = await hosts.vm()
-    reader = Reader(hosts, r.ConsoleInput(name="web1", data=b"echo on\r"), keys_of_nobody())
+    reader = Reader(hosts, r.ConsoleInput(name="web1", data=b"echo on\r"), no_input())
     async with aclosing(reader.items):
         await reader.until(b"\r\non\r\n")
         await hosts["n1"].backend.destroy(vm.uuid)
@@ -167,33 +167,36 @@ async def test_a_console_ends_with_its_guest(hosts: Hosts) -> None:
             assert [item async for item in reader.items] == []
 
 
-async def keys_of_nobody() -> AsyncIterator[Value]:
+async def no_input() -> AsyncIterator[Value]:
     await asyncio.Event().wait()
     yield r.ConsoleInput()
 
 
-async def test_a_program_that_was_lost_is_said_to_be(hosts: Hosts) -> None:
+async def test_agent_failure_is_attributed_to_a_migration_only_if_the_vm_migrated(
+    hosts: Hosts,
+) -> None:
     vm = await hosts.vm()
-    node_ctx = cast("NodeContext", Parts(hosts["n1"]))
+    node_ctx = cast("NodeContext", FakeNodeContext(hosts["n1"]))
     broken = BlixardError(Code.UNAVAILABLE, "the agent went away", field="agent")
     with pytest.raises(BlixardError) as caught:
-        async with migration_errors(node_ctx, vm, "nobody knows"):
+        async with migration_errors(node_ctx, vm, "the outcome is unknown"):
             raise broken
-    assert caught.value is broken, "it did not move"
+    assert caught.value is broken, "the VM did not migrate"
     with pytest.raises(BlixardError) as caught:
-        async with migration_errors(node_ctx, vm, "nobody knows"):
+        async with migration_errors(node_ctx, vm, "the outcome is unknown"):
             await hosts.wait_finished(hosts.migrate("web1", "n2"))
             raise broken
     assert caught.value.code is Code.DEADLINE_EXCEEDED
-    assert caught.value.message == "VM web1 moved to n2 meanwhile: nobody knows"
+    assert caught.value.reason == Reason.VM_MIGRATED
+    assert caught.value.message == "VM web1 migrated to n2 during the call: the outcome is unknown"
     refused = BlixardError(Code.NOT_FOUND, "no such program", field="command")
     with pytest.raises(BlixardError) as caught:
-        async with migration_errors(node_ctx, vm, "nobody knows"):
+        async with migration_errors(node_ctx, vm, "the outcome is unknown"):
             raise refused
     assert caught.value is refused, "the guest has answered"
 
 
-async def test_nobody_waits_for_the_end_of_a_long_move(
+async def test_agent_failure_is_reported_without_waiting_for_a_long_migration(
     hosts: Hosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     vm = await hosts.vm()
@@ -203,27 +206,29 @@ async def test_nobody_waits_for_the_end_of_a_long_move(
     monkeypatch.setattr(migrated_sessions, "STATE_WAIT_SECONDS", 0.0)
     broken = BlixardError(Code.FAILED_PRECONDITION, "no agent is connected", field="agent")
     with pytest.raises(BlixardError) as caught:
-        async with migration_errors(cast("NodeContext", Parts(hosts["n1"])), vm, "nobody knows"):
+        async with migration_errors(
+            cast("NodeContext", FakeNodeContext(hosts["n1"])), vm, "the outcome is unknown"
+        ):
             raise broken
     assert caught.value is broken
     assert not hosts.state.operations[key].ended
     await hosts.wait_finished(key)
 
 
-async def test_a_viewer_is_told_where_the_display_is(hosts: Hosts) -> None:
+async def test_display_viewer_is_told_to_reconnect_after_a_migration(hosts: Hosts) -> None:
     await hosts.vm(graphics=Graphics.VNC)
     call = Call(
         method=method("VmService", "OpenVmDisplay"),
         request=r.DisplayInput(name="web1"),
         principal=local(),
         transport="test",
-        inputs=keys_of_nobody(),
+        inputs=no_input(),
     )
-    context = cast("CallContext", _Context(cast("NodeContext", Parts(hosts["n1"])), call))
+    context = cast("CallContext", _Context(cast("NodeContext", FakeNodeContext(hosts["n1"])), call))
     shown = relay_display(context, r.DisplayInput(name="web1"))
     await anext(shown)
     await hosts.wait_finished(hosts.migrate("web1", "n2"))
     with pytest.raises(BlixardError) as caught:
         async for _ in shown:
             continue
-    assert caught.value.message == "VM web1 moved to n2: connect to its display again"
+    assert caught.value.message == "VM web1 migrated to n2: reconnect to its display"

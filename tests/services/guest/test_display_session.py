@@ -1,4 +1,4 @@
-"""A guest's screen through the whole node: who may look, who is told off, what is left of it."""
+"""Display sessions: authorization, errors, and cleanup."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ SECONDS = 60
 
 
 class Caller:
-    """One call, with a viewer on it."""
+    """A display call with a VNC viewer attached."""
 
     def __init__(self, node: InProcessNode, *, role: Role = Role.ADMIN) -> None:
         self._sent = asyncio.Queue[Value]()
-        asked = r.DisplayInput(name="web1")
-        self.items: Any = node.stream(KEY, asked, role=role, inputs=self._inputs())
+        first_item = r.DisplayInput(name="web1")
+        self.items: Any = node.stream(KEY, first_item, role=role, inputs=self._inputs())
         self.viewer = Viewer(self.read, self.write)
 
     async def _inputs(self) -> AsyncIterator[Value]:
@@ -40,8 +40,8 @@ class Caller:
             item = await anext(self.items, None)
         return b"" if item is None else item.data
 
-    async def write(self, data: bytes, **more: Any) -> None:
-        self._sent.put_nowait(r.DisplayInput(data=data, **more))
+    async def write(self, data: bytes, **overrides: Any) -> None:
+        self._sent.put_nowait(r.DisplayInput(data=data, **overrides))
 
     async def refusal(self) -> BlixardError:
         """The error that ends the call."""
@@ -52,7 +52,7 @@ class Caller:
 
 
 @pytest.fixture
-async def on(node: InProcessNode) -> InProcessNode:
+async def running(node: InProcessNode) -> InProcessNode:
     """A node on which web1 runs and has a screen."""
     await node.apply("web1", image="tiny", graphics=Graphics.VNC, state=DesiredState.STARTED)
     await node.wait("web1", WaitCondition.RUNNING)
@@ -60,78 +60,78 @@ async def on(node: InProcessNode) -> InProcessNode:
 
 
 @asynccontextmanager
-async def caller(node: InProcessNode, **more: Any) -> AsyncIterator[Caller]:
-    one = Caller(node, **more)
-    async with aclosing(one.items):
-        yield one
+async def caller(node: InProcessNode, **overrides: Any) -> AsyncIterator[Caller]:
+    client = Caller(node, **overrides)
+    async with aclosing(client.items):
+        yield client
 
 
-async def test_viewers_see_the_screen_side_by_side(on: InProcessNode) -> None:
-    async with caller(on, role=Role.OPERATOR) as one, caller(on) as other:
-        for viewer in (one.viewer, other.viewer):
+async def test_several_viewers_see_the_screen_at_once(running: InProcessNode) -> None:
+    async with caller(running, role=Role.OPERATOR) as client, caller(running) as other:
+        for viewer in (client.viewer, other.viewer):
             width, height, name = await viewer.handshake()
             assert name == "web1"
             assert await viewer.read_screen() == 4 * width * height
 
 
-async def test_a_viewers_role_is_asked(on: InProcessNode) -> None:
-    refusal = await Caller(on, role=Role.VIEWER).refusal()
+async def test_viewer_role_cannot_open_the_display(running: InProcessNode) -> None:
+    refusal = await Caller(running, role=Role.VIEWER).refusal()
     assert refusal.code is Code.PERMISSION_DENIED
 
 
-async def test_the_end_of_the_guest_ends_it(on: InProcessNode) -> None:
-    async with caller(on) as one:
-        await one.viewer.handshake()
-        await on.apply("web1", state=DesiredState.STOPPED, force=True)
-        assert await one.read() == b""
-    await on.wait("web1", WaitCondition.STOPPED)
-    refusal = await Caller(on).refusal()
+async def test_session_ends_when_the_guest_stops(running: InProcessNode) -> None:
+    async with caller(running) as client:
+        await client.viewer.handshake()
+        await running.apply("web1", state=DesiredState.STOPPED, force=True)
+        assert await client.read() == b""
+    await running.wait("web1", WaitCondition.STOPPED)
+    refusal = await Caller(running).refusal()
     assert (refusal.code, refusal.field) == (Code.FAILED_PRECONDITION, "name")
     assert "VM web1 is stopped" in refusal.message
 
 
-async def test_a_guest_without_a_screen_is_told_how_to_get_one(node: InProcessNode) -> None:
+async def test_error_for_a_guest_without_a_display_says_how_to_add_one(node: InProcessNode) -> None:
     await node.apply("web1", image="tiny", state=DesiredState.STARTED)
     await node.wait("web1", WaitCondition.RUNNING)
     refusal = await Caller(node).refusal()
     assert (refusal.code, refusal.field) == (Code.FAILED_PRECONDITION, "graphics")
-    assert "give it graphics=vnc and restart it" in refusal.message
+    assert "set graphics=vnc and restart the VM" in refusal.message
     reply = await node.apply("web1", graphics=Graphics.VNC)
     assert reply.reboot_required
     refusal = await Caller(node).refusal()
-    assert refusal.message.endswith("without a display: restart it")
+    assert refusal.message.endswith("without a display: restart the VM")
     await node.apply("web1", state=DesiredState.RESTARTED, force=True)
     await node.wait("web1", WaitCondition.RUNNING)
-    async with caller(node) as one:
-        await one.viewer.handshake()
+    async with caller(node) as client:
+        await client.viewer.handshake()
 
 
-async def test_a_later_item_carries_data_alone(on: InProcessNode) -> None:
-    async with caller(on) as one:
-        assert await one.read() == VERSION
-        await one.write(b"x", name="web2")
-        refusal = await one.refusal()
+async def test_only_the_first_item_may_name_the_vm(running: InProcessNode) -> None:
+    async with caller(running) as client:
+        assert await client.read() == VERSION
+        await client.write(b"x", name="web2")
+        refusal = await client.refusal()
     assert (refusal.code, refusal.field) == (Code.INVALID_ARGUMENT, "name")
 
 
-async def test_a_failure_to_open_is_passed_on(on: InProcessNode) -> None:
-    away = BlixardError(Code.UNAVAILABLE, "libvirt is away")
-    on.fail = lambda operation, uuid: away if operation == "display" else None
-    assert (await Caller(on).refusal()).code is Code.UNAVAILABLE
+async def test_failure_to_open_is_passed_on(running: InProcessNode) -> None:
+    failure = BlixardError(Code.UNAVAILABLE, "libvirt is away")
+    running.fail = lambda operation, uuid: failure if operation == "display" else None
+    assert (await Caller(running).refusal()).code is Code.UNAVAILABLE
 
 
-async def test_a_node_that_stops_ends_it(on: InProcessNode) -> None:
-    async with caller(on) as one:
-        await one.viewer.handshake()
-        on.pipeline.shutdown.stop()
-        refusal = await one.refusal()
+async def test_node_shutdown_ends_the_session(running: InProcessNode) -> None:
+    async with caller(running) as client:
+        await client.viewer.handshake()
+        running.pipeline.shutdown.stop()
+        refusal = await client.refusal()
     assert (refusal.code, refusal.message) == (Code.UNAVAILABLE, "this node is stopping")
 
 
-async def test_who_looked_and_how_much_is_in_the_daemons_log(on: InProcessNode) -> None:
+async def test_principal_and_byte_counts_are_logged(running: InProcessNode) -> None:
     with structlog.testing.capture_logs() as events:
-        async with caller(on, role=Role.OPERATOR) as one:
-            await one.viewer.handshake()
+        async with caller(running, role=Role.OPERATOR) as client:
+            await client.viewer.handshake()
     opened, closed = (e for e in events if e["event"].startswith("display "))
     assert (opened["event"], closed["event"]) == ("display opened", "display closed")
     for event in (opened, closed):

@@ -1,4 +1,4 @@
-"""An image that has no room on a node waits, and says how many bytes are lacking there."""
+"""An image transfer waits if the node lacks space, and reports how many bytes are missing."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ GIB = 1 << 30
 
 @pytest.fixture
 async def small(tmp_path: Path) -> AsyncIterator[InProcessNode]:
-    """A node whose store takes 1 GiB of images."""
+    """A node whose image store is limited to 1 GiB."""
     node = InProcessNode(tmp_path)
     p2p = replace(node.settings.p2p, max_cache_size_gb=1)
     node.settings = replace(node.settings, p2p=p2p)
@@ -29,7 +29,7 @@ async def small(tmp_path: Path) -> AsyncIterator[InProcessNode]:
     await node.stop()
 
 
-async def test_a_prefetch_without_room_says_what_is_lacking(
+async def test_prefetch_without_space_reports_the_missing_bytes(
     small: InProcessNode, tmp_path: Path
 ) -> None:
     source = tmp_path / "large.raw"
@@ -48,15 +48,21 @@ async def test_a_prefetch_without_room_says_what_is_lacking(
             holders=("n2",),
         )
         assert (await small.propose(c.PutImage(image=image), "n2")).code is None
-        order = r.PrefetchVmImageRequest(name="large", version="1", on=("n1",))
-        await small.call("VmImageService/PrefetchVmImage", order)
+        prefetch = r.PrefetchVmImageRequest(name="large", version="1", on=("n1",))
+        await small.call("VmImageService/PrefetchVmImage", prefetch)
         watch = r.WatchImageTransfersRequest(
             name="large", version="1", until_done=True, timeout_seconds=1
         )
-        told = [one async for one in small.stream("VmImageService/WatchImageTransfers", watch)]
-    (one,) = told[-1].transfers
+        updates = [
+            transfer async for transfer in small.stream("VmImageService/WatchImageTransfers", watch)
+        ]
+    (transfer,) = updates[-1].transfers
     lacking = GIB - GIB * 9 // 10
-    assert (one.node, one.phase, one.started_at_ms) == ("n1", TransferPhase.WAITING, 0)
-    assert abs(one.lacking_bytes - lacking) <= 4096
-    assert one.problem.startswith("n1 lacks 102.4 MiB of room for it (")
-    assert "a prefetch fills the image store to 90% at most" in one.problem
+    assert (transfer.node, transfer.phase, transfer.started_at_ms) == (
+        "n1",
+        TransferPhase.WAITING,
+        0,
+    )
+    assert abs(transfer.lacking_bytes - lacking) <= 4096
+    assert transfer.problem.startswith("n1 needs 102.4 MiB more free space for the image (")
+    assert "a prefetch fills the image store to at most 90%" in transfer.problem

@@ -1,4 +1,4 @@
-"""ExportVmImage through the pipeline: the stored bytes, in order and sparse."""
+"""ExportVmImage streams the stored bytes in order, and omits runs of zeros."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ async def exported(node: InProcessNode, version: str) -> list[r.ImageExtent]:
     ],
     ids=["small", "zeros", "random", "sparse"],
 )
-async def test_the_bytes_come_in_order(empty: InProcessNode, content: bytes) -> None:
+async def test_export_streams_the_content_in_order(empty: InProcessNode, content: bytes) -> None:
     await empty.upload(content, version="2", body=iter_chunks(content, 1 << 20))
     items = await exported(empty, "2")
     assert b"".join(bytes(item.zeros) + item.data for item in items) == content
@@ -42,7 +42,7 @@ async def test_the_bytes_come_in_order(empty: InProcessNode, content: bytes) -> 
     assert sum(len(item.data) for item in items) <= len(content.strip(b"\0")) + 2 * DATA_BYTES
 
 
-async def test_held_while_it_is_read_and_not_longer(node: InProcessNode) -> None:
+async def test_image_cannot_be_deleted_while_it_is_exported(node: InProcessNode) -> None:
     sha256 = hashlib.sha256(CONTENT).hexdigest()
     async with aclosing(node.stream(KEY, TINY)) as items:  # type: ignore[type-var]
         await anext(items)
@@ -51,7 +51,7 @@ async def test_held_while_it_is_read_and_not_longer(node: InProcessNode) -> None
     assert await node.images.delete(sha256)
 
 
-async def test_refused(node: InProcessNode) -> None:
+async def test_export_is_refused_for_a_missing_image_or_a_viewer(node: InProcessNode) -> None:
     with pytest.raises(BlixardError) as caught:
         await exported(node, "9")
     assert (caught.value.code, caught.value.field) == (Code.NOT_FOUND, "name")
@@ -60,7 +60,7 @@ async def test_refused(node: InProcessNode) -> None:
     assert caught.value.code is Code.PERMISSION_DENIED
 
 
-async def test_a_damaged_image_is_not_handed_out(node: InProcessNode) -> None:
+async def test_damaged_image_is_not_exported(node: InProcessNode) -> None:
     sha256 = hashlib.sha256(CONTENT).hexdigest()
     path = node.images.path(sha256)
     path.chmod(0o644)

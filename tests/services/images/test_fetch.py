@@ -1,4 +1,4 @@
-"""FetchVmImage through the pipeline: recorded with its bytes, or nothing stays."""
+"""FetchVmImage either stores and records the image, or leaves nothing behind."""
 
 from __future__ import annotations
 
@@ -33,20 +33,24 @@ KEY = "VmImageService/FetchVmImage"
 
 
 async def fetch(
-    node: InProcessNode, server: WebServer, *, outer: dict[str, Any] | None = None, **more: Any
+    node: InProcessNode,
+    server: WebServer,
+    *,
+    call_options: dict[str, Any] | None = None,
+    **overrides: Any,
 ) -> list[r.ImportProgress]:
-    given = {"name": "far", "version": "1", "url": server.url(), "sha256": SHA} | more
+    given = {"name": "far", "version": "1", "url": server.url(), "sha256": SHA} | overrides
     request = r.FetchVmImageRequest(**given)
-    return [item async for item in node.stream(KEY, request, **(outer or {}))]
+    return [item async for item in node.stream(KEY, request, **(call_options or {}))]
 
 
-def left(node: InProcessNode) -> list[str]:
-    """The files of the store, whole or not; manifests left out."""
+def stored_files(node: InProcessNode) -> list[str]:
+    """Return the names of the complete and partial files in the store, without manifests."""
     found = [path for path in (node.root / "images").rglob("*") if path.is_file()]
     return [path.name for path in found if path.parent.name != "manifests"]
 
 
-async def test_fetched_and_recorded(empty: InProcessNode) -> None:
+async def test_fetched_image_is_stored_and_recorded(empty: InProcessNode) -> None:
     async with web_server(file(CONTENT)) as server:
         *_, last = await fetch(empty, server, metadata={"os": "none"})
         assert (last.phase, last.changed) == (ImportPhase.DONE, True)
@@ -56,14 +60,14 @@ async def test_fetched_and_recorded(empty: InProcessNode) -> None:
         assert empty.images.path(SHA).read_bytes() == CONTENT
         (again,) = await fetch(empty, server)
         assert (again.changed, again.image) == (False, last.image)
-        assert len(server.requests) == 1, "bytes that are here need not come"
+        assert len(server.requests) == 1, "stored content is not downloaded again"
         alias = (await fetch(empty, server, version="2"))[-1]
         assert (alias.changed, alias.same_as) == (True, "far:1")
     assert len(server.requests) == 2, "under a new name the URL's content is compared"
-    assert left(empty) == [SHA]
+    assert stored_files(empty) == [SHA]
 
 
-async def test_an_old_checksum_does_not_bring_the_old_image_under_a_new_name(
+async def test_checksum_of_a_stored_image_does_not_replace_the_download(
     empty: InProcessNode,
 ) -> None:
     await empty.upload(CONTENT)
@@ -74,26 +78,26 @@ async def test_an_old_checksum_does_not_bring_the_old_image_under_a_new_name(
     assert set(empty.state.images) == {"tiny:1"}
 
 
-async def test_a_repeated_id_fetches_once(empty: InProcessNode) -> None:
-    outer = {"request_id": empty.new_id()}
+async def test_repeated_request_id_fetches_once(empty: InProcessNode) -> None:
+    call_options = {"request_id": empty.new_id()}
     async with web_server(file(CONTENT)) as server:
-        first = (await fetch(empty, server, outer=outer))[-1]
-        (again,) = await fetch(empty, server, outer=outer)
+        first = (await fetch(empty, server, call_options=call_options))[-1]
+        (again,) = await fetch(empty, server, call_options=call_options)
     assert (again.image, again.changed) == (first.image, True)
     assert len(server.requests) == 1
 
 
-async def test_an_operator_may_and_a_viewer_may_not(empty: InProcessNode) -> None:
+async def test_operator_may_fetch_and_viewer_may_not(empty: InProcessNode) -> None:
     async with web_server(file(CONTENT)) as server:
         with pytest.raises(BlixardError) as caught:
-            await fetch(empty, server, outer={"role": Role.VIEWER})
+            await fetch(empty, server, call_options={"role": Role.VIEWER})
         assert caught.value.code is Code.PERMISSION_DENIED
         assert server.requests == []
-        assert (await fetch(empty, server, outer={"role": Role.OPERATOR}))[-1].changed
+        assert (await fetch(empty, server, call_options={"role": Role.OPERATOR}))[-1].changed
 
 
 @pytest.mark.parametrize(
-    ("more", "code", "field", "asked"),
+    ("overrides", "code", "field", "request_count"),
     [
         ({"sha256": ""}, Code.INVALID_ARGUMENT, "sha256", 0),
         ({"url": f"file://{__file__}"}, Code.INVALID_ARGUMENT, "url", 0),
@@ -102,30 +106,30 @@ async def test_an_operator_may_and_a_viewer_may_not(empty: InProcessNode) -> Non
         ({"format": ImageFormat.QCOW2}, Code.INVALID_ARGUMENT, "format", 1),
     ],
 )
-async def test_a_refused_fetch_leaves_nothing(
-    empty: InProcessNode, more: dict[str, Any], code: Code, field: str, asked: int
+async def test_refused_fetch_leaves_nothing(
+    empty: InProcessNode, overrides: dict[str, Any], code: Code, field: str, request_count: int
 ) -> None:
     async with web_server(file(CONTENT)) as server:
-        if more.get("name") == "tiny":
+        if overrides.get("name") == "tiny":
             await empty.upload(b"here" * 1024)
-        before, digest = left(empty), empty.digest()
+        before, digest = stored_files(empty), empty.digest()
         with pytest.raises(BlixardError) as caught:
-            await fetch(empty, server, **more)
+            await fetch(empty, server, **overrides)
         assert (caught.value.code, caught.value.field) == (code, field)
-        assert (left(empty), empty.digest()) == (before, digest)
-        assert len(server.requests) == asked
+        assert (stored_files(empty), empty.digest()) == (before, digest)
+        assert len(server.requests) == request_count
 
 
-async def test_too_large_a_file_is_refused_before_its_bytes(empty: InProcessNode) -> None:
+async def test_oversized_file_is_refused_before_the_download(empty: InProcessNode) -> None:
     raw = head("200 OK", f"Content-Length: {1 << 50}")
     async with web_server(raw_response(raw)) as server:
         with pytest.raises(BlixardError) as caught:
             await fetch(empty, server)
     assert caught.value.code is Code.RESOURCE_EXHAUSTED
-    assert left(empty) == []
+    assert stored_files(empty) == []
 
 
-async def test_without_a_setting_no_inner_address_is_reached(tmp_path: Path) -> None:
+async def test_internal_addresses_are_refused_by_default(tmp_path: Path) -> None:
     node = InProcessNode(tmp_path)
     images = replace(node.settings.images, allow_addresses=Images().allow_addresses)
     node.settings = replace(node.settings, images=images)
@@ -138,21 +142,21 @@ async def test_without_a_setting_no_inner_address_is_reached(tmp_path: Path) -> 
     assert server.requests == []
 
 
-async def test_a_setting_opens_what_it_names_alone(empty: InProcessNode) -> None:
+async def test_allow_addresses_permits_only_the_listed_addresses(empty: InProcessNode) -> None:
     before = empty.digest()
     async with web_server(file(CONTENT), host="127.0.0.2") as server:
         with pytest.raises(BlixardError) as caught:
             await fetch(empty, server)
     assert (caught.value.code, caught.value.field) == (Code.PERMISSION_DENIED, "url")
-    assert (server.requests, left(empty), empty.digest()) == ([], [], before)
+    assert (server.requests, stored_files(empty), empty.digest()) == ([], [], before)
 
 
-async def test_progress_is_told_and_a_caller_that_leaves_ends_the_fetch(
+async def test_progress_is_reported_and_a_disconnect_ends_the_fetch(
     empty: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("blixard.services.images.progress.PROGRESS_SECONDS", 0.001)
 
-    async def stuck(asked: Request, writer: asyncio.StreamWriter) -> None:
+    async def stuck(http_request: Request, writer: asyncio.StreamWriter) -> None:
         writer.write(head("200 OK", f"Content-Length: {len(CONTENT)}") + CONTENT[:1000])
         await asyncio.Event().wait()
 
@@ -164,5 +168,5 @@ async def test_progress_is_told_and_a_caller_that_leaves_ends_the_fetch(
                 if item.done_bytes:
                     break
         assert (item.done_bytes, item.total_bytes) == (1000, len(CONTENT))
-    assert left(empty) == []
+    assert stored_files(empty) == []
     assert len(empty.state.images) == 0

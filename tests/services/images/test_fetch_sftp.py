@@ -1,4 +1,4 @@
-"""FetchVmImage over SFTP, from the settings to the record."""
+"""FetchVmImage over SFTP."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ async def fetch(node: InProcessNode, url: str) -> r.ImportProgress:
 
 
 @pytest.mark.skipif(find_sshd() is None, reason="sshd is not installed")
-async def test_fetched_and_recorded(tmp_path: Path) -> None:
+async def test_image_is_fetched_only_from_a_known_host(tmp_path: Path) -> None:
     source = tmp_path / "disk.raw"
     source.write_bytes(CONTENT)
     (tmp_path / "sshd").mkdir()
@@ -52,27 +52,27 @@ async def test_fetched_and_recorded(tmp_path: Path) -> None:
         await node.stop()
 
 
-async def test_without_settings(empty: InProcessNode) -> None:
-    async with web_server() as nobody:
+async def test_sftp_is_refused_without_its_settings(empty: InProcessNode) -> None:
+    async with web_server() as server:
         with pytest.raises(BlixardError, match=r"images\.sftp_known_hosts_file") as caught:
-            await fetch(empty, f"sftp://me@127.0.0.1:{nobody.port}/disk.raw")
+            await fetch(empty, f"sftp://me@127.0.0.1:{server.port}/disk.raw")
     assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "url")
 
 
 @pytest.mark.parametrize("tenants", [(), ("acme",)])
-async def test_what_the_nodes_key_opens_is_not_everybodys(
+async def test_sftp_with_the_node_key_requires_a_cluster_admin(
     empty: InProcessNode, tenants: tuple[str, ...]
 ) -> None:
     for scheme in ("sftp", "SFTP"):
-        async with web_server() as nobody:
-            url = f"{scheme}://me@127.0.0.1:{nobody.port}/disk.raw"
+        async with web_server() as server:
+            url = f"{scheme}://me@127.0.0.1:{server.port}/disk.raw"
             request = r.FetchVmImageRequest(name="far", version="1", url=url)
-            with pytest.raises(BlixardError, match="this node's own key") as caught:
+            with pytest.raises(BlixardError, match="this node's own SSH key") as caught:
                 items = empty.stream(KEY, request, role=Role.OPERATOR, tenants=tenants)
                 assert [item async for item in items] == []
         assert (caught.value.code, caught.value.field) == (Code.PERMISSION_DENIED, "url")
-        what = "takes a token without tenants" if tenants else "it takes role admin"
-        assert what in caught.value.message
+        expected = "requires a token without tenants" if tenants else "it requires role admin"
+        assert expected in caught.value.message
 
 
 @pytest.mark.parametrize(
@@ -93,11 +93,11 @@ async def test_what_the_nodes_key_opens_is_not_everybodys(
         "sftp://me@/disk.raw",
     ],
 )
-async def test_urls_that_are_refused(
+async def test_invalid_url_is_refused_without_leaking_its_password(
     empty: InProcessNode, capsys: pytest.CaptureFixture[str], url: str
 ) -> None:
     with pytest.raises(BlixardError) as caught:
         await fetch(empty, url)
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "url")
-    said = capsys.readouterr()
-    assert "s3cret" not in str(caught.value) + said.out + said.err
+    output = capsys.readouterr()
+    assert "s3cret" not in str(caught.value) + output.out + output.err

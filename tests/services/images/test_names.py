@@ -1,4 +1,4 @@
-"""A VM whose image's name came to stand for another content, as older versions let it."""
+"""A VM whose image name now has other content, which older versions allowed."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from blixard.model.errors import BlixardError, Code
 from tests.support.clusters.in_process_node import InProcessNode
 
 
-async def test_a_vm_does_not_count_as_made_from_what_its_images_name_means_now(
+async def test_apply_is_refused_if_the_image_name_now_has_other_content(
     node: InProcessNode,
 ) -> None:
     await node.apply("old", image="tiny:1")
@@ -25,7 +25,7 @@ async def test_a_vm_does_not_count_as_made_from_what_its_images_name_means_now(
     ):
         command = c.Command(level=old_rules, at_ms=number, proposer="n1", body=body)
         assert (await node.node.consensus.propose(c.encode(command))).code is None
-    with pytest.raises(BlixardError, match="when image tiny:1 had another content") as caught:
+    with pytest.raises(BlixardError, match="image tiny:1 had different content") as caught:
         await node.apply("old", image="tiny:1")
     assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "spec.image")
     assert not (await node.apply("old", image=f"sha256:{tiny.sha256}")).changed

@@ -1,4 +1,4 @@
-"""An interrupted import goes on in a new call; what logs in to a server goes to it alone."""
+"""Resuming interrupted imports, and keeping download credentials private."""
 
 from __future__ import annotations
 
@@ -39,86 +39,91 @@ CUT = 5 * MIB + 1000
 FETCH = "VmImageService/FetchVmImage"
 
 
-def arriving(node: InProcessNode) -> list[Path]:
+def resumable_files(node: InProcessNode) -> list[Path]:
     assert list(node.images.root.rglob("*.partial")) == []
     return sorted((node.images.root / "arriving").iterdir())
 
 
-async def cut_upload(node: InProcessNode, **more: Any) -> r.GetVmImageUploadReply:
+async def interrupted_upload(node: InProcessNode, **overrides: Any) -> r.GetVmImageUploadReply:
     async def body() -> AsyncIterator[bytes]:
         yield CONTENT[:CUT]
         raise BlixardError(Code.UNAVAILABLE, "the connection was lost")
 
     with pytest.raises(BlixardError, match="was lost"):
-        await node.upload(b"", body=body(), size_bytes=len(CONTENT), **more)
-    return await there(node)
+        await node.upload(b"", body=body(), size_bytes=len(CONTENT), **overrides)
+    return await upload_status(node)
 
 
-async def there(node: InProcessNode, **more: Any) -> r.GetVmImageUploadReply:
+async def upload_status(node: InProcessNode, **overrides: Any) -> r.GetVmImageUploadReply:
     request = r.GetVmImageUploadRequest(name="tiny", version="1")
     reply: r.GetVmImageUploadReply = await node.call(
-        "VmImageService/GetVmImageUpload", request, **more
+        "VmImageService/GetVmImageUpload", request, **overrides
     )
     return reply
 
 
-async def rest(node: InProcessNode, kept: r.GetVmImageUploadReply, **more: Any) -> r.ImageReply:
+async def resume_upload(
+    node: InProcessNode, kept: r.GetVmImageUploadReply, **overrides: Any
+) -> r.ImageReply:
     return await node.upload(
         CONTENT[kept.kept_bytes :],
         size_bytes=len(CONTENT),
         resumable=True,
         offset_bytes=kept.kept_bytes,
         offset_sha256=kept.kept_sha256,
-        **more,
+        **overrides,
     )
 
 
-async def fetched(node: InProcessNode, url: str, **more: Any) -> r.ImportProgress:
-    request = r.FetchVmImageRequest(**{"name": "tiny", "version": "1", "url": url} | more)
+async def fetched(node: InProcessNode, url: str, **overrides: Any) -> r.ImportProgress:
+    request = r.FetchVmImageRequest(**{"name": "tiny", "version": "1", "url": url} | overrides)
     return [item async for item in node.stream(FETCH, request)][-1]
 
 
-async def cut_fetch(node: InProcessNode, url: str, **more: Any) -> None:
-    """Leave as Ctrl-C does, once all that the server gives has come."""
-    request = r.FetchVmImageRequest(name="tiny", version="1", url=url, **more)
+async def interrupted_fetch(node: InProcessNode, url: str, **overrides: Any) -> None:
+    """Disconnect, as Ctrl-C does, once everything that the server sends has arrived."""
+    request = r.FetchVmImageRequest(name="tiny", version="1", url=url, **overrides)
     async with aclosing(node.stream(FETCH, request)) as items:
         async for item in items:
             if item.done_bytes == CUT:
                 return
 
 
-def stalls(*headers: str) -> Responder:
-    async def answer(asked: Request, writer: asyncio.StreamWriter) -> None:
+def stalling(*headers: str) -> Responder:
+    async def answer(request: Request, writer: asyncio.StreamWriter) -> None:
         writer.write(head("200 OK", f"Content-Length: {len(CONTENT)}", *headers) + CONTENT[:CUT])
         await asyncio.Event().wait()
 
     return answer
 
 
-async def test_an_upload_goes_on(empty: InProcessNode) -> None:
-    assert (await cut_upload(empty), arriving(empty)) == (r.GetVmImageUploadReply(), [])
-    kept = await cut_upload(empty, resumable=True)
+async def test_interrupted_upload_resumes(empty: InProcessNode) -> None:
+    assert (await interrupted_upload(empty), resumable_files(empty)) == (
+        r.GetVmImageUploadReply(),
+        [],
+    )
+    kept = await interrupted_upload(empty, resumable=True)
     assert (kept.kept_bytes, kept.kept_sha256) == (
         5 * MIB,
         hashlib.sha256(CONTENT[: 5 * MIB]).hexdigest(),
     )
-    assert await there(empty, role=Role.OPERATOR) == r.GetVmImageUploadReply()
+    assert await upload_status(empty, role=Role.OPERATOR) == r.GetVmImageUploadReply()
     await empty.images.open()  # as after a restart
-    image = (await rest(empty, kept, checksum=SHA512)).image
+    image = (await resume_upload(empty, kept, checksum=SHA512)).image
     assert image is not None and image.sha256 == SHA256
-    assert (await empty.images.verify(SHA256), arriving(empty)) == ("", [])
+    assert (await empty.images.verify(SHA256), resumable_files(empty)) == ("", [])
 
 
-async def test_a_beginning_that_has_rotted_is_not_built_on(empty: InProcessNode) -> None:
-    kept = await cut_upload(empty, resumable=True)
-    with arriving(empty)[0].open("r+b") as rotting:
-        rotting.write(b"rot")
+async def test_corrupted_partial_upload_is_discarded(empty: InProcessNode) -> None:
+    kept = await interrupted_upload(empty, resumable=True)
+    with resumable_files(empty)[0].open("r+b") as partial:
+        partial.write(b"rot")
     with pytest.raises(BlixardError) as caught:
-        await rest(empty, kept)
-    assert (caught.value.field, arriving(empty)) == ("offset_bytes", [])
+        await resume_upload(empty, kept)
+    assert (caught.value.field, resumable_files(empty)) == ("offset_bytes", [])
 
 
-async def test_an_image_that_was_stored_at_the_last_moment_is_not_kept_to_be_written_to(
+async def test_image_published_during_a_cancellation_is_not_kept_as_a_partial_file(
     empty: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     loop = asyncio.get_running_loop()
@@ -133,45 +138,45 @@ async def test_an_image_that_was_stored_at_the_last_moment_is_not_kept_to_be_wri
     task = loop.create_task(upload.commit())
     await asyncio.wait({task})
     assert task.cancelled()
-    assert (empty.images.path(SHA256).stat().st_mode & 0o777, arriving(empty)) == (0o444, [])
+    assert (empty.images.path(SHA256).stat().st_mode & 0o777, resumable_files(empty)) == (0o444, [])
 
 
-async def test_a_refused_file_is_not_kept(empty: InProcessNode) -> None:
-    kept = await cut_upload(empty, resumable=True)
+async def test_refused_file_is_not_kept(empty: InProcessNode) -> None:
+    kept = await interrupted_upload(empty, resumable=True)
     with pytest.raises(BlixardError, match="the content has"):
-        await rest(empty, kept, sha256="0" * 64)
-    assert arriving(empty) == []
+        await resume_upload(empty, kept, sha256="0" * 64)
+    assert resumable_files(empty) == []
 
 
 @pytest.mark.parametrize(
-    ("headers", "more", "goes_on"),
+    ("headers", "overrides", "resumes"),
     [((), {"checksum": SHA512}, True), (('ETag: "a"',), {}, True), ((), {}, False)],
 )
-async def test_a_download_goes_on_where_the_rest_can_be_told(
-    trusting: InProcessNode, headers: tuple[str, ...], more: dict[str, str], goes_on: bool
+async def test_download_resumes_only_with_a_checksum_or_etag(
+    trusting: InProcessNode, headers: tuple[str, ...], overrides: dict[str, str], resumes: bool
 ) -> None:
     tls = certificates().server_context()
-    async with web_server(stalls(*headers), file(CONTENT, *headers), tls=tls) as server:
-        await cut_fetch(trusting, server.url(), **more)
-        assert bool(arriving(trusting)) == goes_on
-        done = await fetched(trusting, server.url(), **more)
+    async with web_server(stalling(*headers), file(CONTENT, *headers), tls=tls) as server:
+        await interrupted_fetch(trusting, server.url(), **overrides)
+        assert bool(resumable_files(trusting)) == resumes
+        done = await fetched(trusting, server.url(), **overrides)
     assert done.image is not None and done.image.sha256 == SHA256
-    assert [asked.offset for asked in server.requests] == [0, 5 * MIB * goes_on]
-    assert (await trusting.images.verify(SHA256), arriving(trusting)) == ("", [])
+    assert [request.offset for request in server.requests] == [0, 5 * MIB * resumes]
+    assert (await trusting.images.verify(SHA256), resumable_files(trusting)) == ("", [])
 
 
-async def test_a_file_that_is_another_by_now_is_begun_anew(trusting: InProcessNode) -> None:
+async def test_download_restarts_if_the_file_has_changed(trusting: InProcessNode) -> None:
     other, tls = CONTENT[::-1], certificates().server_context()
-    async with web_server(stalls('ETag: "a"'), file(other, 'ETag: "b"'), tls=tls) as server:
-        await cut_fetch(trusting, server.url())
+    async with web_server(stalling('ETag: "a"'), file(other, 'ETag: "b"'), tls=tls) as server:
+        await interrupted_fetch(trusting, server.url())
         done = await fetched(trusting, server.url())
     assert done.image is not None and done.image.sha256 == hashlib.sha256(other).hexdigest()
-    assert arriving(trusting) == []
+    assert resumable_files(trusting) == []
 
 
 @pytest.fixture
 def trusting(empty: InProcessNode, monkeypatch: pytest.MonkeyPatch) -> InProcessNode:
-    """The node, which knows the authority of the tests' servers."""
+    """The node, trusting the certificate authority of the test servers."""
     monkeypatch.setattr(
         empty.pipeline.node_ctx.image_ports.fetcher._connector,
         "_tls",
@@ -180,7 +185,9 @@ def trusting(empty: InProcessNode, monkeypatch: pytest.MonkeyPatch) -> InProcess
     return empty
 
 
-async def test_a_login_goes_to_its_server_alone(trusting: InProcessNode) -> None:
+async def test_credentials_are_sent_only_to_their_server_and_not_stored(
+    trusting: InProcessNode,
+) -> None:
     login = {"username": "zoë", "password": "pass:wörd", "headers": {"X-Key": "k3y-k3y"}}
     tls, sums = (
         certificates().server_context(),
@@ -193,38 +200,40 @@ async def test_a_login_goes_to_its_server_alone(trusting: InProcessNode) -> None
         for changed in (True, False):
             done = await fetched(trusting, vendor.url(), checksum=vendor.url("/SUMS"), **login)
             assert (done.changed, done.warnings) == (changed, ())
-    assert [asked.target for asked in vendor.requests] == ["/SUMS", "/disk.raw", "/SUMS"]
+    assert [request.target for request in vendor.requests] == ["/SUMS", "/disk.raw", "/SUMS"]
     basic = "Basic " + base64.b64encode("zoë:pass:wörd".encode()).decode()
-    for asked in vendor.requests:
-        assert (asked.headers["authorization"], asked.headers["x-key"]) == (basic, "k3y-k3y")
+    for request in vendor.requests:
+        assert (request.headers["authorization"], request.headers["x-key"]) == (basic, "k3y-k3y")
     assert not {"authorization", "x-key"} & set(mirror.requests[0].headers)
-    stored = b"".join(one.read_bytes() for one in trusting.root.rglob("*") if one.is_file())
+    stored = b"".join(item.read_bytes() for item in trusting.root.rglob("*") if item.is_file())
     for secret in ("wörd", "k3y-k3y", basic[6:]):
         assert secret.encode() not in stored and secret not in repr(trusting.state)
 
 
-async def test_no_password_can_be_tried_against_what_is_stored(
+async def test_stored_request_digest_does_not_allow_guessing_a_password(
     empty: InProcessNode, tmp_path: Path
 ) -> None:
-    """A request's digest is kept with its result: with a secret, it takes the cluster's key."""
+    """The digest is stored with the result, so it is keyed if the request has a secret."""
     other = InProcessNode(tmp_path / "other")
     await other.start(serve=False)
     try:
-        for more, same in (
+        for overrides, same in (
             ({}, True),
             ({"password": "p"}, False),
             ({"headers": {"a": "b"}}, False),
         ):
-            call = empty._call(FETCH, r.FetchVmImageRequest(url="https://h/a", **more))
-            one, two = (
+            call = empty._call(FETCH, r.FetchVmImageRequest(url="https://h/a", **overrides))
+            first, second = (
                 request_digest(call, node.pipeline.node_ctx.secrets) for node in (empty, other)
             )
-            assert (one == two) == same
+            assert (first == second) == same
     finally:
         await other.stop()
 
 
-async def test_a_server_that_wants_a_login_and_one_in_the_open(empty: InProcessNode) -> None:
+async def test_missing_login_gives_a_hint_and_a_login_over_http_a_warning(
+    empty: InProcessNode,
+) -> None:
     async with web_server(raw_response(head("401 Unauthorized")), file(CONTENT)) as server:
         with pytest.raises(BlixardError, match="--user"):
             await fetched(empty, server.url(), sha256=SHA256)
@@ -233,7 +242,7 @@ async def test_a_server_that_wants_a_login_and_one_in_the_open(empty: InProcessN
 
 
 @pytest.mark.parametrize(
-    ("more", "field"),
+    ("overrides", "field"),
     [
         ({"headers": {"Host": "SECRET"}}, "headers"),
         ({"headers": {"X": "SECRET\r\nHost: b"}}, "headers"),
@@ -244,11 +253,11 @@ async def test_a_server_that_wants_a_login_and_one_in_the_open(empty: InProcessN
         ({"sha256": SHA512}, "sha256"),
     ],
 )
-async def test_what_is_refused_before_any_connection(
-    empty: InProcessNode, more: dict[str, Any], field: str
+async def test_invalid_fetch_request_is_refused_without_leaking_secrets(
+    empty: InProcessNode, overrides: dict[str, Any], field: str
 ) -> None:
     async with web_server(file(b"")) as server:
         with pytest.raises(BlixardError) as caught:
-            await fetched(empty, server.url().replace("http:", "https:"), **more)
+            await fetched(empty, server.url().replace("http:", "https:"), **overrides)
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, field)
     assert "SECRET" not in caught.value.message

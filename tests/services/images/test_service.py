@@ -1,4 +1,4 @@
-"""Images through the pipeline: what is refused leaves nothing, what is recorded has its bytes."""
+"""The image service: a refused import leaves nothing, and a recorded image has its content."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ OTHER = b"another" * 500
 
 
 async def stored(node: InProcessNode) -> set[str]:
-    """The hashes in the store; nothing may be left half-way."""
+    """Return the hashes in the store, and check that no partial file remains."""
     assert list((node.root / "images").rglob("*.partial")) == []
     return {image.sha256 for image in await node.images.list()}
 
@@ -35,35 +35,35 @@ async def refusal(call: object) -> BlixardError:
     return caught.value
 
 
-async def share(node: InProcessNode, path: object, **more: object) -> list[r.ImportProgress]:
+async def share(node: InProcessNode, path: object, **overrides: object) -> list[r.ImportProgress]:
     request = r.ShareVmImageRequest(
-        **{"name": "shared", "version": "1", "path": str(path)} | more  # type: ignore[arg-type]
+        **{"name": "shared", "version": "1", "path": str(path)} | overrides  # type: ignore[arg-type]
     )
     return [item async for item in node.stream("VmImageService/ShareVmImage", request)]
 
 
-async def test_upload_get_list_delete(empty: InProcessNode) -> None:
-    made = await empty.upload(CONTENT, metadata={"os": "none"})
-    assert made.image is not None
-    assert (made.changed, made.image.sha256, made.image.holders) == (True, SHA, ("n1",))
-    assert (made.image.format, made.image.size_bytes) == (ImageFormat.RAW, len(CONTENT))
+async def test_image_is_uploaded_fetched_listed_and_deleted(empty: InProcessNode) -> None:
+    uploaded = await empty.upload(CONTENT, metadata={"os": "none"})
+    assert uploaded.image is not None
+    assert (uploaded.changed, uploaded.image.sha256, uploaded.image.holders) == (True, SHA, ("n1",))
+    assert (uploaded.image.format, uploaded.image.size_bytes) == (ImageFormat.RAW, len(CONTENT))
     await empty.upload(OTHER, version="2")
     get = r.GetVmImageRequest(name="tiny")
     assert (await empty.call("VmImageService/GetVmImage", get)).image.version == "2"
     by_content = r.GetVmImageRequest(sha256=SHA)
-    assert (await empty.call("VmImageService/GetVmImage", by_content)).image == made.image
+    assert (await empty.call("VmImageService/GetVmImage", by_content)).image == uploaded.image
     listed = await empty.call("VmImageService/ListVmImages", r.ListVmImagesRequest(name="tiny"))
     assert [image.version for image in listed.images] == ["1", "2"]
     delete = r.DeleteVmImageRequest(name="tiny", version="1")
     gone = await empty.call("VmImageService/DeleteVmImage", delete)
-    assert (gone.changed, gone.image) == (True, made.image)
+    assert (gone.changed, gone.image) == (True, uploaded.image)
     assert await stored(empty) == {hashlib.sha256(OTHER).hexdigest()}
     error = await refusal(empty.call("VmImageService/GetVmImage", by_content))
     assert error.code is Code.NOT_FOUND
 
 
 @pytest.mark.parametrize(
-    ("content", "more", "code", "field"),
+    ("content", "overrides", "code", "field"),
     [
         (OTHER, {"version": "2", "sha256": SHA}, Code.INVALID_ARGUMENT, "sha256"),
         (OTHER, {}, Code.ALREADY_EXISTS, "version"),
@@ -74,22 +74,22 @@ async def test_upload_get_list_delete(empty: InProcessNode) -> None:
         (b"KDMV" + OTHER, {"version": "2"}, Code.INVALID_ARGUMENT, ""),
     ],
 )
-async def test_a_refused_upload_leaves_nothing(
-    node: InProcessNode, content: bytes, more: dict[str, object], code: Code, field: str
+async def test_refused_upload_leaves_nothing(
+    node: InProcessNode, content: bytes, overrides: dict[str, object], code: Code, field: str
 ) -> None:
-    if more.get("sha256"):
+    if overrides.get("sha256"):
         await node.call(
             "VmImageService/DeleteVmImage", r.DeleteVmImageRequest(name="tiny", version="1")
         )
     before, digest = await stored(node), node.digest()
-    error = await refusal(node.upload(content, **more))
+    error = await refusal(node.upload(content, **overrides))
     assert (error.code, error.field) == (code, field)
     assert (await stored(node), node.digest()) == (before, digest)
 
 
-async def test_the_same_again_changes_nothing(node: InProcessNode) -> None:
+async def test_repeated_upload_changes_nothing(node: InProcessNode) -> None:
     async def unread() -> AsyncIterator[bytes]:
-        raise AssertionError("bytes that are here need not come")
+        raise AssertionError("stored content must not be uploaded again")
         yield b""
 
     assert not (await node.upload(CONTENT)).changed
@@ -102,10 +102,10 @@ async def test_the_same_again_changes_nothing(node: InProcessNode) -> None:
 
 
 @pytest.mark.parametrize("content", [OTHER, CONTENT[:-1], CONTENT + b"!"])
-async def test_under_a_new_name_a_source_counts_whatever_its_checksum_says(
+async def test_source_is_verified_under_a_new_name_even_if_its_checksum_is_known(
     node: InProcessNode, tmp_path: Path, content: bytes
 ) -> None:
-    """The checksum is that of an image which is here: that one is not taken in its place."""
+    """The checksum belongs to a stored image, which must not be used in place of the source."""
     source = node.import_dir / "source.raw"
     source.write_bytes(content)
     for call in (
@@ -120,7 +120,7 @@ async def test_under_a_new_name_a_source_counts_whatever_its_checksum_says(
     assert (done.changed, done.same_as) == (True, "tiny:1")
 
 
-async def test_a_client_that_stops_in_the_middle_leaves_nothing(node: InProcessNode) -> None:
+async def test_cancelled_upload_leaves_nothing(node: InProcessNode) -> None:
     arrived = asyncio.Event()
 
     async def stuck() -> AsyncIterator[bytes]:
@@ -136,7 +136,7 @@ async def test_a_client_that_stops_in_the_middle_leaves_nothing(node: InProcessN
     assert await stored(node) == {SHA}
 
 
-async def test_a_client_whose_connection_breaks_leaves_nothing(node: InProcessNode) -> None:
+async def test_broken_connection_leaves_nothing(node: InProcessNode) -> None:
     async def broken() -> AsyncIterator[bytes]:
         yield OTHER
         raise BlixardError(Code.UNAVAILABLE, "the connection broke")
@@ -145,8 +145,10 @@ async def test_a_client_whose_connection_breaks_leaves_nothing(node: InProcessNo
     assert await stored(node) == {SHA}
 
 
-async def test_a_refused_import_spares_the_bytes_that_another_brings(node: InProcessNode) -> None:
-    """Both bring the same content; one is refused while the other is not yet recorded."""
+async def test_refused_import_keeps_content_that_a_concurrent_import_needs(
+    node: InProcessNode,
+) -> None:
+    """Both upload the same content; the first is refused before the second is recorded."""
     slow = asyncio.Event()
 
     async def held_back() -> AsyncIterator[bytes]:
@@ -161,7 +163,7 @@ async def test_a_refused_import_spares_the_bytes_that_another_brings(node: InPro
     assert hashlib.sha256(OTHER).hexdigest() in await stored(node)
 
 
-async def test_uploads_and_deletions_beside_each_other_keep_records_and_bytes_together(
+async def test_concurrent_uploads_and_deletions_keep_records_and_content_consistent(
     node: InProcessNode,
 ) -> None:
     delete = r.DeleteVmImageRequest(name="x", version="1")
@@ -177,20 +179,20 @@ async def test_uploads_and_deletions_beside_each_other_keep_records_and_bytes_to
         assert await stored(node) == named
 
 
-async def test_too_large_a_disk_is_refused_before_its_bytes(node: InProcessNode) -> None:
+async def test_oversized_disk_is_refused_before_it_is_read(node: InProcessNode) -> None:
     huge = node.import_dir / "huge.raw"
     with huge.open("wb") as file:
         file.truncate(2**30 + 512)
     error = await refusal(share(node, huge))
-    assert (error.code, "over the limit of 1073741824" in error.message) == (
+    assert (error.code, "exceeds the limit of 1073741824" in error.message) == (
         Code.INVALID_ARGUMENT,
         True,
     )
-    with pytest.raises(BlixardError, match="over the limit"):
+    with pytest.raises(BlixardError, match="exceeds the limit"):
         await node.upload(b"x" * 4096, version="2", size_bytes=2**30 + 512)
 
 
-async def test_sharing_a_file_tells_how_far_it_is(
+async def test_sharing_a_file_reports_progress(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("blixard.services.images.progress.PROGRESS_SECONDS", 0.0)
@@ -208,7 +210,7 @@ async def test_sharing_a_file_tells_how_far_it_is(
     assert (again.phase, again.changed) == (ImportPhase.DONE, False)
 
 
-async def test_a_share_left_in_the_middle_leaves_nothing(node: InProcessNode) -> None:
+async def test_abandoned_share_leaves_nothing(node: InProcessNode) -> None:
     (node.import_dir / "a.raw").write_bytes(OTHER)
     request = r.ShareVmImageRequest(name="shared", version="1", path=str(node.import_dir / "a.raw"))
     items = node.stream("VmImageService/ShareVmImage", request)
@@ -220,7 +222,7 @@ async def test_a_share_left_in_the_middle_leaves_nothing(node: InProcessNode) ->
     assert "shared:1" not in node.state.images
 
 
-async def test_a_path_is_read_only_beneath_the_import_directories(
+async def test_only_paths_below_the_import_directories_are_read(
     node: InProcessNode, tmp_path: Path
 ) -> None:
     outside = tmp_path / "outside.raw"
@@ -240,7 +242,7 @@ async def test_a_path_is_read_only_beneath_the_import_directories(
         assert (error.code, error.field) == (code, "path"), path
 
 
-async def test_an_image_in_use_stays(node: InProcessNode) -> None:
+async def test_image_in_use_cannot_be_deleted(node: InProcessNode) -> None:
     await node.apply("web1", image="tiny")
     delete = r.DeleteVmImageRequest(name="tiny", version="1")
     error = await refusal(node.call("VmImageService/DeleteVmImage", delete))
@@ -254,10 +256,10 @@ async def test_an_image_in_use_stays(node: InProcessNode) -> None:
     assert await stored(node) == set()
 
 
-async def test_apply_an_image(node: InProcessNode) -> None:
-    async def apply(**more: object) -> r.ApplyVmImageReply:
+async def test_apply_is_idempotent_and_its_dry_run_changes_nothing(node: InProcessNode) -> None:
+    async def apply(**overrides: object) -> r.ApplyVmImageReply:
         base = {"name": "tiny", "version": "1", "sha256": SHA}
-        request = r.ApplyVmImageRequest(**base | more)  # type: ignore[arg-type]
+        request = r.ApplyVmImageRequest(**base | overrides)  # type: ignore[arg-type]
         reply: r.ApplyVmImageReply = await node.call("VmImageService/ApplyVmImage", request)
         return reply
 
@@ -270,24 +272,24 @@ async def test_apply_an_image(node: InProcessNode) -> None:
     before = node.digest()
     dry = await apply(metadata={"a": "b"}, dry_run=True)
     assert node.digest() == before
-    wet = await apply(metadata={"a": "b"})
-    assert (dry.changed, dry.before, dry.after) == (wet.changed, wet.before, wet.after)
+    applied = await apply(metadata={"a": "b"})
+    assert (dry.changed, dry.before, dry.after) == (applied.changed, applied.before, applied.after)
     assert not (await apply(metadata={"a": "b"})).changed
-    # Left out, they stay.
+    # Omitted metadata is kept.
     kept = await apply()
     assert not kept.changed
     assert kept.image.metadata == {"a": "b"}
     assert "a: b" in kept.after
-    assert (await apply(version="1b")).changed, "bytes that are here need no upload"
+    assert (await apply(version="1b")).changed, "stored content needs no upload"
     before = node.digest()
     assert (await apply(absent=True, dry_run=True)).changed
     assert node.digest() == before
     assert (await apply(absent=True)).changed
     assert not (await apply(absent=True)).changed
-    assert await stored(node) == {SHA}, "another name has the bytes"
+    assert await stored(node) == {SHA}, "an alias still uses the content"
 
 
-async def test_lost_bytes_are_asked_for_again(node: InProcessNode) -> None:
+async def test_lost_content_is_requested_again(node: InProcessNode) -> None:
     await node.images.delete(SHA)
     request = r.ApplyVmImageRequest(name="tiny", version="1", sha256=SHA)
     assert (await node.call("VmImageService/ApplyVmImage", request)).needs_content
@@ -295,11 +297,11 @@ async def test_lost_bytes_are_asked_for_again(node: InProcessNode) -> None:
     assert await stored(node) == {SHA}
 
 
-async def test_a_start_removes_what_no_record_names(node: InProcessNode) -> None:
+async def test_startup_removes_content_without_a_record(node: InProcessNode) -> None:
     await node.stop()
-    beside = ImageStore(node.root / "images")
-    await beside.open()
-    async with await beside.begin(size=None) as upload:
+    store = ImageStore(node.root / "images")
+    await store.open()
+    async with await store.begin(size=None) as upload:
         await upload.write(OTHER)
         await upload.commit()
     assert len(await stored(node)) == 2
@@ -307,7 +309,7 @@ async def test_a_start_removes_what_no_record_names(node: InProcessNode) -> None
     assert await stored(node) == {SHA}
 
 
-async def test_bytes_go_when_another_node_deletes_the_record(node: InProcessNode) -> None:
+async def test_content_is_removed_when_another_node_deletes_the_record(node: InProcessNode) -> None:
     following = start_task(node.pipeline.import_tracker.watch_deletions(node.node.consensus.watch))
     await asyncio.sleep(0)
     await node.node.propose(c.DropImage(name="tiny", version="1"))

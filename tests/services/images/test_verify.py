@@ -1,4 +1,4 @@
-"""VerifyVmImage through the pipeline, to the repair by the next import."""
+"""VerifyVmImage, and the repair of a damaged image by the next import."""
 
 from __future__ import annotations
 
@@ -31,32 +31,32 @@ async def damaged_on(node: InProcessNode) -> tuple[str, ...]:
     return tuple(reply.image.damaged_on)
 
 
-def rot(node: InProcessNode) -> None:
+def corrupt(node: InProcessNode) -> None:
     path = node.images.path(SHA)
     path.chmod(0o644)
     path.write_bytes(CONTENT[:-1] + b"?")
 
 
-async def test_intact(node: InProcessNode) -> None:
+async def test_intact_image_verifies_without_a_state_change(node: InProcessNode) -> None:
     digest = node.digest()
     assert await verdict(node) == ""
     assert node.digest() == digest
 
 
-async def test_damage_is_told_stops_new_vms_and_is_repaired_by_an_import(
+async def test_damage_is_reported_blocks_new_vms_and_is_repaired_by_an_import(
     node: InProcessNode,
 ) -> None:
     await node.apply("old", image="tiny", state=DesiredState.STARTED)
     await node.wait("old", WaitCondition.RUNNING)
-    rot(node)
+    corrupt(node)
     assert hashlib.sha256(CONTENT[:-1] + b"?").hexdigest() in await verdict(node)
     assert await damaged_on(node) == ("n1",)
     with pytest.raises(BlixardError, match="import the same file again as tiny:1") as caught:
         await node.apply("new", image="tiny")
     assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "spec.image")
     await node.wait("old", WaitCondition.RUNNING)
-    asked = r.ApplyVmImageRequest(name="tiny", version="1", sha256=SHA)
-    assert (await node.call("VmImageService/ApplyVmImage", asked)).needs_content
+    apply = r.ApplyVmImageRequest(name="tiny", version="1", sha256=SHA)
+    assert (await node.call("VmImageService/ApplyVmImage", apply)).needs_content
     repaired = await node.upload(CONTENT, sha256=SHA)
     assert repaired.changed and repaired.image is not None
     assert repaired.image.damaged_on == await damaged_on(node) == ()
@@ -67,7 +67,7 @@ async def test_damage_is_told_stops_new_vms_and_is_repaired_by_an_import(
     await node.wait("newer", WaitCondition.DEFINED)
 
 
-async def test_who_may_and_what_there_is(node: InProcessNode) -> None:
+async def test_verify_is_refused_for_a_viewer_or_a_missing_image(node: InProcessNode) -> None:
     with pytest.raises(BlixardError) as caught:
         await anext(node.stream(KEY, TINY, role=Role.VIEWER))  # type: ignore[call-overload]
     assert caught.value.code is Code.PERMISSION_DENIED

@@ -1,4 +1,4 @@
-"""Adopting foreign domains, through the pipeline of a real node."""
+"""Adopting libvirt domains that Blixard does not manage."""
 
 from __future__ import annotations
 
@@ -26,26 +26,26 @@ MAC = "52:54:00:ad:00:01"
 
 @pytest.fixture
 async def foreign(node: InProcessNode, tmp_path: Path) -> AsyncIterator[Path]:
-    """The domains `legacy` and `busy`, which is on; gives their disk."""
+    """Define the domains `legacy` and `busy` (running), and yield the disk of `legacy`."""
     disk = tmp_path / "legacy.img"
     disk.write_bytes(CONTENT)
     legacy = ForeignDomain(
         name="legacy", uuid="u", vcpus=2, memory_mib=48, macs=(MAC,), disk_path=str(disk)
     )
-    busy = ForeignDomain(name="busy", uuid="b", problem="it is on: shut it down first")
+    busy = ForeignDomain(name="busy", uuid="b", problem="it is running: shut it down first")
     node.backend.foreign_domains.extend((legacy, busy))
     yield disk
-    assert disk.read_bytes() == CONTENT, "whatever was done, it is as it was"
+    assert disk.read_bytes() == CONTENT, "the original disk is never changed"
 
 
 async def adopt(
     node: InProcessNode, domain: str = "legacy", name: str = "web1", **fields: Any
 ) -> list[r.AdoptProgress]:
-    outer = {key: fields.pop(key) for key in ("request_id", "role") if key in fields}
+    call_options = {key: fields.pop(key) for key in ("request_id", "role") if key in fields}
     power = fields.pop("power", None)
     spec = VmSpec(name=name, **fields)
     request = r.AdoptVmRequest(domain=domain, spec=spec, power=power)
-    return [item async for item in node.stream(ADOPT, request, **outer)]
+    return [item async for item in node.stream(ADOPT, request, **call_options)]
 
 
 async def refusal(node: InProcessNode, *given: Any, **fields: Any) -> BlixardError:
@@ -54,7 +54,7 @@ async def refusal(node: InProcessNode, *given: Any, **fields: Any) -> BlixardErr
     return caught.value
 
 
-async def test_a_domain_becomes_a_vm_of_its_own(node: InProcessNode, foreign: Path) -> None:
+async def test_adopted_domain_becomes_an_independent_vm(node: InProcessNode, foreign: Path) -> None:
     last = (await adopt(node, power=Power.RUNNING))[-1]
     assert last.vm is not None and last.vm.uuid != "u"
     await node.wait("web1", W.RUNNING)
@@ -65,10 +65,10 @@ async def test_a_domain_becomes_a_vm_of_its_own(node: InProcessNode, foreign: Pa
     await node.apply(state=DesiredState.ABSENT, force=True)
     await node.wait("web1", W.ABSENT)
     listed = (await node.call(LIST, r.ListForeignDomainsRequest())).domains
-    assert [one.name for one in listed] == ["busy", "legacy"], "deleting the VM is no matter to it"
+    assert [item.name for item in listed] == ["busy", "legacy"], "deleting the VM keeps the domain"
 
 
-async def test_what_is_given_replaces_what_the_domain_has(
+async def test_given_fields_override_those_of_the_domain(
     node: InProcessNode, foreign: Path
 ) -> None:
     await adopt(node, vcpus=1, labels={"a": "b"}, hostname="old.example", disk_mib=4)
@@ -76,11 +76,11 @@ async def test_what_is_given_replaces_what_the_domain_has(
     assert (spec.vcpus, spec.memory_mib, spec.labels) == (1, 48, {"a": "b"})
     assert (spec.hostname, spec.disk_mib) == ("old.example", 4)
     await adopt(node, name="web2")
-    assert node.vm("web2").spec.nics[0].mac not in {"", MAC}, "no address twice"
+    assert node.vm("web2").spec.nics[0].mac not in {"", MAC}, "MAC addresses stay unique"
     assert node.vm("web2").image == node.vm("web1").image
 
 
-async def test_refused(node: InProcessNode, foreign: Path) -> None:
+async def test_refused_adoption_changes_nothing(node: InProcessNode, foreign: Path) -> None:
     await node.apply("taken", image="tiny")
     await node.wait("taken", W.DEFINED)
     before = node.digest()
@@ -108,24 +108,24 @@ async def test_refused(node: InProcessNode, foreign: Path) -> None:
     assert len(await node.images.list()) == 1, "nothing stays in the store"
 
 
-async def test_a_repeat_copies_nothing(node: InProcessNode, foreign: Path) -> None:
+async def test_repeated_request_copies_the_disk_once(node: InProcessNode, foreign: Path) -> None:
     request_id = node.new_id()
-    one = (await adopt(node, request_id=request_id))[-1].vm
-    two = (await adopt(node, request_id=request_id))[-1].vm
-    assert one is not None and two is not None and one.uuid == two.uuid
+    first = (await adopt(node, request_id=request_id))[-1].vm
+    second = (await adopt(node, request_id=request_id))[-1].vm
+    assert first is not None and second is not None and first.uuid == second.uuid
     assert node.calls["export_foreign"] == 1
 
 
-async def test_a_volume_is_made_with_the_vm(node: InProcessNode, foreign: Path) -> None:
+async def test_volume_is_created_with_the_adopted_vm(node: InProcessNode, foreign: Path) -> None:
     await adopt(node, disks=(DiskSpec(volume="data", size_mib=4),))
     await node.wait("web1", W.DEFINED)
     assert node.state.volumes["data"].size_mib == 4
-    holder = node.state.vm_by_volume("data")
-    assert holder is not None and holder.name == "web1"
+    attached_to = node.state.vm_by_volume("data")
+    assert attached_to is not None and attached_to.name == "web1"
 
 
-async def test_what_is_left_of_a_forgotten_vm_is_adopted_or_removed(node: InProcessNode) -> None:
-    """As on a host that was removed with its data, and joined again."""
+async def test_leftovers_of_an_unknown_vm_can_be_adopted_or_discarded(node: InProcessNode) -> None:
+    """A host that was removed with its data and joined again has such leftovers."""
     uuids = {}
     for name in ("old1", "old2"):
         await node.apply(name, image="tiny")
@@ -139,7 +139,7 @@ async def test_what_is_left_of_a_forgotten_vm_is_adopted_or_removed(node: InProc
     await node.backend.create_volume(str(node.root / "volumes" / f"{lost}.qcow2"), 2**20)
 
     listed = (await node.call(LIST, r.ListForeignDomainsRequest())).domains
-    assert [(one.name, one.left_over) for one in listed] == [
+    assert [(item.name, item.left_over) for item in listed] == [
         ("old1", True), ("old2", True), (f"volume-{lost}", True),
     ]  # fmt: skip
     assert (await adopt(node, "old1", "new1"))[-1].vm is not None
@@ -148,10 +148,10 @@ async def test_what_is_left_of_a_forgotten_vm_is_adopted_or_removed(node: InProc
     directory = node.root / "vms" / uuids["old1"]
     assert not directory.exists() and not Path(listed[-1].disk_path).exists()
     listed = (await node.call(LIST, r.ListForeignDomainsRequest())).domains
-    assert [one.name for one in listed] == ["old2"]
+    assert [item.name for item in listed] == ["old2"]
 
 
-async def test_only_what_is_left_over_is_removed(node: InProcessNode, foreign: Path) -> None:
+async def test_only_leftovers_can_be_discarded(node: InProcessNode, foreign: Path) -> None:
     await node.apply("web1", image="tiny")
     await node.wait("web1", W.DEFINED)
     for domain, code in (("legacy", Code.FAILED_PRECONDITION), ("web1", Code.NOT_FOUND)):
@@ -161,7 +161,7 @@ async def test_only_what_is_left_over_is_removed(node: InProcessNode, foreign: P
     assert await node.backend.observe(node.vm("web1").uuid) is not None
 
 
-async def test_images_that_left_over_disks_are_built_on_stay(node: InProcessNode) -> None:
+async def test_base_images_of_leftover_disks_are_kept(node: InProcessNode) -> None:
     (image,) = await node.images.list()
     disk, base = node.root / "vms" / str(uuid4()) / "disk.qcow2", node.images.path(image.sha256)
     disk.parent.mkdir()

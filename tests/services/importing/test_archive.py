@@ -1,4 +1,4 @@
-"""VMs out to an archive and in again, and what is refused on the way in."""
+"""Exporting VMs to archives, importing them again, and refusing malformed archives."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ async def refusal(call: Awaitable[object]) -> BlixardError:
     return caught.value
 
 
-async def a_vm(node: InProcessNode, **fields: Any) -> None:
+async def create_vm(node: InProcessNode, **fields: Any) -> None:
     await node.apply(image="tiny", state=STOPPED, **fields)
     await node.wait("web1", W.DEFINED)
     disk = node.root / "vms" / node.vm("web1").uuid / "root.qcow2"
@@ -56,15 +56,17 @@ async def exported(node: InProcessNode, name: str = "web1") -> bytes:
 async def imported(
     node: InProcessNode, data: bytes, name: str = "", *, size: int = 5000, **fields: Any
 ) -> r.VmReply:
-    outer = {key: fields.pop(key) for key in ("request_id", "role") if key in fields}
+    call_options = {key: fields.pop(key) for key in ("request_id", "role") if key in fields}
     request = r.ImportVmRequest(**({"name": name} | fields))
-    reply: r.VmReply = await node.call(IMPORT, request, body=iter_chunks(data, size), **outer)
+    reply: r.VmReply = await node.call(
+        IMPORT, request, body=iter_chunks(data, size), **call_options
+    )
     return reply
 
 
-async def test_out_and_in_again(node: InProcessNode) -> None:
+async def test_exported_vm_is_imported_with_its_spec_and_disk(node: InProcessNode) -> None:
     nics = (NicSpec(), NicSpec(mac="52:54:00:00:00:77"))
-    await a_vm(node, vcpus=2, memory_mib=256, labels={"a": "b"}, nics=nics, user_data=SECRET)
+    await create_vm(node, vcpus=2, memory_mib=256, labels={"a": "b"}, nics=nics, user_data=SECRET)
     before = node.vm("web1")
     data = await exported(node)
     assert b"correct-horse" not in data
@@ -80,30 +82,30 @@ async def test_out_and_in_again(node: InProcessNode) -> None:
     assert [nic.network for nic in after.spec.nics] == ["user", "user"]
     assert NicSpec(mac="52:54:00:00:00:77") not in after.spec.nics
     assert after.sealed_user_data is UNSET
-    (image,) = [one for one in node.state.images.values() if one.sha256 == after.image_sha256]
+    (image,) = [item for item in node.state.images.values() if item.sha256 == after.image_sha256]
     assert image.key == after.image == after.spec.image == f"web1:vm-{image.sha256[:12]}"
     assert b"what the guest wrote" in node.images.path(image.sha256).read_bytes()
 
 
-async def test_tar_and_sha256sum_understand_it(node: InProcessNode, tmp_path: Path) -> None:
-    await a_vm(node)
+async def test_archive_works_with_tar_and_sha256sum(node: InProcessNode, tmp_path: Path) -> None:
+    await create_vm(node)
     file = tmp_path / "web1.tar"
     file.write_bytes(await exported(node))
-    there = tmp_path / "there"
-    there.mkdir()
-    subprocess.run(("tar", "-xf", str(file), "-C", str(there)), check=True)
-    subprocess.run(("sha256sum", "--strict", "-c", "SHA256SUMS"), cwd=there, check=True)
-    assert json.loads((there / "vm.json").read_text())["spec"]["name"] == "web1"
+    unpacked = tmp_path / "there"
+    unpacked.mkdir()
+    subprocess.run(("tar", "-xf", str(file), "-C", str(unpacked)), check=True)
+    subprocess.run(("sha256sum", "--strict", "-c", "SHA256SUMS"), cwd=unpacked, check=True)
+    assert json.loads((unpacked / "vm.json").read_text())["spec"]["name"] == "web1"
     names = ("SHA256SUMS", "vm.json", "disk.raw")
-    assert {path.name for path in there.iterdir()} == set(names)
+    assert {path.name for path in unpacked.iterdir()} == set(names)
     again = tmp_path / "again.tar"
-    subprocess.run(("tar", "-cf", str(again), "-C", str(there), *names), check=True)
+    subprocess.run(("tar", "-cf", str(again), "-C", str(unpacked), *names), check=True)
     await imported(node, again.read_bytes(), "web2")
     assert node.vm("web2").spec.hostname == "web2"
 
 
 async def test_two_vms_of_one_archive_share_its_image(node: InProcessNode) -> None:
-    await a_vm(node, hostname="www.example")
+    await create_vm(node, hostname="www.example")
     data = await exported(node)
     await imported(node, data, "web2", vcpus=3)
     await imported(node, data, "web3", hostname="db.example", memory_mib=512)
@@ -114,52 +116,56 @@ async def test_two_vms_of_one_archive_share_its_image(node: InProcessNode) -> No
     assert len(node.state.images) == 2
 
 
-async def test_a_repeat_is_answered_without_the_bytes(node: InProcessNode) -> None:
-    await a_vm(node)
+async def test_repeated_import_is_answered_without_its_body(node: InProcessNode) -> None:
+    await create_vm(node)
     data = await exported(node)
     request_id = node.new_id()
-    one = await imported(node, data, "web2", request_id=request_id)
-    two = await imported(node, b"", "web2", request_id=request_id)
-    assert one.vm is not None and two.vm is not None
-    assert one.vm.uuid == two.vm.uuid
+    first = await imported(node, data, "web2", request_id=request_id)
+    second = await imported(node, b"", "web2", request_id=request_id)
+    assert first.vm is not None and second.vm is not None
+    assert first.vm.uuid == second.vm.uuid
 
 
-async def test_what_is_on_or_busy_is_not_exported(node: InProcessNode) -> None:
-    async def says(name: str, role: Role = Role.ADMIN) -> BlixardError:
+async def test_export_is_refused_for_a_running_or_missing_vm_or_a_viewer(
+    node: InProcessNode,
+) -> None:
+    async def export_error(name: str, role: Role = Role.ADMIN) -> BlixardError:
         return await refusal(anext(node.stream(EXPORT, r.ExportVmRequest(name=name), role=role)))  # type: ignore[call-overload]
 
     await node.apply("on", image="tiny", state=STARTED)
     await node.wait("on", W.RUNNING)
-    error = await says("on")
+    error = await export_error("on")
     assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "name")
     assert "stop it first" in error.message
-    assert (await says("none")).code is Code.NOT_FOUND
-    assert (await says("a" * 10_000)).code is Code.INVALID_ARGUMENT
-    assert (await says("on", Role.VIEWER)).code is Code.PERMISSION_DENIED
+    assert (await export_error("none")).code is Code.NOT_FOUND
+    assert (await export_error("a" * 10_000)).code is Code.INVALID_ARGUMENT
+    assert (await export_error("on", Role.VIEWER)).code is Code.PERMISSION_DENIED
     assert node.calls["export_disk"] == 0
 
 
-class Slow:
-    """An export that is never done by itself."""
+class EndlessExport:
+    """Replaces the backend's disk export with one that runs until it is aborted."""
 
     def __init__(self, node: InProcessNode) -> None:
         self.begun = asyncio.Event()
         self.ended = asyncio.Event()
         node.backend.export_disk = self._export  # type: ignore[method-assign]
 
-    async def _export(self, uuid: str, fd: int, proceed: ProgressCallback) -> ImageFormat | None:
+    async def _export(
+        self, uuid: str, fd: int, on_progress: ProgressCallback
+    ) -> ImageFormat | None:
         self.begun.set()
         try:
-            while await proceed(1, 2):
+            while await on_progress(1, 2):
                 await asyncio.sleep(0.01)
         finally:
             self.ended.set()
         return None
 
 
-async def test_a_start_ends_the_export(node: InProcessNode) -> None:
-    await a_vm(node)
-    Slow(node)
+async def test_starting_the_vm_aborts_the_export(node: InProcessNode) -> None:
+    await create_vm(node)
+    EndlessExport(node)
     stream = node.stream(EXPORT, r.ExportVmRequest(name="web1"))
     assert (await anext(stream)).total_bytes == 0
     await node.apply(state=STARTED)
@@ -174,9 +180,9 @@ async def test_a_start_ends_the_export(node: InProcessNode) -> None:
     await node.wait("web1", W.RUNNING)
 
 
-async def test_a_caller_that_goes_ends_the_export(node: InProcessNode) -> None:
-    await a_vm(node)
-    slow = Slow(node)
+async def test_disconnecting_caller_aborts_the_export(node: InProcessNode) -> None:
+    await create_vm(node)
+    slow = EndlessExport(node)
     async with aclosing(node.stream(EXPORT, r.ExportVmRequest(name="web1"))) as stream:  # type: ignore[type-var]
         await anext(stream)
         assert slow.begun.is_set()
@@ -196,9 +202,9 @@ def special(name: str, kind: bytes, target: str = "") -> tarfile.TarInfo:
 
 
 def edited(manifest: bytes, **changes: Any) -> bytes:
-    said = json.loads(manifest)
+    fields = json.loads(manifest)
     spec = changes.pop("spec", {})
-    return json.dumps(said | changes | {"spec": said["spec"] | spec}).encode()
+    return json.dumps(fields | changes | {"spec": fields["spec"] | spec}).encode()
 
 
 QCOW2_WITH_BACKING = (
@@ -213,17 +219,17 @@ QCOW2_WITH_BACKING = (
 
 Make = Callable[[bytes, bytes, bytes], bytes]
 HOSTILE: dict[str, tuple[Make, str]] = {
-    "empty": (lambda s, m, d: b"", "is cut"),
-    "a disk image": (lambda s, m, d: QCOW2_WITH_BACKING, "no tar archive"),
-    "zeros": (lambda s, m, d: bytes(20480), "no tar archive"),
-    "text": (lambda s, m, d: b"hello\n" * 500, "no tar archive"),
-    "cut in a header": (lambda s, m, d: pack_tar(("SHA256SUMS", s))[:300], "is cut"),
-    "without a manifest": (lambda s, m, d: pack_tar(("SHA256SUMS", s)), "no tar archive"),
+    "empty": (lambda s, m, d: b"", "is truncated"),
+    "a disk image": (lambda s, m, d: QCOW2_WITH_BACKING, "not a tar archive"),
+    "zeros": (lambda s, m, d: bytes(20480), "not a tar archive"),
+    "text": (lambda s, m, d: b"hello\n" * 500, "not a tar archive"),
+    "truncated in a header": (lambda s, m, d: pack_tar(("SHA256SUMS", s))[:300], "is truncated"),
+    "without a manifest": (lambda s, m, d: pack_tar(("SHA256SUMS", s)), "not a tar archive"),
     "without a disk": (
         lambda s, m, d: pack_tar(("SHA256SUMS", s), ("vm.json", m)),
-        "no tar archive",
+        "not a tar archive",
     ),
-    "another order": (
+    "members in the wrong order": (
         lambda s, m, d: pack_tar(("vm.json", m), ("SHA256SUMS", s), ("disk.raw", d)),
         "where SHA256SUMS is due",
     ),
@@ -232,25 +238,34 @@ HOSTILE: dict[str, tuple[Make, str]] = {
         lambda s, m, d: pack_tar(("SHA256SUMS", s), ("../vm.json", m)),
         "../vm.json",
     ),
-    "a name of 10,000 characters": (lambda s, m, d: pack_tar(("x" * 10_000, s)), "no plain file"),
+    "a name of 10,000 characters": (
+        lambda s, m, d: pack_tar(("x" * 10_000, s)),
+        "not a regular file",
+    ),
     "a symbolic link": (
         lambda s, m, d: pack_tar(special("SHA256SUMS", tarfile.SYMTYPE, "/etc/passwd")),
-        "no plain file",
+        "not a regular file",
     ),
     "a hard link": (
         lambda s, m, d: pack_tar(
             ("SHA256SUMS", s), ("vm.json", m), special("disk.raw", tarfile.LNKTYPE, "vm.json")
         ),
-        "no plain file",
+        "not a regular file",
     ),
     "a device": (
         lambda s, m, d: pack_tar(
             ("SHA256SUMS", s), ("vm.json", m), special("disk.raw", tarfile.CHRTYPE)
         ),
-        "no plain file",
+        "not a regular file",
     ),
-    "a directory": (lambda s, m, d: pack_tar(special("SHA256SUMS", tarfile.DIRTYPE)), "no plain"),
-    "a FIFO": (lambda s, m, d: pack_tar(special("SHA256SUMS", tarfile.FIFOTYPE)), "no plain"),
+    "a directory": (
+        lambda s, m, d: pack_tar(special("SHA256SUMS", tarfile.DIRTYPE)),
+        "not a regular file",
+    ),
+    "a FIFO": (
+        lambda s, m, d: pack_tar(special("SHA256SUMS", tarfile.FIFOTYPE)),
+        "not a regular file",
+    ),
     "a manifest twice": (
         lambda s, m, d: pack_tar(
             ("SHA256SUMS", s), ("vm.json", m), ("vm.json", m), ("disk.raw", d)
@@ -265,43 +280,43 @@ HOSTILE: dict[str, tuple[Make, str]] = {
     ),
     "an archive after it": (
         lambda s, m, d: valid_archive(m, d) + valid_archive(m, d),
-        "goes on after its end",
+        "trailing data after its end",
     ),
     "endless zeros": (
         lambda s, m, d: valid_archive(m, d) + bytes(1 << 20),
-        "goes on after its end",
+        "trailing data after its end",
     ),
-    "another manifest": (
+    "a modified manifest": (
         lambda s, m, d: pack_tar(("SHA256SUMS", s), ("vm.json", m + b" "), ("disk.raw", d)),
         "another SHA-256",
     ),
-    "another disk": (
+    "a modified disk": (
         lambda s, m, d: pack_tar(("SHA256SUMS", s), ("vm.json", m), ("disk.raw", d[:-1] + b"?")),
         "disk.raw: expected",
     ),
-    "sums that are none": (
+    "malformed checksums": (
         lambda s, m, d: pack_tar(("SHA256SUMS", b"hello\n" * 9), ("vm.json", m), ("disk.raw", d)),
-        "form of sha256sum",
+        "format of sha256sum",
     ),
-    "sums of more": (
+    "checksums of extra files": (
         lambda s, m, d: pack_tar(
             ("SHA256SUMS", s + b"0" * 64 + b"  passwd\n"), ("vm.json", m), ("disk.raw", d)
         ),
-        "or with others",
+        "does not list exactly",
     ),
     "a sum twice": (
         lambda s, m, d: pack_tar(("SHA256SUMS", s + s), ("vm.json", m), ("disk.raw", d)),
-        "form of sha256sum",
+        "format of sha256sum",
     ),
     "huge sums": (lambda s, m, d: pack_tar(("SHA256SUMS", s * 100)), "at most 4096"),
     "a huge manifest": (lambda s, m, d: valid_archive(m + b" " * (4 << 20), d), "at most 4194304"),
-    "no JSON": (lambda s, m, d: valid_archive(b"{", d), "not understood"),
-    "deep JSON": (lambda s, m, d: valid_archive(b"[" * 100_000, d), "not understood"),
-    "JSON that is no UTF-8": (
+    "no JSON": (lambda s, m, d: valid_archive(b"{", d), "cannot be parsed"),
+    "deep JSON": (lambda s, m, d: valid_archive(b"[" * 100_000, d), "cannot be parsed"),
+    "JSON that is not UTF-8": (
         lambda s, m, d: valid_archive(b'{"kind": "\xff"}', d),
-        "not understood",
+        "cannot be parsed",
     ),
-    "an unknown field": (lambda s, m, d: valid_archive(edited(m, extra=1), d), "not understood"),
+    "an unknown field": (lambda s, m, d: valid_archive(edited(m, extra=1), d), "cannot be parsed"),
     "another kind": (lambda s, m, d: valid_archive(edited(m, kind="zip"), d), "of kind"),
     "a newer version": (lambda s, m, d: valid_archive(edited(m, version=2), d), "version 2"),
     "an image": (
@@ -324,14 +339,17 @@ HOSTILE: dict[str, tuple[Make, str]] = {
         "exists already",
     ),
     "an empty disk": (lambda s, m, d: valid_archive(m, b""), "0 bytes"),
-    "a qcow2 declared raw": (lambda s, m, d: valid_archive(m, QCOW2_WITH_BACKING), "declared raw"),
+    "a qcow2 declared raw": (
+        lambda s, m, d: valid_archive(m, QCOW2_WITH_BACKING),
+        "declared format is raw",
+    ),
     "a disk with a backing file": (
         lambda s, m, d: valid_archive(m, QCOW2_WITH_BACKING, "disk.qcow2"),
         "backing",
     ),
     "a raw disk declared qcow2": (
         lambda s, m, d: valid_archive(m, d, "disk.qcow2"),
-        "declared qcow2",
+        "declared format is qcow2",
     ),
     "a disk of another kind": (lambda s, m, d: valid_archive(m, d, "disk.vmdk"), "is due"),
 }
@@ -340,19 +358,19 @@ HOSTILE: dict[str, tuple[Make, str]] = {
 @pytest.mark.parametrize("what", HOSTILE)
 @pytest.mark.parametrize("size", [7, 1 << 20])
 @pytest.mark.slow
-async def test_hostile_archives_are_refused_and_nothing_stays(
+async def test_hostile_archive_is_refused_and_leaves_nothing(
     node: InProcessNode, what: str, size: int
 ) -> None:
-    await a_vm(node)
-    found = files(await exported(node))
-    manifest = edited(found["vm.json"], spec={"name": "web2", "hostname": "web2"})
-    disk = found["disk.raw"].ljust(70_000, b"d")
-    make, says = HOSTILE[what]
+    await create_vm(node)
+    members = files(await exported(node))
+    manifest = edited(members["vm.json"], spec={"name": "web2", "hostname": "web2"})
+    disk = members["disk.raw"].ljust(70_000, b"d")
+    make, expected_text = HOSTILE[what]
     data = make(checksum_file(manifest, disk), manifest, disk)
     before = node.digest(), {path for path in (node.root / "images").rglob("*") if path.is_file()}
     error = await refusal(imported(node, data, size=size if len(data) < 300_000 else 1 << 16))
     assert error.code in {Code.INVALID_ARGUMENT, Code.ALREADY_EXISTS, Code.RESOURCE_EXHAUSTED}
-    assert says in str(error), str(error)
+    assert expected_text in str(error), str(error)
     assert len(error.message) < 600
     now = node.digest(), {path for path in (node.root / "images").rglob("*") if path.is_file()}
     assert now == before
@@ -361,8 +379,8 @@ async def test_hostile_archives_are_refused_and_nothing_stays(
     await node.wait("web2", W.DEFINED)
 
 
-async def test_cut_anywhere_is_refused(node: InProcessNode) -> None:
-    await a_vm(node)
+async def test_truncated_archive_is_refused(node: InProcessNode) -> None:
+    await create_vm(node)
     data = await exported(node)
     digest = node.digest()
     for at in (
@@ -379,14 +397,14 @@ async def test_cut_anywhere_is_refused(node: InProcessNode) -> None:
     ):
         error = await refusal(imported(node, data[:at], "web2"))
         assert error.code is Code.INVALID_ARGUMENT
-        assert "is cut" in error.message, (at, error.message)
+        assert "is truncated" in error.message, (at, error.message)
     assert node.digest() == digest
 
 
-async def test_every_flipped_byte_of_the_head_is_noticed_or_harmless(node: InProcessNode) -> None:
-    await a_vm(node)
+async def test_flipped_header_bytes_are_detected_or_harmless(node: InProcessNode) -> None:
+    await create_vm(node)
     data = bytearray(await exported(node))
-    disk = node.state.images  # only what an intact archive holds may ever be recorded
+    images_before = node.state.images  # only the disk of the intact archive may be added
     for at in range(0, 2600, 37):
         data[at] ^= 0x10
         try:
@@ -397,25 +415,25 @@ async def test_every_flipped_byte_of_the_head_is_noticed_or_harmless(node: InPro
     await imported(node, bytes(data), "good")
     sha256 = node.vm("good").image_sha256
     assert {vm.image_sha256 for vm in node.state.vms.values() if vm.name != "web1"} == {sha256}
-    assert len(node.state.images) == len(disk) + 1
+    assert len(node.state.images) == len(images_before) + 1
 
 
-async def test_a_size_that_no_disk_holds_is_refused_at_once(node: InProcessNode) -> None:
-    await a_vm(node)
-    found = files(await exported(node))
-    manifest = edited(found["vm.json"], spec={"name": "web2"})
+async def test_impossibly_large_disk_is_refused_immediately(node: InProcessNode) -> None:
+    await create_vm(node)
+    members = files(await exported(node))
+    manifest = edited(members["vm.json"], spec={"name": "web2"})
     info = tarfile.TarInfo("disk.raw")
     info.size = 1 << 60
     data = pack_tar(("SHA256SUMS", checksum_file(manifest, b"x")), ("vm.json", manifest))
     data = data[: -(-len(data.rstrip(b"\0")) // 512) * 512] + info.tobuf(tarfile.GNU_FORMAT)
 
-    async def for_ever() -> AsyncIterator[bytes]:
+    async def endless_body() -> AsyncIterator[bytes]:
         yield data
         while True:
             yield b"x" * 65536
 
     request = r.ImportVmRequest()
-    error = await refusal(node.call(IMPORT, request, body=for_ever()))
+    error = await refusal(node.call(IMPORT, request, body=endless_body()))
     assert error.code in {Code.RESOURCE_EXHAUSTED, Code.INVALID_ARGUMENT}
     assert node.state.vm("web2") is None
 
@@ -431,13 +449,15 @@ async def test_a_size_that_no_disk_holds_is_refused_at_once(node: InProcessNode)
         ({"hostname": "-"}, "hostname"),
     ],
 )
-async def test_bad_requests(node: InProcessNode, fields: dict[str, Any], field: str) -> None:
+async def test_invalid_request_names_its_field(
+    node: InProcessNode, fields: dict[str, Any], field: str
+) -> None:
     error = await refusal(imported(node, b"", **fields))
     assert (error.code, error.field) == (Code.INVALID_ARGUMENT, field)
 
 
-async def test_a_vm_that_came_meanwhile_keeps_its_name(node: InProcessNode) -> None:
-    await a_vm(node)
+async def test_import_fails_if_its_name_is_taken_concurrently(node: InProcessNode) -> None:
+    await create_vm(node)
     data = await exported(node)
 
     async def slowly() -> AsyncIterator[bytes]:

@@ -1,4 +1,4 @@
-"""Machines of other hypervisors, from their files through the client's packing into a real node."""
+"""Importing VMs of other hypervisors, from their files through the client to a node."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ W = WaitCondition
 
 @pytest.fixture
 def source(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A directory with a disk to boot from, `system`, and variables."""
+    """A directory with the boot disk `system` and UEFI variables."""
     directory = tmp_path_factory.mktemp("source")
     (directory / "system").write_bytes(b"boot".ljust(1 << 20, b"\0"))
     (directory / "variables").write_bytes(foreign_vms.VARIABLES)
     return directory
 
 
-async def sent(node: InProcessNode, path: Path, **fields: Any) -> r.VmReply:
+async def import_path(node: InProcessNode, path: Path, **fields: Any) -> r.VmReply:
     where = {"directories": fields.pop("directories", ()), "files": fields.pop("files", {})}
     request = r.ImportVmRequest(**fields)
     body = await body_of(path, **where, dry_run=request.dry_run, progress=None)
@@ -49,37 +49,41 @@ def volume(node: InProcessNode, name: str) -> Path:
     return node.root / "volumes" / f"{node.state.volumes[name].uuid}.qcow2"
 
 
-async def left(node: InProcessNode) -> list[object]:
+async def stored_files(node: InProcessNode) -> list[object]:
     return [*node.root.glob("vms/*"), *node.root.glob("volumes/*"), *await node.images.list()]
 
 
-async def test_from_proxmox_and_on_by_export(empty: InProcessNode, source: Path) -> None:
+async def test_proxmox_vm_is_imported_and_survives_an_export(
+    empty: InProcessNode, source: Path
+) -> None:
     node = empty
     conf = foreign_vms.write_proxmox_vm(
         source, source / "system", source / "variables", foreign_vms.TPM_STATE
     )
     images = source / "var/lib/vz/images/104"
     (images / "vm-104-disk-2.raw").write_bytes(foreign_vms.TPM_STATE)
-    assert "--disks DIR" in (await refusal(sent(node, conf))).message
-    asked: dict[str, Any] = {"directories": [source / "var/lib/vz"], "networks": ("nat",)}
-    foreseen = await sent(node, conf, dry_run=True, **asked)
-    assert not node.state.vms and not await left(node)
-    made = await sent(node, conf, **asked)
-    assert made.warnings == foreseen.warnings
-    assert any("is on network nat; it was on bridge vmbr0" in one for one in made.warnings)
-    assert made.vm is not None and foreseen.vm is not None
-    assert made.vm.spec.nics == foreseen.vm.spec.nics
-    assert not made.vm.spec.secure_boot, "its os sets nothing that the machine did not have"
+    assert "--disks DIR" in (await refusal(import_path(node, conf))).message
+    options: dict[str, Any] = {"directories": [source / "var/lib/vz"], "networks": ("nat",)}
+    dry = await import_path(node, conf, dry_run=True, **options)
+    assert not node.state.vms and not await stored_files(node)
+    created = await import_path(node, conf, **options)
+    assert created.warnings == dry.warnings
+    assert any(
+        "is on network nat; it was on bridge vmbr0" in warning for warning in created.warnings
+    )
+    assert created.vm is not None and dry.vm is not None
+    assert created.vm.spec.nics == dry.vm.spec.nics
+    assert not created.vm.spec.secure_boot, "the guest OS enables nothing that the source VM lacked"
     await node.wait("books-pve", W.DEFINED)
     assert foreign_vms.has_sample_data(volume(node, "disk2-books-pve"), source)
-    assert len(await node.images.list()) == 1, "what passed through the store is gone"
+    assert len(await node.images.list()) == 1, "temporary images are removed"
 
     detach = r.UpdateVmRequest(spec=VmSpec(name="books-pve"), update_mask=("disks",))
     await node.call("VmService/UpdateVm", detach)
     archive = source / "books.tar"
     archive.write_bytes(await exported(node, "books-pve"))
-    await sent(node, archive, name="again", dry_run=True)
-    await sent(node, archive, name="again")
+    await import_path(node, archive, name="again", dry_run=True)
+    await import_path(node, archive, name="again")
     for name in ("books-pve", "again"):
         directory = node.root / "vms" / node.vm(name).uuid
         assert (directory / "nvram.fd").read_bytes() == foreign_vms.VARIABLES
@@ -87,73 +91,86 @@ async def test_from_proxmox_and_on_by_export(empty: InProcessNode, source: Path)
     assert not node.vm("again").spec.secure_boot
 
 
-async def test_two_disks_of_one_name_are_never_one_file(empty: InProcessNode, source: Path) -> None:
+async def test_two_disks_with_the_same_name_never_share_a_file(
+    empty: InProcessNode, source: Path
+) -> None:
     conf = source / "7.conf"
     conf.write_text("name: twins\nmemory: 64\nsata0: fast:system\nsata1: slow:system\n")
-    assert "sata0 and sata1 would both be" in (await refusal(sent(empty, conf))).message
-    assert "but sata0, sata1" in (await refusal(sent(empty, conf, files={"x": conf}))).message
+    assert "sata0 and sata1 both resolve to" in (await refusal(import_path(empty, conf))).message
+    assert (
+        "but sata0, sata1" in (await refusal(import_path(empty, conf, files={"x": conf}))).message
+    )
     (source / "data").write_bytes(foreign_vms.DATA)
-    await sent(empty, conf, files={"sata1": source / "data"})
+    await import_path(empty, conf, files={"sata1": source / "data"})
     assert empty.vm("twins").spec.disks == (DiskSpec("disk2-twins", 3),)
 
 
-async def test_a_description_chooses_no_file_elsewhere(empty: InProcessNode, source: Path) -> None:
+async def test_description_cannot_refer_to_files_outside_its_directory(
+    empty: InProcessNode, source: Path
+) -> None:
     conf = source / "below" / "7.conf"
     conf.parent.mkdir()
     for named in (source / "system", "local:../system"):
         conf.write_text(f"name: curious\nsata0: {named}\n")
-        assert f"is not in {conf.parent}" in (await refusal(sent(empty, conf))).message
+        assert f"is not in {conf.parent}" in (await refusal(import_path(empty, conf))).message
 
 
-async def test_an_ova_as_it_is_or_in_any_order(empty: InProcessNode, source: Path) -> None:
+async def test_ova_is_imported_with_its_members_in_any_order(
+    empty: InProcessNode, source: Path
+) -> None:
     node = empty
     foreign_vms.write_ovf_export(source, source / "system")
     await imported(node, foreign_vms.ova(source), size=1 << 16)
     assert [disk.size_mib for disk in node.vm("cafe-shop-prod").spec.disks] == [3, 1024]
     assert foreign_vms.has_sample_data(volume(node, "disk2-cafe-shop-prod"), source)
-    by_hand = source / "by hand.ova"
-    by_hand.write_bytes(foreign_vms.ova(source, "shop data.vmdk", "shop-disk1.vmdk", "shop.ovf"))
-    reply = await sent(node, by_hand, name="two")
+    repacked = source / "by hand.ova"
+    repacked.write_bytes(foreign_vms.ova(source, "shop data.vmdk", "shop-disk1.vmdk", "shop.ovf"))
+    reply = await import_path(node, repacked, name="two")
     assert "card 1 has a new MAC address" in reply.warnings
     assert node.vm("two").image == node.vm("cafe-shop-prod").image
 
 
-async def test_nothing_stays_of_what_is_refused(empty: InProcessNode, source: Path) -> None:
+async def test_refused_import_leaves_nothing(empty: InProcessNode, source: Path) -> None:
     node = empty
     description = foreign_vms.write_ovf_export(source, source / "system")
     names = ("shop.ovf", "shop.mf", "shop data.vmdk", "shop-disk1.vmdk")
-    whole = foreign_vms.ova(source, *names)
+    complete = foreign_vms.ova(source, *names)
     error = await refusal(imported(node, foreign_vms.ova(source, *names[:3])))
     assert "lacks shop-disk1" in error.message
-    assert "is cut" in (await refusal(imported(node, whole[: len(whole) - 30_000]))).message
-    assert (await refusal(imported(node, whole, networks=("none",)))).code is Code.NOT_FOUND
-    assert (await refusal(imported(node, whole, networks=("nat",) * 3))).field == "networks"
+    assert (
+        "is truncated"
+        in (await refusal(imported(node, complete[: len(complete) - 30_000]))).message
+    )
+    assert (await refusal(imported(node, complete, networks=("none",)))).code is Code.NOT_FOUND
+    assert (await refusal(imported(node, complete, networks=("nat",) * 3))).field == "networks"
     disk = source / "shop-disk1.vmdk"
     disk.write_bytes(disk.read_bytes() + bytes(512))
-    error = await refusal(sent(node, description))
-    assert "shop-disk1.vmdk (vmdisk1): it is damaged" in error.message
-    assert not node.state.vms and not await left(node)
+    error = await refusal(import_path(node, description))
+    assert "shop-disk1.vmdk (vmdisk1) is damaged" in error.message
+    assert not node.state.vms and not await stored_files(node)
 
     create = r.CreateVolumeRequest(name="disk2-web1", size_mib=1)
     await node.call("VolumeService/CreateVolume", create)
-    error = await refusal(imported(node, whole, "web1"))
+    error = await refusal(imported(node, complete, "web1"))
     assert (error.code, "disk2-web1" in error.message) == (Code.ALREADY_EXISTS, True)
 
 
-async def test_files_go_again_where_the_command_is_refused(
+async def test_files_are_removed_if_the_state_refuses_the_import(
     empty: InProcessNode, source: Path
 ) -> None:
-    """By a quota, which only the true size of a disk exceeds."""
+    """The refusal comes from a quota that only the actual size of a disk exceeds."""
     quota = SetTenantQuotaRequest(tenant="default", limits=Amounts(disk_mib=3))
     await empty.call("QuotaService/SetTenantQuota", quota)
     (source / "data").write_bytes(foreign_vms.DATA)
     conf = source / "7.conf"
     conf.write_text("name: big\nbios: ovmf\nefidisk0: a:variables\nsata0: a:system\nsata1: a:data")
-    assert (await refusal(sent(empty, conf))).code is Code.RESOURCE_EXHAUSTED
-    assert not await left(empty)
+    assert (await refusal(import_path(empty, conf))).code is Code.RESOURCE_EXHAUSTED
+    assert not await stored_files(empty)
 
 
-async def test_a_domain_with_two_disks(empty: InProcessNode, source: Path) -> None:
+async def test_second_disk_of_an_adopted_domain_becomes_a_volume(
+    empty: InProcessNode, source: Path
+) -> None:
     node = empty
     (source / "data").write_bytes(foreign_vms.DATA)
     paths = (
@@ -167,7 +184,7 @@ async def test_a_domain_with_two_disks(empty: InProcessNode, source: Path) -> No
         assert not node.state.vms and not node.calls["export_foreign"]
         request = r.AdoptVmRequest(domain="legacy", spec=spec, dry_run=dry_run)
         *_, last = [item async for item in node.stream("VmService/AdoptVm", request)]
-        assert last.warnings == ("disk data.qcow2 is the volume disk2-web1",)
+        assert last.warnings == ("disk data.qcow2 becomes volume disk2-web1",)
     await node.wait("web1", W.DEFINED)
     assert node.vm("web1").spec.disks == (DiskSpec("disk2-web1", 3), DiskSpec("more", 1))
     assert foreign_vms.has_sample_data(volume(node, "disk2-web1"), source)

@@ -1,4 +1,4 @@
-"""The forms in which machines arrive, through the client and as a plain request body alike."""
+"""Archive formats of foreign VMs, imported through the client and as a plain request body."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from blixard.model import requests as r
 from blixard.model.errors import Code
 from blixard.model.vm_archive import BLOCK_BYTES
 from tests.services.importing.test_archive import imported, special
-from tests.services.importing.test_foreign import left, refusal, sent, volume
+from tests.services.importing.test_foreign import import_path, refusal, stored_files, volume
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.vm import foreign_vms
 from tests.support.vm.archives import MANIFEST, pack_tar, valid_archive
@@ -39,17 +39,17 @@ Import = Callable[..., Awaitable[r.VmReply]]
 
 
 @pytest.fixture(params=["client", "body"])
-def bring(
+def import_archive(
     request: pytest.FixtureRequest, empty: InProcessNode, tmp_path_factory: pytest.TempPathFactory
 ) -> Import:
-    """Imports an archive, as a file through the client or as the body of the request."""
+    """Import an archive, either as a file through the client or as the request body."""
 
     async def run(data: bytes, **fields: Any) -> r.VmReply:
         if request.param == "body":
             return await imported(empty, data, size=1 << 16, **fields)
         path = tmp_path_factory.mktemp("source") / "machine.ova"
         path.write_bytes(data)
-        return await sent(empty, path, **fields)
+        return await import_path(empty, path, **fields)
 
     return run
 
@@ -67,7 +67,7 @@ def zipped(*files: tuple[str, bytes]) -> bytes:
     return target.getvalue()
 
 
-def line(name: str, data: bytes, tag: str = "SHA256", algorithm: str = "sha256") -> bytes:
+def checksum_line(name: str, data: bytes, tag: str = "SHA256", algorithm: str = "sha256") -> bytes:
     return f"{tag}({name})= {hashlib.new(algorithm, data).hexdigest()}\n".encode()
 
 
@@ -101,13 +101,13 @@ FORMS: dict[str, Callable[[], bytes]] = {
 
 @pytest.mark.parametrize("form", FORMS)
 async def test_ordinary_archives_are_imported(
-    empty: InProcessNode, bring: Import, form: str
+    empty: InProcessNode, import_archive: Import, form: str
 ) -> None:
-    assert (await bring(FORMS[form]())).warnings == ()
+    assert (await import_archive(FORMS[form]())).warnings == ()
     assert empty.images.path(empty.vm("sample").image_sha256).read_bytes() == DISK
 
 
-async def test_a_compressed_export_is_imported(empty: InProcessNode) -> None:
+async def test_compressed_export_is_imported(empty: InProcessNode) -> None:
     await imported(empty, gzip.compress(valid_archive(MANIFEST, DISK)))
     assert empty.images.path(empty.vm("archived").image_sha256).read_bytes() == DISK
 
@@ -121,34 +121,42 @@ def with_disk(data: bytes) -> bytes:
 
 
 # The header of a VMDK whose tables are at its end, its descriptor, and then only data.
-CUT_STREAM = (
+TRUNCATED_STREAM = (
     struct.pack("<4s8xQ8xQQ12xq", b"KDMV", 2048, 1, 1, -1).ljust(512, b"\0")
     + b'createType="streamOptimized"'.ljust(512, b"\0")
     + b"data" * 50_000
 )
 REFUSED: dict[str, tuple[Callable[[], bytes], str]] = {
-    "a wrong sum with a directory": (lambda: with_manifest(line("./d1.img", b"")), "is damaged"),
-    "a wrong sum of the OVF": (lambda: with_manifest(line("old.ovf", b"")), "is damaged"),
-    "a wrong sum of another file": (lambda: with_manifest(line("a.nvram", b"")), "is damaged"),
+    "a wrong sum with a directory": (
+        lambda: with_manifest(checksum_line("./d1.img", b"")),
+        "is damaged",
+    ),
+    "a wrong sum of the OVF": (lambda: with_manifest(checksum_line("old.ovf", b"")), "is damaged"),
+    "a wrong sum of another file": (
+        lambda: with_manifest(checksum_line("a.nvram", b"")),
+        "is damaged",
+    ),
     "one wrong sum of two": (
-        lambda: with_manifest(line("d1.img", b"", "SHA1", "sha1") + line("d1.img", DISK)),
+        lambda: with_manifest(
+            checksum_line("d1.img", b"", "SHA1", "sha1") + checksum_line("d1.img", DISK)
+        ),
         "its SHA1 is not",
     ),
     "a wrong sum after the disk": (
-        lambda: pack_tar(*FILES, ("a.mf", line("d1.img", b"", "SHA512", "sha512"))),
+        lambda: pack_tar(*FILES, ("a.mf", checksum_line("d1.img", b"", "SHA512", "sha512"))),
         "its SHA512 is not",
     ),
-    "a manifest that is none": (lambda: with_manifest(b"ab12  d1.img"), "line 1 of its .mf"),
-    "a cut disk": (lambda: OVA[: len(OVA) // 2], "is cut"),
-    "a cut gzip stream": (lambda: gzip.compress(OVA)[:-20], "cut short"),
+    "a malformed manifest": (lambda: with_manifest(b"ab12  d1.img"), "line 1 of its .mf"),
+    "a truncated disk": (lambda: OVA[: len(OVA) // 2], "is truncated"),
+    "a truncated gzip stream": (lambda: gzip.compress(OVA)[:-20], "truncated"),
     "a missing disk": (
         lambda: pack_tar(("a.ovf", ovf_text(disk_item("d2", 1), disks=("d2",)).encode()), FILES[1]),
         "lacks d2.img",
     ),
     "a disk twice": (lambda: pack_tar(*FILES, ("old/d1.img", b"x")), "several files named d1.img"),
     "a web page as disk": (lambda: with_disk(b"<html>Log in</html>"), "HTML page"),
-    "a cut VMDK": (lambda: with_disk(b"KDMV\1"), "cut short"),
-    "a VMDK stream without its end": (lambda: with_disk(CUT_STREAM), "cut short"),
+    "a truncated VMDK": (lambda: with_disk(b"KDMV\1"), "truncated"),
+    "a VMDK stream without its end": (lambda: with_disk(TRUNCATED_STREAM), "truncated"),
     "a bare disk": (lambda: b"KDMV".ljust(4096, b"\0"), "a vmdk disk: import the .ovf"),
     "a compressed bare disk": (lambda: gzip.compress(b"KDMV" + DISK), "a vmdk disk"),
     "no description": (lambda: pack_tar(FILES[1]), "holds d1.img: it has no description"),
@@ -156,49 +164,49 @@ REFUSED: dict[str, tuple[Callable[[], bytes], str]] = {
 
 
 @pytest.mark.parametrize("case", REFUSED)
-async def test_a_dry_run_refuses_what_the_real_run_refuses(
-    empty: InProcessNode, bring: Import, case: str
+async def test_dry_run_refuses_what_the_real_run_refuses(
+    empty: InProcessNode, import_archive: Import, case: str
 ) -> None:
-    make, says = REFUSED[case]
+    make, expected_text = REFUSED[case]
     for dry_run in (True, False):
-        error = await refusal(bring(make(), dry_run=dry_run))
-        assert error.code is Code.INVALID_ARGUMENT and says in error.message, error.message
-    assert not empty.state.vms and not await left(empty)
+        error = await refusal(import_archive(make(), dry_run=dry_run))
+        assert error.code is Code.INVALID_ARGUMENT and expected_text in error.message, error.message
+    assert not empty.state.vms and not await stored_files(empty)
 
 
-async def test_too_many_members_are_named_as_the_cause(bring: Import) -> None:
+async def test_error_for_too_many_members_names_the_limit(import_archive: Import) -> None:
     archive = pack_tar(*FILES, *(special(f"d{n}", tarfile.DIRTYPE) for n in range(MEMBERS_MAX)))
-    assert f"more than {MEMBERS_MAX} members" in (await refusal(bring(archive))).message
+    assert f"more than {MEMBERS_MAX} members" in (await refusal(import_archive(archive))).message
 
 
-async def test_manifests_of_openssl_3_and_sha256sum(bring: Import) -> None:
+async def test_manifests_of_openssl_3_and_sha256sum_are_understood(import_archive: Import) -> None:
     by_sha256sum = f"{hashlib.sha256(OVF).hexdigest()}  a.ovf\r\n".encode()
-    archive = with_manifest(line("d1.img", DISK, "SHA2-256") + by_sha256sum)
-    assert (await bring(archive)).warnings == ()
+    archive = with_manifest(checksum_line("d1.img", DISK, "SHA2-256") + by_sha256sum)
+    assert (await import_archive(archive)).warnings == ()
     for dry_run in (True, False):
-        reply = await bring(with_manifest(by_sha256sum), name="two", dry_run=dry_run)
+        reply = await import_archive(with_manifest(by_sha256sum), name="two", dry_run=dry_run)
         assert reply.warnings == (
             "d1.img (d1) is not verified: the .mf file has no checksum for it",
         )
 
 
-async def test_a_dry_run_needs_no_disks_in_the_body(empty: InProcessNode) -> None:
+async def test_dry_run_needs_no_disks_in_the_body(empty: InProcessNode) -> None:
     start = OVA.index(DISK)
     for body in (OVA[:start], OVA[: start - BLOCK_BYTES], pack_tar(FILES[0])):
         assert (await imported(empty, body, dry_run=True)).vm is not None
 
 
-async def test_the_root_disk_is_at_the_first_address_or_the_named_one(
-    empty: InProcessNode, bring: Import, source: Path
+async def test_root_disk_is_at_the_first_address_or_the_named_one(
+    empty: InProcessNode, import_archive: Import, source: Path
 ) -> None:
     description = ovf_text(disk_item("d2", 0), disks=("d2",), root_address=1).encode()
     archive = pack_tar(("a.ovf", description), ("d1.img", foreign_vms.DATA), ("d2.img", DISK))
-    foreseen, made = await bring(archive, dry_run=True), await bring(archive)
-    assert foreseen.vm is not None and made.vm is not None
-    assert foreseen.vm.spec.disks == made.vm.spec.disks, "with the real size, not the described one"
-    assert empty.images.path(made.vm.image_sha256).read_bytes() == DISK
+    dry, created = await import_archive(archive, dry_run=True), await import_archive(archive)
+    assert dry.vm is not None and created.vm is not None
+    assert dry.vm.spec.disks == created.vm.spec.disks, "with the real size, not the described one"
+    assert empty.images.path(created.vm.image_sha256).read_bytes() == DISK
     assert foreign_vms.has_sample_data(volume(empty, "disk2-sample"), source)
-    await bring(archive, name="other", root_disk="d1")
+    await import_archive(archive, name="other", root_disk="d1")
     assert empty.images.path(empty.vm("other").image_sha256).read_bytes() == foreign_vms.DATA
 
 
@@ -209,11 +217,11 @@ async def test_sizes_labels_and_autostart_reach_the_vm(empty: InProcessNode, sou
         "name: a\ncores: 4\nvcpus: 2\nonboot: 1\ntags: eu\nsata0: x:root,size=2M\n"
         "net0: virtio,link_down=1\n"
     )
-    reply = await sent(empty, conf, networks=("nat",))
+    reply = await import_path(empty, conf, networks=("nat",))
     spec = empty.vm("a").spec
     assert (spec.vcpus, spec.max_vcpus, spec.autostart, spec.nics) == (2, 4, "always", ())
     assert spec.labels == {"eu": "true"}
-    assert "1.0 MiB, not 2.0 MiB as the description says" in reply.warnings[0]
+    assert "1.0 MiB, instead of 2.0 MiB from the description" in reply.warnings[0]
 
 
 @pytest.mark.parametrize("start", [gzip.compress(DISK), b"QFI\xfb\0\0\0\3"], ids=["gzip", "qcow2"])
@@ -225,8 +233,8 @@ async def test_raw_disks_are_copied_byte_for_byte(
         (source / name).write_bytes(content)
     conf = source / "7.conf"
     conf.write_text("name: a\nsata0: lvm:root\nsata1: lvm:data\n")
-    foreseen, made = await sent(empty, conf, dry_run=True), await sent(empty, conf)
-    assert foreseen.warnings == made.warnings and "byte for byte" in made.warnings[0]
+    dry, created = await import_path(empty, conf, dry_run=True), await import_path(empty, conf)
+    assert dry.warnings == created.warnings and "byte for byte" in created.warnings[0]
     vm = empty.vm("a")
     assert raw_content(empty.images.path(vm.image_sha256), vm.image_format, source) == content
     assert raw_content(volume(empty, "disk2-a"), "qcow2", source) == content
@@ -243,33 +251,33 @@ def domain_with_disk(directory: Path, inner: str = "") -> Path:
     return xml
 
 
-async def test_a_dry_run_finds_a_backing_file(empty: InProcessNode, source: Path) -> None:
+async def test_dry_run_finds_a_backing_file(empty: InProcessNode, source: Path) -> None:
     top = source / "top.qcow2"
     xml = domain_with_disk(source)
     create = ("qemu-img", "create", "-q", "-f", "qcow2", "-F", "raw", "-b", source / "base", top)
     subprocess.run(create, check=True)
-    assert "backing" in (await refusal(sent(empty, xml, dry_run=True))).message
+    assert "backing" in (await refusal(import_path(empty, xml, dry_run=True))).message
     top.write_bytes(b"")
-    assert "is an empty file" in (await sent(empty, xml, dry_run=True)).warnings[0]
+    assert "is an empty file" in (await import_path(empty, xml, dry_run=True)).warnings[0]
     xml = domain_with_disk(source, "<backingStore><source file='base'/></backingStore>")
-    assert "backing file base" in (await refusal(sent(empty, xml, dry_run=True))).message
+    assert "backing file base" in (await refusal(import_path(empty, xml, dry_run=True))).message
     flat = foreign_vms.convert(source / "base", source / "flat", "qcow2")
-    assert (await sent(empty, xml, dry_run=True, files={"vda": flat})).vm is not None
+    assert (await import_path(empty, xml, dry_run=True, files={"vda": flat})).vm is not None
 
 
-async def test_a_disk_that_qemu_has_open_is_refused(empty: InProcessNode, source: Path) -> None:
+async def test_disk_that_qemu_has_open_is_refused(empty: InProcessNode, source: Path) -> None:
     xml = domain_with_disk(source)
     top = foreign_vms.convert(source / "base", source / "top.qcow2", "qcow2")
     command = ("qemu-io", "-f", "qcow2", top)
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as qemu:
         assert qemu.stdout is not None and qemu.stdout.read(8) == b"qemu-io>"
         for dry_run in (True, False):
-            error = await refusal(sent(empty, xml, dry_run=dry_run))
+            error = await refusal(import_path(empty, xml, dry_run=dry_run))
             assert error.code is Code.FAILED_PRECONDITION and "is in use" in error.message
-    assert (await sent(empty, xml)).vm is not None
+    assert (await import_path(empty, xml)).vm is not None
 
 
-async def test_a_disk_that_is_written_during_the_import_is_refused(
+async def test_disk_that_is_written_during_the_import_is_refused(
     empty: InProcessNode, source: Path
 ) -> None:
     xml = domain_with_disk(source)
@@ -278,15 +286,21 @@ async def test_a_disk_that_is_written_during_the_import_is_refused(
     body = await body_of(xml, directories=(), files={}, dry_run=False, progress=None)
     top.write_bytes(top.read_bytes())
     error = await refusal(empty.call("VmService/ImportVm", r.ImportVmRequest(), body=body()))
-    assert "was written while it was read" in error.message and not empty.state.vms
+    assert "was modified while it was read" in error.message and not empty.state.vms
 
 
-async def test_files_beside_a_description(empty: InProcessNode, source: Path) -> None:
+async def test_files_next_to_a_description_are_verified_and_imported(
+    empty: InProcessNode, source: Path
+) -> None:
     (source / "a.ovf").write_bytes(OVF.replace(b"d1.img", b"d%201.vmdk"))
     (source / "d%201.vmdk").write_bytes(DISK)
     (source / "tools.iso").write_bytes(b"changed")
-    (source / "a.mf").write_bytes(line("d%201.vmdk", DISK) + line("tools.iso", b"tools"))
-    assert "tools.iso: it is damaged" in (await refusal(sent(empty, source / "a.ovf"))).message
+    (source / "a.mf").write_bytes(
+        checksum_line("d%201.vmdk", DISK) + checksum_line("tools.iso", b"tools")
+    )
+    assert "tools.iso is damaged" in (await refusal(import_path(empty, source / "a.ovf"))).message
     (source / "tools.iso").write_bytes(b"tools")
-    assert (await sent(empty, source / "a.ovf")).warnings == ()
-    assert "is a disk, not a VM" in (await refusal(sent(empty, source / "d%201.vmdk"))).message
+    assert (await import_path(empty, source / "a.ovf")).warnings == ()
+    assert (
+        "is a disk, not a VM" in (await refusal(import_path(empty, source / "d%201.vmdk"))).message
+    )

@@ -1,4 +1,4 @@
-"""Files as people and programs save them: the same result, or a message with the place."""
+"""Variants in how files are saved give the same result, or an error with the position."""
 
 from __future__ import annotations
 
@@ -81,8 +81,8 @@ BODY = """\
 
 
 @pytest.fixture
-def by_command(tmp_path: Path) -> Callable[[bytes], str]:
-    """The text that the command sends for a file."""
+def read_as_cli(tmp_path: Path) -> Callable[[bytes], str]:
+    """Return a function that gives the text which the CLI sends for a file's bytes."""
 
     def read(data: bytes) -> str:
         (tmp_path / "file").write_bytes(data)
@@ -94,7 +94,7 @@ def by_command(tmp_path: Path) -> Callable[[bytes], str]:
     return read
 
 
-async def test_settings(tmp_path: Path) -> None:
+async def test_settings_file_variants_are_parsed_or_diagnosed(tmp_path: Path) -> None:
     async def read(data: bytes) -> object:
         (tmp_path / "blixard.toml").write_bytes(data)
         try:
@@ -102,7 +102,7 @@ async def test_settings(tmp_path: Path) -> None:
         except ConfigError as error:
             raise ParserMessage(str(error)) from None
 
-    # A network is judged whole, and named.
+    # An error in a network names the network's table, not a single line.
     assert (
         await misparsed_variants(SETTINGS, read, comment="#", fields=r".*:12: networks: lan: ")
         == []
@@ -114,11 +114,11 @@ async def test_settings(tmp_path: Path) -> None:
     [("user_data", USER_DATA), ("network_config", NETWORK_CONFIG)],
     ids=["user_data", "network_config"],
 )
-async def test_what_cloud_init_reads(
-    node: InProcessNode, by_command: Callable[[bytes], str], field: str, text: str
+async def test_cloud_init_file_variants_are_parsed_or_diagnosed(
+    node: InProcessNode, read_as_cli: Callable[[bytes], str], field: str, text: str
 ) -> None:
     async def read(data: bytes) -> object:
-        sent = by_command(data)
+        sent = read_as_cli(data)
         reply = await node.apply("web1", image="tiny", dry_run=True, **{field: sent})
         if reply.warnings:
             raise ParserMessage("\n".join(reply.warnings))
@@ -127,9 +127,11 @@ async def test_what_cloud_init_reads(
     assert await misparsed_variants(text, read, comment="#") == []
 
 
-async def test_policies(node: InProcessNode, by_command: Callable[[bytes], str]) -> None:
+async def test_policy_file_variants_are_parsed_or_diagnosed(
+    node: InProcessNode, read_as_cli: Callable[[bytes], str]
+) -> None:
     async def read(data: bytes) -> object:
-        sent = by_command(data)
+        sent = read_as_cli(data)
         try:
             reply = await node.call("PolicyService/CheckPolicy", g.CheckPolicyRequest(text=sent))
         except BlixardError as error:
@@ -141,7 +143,7 @@ async def test_policies(node: InProcessNode, by_command: Callable[[bytes], str])
     assert await misparsed_variants(POLICY, read, comment="//") == []
 
 
-async def test_json_bodies() -> None:
+async def test_json_body_variants_are_parsed_or_diagnosed() -> None:
     async def read(data: bytes) -> object:
         try:
             return decode_request(r.CreateVmRequest, data)
@@ -151,7 +153,7 @@ async def test_json_bodies() -> None:
     assert await misparsed_variants(BODY, read, fields=r"\S+: unknown field") == []
 
 
-def test_typographic_quotes_are_called_so(tmp_path: Path) -> None:
+def test_typographic_quotes_are_named_in_errors(tmp_path: Path) -> None:
     (tmp_path / "a.toml").write_text("[node]\nname = \u201cn1\u201d\n", encoding="utf-8")
     with pytest.raises(ConfigError, match=r"a\.toml:2:8: .*typographic quote"):
         load(tmp_path / "a.toml", {}, {})
@@ -161,7 +163,7 @@ def test_typographic_quotes_are_called_so(tmp_path: Path) -> None:
         cedar.check(POLICY.replace('"acme"', "\u201cacme\u201d"), {})
 
 
-async def test_a_byte_order_mark_in_a_request_reaches_neither_guest_nor_state(
+async def test_byte_order_mark_in_a_request_reaches_neither_guest_nor_state(
     node: InProcessNode,
 ) -> None:
     texts = {"user_data": USER_DATA, "network_config": NETWORK_CONFIG}
@@ -172,10 +174,10 @@ async def test_a_byte_order_mark_in_a_request_reaches_neither_guest_nor_state(
     assert (await node.call("PolicyService/SetPolicy", policy)).policy.text == POLICY
 
 
-async def test_a_mac_is_one_address_however_it_is_written(node: InProcessNode) -> None:
+async def test_mac_notations_are_normalized(node: InProcessNode) -> None:
     spec = VmSpec(name="web1", image="tiny", nics=(NicSpec(mac="52-54-00-AA-BB-CC"),))
-    made = await node.call("VmService/CreateVm", r.CreateVmRequest(spec=spec))
-    assert made.vm.spec.nics[0].mac == "52:54:00:aa:bb:cc"
+    created = await node.call("VmService/CreateVm", r.CreateVmRequest(spec=spec))
+    assert created.vm.spec.nics[0].mac == "52:54:00:aa:bb:cc"
     assert not (await node.apply("web1", nics=(NicSpec(mac="5254.00aa.bbcc"),))).changed
     other = replace(spec, name="web2", nics=(NicSpec(mac="525400AABBCC"),))
     with pytest.raises(BlixardError) as caught:
@@ -186,21 +188,21 @@ async def test_a_mac_is_one_address_however_it_is_written(node: InProcessNode) -
 
 
 @pytest.mark.parametrize(
-    ("right", "wrong", "said"),
+    ("right", "wrong", "expected_text"),
     [
-        ("version: 2", 'version: "2"', "line 1: the version stands in quotes"),
-        ('"52:54:00:12:34:56"', "52:54:00:12:34:56", "line 5: cloud-init wants a MAC address"),
+        ("version: 2", 'version: "2"', "line 1: the version must not be quoted"),
+        ('"52:54:00:12:34:56"', "52:54:00:12:34:56", "line 5: cloud-init expects a MAC address"),
         (
             "    nameservers:",
             "    addresses: []\n    nameservers:",
-            "line 8: addresses is there again",
+            "line 8: addresses is a duplicate",
         ),
         ("52:54:00:12:34:56", "52-54-00-AB-34-56", '"52:54:00:ab:34:56"'),
     ],
 )
-async def test_what_yaml_and_cloud_init_read_otherwise_is_warned_of(
-    node: InProcessNode, right: str, wrong: str, said: str
+async def test_yaml_that_cloud_init_would_misread_gives_a_warning(
+    node: InProcessNode, right: str, wrong: str, expected_text: str
 ) -> None:
     text = NETWORK_CONFIG.replace(right, wrong)
     (warning,) = (await node.apply(image="tiny", dry_run=True, network_config=text)).warnings
-    assert said in warning
+    assert expected_text in warning

@@ -1,4 +1,4 @@
-"""The validation stage: each request's own rules, judged before anything is looked up."""
+"""The validation stage checks each request before any state is read."""
 
 from __future__ import annotations
 
@@ -128,7 +128,7 @@ IMAGE = {"name": "a", "version": "1"}
         (r.FetchVmImageRequest(**IMAGE, url="https://h/a", sha256="ab"), "sha256"),
     ],
 )
-def test_what_is_refused_names_its_field(request_: Value, field: str) -> None:
+def test_invalid_request_names_its_field(request_: Value, field: str) -> None:
     with pytest.raises(BlixardError) as caught:
         validate_request(request_)
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, field)
@@ -146,21 +146,21 @@ def test_what_is_refused_names_its_field(request_: Value, field: str) -> None:
         r.FetchVmImageRequest(**IMAGE, url="http://h/a", sha256=SHA),
     ],
 )
-def test_what_is_right_passes(request_: Value) -> None:
+def test_valid_request_passes(request_: Value) -> None:
     validate_request(request_)
 
 
-# An archive says by itself what is to be imported, and there is one platform to raise.
-COMPLETE = {
+# An archive describes the VM to import, and there is only one platform to raise.
+VALID_WHEN_EMPTY = {
     *("VmService/ImportVm", "ClusterService/RaisePlatform"),
-    "ClusterService/BalanceCluster",  # by as many moves as help
-    "VmService/DeleteVmBackups",  # of none: it frees room
+    "ClusterService/BalanceCluster",  # no limit on the number of migrations
+    "VmService/DeleteVmBackups",  # without backups, it only frees space
 }
-CHANGES = {m.key for m in METHODS if m.effect is Effect.REPLICATED} - COMPLETE
+CHANGES = {m.key for m in METHODS if m.effect is Effect.REPLICATED} - VALID_WHEN_EMPTY
 
 
 @pytest.mark.parametrize("key", sorted(CHANGES))
-def test_no_change_is_made_with_nothing_given(key: str) -> None:
+def test_empty_change_request_is_refused(key: str) -> None:
     with pytest.raises(BlixardError) as caught:
         validate_request(BY_KEY[key].request())
     assert caught.value.code is Code.INVALID_ARGUMENT

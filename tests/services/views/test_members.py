@@ -1,4 +1,4 @@
-"""What a leader says of a member, from what its log knows of it."""
+"""The state that a leader shows for a member, derived from its Raft progress."""
 
 from __future__ import annotations
 
@@ -18,14 +18,14 @@ CONFIGURATION = ConfState(voters=(1, 2), learners=(3,))
 
 
 @pytest.mark.parametrize(
-    ("number", "following", "expected"),
+    ("number", "progress", "expected"),
     [
         pytest.param(2, MemberProgress(matched=COMMIT, active=True), MemberState.READY, id="voter"),
         pytest.param(
             2,
             MemberProgress(matched=0, active=False),
             MemberState.UNREACHABLE,
-            id="voter of which a new leader has heard nothing",
+            id="voter that has not replied to a new leader",
         ),
         pytest.param(
             2,
@@ -43,14 +43,14 @@ CONFIGURATION = ConfState(voters=(1, 2), learners=(3,))
         pytest.param(4, None, MemberState.JOINING, id="admitted"),
     ],
 )
-def test_state_of_a_member(
-    number: int, following: MemberProgress | None, expected: MemberState
+def test_member_state_follows_its_raft_progress(
+    number: int, progress: MemberProgress | None, expected: MemberState
 ) -> None:
     record = MemberRecord(name="n", id=number, role=MemberRole.VOTER)
     state = ClusterState(members=HashTrieMap({"n": record}))
-    standing = RaftStatus(
+    raft_status = RaftStatus(
         node=1, leader=1, term=2, commit=COMMIT, applied=COMMIT, configuration=CONFIGURATION
     )
-    seen = {} if following is None else {number: following}
+    progress_by_id = {} if progress is None else {number: progress}
     clocks = Clocks("n1", lambda: 0, monotonic=lambda: 0.0)
-    assert member_views(state, standing, seen, clocks)[0].state is expected
+    assert member_views(state, raft_status, progress_by_id, clocks)[0].state is expected

@@ -1,4 +1,4 @@
-"""An operation with several VMs, as callers see it while its moves are under way."""
+"""The view of a batch operation while its migrations are in progress."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from blixard.services.views.operations import operation_view
 from blixard.state.cluster import ClusterState
 
 MIB = 1 << 20
-MOVE = OperationRecord(
+MIGRATION = OperationRecord(
     id="",
     kind=OperationKind.MIGRATE_VM,
     vm="",
@@ -33,19 +33,19 @@ MOVE = OperationRecord(
 )
 
 
-def step(name: str, state: StepState, **more: str | int) -> StepRecord:
+def step(name: str, state: StepState, **overrides: str | int) -> StepRecord:
     way = PlannedWay.LIVE
-    return StepRecord(vm=name, name=name, way=way, state=state, **more)  # type: ignore[arg-type]
+    return StepRecord(vm=name, name=name, way=way, state=state, **overrides)  # type: ignore[arg-type]
 
 
-def test_it_has_what_its_moves_say_and_the_plan_where_they_have_not_begun() -> None:
-    over = Progress(bytes_done=100 * MIB, bytes_total=100 * MIB, bytes_per_second=10 * MIB)
-    moves = {
+def test_progress_combines_started_migrations_with_planned_sizes() -> None:
+    finished = Progress(bytes_done=100 * MIB, bytes_total=100 * MIB, bytes_per_second=10 * MIB)
+    migrations = {
         "done": replace(
-            MOVE, state=OperationState.COMPLETED, progress=replace(over, downtime_ms=70)
+            MIGRATION, state=OperationState.COMPLETED, progress=replace(finished, downtime_ms=70)
         ),
         "now": replace(
-            MOVE,
+            MIGRATION,
             state=OperationState.TRANSFERRING,
             progress=Progress(30 * MIB, 90 * MIB, 20 * MIB, 50),
         ),
@@ -55,12 +55,14 @@ def test_it_has_what_its_moves_say_and_the_plan_where_they_have_not_begun() -> N
         step("b", StepState.RUNNING, operation="now", bytes=80 * MIB),
         step("c", StepState.WAITING, bytes=60 * MIB),
     )
-    drain = replace(MOVE, kind=OperationKind.DRAIN_NODE, target="", plan=PlanRecord(steps=steps))
-    state = ClusterState(operations=HashTrieMap(moves))
-    seen = operation_view(drain, state)
-    assert [one.bytes // MIB for one in seen.steps] == [100, 90, 60]
-    assert seen.progress == Progress(130 * MIB, 250 * MIB, 20 * MIB, 70)
-    assert seen.seconds_left == 6
+    drain = replace(
+        MIGRATION, kind=OperationKind.DRAIN_NODE, target="", plan=PlanRecord(steps=steps)
+    )
+    state = ClusterState(operations=HashTrieMap(migrations))
+    view = operation_view(drain, state)
+    assert [item.bytes // MIB for item in view.steps] == [100, 90, 60]
+    assert view.progress == Progress(130 * MIB, 250 * MIB, 20 * MIB, 70)
+    assert view.seconds_left == 6
     waiting = replace(drain, plan=PlanRecord(steps=steps[::2]))
-    assert operation_view(waiting, state).seconds_left == 6, "at the rate of the last move"
+    assert operation_view(waiting, state).seconds_left == 6, "at the last migration's rate"
     assert operation_view(replace(drain, state=OperationState.CANCELLED), state).seconds_left == 0

@@ -1,4 +1,4 @@
-"""The YAML text of a VM, which is put together of entries, is the one that PyYAML writes whole."""
+"""The YAML of a VM is assembled from fragments, and equals PyYAML's output for the document."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ FULL = VmSpec(
 
 @pytest.mark.parametrize("spec", [VmSpec(name="a"), FULL], ids=["plain", "full"])
 @pytest.mark.parametrize("fingerprint", ["", "0" * 64])
-def test_the_text_of_a_vm_is_one_document(spec: VmSpec, fingerprint: str) -> None:
+def test_vm_yaml_equals_the_output_of_pyyaml(spec: VmSpec, fingerprint: str) -> None:
     declared = {
         "state": "started",
         "name": spec.name,
@@ -57,5 +57,5 @@ def test_the_text_of_a_vm_is_one_document(spec: VmSpec, fingerprint: str) -> Non
         "placement": {},
     }
     expected = yaml.safe_dump(declared, sort_keys=False, allow_unicode=True)
-    for _ in range(2):  # made, and remembered
+    for _ in range(2):  # the second call uses the cache
         assert vm_yaml(DeclaredVm(spec, Power.RUNNING, fingerprint)) == expected

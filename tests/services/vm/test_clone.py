@@ -1,4 +1,4 @@
-"""Clones and new names, through the pipeline of a real node."""
+"""Cloning and renaming VMs on an in-process node."""
 
 from __future__ import annotations
 
@@ -49,8 +49,8 @@ def seed(node: InProcessNode, name: str) -> bytes:
     return (node.root / "vms" / node.vm(name).uuid / "seed.iso").read_bytes()
 
 
-async def a_source(node: InProcessNode, **fields: object) -> None:
-    """web1, off, with something on its disk."""
+async def create_source(node: InProcessNode, **fields: object) -> None:
+    """Create the stopped VM web1 with data on its disk."""
     await node.apply(image="tiny", state=STOPPED, **fields)
     await node.wait("web1", W.DEFINED)
     with disk(node, "web1").open("a") as file:
@@ -58,20 +58,20 @@ async def a_source(node: InProcessNode, **fields: object) -> None:
 
 
 class Gate:
-    """Holds the backend's copies up until opened; `asked` says that one has come."""
+    """Blocks the backend's disk copies until `opened` is set. `entered` signals a copy."""
 
     def __init__(self, node: InProcessNode) -> None:
-        self.asked, self.opened = asyncio.Event(), asyncio.Event()
+        self.entered, self.opened = asyncio.Event(), asyncio.Event()
         self._node, self._copy = node, node.backend.copy_disk
         node.backend.copy_disk = self._wait  # type: ignore[method-assign]
 
-    async def _wait(self, domain: Domain, source: str, proceed: ProgressCallback) -> bool:
-        self.asked.set()
+    async def _wait(self, domain: Domain, source: str, on_progress: ProgressCallback) -> bool:
+        self.entered.set()
         while not self.opened.is_set():
-            if not await proceed(5, 10):
+            if not await on_progress(5, 10):
                 return False
             await asyncio.sleep(0)
-        return await self._copy(domain, source, proceed)
+        return await self._copy(domain, source, on_progress)
 
 
 @pytest.fixture
@@ -79,8 +79,8 @@ def gate(node: InProcessNode) -> Gate:
     return Gate(node)
 
 
-async def test_a_clone_is_alike_but_for_its_identity(node: InProcessNode) -> None:
-    await a_source(
+async def test_clone_equals_its_source_except_for_its_identity(node: InProcessNode) -> None:
+    await create_source(
         node,
         vcpus=2,
         memory_mib=256,
@@ -89,32 +89,34 @@ async def test_a_clone_is_alike_but_for_its_identity(node: InProcessNode) -> Non
         user_data=SECRET,
         nics=(NicSpec(), NicSpec()),
     )
-    made = await node.call("VmService/CloneVm", clone())
-    assert made.vm.status.state is VmState.CREATING
+    reply = await node.call("VmService/CloneVm", clone())
+    assert reply.vm.status.state is VmState.CREATING
     await node.wait("web2", W.DEFINED)
-    one, two = node.vm("web1"), node.vm("web2")
-    same = replace(two.spec, name="web1", hostname="web1", nics=one.spec.nics)
-    assert same == one.spec
-    assert two.spec.hostname == "web2"
-    assert two.uuid != one.uuid
-    macs = {nic.mac for vm in (one, two) for nic in vm.spec.nics}
+    source, copy = node.vm("web1"), node.vm("web2")
+    same = replace(copy.spec, name="web1", hostname="web1", nics=source.spec.nics)
+    assert same == source.spec
+    assert copy.spec.hostname == "web2"
+    assert copy.uuid != source.uuid
+    macs = {nic.mac for vm in (source, copy) for nic in vm.spec.nics}
     assert len(macs) == 4
-    assert (two.image, two.image_sha256, two.disk_bytes, two.power) == (
-        one.image,
-        one.image_sha256,
-        one.disk_bytes,
+    assert (copy.image, copy.image_sha256, copy.disk_bytes, copy.power) == (
+        source.image,
+        source.image_sha256,
+        source.disk_bytes,
         Power.STOPPED,
     )
-    assert two.clone_of is UNSET, "it has its disk"
+    assert copy.clone_of is UNSET, "the disk has been copied"
     assert disk(node, "web2").read_text() == disk(node, "web1").read_text()
     assert "what the guest wrote" in disk(node, "web2").read_text()
     assert b"correct-horse" in seed(node, "web2")
-    assert two.uuid.encode() in seed(node, "web2"), "its cloud-init instance id"
-    assert node.state.vm("web1") == one, "nothing of the source has changed"
+    assert copy.uuid.encode() in seed(node, "web2"), "its cloud-init instance id"
+    assert node.state.vm("web1") == source, "nothing of the source has changed"
 
 
-async def test_what_is_given_replaces_what_the_source_has(node: InProcessNode) -> None:
-    await a_source(node, vcpus=2, memory_mib=256, labels={"a": "b"}, user_data=SECRET, disk_mib=4)
+async def test_given_fields_override_those_of_the_source(node: InProcessNode) -> None:
+    await create_source(
+        node, vcpus=2, memory_mib=256, labels={"a": "b"}, user_data=SECRET, disk_mib=4
+    )
     await cloned(
         node,
         vcpus=1,
@@ -131,16 +133,16 @@ async def test_what_is_given_replaces_what_the_source_has(node: InProcessNode) -
     assert (spec.hostname, spec.disk_mib) == ("other.example", 8)
     assert spec.nics == (NicSpec(mac="52:54:00:00:00:99"),)
     assert b"battery-staple" in seed(node, "web2") and b"correct-horse" not in seed(node, "web2")
-    seen = await node.backend.observe(node.vm("web2").uuid)
-    assert seen is not None and seen.disk_bytes == 8 << 20
+    observed = await node.backend.observe(node.vm("web2").uuid)
+    assert observed is not None and observed.disk_bytes == 8 << 20
     await cloned(node, "web3", update_mask=("labels", "user_data", "nics"))
     assert node.vm("web3").spec.labels == {}
     assert node.vm("web3").spec.nics == ()
     assert node.vm("web3").sealed_user_data is UNSET
 
 
-async def test_a_clone_outlives_its_source_and_can_be_cloned(node: InProcessNode) -> None:
-    await a_source(node)
+async def test_clone_outlives_its_source_and_can_be_cloned(node: InProcessNode) -> None:
+    await create_source(node)
     await cloned(node)
     await node.apply(state=ABSENT)
     await node.wait("web1", W.ABSENT)
@@ -153,7 +155,7 @@ async def test_a_clone_outlives_its_source_and_can_be_cloned(node: InProcessNode
 
 
 @pytest.mark.parametrize(
-    ("request_", "code", "field", "says"),
+    ("request_", "code", "field", "expected_text"),
     [
         (clone(source="none"), Code.NOT_FOUND, "name", "none"),
         (clone("web1"), Code.ALREADY_EXISTS, "spec.name", "web1"),
@@ -168,24 +170,24 @@ async def test_a_clone_outlives_its_source_and_can_be_cloned(node: InProcessNode
         (clone(power=Power.PAUSED), Code.INVALID_ARGUMENT, "power", "pause"),
     ],
 )
-async def test_refused(
-    node: InProcessNode, request_: r.CloneVmRequest, code: Code, field: str, says: str
+async def test_invalid_clone_is_refused_and_changes_nothing(
+    node: InProcessNode, request_: r.CloneVmRequest, code: Code, field: str, expected_text: str
 ) -> None:
-    await a_source(node, disk_mib=4)
+    await create_source(node, disk_mib=4)
     await node.apply("on", image="tiny", state=STARTED)
     await node.wait("on", W.RUNNING)
     before = node.digest()
     error = await refusal(node.call("VmService/CloneVm", request_))
     assert (error.code, error.field) == (code, field)
-    assert any(word in error.message for word in says.split("|")), error.message
+    assert any(word in error.message for word in expected_text.split("|")), error.message
     assert len(error.message) < 500
     assert node.digest() == before
 
 
-async def test_the_source_is_left_alone_while_it_is_copied(node: InProcessNode, gate: Gate) -> None:
-    await a_source(node, disk_mib=4)
+async def test_source_is_locked_while_it_is_copied(node: InProcessNode, gate: Gate) -> None:
+    await create_source(node, disk_mib=4)
     await node.call("VmService/CloneVm", clone())
-    await gate.asked.wait()
+    await gate.entered.wait()
     calls: list[Callable[[], Awaitable[object]]] = [
         lambda: node.call("VmService/StartVm", r.StartVmRequest(name="web1")),
         lambda: node.call("VmService/DeleteVm", r.DeleteVmRequest(name="web1", force=True)),
@@ -199,8 +201,8 @@ async def test_the_source_is_left_alone_while_it_is_copied(node: InProcessNode, 
         assert "web2" in error.message and "copied" in error.message
     error = await refusal(node.call("VmService/CloneVm", clone("web3", source="web2")))
     assert error.code is Code.FAILED_PRECONDITION
-    assert "being cloned itself" in error.message
-    await node.apply(description="that is no matter")
+    assert "is itself being cloned" in error.message
+    await node.apply(description="does not touch the disk")
     gate.opened.set()
     await node.wait("web2", W.DEFINED)
     for call in calls[2], calls[4]:
@@ -208,12 +210,12 @@ async def test_the_source_is_left_alone_while_it_is_copied(node: InProcessNode, 
     await node.wait("web1", W.RUNNING)
 
 
-async def test_a_clone_that_is_deleted_meanwhile_sets_its_source_free(
+async def test_deleting_an_unfinished_clone_unlocks_its_source(
     node: InProcessNode, gate: Gate
 ) -> None:
-    await a_source(node)
+    await create_source(node)
     await node.call("VmService/CloneVm", clone())
-    await gate.asked.wait()
+    await gate.entered.wait()
     uuid = node.vm("web2").uuid
     await node.call("VmService/DeleteVm", r.DeleteVmRequest(name="web2"))
     await node.apply(state=STARTED)
@@ -223,12 +225,12 @@ async def test_a_clone_that_is_deleted_meanwhile_sets_its_source_free(
     assert not gate.opened.is_set()
 
 
-async def test_the_end_of_the_daemon_ends_the_copy_and_its_start_makes_it(
+async def test_copy_interrupted_by_a_daemon_restart_is_repeated(
     node: InProcessNode, gate: Gate
 ) -> None:
-    await a_source(node)
+    await create_source(node)
     await node.call("VmService/CloneVm", clone(power=Power.RUNNING))
-    await gate.asked.wait()
+    await gate.entered.wait()
     async with asyncio.timeout(60):
         await node.stop()
     assert not gate.opened.is_set()
@@ -237,11 +239,11 @@ async def test_the_end_of_the_daemon_ends_the_copy_and_its_start_makes_it(
     assert "what the guest wrote" in disk(node, "web2").read_text()
 
 
-async def test_progress_is_told(
+async def test_copy_progress_is_reported(
     node: InProcessNode, gate: Gate, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("blixard.reconcile.vm.clone.PROGRESS_SECONDS", 0.0)
-    await a_source(node)
+    await create_source(node)
     await node.call("VmService/CloneVm", clone())
     await node.until(lambda: "copying the disk of web1: 50 %" in node.vm("web2").report.message)
     assert node.vm("web2").state is VmState.CREATING
@@ -250,8 +252,8 @@ async def test_progress_is_told(
     await node.until(lambda: node.vm("web2").report.message == "")
 
 
-async def test_a_copy_that_fails_says_why_and_locks_nothing(node: InProcessNode) -> None:
-    await a_source(node)
+async def test_failed_copy_reports_its_cause_and_unlocks_the_source(node: InProcessNode) -> None:
+    await create_source(node)
     full = BlixardError(Code.RESOURCE_EXHAUSTED, "the disk is full")
     node.fail = lambda operation, _: full if operation == "copy_disk" else None
     await node.call("VmService/CloneVm", clone())
@@ -265,17 +267,17 @@ async def test_a_copy_that_fails_says_why_and_locks_nothing(node: InProcessNode)
     node.fail = lambda operation, uuid: None
     await node.call("VmService/StartVm", r.StartVmRequest(name="web2"))
     error = await refusal(node.wait("web2", W.RUNNING))
-    assert "is on: stop it first" in error.message
+    assert "is running: stop it first" in error.message
     await node.apply(state=STOPPED)
     await node.wait("web1", W.STOPPED)
     await node.call("VmService/StartVm", r.StartVmRequest(name="web2"))
     await node.wait("web2", W.RUNNING)
 
 
-async def test_a_source_deleted_after_a_failed_copy_is_a_clear_failure(
+async def test_clone_reports_that_its_source_was_deleted_after_a_failed_copy(
     node: InProcessNode,
 ) -> None:
-    await a_source(node)
+    await create_source(node)
     broken = BlixardError(Code.RESOURCE_EXHAUSTED, "the disk is full")
     node.fail = lambda operation, _: broken if operation == "copy_disk" else None
     await node.call("VmService/CloneVm", clone())
@@ -290,20 +292,20 @@ async def test_a_source_deleted_after_a_failed_copy_is_a_clear_failure(
     assert list((node.root / "vms").iterdir()) == []
 
 
-async def test_a_repeated_clone_is_answered_and_not_made_again(node: InProcessNode) -> None:
-    await a_source(node)
+async def test_repeated_clone_request_copies_once(node: InProcessNode) -> None:
+    await create_source(node)
     request_id = node.new_id()
-    one = await node.call("VmService/CloneVm", clone(), request_id=request_id)
+    first = await node.call("VmService/CloneVm", clone(), request_id=request_id)
     await node.wait("web2", W.DEFINED)
     again = await node.call("VmService/CloneVm", clone(), request_id=request_id)
-    assert one.vm.uuid == again.vm.uuid
+    assert first.vm.uuid == again.vm.uuid
     assert node.calls["copy_disk"] == 1
     error = await refusal(node.call("VmService/CloneVm", clone()))
     assert error.code is Code.ALREADY_EXISTS
 
 
-async def test_apply_clones_what_is_not_there(node: InProcessNode) -> None:
-    await a_source(node, vcpus=2, user_data=SECRET)
+async def test_apply_clones_only_a_missing_vm(node: InProcessNode) -> None:
+    await create_source(node, vcpus=2, user_data=SECRET)
     dry = await node.apply("web2", clone_of="web1", vcpus=1, state=STARTED, dry_run=True)
     assert node.state.vm("web2") is None
     for _ in range(2):
@@ -316,25 +318,25 @@ async def test_apply_clones_what_is_not_there(node: InProcessNode) -> None:
     assert dry.after == (await node.apply("web2", state=STARTED)).before
     assert "correct-horse" not in dry.after
     reply = await node.apply("web2", clone_of="gone", user_data=SECRET)
-    assert not reply.changed, "it is there, whatever it came from"
+    assert not reply.changed, "clone_of is ignored for an existing VM"
     error = await refusal(node.apply("web3", clone_of="gone"))
     assert (error.code, error.field) == (Code.NOT_FOUND, "clone_of")
 
 
-async def rename(node: InProcessNode, old: str, new: str, **more: object) -> r.VmReply:
+async def rename(node: InProcessNode, old: str, new: str, **overrides: object) -> r.VmReply:
     request = r.RenameVmRequest(name=old, new_name=new)
-    reply: r.VmReply = await node.call("VmService/RenameVm", request, **more)
+    reply: r.VmReply = await node.call("VmService/RenameVm", request, **overrides)
     return reply
 
 
 async def domain_name(node: InProcessNode, name: str) -> str:
-    seen = await node.backend.observe(node.vm(name).uuid)
-    assert seen is not None
-    return seen.name
+    observed = await node.backend.observe(node.vm(name).uuid)
+    assert observed is not None
+    return observed.name
 
 
-async def test_a_vm_that_is_off_is_renamed_with_its_domain(node: InProcessNode) -> None:
-    await a_source(node)
+async def test_stopped_vm_is_renamed_with_its_domain(node: InProcessNode) -> None:
+    await create_source(node)
     before = node.vm("web1")
     reply = await rename(node, "web1", "shop")
     assert reply.vm is not None and reply.vm.spec.name == "shop"
@@ -349,7 +351,7 @@ async def test_a_vm_that_is_off_is_renamed_with_its_domain(node: InProcessNode) 
     await node.wait("web1", W.RUNNING)
 
 
-async def test_a_guest_that_runs_keeps_its_domain_name_until_it_is_off(
+async def test_running_guest_keeps_its_domain_name_until_it_stops(
     node: InProcessNode,
 ) -> None:
     await node.apply(image="tiny", state=STARTED)
@@ -366,7 +368,7 @@ async def test_a_guest_that_runs_keeps_its_domain_name_until_it_is_off(
     assert node.calls["rename"] == 1
 
 
-async def test_the_old_name_of_a_running_vm_is_free_at_once(node: InProcessNode) -> None:
+async def test_old_name_of_a_running_vm_is_free_at_once(node: InProcessNode) -> None:
     await node.apply(image="tiny", state=STARTED)
     await node.wait("web1", W.RUNNING)
     await rename(node, "web1", "old")
@@ -391,10 +393,10 @@ async def test_two_running_vms_swap_their_names(node: InProcessNode) -> None:
     assert [await domain_name(node, name) for name in ("blue", "green")] == ["blue", "green"]
 
 
-async def test_a_rename_survives_a_crash_and_a_snapshot(node: InProcessNode) -> None:
-    await a_source(node)
-    away = BlixardError(Code.UNAVAILABLE, "away")
-    node.fail = lambda operation, _: away if operation == "rename" else None
+async def test_rename_survives_a_crash_and_a_snapshot(node: InProcessNode) -> None:
+    await create_source(node)
+    unavailable = BlixardError(Code.UNAVAILABLE, "away")
+    node.fail = lambda operation, _: unavailable if operation == "rename" else None
     await rename(node, "web1", "shop")
     await node.wait_called("rename")
     await node.node.consensus.snapshot()
@@ -418,10 +420,10 @@ async def test_a_rename_survives_a_crash_and_a_snapshot(node: InProcessNode) -> 
         ("web1", "../x", Code.INVALID_ARGUMENT, "new_name"),
     ],
 )
-async def test_rename_refused(
+async def test_invalid_rename_is_refused_and_changes_nothing(
     node: InProcessNode, old: str, new: str, code: Code, field: str
 ) -> None:
-    await a_source(node)
+    await create_source(node)
     await node.apply("web2", image="tiny")
     await node.wait("web2", W.DEFINED)
     before = node.digest()
@@ -431,23 +433,23 @@ async def test_rename_refused(
     assert node.digest() == before
 
 
-async def test_names_are_swapped_and_a_repeat_is_answered(node: InProcessNode) -> None:
-    await a_source(node)
+async def test_repeated_rename_request_does_not_rename_again(node: InProcessNode) -> None:
+    await create_source(node)
     await node.apply("web2", image="tiny")
-    one, two = node.vm("web1").uuid, node.vm("web2").uuid
+    first, second = node.vm("web1").uuid, node.vm("web2").uuid
     request_id = node.new_id()
     await rename(node, "web1", "x", request_id=request_id)
     await rename(node, "web2", "web1")
     await rename(node, "x", "web2")
-    assert (node.vm("web2").uuid, node.vm("web1").uuid) == (one, two)
+    assert (node.vm("web2").uuid, node.vm("web1").uuid) == (first, second)
     again = await rename(node, "web1", "x", request_id=request_id)
-    assert again.vm is not None and again.vm.uuid == one
-    assert node.vm("web1").uuid == two, "the repeat renamed nothing"
+    assert again.vm is not None and again.vm.uuid == first
+    assert node.vm("web1").uuid == second, "the repeat renamed nothing"
     assert (await rename(node, "web1", "web1")).vm is not None
 
 
-async def test_apply_renames_once_with_all_the_rest(node: InProcessNode) -> None:
-    await a_source(node)
+async def test_apply_renames_once_together_with_other_changes(node: InProcessNode) -> None:
+    await create_source(node)
     dry = await node.apply(new_name="shop", vcpus=3, state=STARTED, dry_run=True)
     assert node.state.vm("shop") is None
     done = await node.apply(new_name="shop", vcpus=3, state=STARTED)
@@ -476,18 +478,20 @@ async def test_apply_renames_once_with_all_the_rest(node: InProcessNode) -> None
         ({"new_name": "A"}, "new_name"),
     ],
 )
-async def test_apply_syntax(node: InProcessNode, fields: dict[str, object], field: str) -> None:
+async def test_apply_validates_clone_of_and_new_name(
+    node: InProcessNode, fields: dict[str, object], field: str
+) -> None:
     error = await refusal(node.apply(**fields))
     assert (error.code, error.field) == (Code.INVALID_ARGUMENT, field)
 
 
-async def test_both_are_in_the_audit_log(node: InProcessNode) -> None:
-    await a_source(node)
+async def test_clone_and_rename_are_audited(node: InProcessNode) -> None:
+    await create_source(node)
     await cloned(node)
     await rename(node, "web2", "shop")
     request = r.ListAuditEventsRequest()
     events = [item.event async for item in node.stream("AuditService/ListAuditEvents", request)]
-    told = [(event.method, event.resource, event.fields) for event in events]
-    assert ("VmService/CloneVm", "vm/web2", ("created",)) in told
-    assert ("clone_made", "vm/web2", ()) in told
-    assert ("VmService/RenameVm", "vm/web2", ("name=shop",)) in told
+    summaries = [(event.method, event.resource, event.fields) for event in events]
+    assert ("VmService/CloneVm", "vm/web2", ("created",)) in summaries
+    assert ("clone_made", "vm/web2", ()) in summaries
+    assert ("VmService/RenameVm", "vm/web2", ("name=shop",)) in summaries

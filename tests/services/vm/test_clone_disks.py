@@ -1,4 +1,4 @@
-"""Clones of running VMs, from snapshots and with volumes, through the pipeline of a real node."""
+"""Clones of running VMs, of snapshots, and of VMs with volumes."""
 
 from __future__ import annotations
 
@@ -51,12 +51,12 @@ def write(node: InProcessNode, text: str) -> None:
             file.write(text)
 
 
-def held(node: InProcessNode, name: str) -> list[str]:
+def disk_contents(node: InProcessNode, name: str) -> list[str]:
     return [path.read_text() for path in files(node, name)]
 
 
-async def clone(node: InProcessNode, name: str = "web2", **more: Any) -> r.VmReply:
-    request = r.CloneVmRequest(name="web1", spec=VmSpec(name=name), **more)
+async def clone(node: InProcessNode, name: str = "web2", **overrides: Any) -> r.VmReply:
+    request = r.CloneVmRequest(name="web1", spec=VmSpec(name=name), **overrides)
     reply: r.VmReply = await node.call("VmService/CloneVm", request)
     return reply
 
@@ -72,7 +72,7 @@ async def snapshot(node: InProcessNode) -> None:
 
 
 def ready(node: InProcessNode) -> bool:
-    return all(one.state is VolumeState.READY for one in node.state.volumes.values())
+    return all(volume.state is VolumeState.READY for volume in node.state.volumes.values())
 
 
 @pytest.fixture
@@ -85,23 +85,25 @@ async def web1(node: InProcessNode) -> InProcessNode:
 
 
 class Gate:
-    """Holds the backend's copies up until opened; `asked` says that one has come."""
+    """Blocks the backend's disk copies until `opened` is set. `entered` signals a copy."""
 
     def __init__(self, node: InProcessNode) -> None:
-        self.asked, self.opened = asyncio.Event(), asyncio.Event()
+        self.entered, self.opened = asyncio.Event(), asyncio.Event()
         self._copy = node.backend.clone_disks
         node.backend.clone_disks = self._wait  # type: ignore[method-assign]
 
-    async def _wait(self, domain: Domain, original: CloneSource, proceed: ProgressCallback) -> bool:
-        self.asked.set()
+    async def _wait(
+        self, domain: Domain, original: CloneSource, on_progress: ProgressCallback
+    ) -> bool:
+        self.entered.set()
         while not self.opened.is_set():
-            if not await proceed(5, 10):
+            if not await on_progress(5, 10):
                 return False
             await asyncio.sleep(0.005)
-        return await self._copy(domain, original, proceed)
+        return await self._copy(domain, original, on_progress)
 
 
-async def test_a_running_vm_is_cloned_with_its_volumes(web1: InProcessNode) -> None:
+async def test_running_vm_is_cloned_with_its_volumes(web1: InProcessNode) -> None:
     before = web1.vm("web1")
     reply = await clone(web1, power=Power.RUNNING)
     await web1.wait("web2", W.RUNNING)
@@ -111,23 +113,23 @@ async def test_a_running_vm_is_cloned_with_its_volumes(web1: InProcessNode) -> N
         replace(DISKS[0], volume="web2-data"),
         replace(DISKS[1], volume="docs-web2"),
     )
-    assert held(web1, "web2") == held(web1, "web1")
+    assert disk_contents(web1, "web2") == disk_contents(web1, "web1")
     assert not set(files(web1, "web2")) & set(files(web1, "web1"))
     assert (web1.vm("web1"), web1.vm("web2").cloning) == (before, UNSET)
 
 
-async def test_a_snapshot_is_cloned_and_declared_once(web1: InProcessNode) -> None:
+async def test_apply_clones_a_snapshot_once(web1: InProcessNode) -> None:
     await snapshot(web1)
-    then = held(web1, "web1")
+    at_snapshot = disk_contents(web1, "web1")
     write(web1, "later\n")
-    wish = {"clone_of": "web1", "from_snapshot": "s1", "disks": (DiskSpec(volume="web2-data"),)}
-    made = await web1.apply("web2", **wish)
+    options = {"clone_of": "web1", "from_snapshot": "s1", "disks": (DiskSpec(volume="web2-data"),)}
+    reply = await web1.apply("web2", **options)
     await web1.wait("web2", W.DEFINED)
-    assert made.actions == ("clone", "copy volume web1-data to web2-data")
-    assert "as after a power cut" in made.warnings[0]
-    assert held(web1, "web2") == then[:2]
+    assert reply.actions == ("clone", "copy volume web1-data to web2-data")
+    assert "crash-consistent" in reply.warnings[0]
+    assert disk_contents(web1, "web2") == at_snapshot[:2]
     assert not web1.vm("web2").kept_snapshots
-    assert not (await web1.apply("web2", **wish)).changed
+    assert not (await web1.apply("web2", **options)).changed
     error = await refusal(clone(web1, "web3", from_snapshot="s2"))
     assert (error.code, error.field) == (Code.NOT_FOUND, "from_snapshot")
     assert "snapshots: s1" in error.message
@@ -135,11 +137,13 @@ async def test_a_snapshot_is_cloned_and_declared_once(web1: InProcessNode) -> No
     assert (error.code, error.field) == (Code.INVALID_ARGUMENT, "from_snapshot")
 
 
-async def test_the_source_keeps_its_disks_and_its_guest_is_free(web1: InProcessNode) -> None:
+async def test_source_disks_are_locked_during_the_copy_but_its_guest_can_restart(
+    web1: InProcessNode,
+) -> None:
     await snapshot(web1)
     gate = Gate(web1)
     await clone(web1, from_snapshot="s1")
-    await gate.asked.wait()
+    await gate.entered.wait()
     named = {"name": "web1", "snapshot": "s1"}
     calls: list[Callable[[], Awaitable[object]]] = [
         lambda: web1.call("VmService/RevertVmSnapshot", r.RevertVmSnapshotRequest(**named)),
@@ -153,41 +157,41 @@ async def test_the_source_keeps_its_disks_and_its_guest_is_free(web1: InProcessN
     ]
     for call in calls:
         assert "is being copied for web2" in (await refusal(call())).message
-    two = replace(web1.state, nodes=web1.state.nodes.insert("n2", web1.state.nodes["n1"]))
-    assert "is being copied for web2" in migration_blocker(two, web1.vm("web1"), "n2")
+    two_nodes = replace(web1.state, nodes=web1.state.nodes.insert("n2", web1.state.nodes["n1"]))
+    assert "is being copied for web2" in migration_blocker(two_nodes, web1.vm("web1"), "n2")
     error = await refusal(web1.apply("web2", disks=(), update_mask=("disks",)))
     assert "not copied yet" in error.message
     await web1.apply(state=DesiredState.RESTARTED, force=True)
     await web1.wait("web1", W.RUNNING)
-    assert not any(path.exists() for path in files(web1, "web2")), "no empty volume passes for one"
+    assert not any(path.exists() for path in files(web1, "web2")), "no empty volume is created"
     gate.opened.set()
     await web1.wait("web2", W.DEFINED)
     await calls[0]()
 
 
-async def test_a_clone_waits_for_a_revert(web1: InProcessNode) -> None:
+async def test_clone_is_refused_during_a_revert(web1: InProcessNode) -> None:
     await snapshot(web1)
-    away = BlixardError(Code.UNAVAILABLE, "away")
-    web1.fail = lambda operation, _: away if operation == "revert_note" else None
+    unavailable = BlixardError(Code.UNAVAILABLE, "away")
+    web1.fail = lambda operation, _: unavailable if operation == "revert_note" else None
     await web1.call(
         "VmService/RevertVmSnapshot", r.RevertVmSnapshotRequest(name="web1", snapshot="s1")
     )
     assert "is being reverted" in (await refusal(clone(web1))).message
 
 
-async def test_a_clone_that_is_deleted_first_takes_its_volumes_along(web1: InProcessNode) -> None:
+async def test_deleting_an_unfinished_clone_deletes_its_volumes(web1: InProcessNode) -> None:
     gate = Gate(web1)
     await clone(web1)
-    await gate.asked.wait()
+    await gate.entered.wait()
     await web1.apply("web2", state=DesiredState.ABSENT)
     await web1.until(lambda: set(web1.state.volumes) == {"web1-data", "docs"})
     assert set((web1.root / "volumes").iterdir()) == set(files(web1, "web1")[1:])
 
 
-async def test_a_copy_that_was_cut_off_is_of_one_later_moment(web1: InProcessNode) -> None:
-    away = BlixardError(Code.UNAVAILABLE, "away")
+async def test_interrupted_copy_restarts_for_all_disks(web1: InProcessNode) -> None:
+    unavailable = BlixardError(Code.UNAVAILABLE, "away")
     web1.fail = lambda name, _: (
-        away if name == "clone_disks:write" and web1.calls[name] > 1 else None
+        unavailable if name == "clone_disks:write" and web1.calls[name] > 1 else None
     )
     await clone(web1)
     await web1.wait_called("clone_disks:write", 2)
@@ -197,10 +201,10 @@ async def test_a_copy_that_was_cut_off_is_of_one_later_moment(web1: InProcessNod
     web1.fail = lambda operation, uuid: None
     await web1.start()
     await web1.wait("web2", W.DEFINED)
-    assert held(web1, "web2") == held(web1, "web1")
+    assert disk_contents(web1, "web2") == disk_contents(web1, "web1")
 
 
-async def test_a_full_disk_fails_the_clone_and_frees_its_source(web1: InProcessNode) -> None:
+async def test_full_disk_fails_the_clone_and_frees_its_source(web1: InProcessNode) -> None:
     full = BlixardError(Code.RESOURCE_EXHAUSTED, "the disk is full")
     web1.fail = lambda operation, _: full if operation == "clone_disks:write" else None
     await clone(web1)
@@ -217,7 +221,7 @@ async def test_quotas_and_policies_count_the_volumes(web1: InProcessNode) -> Non
     await web1.propose(c.PutQuota(quota=QuotaRecord(tenant="default", limits=limits)))
     error = await refusal(clone(web1))
     assert error.code is Code.RESOURCE_EXHAUSTED
-    assert f"{root + 6} more asked" in error.message
+    assert f"{root + 6} more requested" in error.message
     await web1.propose(c.DropQuota(tenant="default"))
     for text in (
         'forbid (principal, action, resource == Volume::"docs");',
@@ -230,7 +234,7 @@ async def test_quotas_and_policies_count_the_volumes(web1: InProcessNode) -> Non
     assert web1.vm("web2").spec.disks == ()
 
 
-async def test_names_of_copies_that_cannot_be(web1: InProcessNode) -> None:
+async def test_used_or_overlong_volume_names_are_refused(web1: InProcessNode) -> None:
     await web1.call(
         "VolumeService/CreateVolume", r.CreateVolumeRequest(name="web2-data", size_mib=1)
     )
@@ -248,15 +252,15 @@ async def test_names_of_copies_that_cannot_be(web1: InProcessNode) -> None:
     ]
 
 
-async def test_older_members_get_no_such_clone(web1: InProcessNode) -> None:
-    wish = DesiredVm(
+async def test_cloning_a_running_vm_requires_its_feature_level(web1: InProcessNode) -> None:
+    desired = DesiredVm(
         spec=VmSpec(name="web2"), given=frozenset(), state=DesiredState.STOPPED, clone_of="web1"
     )
     with pytest.raises(BlixardError, match=r"stop it first.*install this version"):
-        plan_vm(replace(web1.state, level=c.CLONING_LEVEL - 1), wish)
+        plan_vm(replace(web1.state, level=c.CLONING_LEVEL - 1), desired)
 
 
-async def test_a_stop_is_recorded_where_the_guest_went_off_by_itself(web1: InProcessNode) -> None:
+async def test_stop_is_recorded_if_the_guest_had_already_powered_off(web1: InProcessNode) -> None:
     await web1.backend.force_off_externally(web1.vm("web1").uuid)
     await web1.wait("web1", W.STOPPED)
     assert web1.vm("web1").power is Power.RUNNING

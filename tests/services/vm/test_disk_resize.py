@@ -1,4 +1,4 @@
-"""Growing a root disk through the pipeline of a real node."""
+"""Growing a root disk on an in-process node."""
 
 from __future__ import annotations
 
@@ -16,41 +16,41 @@ STARTED, STOPPED = DesiredState.STARTED, DesiredState.STOPPED
 
 
 async def disk_bytes(node: InProcessNode) -> int | None:
-    seen = await node.backend.observe(node.vm("web1").uuid)
-    assert seen is not None
-    return seen.disk_bytes
+    observed = await node.backend.observe(node.vm("web1").uuid)
+    assert observed is not None
+    return observed.disk_bytes
 
 
-async def grown(node: InProcessNode, size_mib: int) -> None:
-    """Wait until the disk has that size; the worker looks again after each step."""
+async def wait_for_size(node: InProcessNode, size_mib: int) -> None:
+    """Wait until the disk has that size. The worker observes the domain after each step."""
     while await disk_bytes(node) != size_mib * MIB:
         await node.wait_called("observe", node.calls["observe"] + 1)
 
 
-async def settle(node: InProcessNode, state: DesiredState) -> None:
-    """web1, with a disk of 4 MiB, in that state."""
+async def create_vm(node: InProcessNode, state: DesiredState) -> None:
+    """Create web1 with a disk of 4 MiB, and wait for the given state."""
     await node.apply(image="tiny", disk_mib=4, state=state)
     await node.wait("web1", W.RUNNING if state is STARTED else W.STOPPED)
     assert await disk_bytes(node) == 4 * MIB
 
 
 @pytest.mark.parametrize("state", [STARTED, STOPPED])
-async def test_a_disk_grows_at_once(node: InProcessNode, state: DesiredState) -> None:
-    await settle(node, state)
+async def test_disk_grows_at_once(node: InProcessNode, state: DesiredState) -> None:
+    await create_vm(node, state)
     dry = await node.apply(disk_mib=64, dry_run=True)
-    wet = await node.apply(disk_mib=64)
-    assert (dry.before, dry.after, dry.actions) == (wet.before, wet.after, wet.actions)
-    assert (wet.actions, wet.reboot_required) == (("update disk_mib",), False)
-    assert yaml.safe_load(wet.after)["disk_mib"] == 64
-    await grown(node, 64)
+    applied = await node.apply(disk_mib=64)
+    assert (dry.before, dry.after, dry.actions) == (applied.before, applied.after, applied.actions)
+    assert (applied.actions, applied.reboot_required) == (("update disk_mib",), False)
+    assert yaml.safe_load(applied.after)["disk_mib"] == 64
+    await wait_for_size(node, 64)
     await node.wait("web1", W.RUNNING if state is STARTED else W.STOPPED)
     assert not (await node.apply(disk_mib=64)).changed
     assert (node.calls["grow_disk"], node.calls["define"]) == (1, 1)
     assert not node.vm("web1").reboot_required
 
 
-async def test_a_disk_never_shrinks(node: InProcessNode) -> None:
-    await settle(node, STOPPED)
+async def test_disk_never_shrinks(node: InProcessNode) -> None:
+    await create_vm(node, STOPPED)
     before = node.digest()
     for dry_run in (True, False):
         with pytest.raises(BlixardError) as caught:
@@ -62,43 +62,43 @@ async def test_a_disk_never_shrinks(node: InProcessNode) -> None:
     assert node.digest() == before
 
 
-async def test_a_guest_is_started_with_its_new_disk(node: InProcessNode) -> None:
-    await settle(node, STOPPED)
+async def test_disk_grows_before_the_guest_starts(node: InProcessNode) -> None:
+    await create_vm(node, STOPPED)
     order: list[str] = []
 
-    def note(operation: str, _: str) -> BlixardError | None:
+    def record_call(operation: str, _: str) -> BlixardError | None:
         order.append(operation)
         return None
 
-    node.fail = note
+    node.fail = record_call
     request = r.ApplyVmRequest(spec=VmSpec(name="web1", disk_mib=8), state=STARTED)
     await node.call("VmService/ApplyVm", request)
     await node.wait("web1", W.RUNNING)
-    assert [each for each in order if each in {"grow_disk", "start"}] == ["grow_disk", "start"]
+    assert [call for call in order if call in {"grow_disk", "start"}] == ["grow_disk", "start"]
 
 
-@pytest.mark.parametrize("told", [False, True])
+@pytest.mark.parametrize("had_grown", [False, True])
 @pytest.mark.parametrize("state", [STARTED, STOPPED])
-async def test_a_restart_of_the_daemon_finishes_it(
-    node: InProcessNode, state: DesiredState, told: bool
+async def test_resize_is_completed_after_a_daemon_restart(
+    node: InProcessNode, state: DesiredState, had_grown: bool
 ) -> None:
-    """`told`: the disk had grown, and then the daemon died; else it had not."""
-    await settle(node, state)
-    if not told:
+    """The daemon stops either before or after the disk has grown."""
+    await create_vm(node, state)
+    if not had_grown:
         node.fail = lambda op, _: BlixardError(Code.UNAVAILABLE, "x") if op == "grow_disk" else None
     await node.apply(disk_mib=9)
-    await (grown(node, 9) if told else node.wait_called("grow_disk"))
+    await (wait_for_size(node, 9) if had_grown else node.wait_called("grow_disk"))
     await node.stop()
     node.fail = lambda op, _: None
     calls = node.calls["grow_disk"]
     await node.start()
-    await grown(node, 9)
+    await wait_for_size(node, 9)
     await node.wait("web1", W.RUNNING if state is STARTED else W.STOPPED)
-    assert node.calls["grow_disk"] == calls + (not told)
+    assert node.calls["grow_disk"] == calls + (not had_grown)
 
 
-async def test_what_cannot_grow_says_so_and_goes_on(node: InProcessNode) -> None:
-    await settle(node, STARTED)
+async def test_failed_resize_is_reported_and_the_guest_keeps_running(node: InProcessNode) -> None:
+    await create_vm(node, STARTED)
     await node.apply(vcpus=2)
     await node.until(lambda: node.vm("web1").reboot_required)
     node.fail = lambda op, _: (

@@ -1,4 +1,4 @@
-"""Where features meet: volumes, snapshots, clones, exports and names of one VM."""
+"""Interactions between volumes, snapshots, clones, exports and renames of one VM."""
 
 from __future__ import annotations
 
@@ -36,14 +36,14 @@ async def clone(node: InProcessNode) -> r.VmReply:
 
 @pytest.fixture
 async def web1(node: InProcessNode) -> InProcessNode:
-    """The node with the VM web1, off, and its volume data."""
+    """The node with the stopped VM web1 and its volume `data`."""
     await node.apply(image="tiny", disks=(DATA,))
     await node.wait("web1", WaitCondition.DEFINED)
     return node
 
 
 @pytest.mark.parametrize("disks", [(), (DATA, MORE), (MORE,), (DiskSpec("data", 4, True),)])
-async def test_volumes_stay_where_snapshots_hold_them(
+async def test_volumes_cannot_be_attached_or_detached_while_snapshots_exist(
     web1: InProcessNode, disks: tuple[DiskSpec, ...]
 ) -> None:
     await snapshot(web1)
@@ -51,18 +51,20 @@ async def test_volumes_stay_where_snapshots_hold_them(
     error = await refusal(change)
     assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "spec.disks")
     assert "the snapshots s1" in error.message
-    assert web1.state.volumes.get("more") is None, "nothing was made for it"
+    assert web1.state.volumes.get("more") is None, "no volume was created"
 
 
-async def test_a_volume_in_a_snapshot_still_grows(web1: InProcessNode) -> None:
+async def test_volume_in_a_snapshot_still_grows(web1: InProcessNode) -> None:
     await snapshot(web1)
     await web1.apply(disks=(DiskSpec("data", 8),), update_mask=("disks",))
     assert web1.state.volumes["data"].size_mib == 8
 
 
-@pytest.mark.parametrize("on", [True, False])
-async def test_a_volume_that_grew_since_grows_again(web1: InProcessNode, on: bool) -> None:
-    if on:
+@pytest.mark.parametrize("is_running", [True, False])
+async def test_volume_grows_back_to_its_size_after_a_revert(
+    web1: InProcessNode, is_running: bool
+) -> None:
+    if is_running:
         await web1.apply(state=DesiredState.STARTED)
         await web1.wait("web1", WaitCondition.RUNNING)
     await snapshot(web1)
@@ -76,7 +78,7 @@ async def test_a_volume_that_grew_since_grows_again(web1: InProcessNode, on: boo
     assert await web1.backend.volume_bytes(str(file)) == 8 * 2**20
 
 
-async def test_without_its_snapshots_the_volumes_change(web1: InProcessNode) -> None:
+async def test_volumes_can_change_after_the_snapshots_are_deleted(web1: InProcessNode) -> None:
     await snapshot(web1)
     request = r.DeleteVmSnapshotRequest(name="web1", snapshot="s1")
     await web1.call("VmService/DeleteVmSnapshot", request)
@@ -85,23 +87,23 @@ async def test_without_its_snapshots_the_volumes_change(web1: InProcessNode) -> 
     assert web1.vm("web1").spec.disks == ()
 
 
-async def test_no_export_leaves_volumes_out_unsaid(web1: InProcessNode) -> None:
+async def test_export_of_a_vm_with_volumes_is_refused(web1: InProcessNode) -> None:
     error = await refusal(export(web1))
     assert error.code is Code.FAILED_PRECONDITION
     assert "volumes data" in error.message
 
 
-async def test_a_clone_gets_a_volume_that_is_made_for_it(node: InProcessNode) -> None:
+async def test_clone_gets_a_newly_declared_volume(node: InProcessNode) -> None:
     await node.apply(image="tiny")
     await node.wait("web1", WaitCondition.DEFINED)
     spec = VmSpec(name="web2", disks=(DATA,))
     await node.call("VmService/CloneVm", r.CloneVmRequest(name="web1", spec=spec))
     await node.wait("web2", WaitCondition.DEFINED)
-    holder = node.state.vm_by_volume("data")
-    assert holder is not None and holder.name == "web2"
+    attached_to = node.state.vm_by_volume("data")
+    assert attached_to is not None and attached_to.name == "web2"
 
 
-async def test_a_clone_gets_the_disc_of_its_source(node: InProcessNode) -> None:
+async def test_clone_gets_the_disc_of_its_source(node: InProcessNode) -> None:
     await node.upload(b"disc" * 1024, name="installer")
     await node.apply(image="tiny", cdrom="installer")
     await node.wait("web1", WaitCondition.DEFINED)
@@ -115,7 +117,7 @@ async def export(node: InProcessNode) -> None:
         pass
 
 
-async def test_no_clone_carries_snapshots_along_unseen(node: InProcessNode) -> None:
+async def test_clone_does_not_copy_the_snapshots_of_its_source(node: InProcessNode) -> None:
     await node.apply(image="tiny")
     await node.wait("web1", WaitCondition.DEFINED)
     await snapshot(node)
@@ -125,7 +127,7 @@ async def test_no_clone_carries_snapshots_along_unseen(node: InProcessNode) -> N
     await export(node)
 
 
-async def test_nor_does_one_that_is_tried_again(node: InProcessNode) -> None:
+async def test_retried_clone_fails_while_its_source_has_new_snapshots(node: InProcessNode) -> None:
     await node.apply(image="tiny")
     await node.wait("web1", WaitCondition.DEFINED)
     full = BlixardError(Code.RESOURCE_EXHAUSTED, "the disk is full")
@@ -144,8 +146,8 @@ async def test_nor_does_one_that_is_tried_again(node: InProcessNode) -> None:
     await node.until(lambda: node.vm("web2").state is VmState.STOPPED)
 
 
-async def test_a_vm_with_snapshots_is_renamed_and_starts(node: InProcessNode) -> None:
-    """libvirt renames no domain with snapshots: its own name follows when they are gone."""
+async def test_vm_with_snapshots_is_renamed_and_starts(node: InProcessNode) -> None:
+    """libvirt cannot rename a domain with snapshots, so the domain is renamed later."""
     await node.apply(image="tiny")
     await node.wait("web1", WaitCondition.DEFINED)
     await snapshot(node)
@@ -154,8 +156,8 @@ async def test_a_vm_with_snapshots_is_renamed_and_starts(node: InProcessNode) ->
     await node.wait("shop", WaitCondition.RUNNING)
     record = node.vm("shop")
     assert record.report.state is VmState.RUNNING
-    seen = await node.backend.observe(record.uuid)
-    assert seen is not None and seen.name == "web1"
+    observed = await node.backend.observe(record.uuid)
+    assert observed is not None and observed.name == "web1"
 
     await node.apply("shop", state=DesiredState.STOPPED, force=True)
     await node.wait("shop", WaitCondition.STOPPED)
@@ -165,5 +167,5 @@ async def test_a_vm_with_snapshots_is_renamed_and_starts(node: InProcessNode) ->
     await node.until(lambda: not node.vm("shop").kept_snapshots)
     await node.apply("shop", state=DesiredState.STARTED)
     await node.wait("shop", WaitCondition.RUNNING)
-    seen = await node.backend.observe(record.uuid)
-    assert seen is not None and seen.name == "shop"
+    observed = await node.backend.observe(record.uuid)
+    assert observed is not None and observed.name == "shop"

@@ -1,4 +1,4 @@
-"""A VM's hardware, through the pipeline of a real node."""
+"""A VM's virtual hardware on an in-process node."""
 
 from __future__ import annotations
 
@@ -28,12 +28,14 @@ async def refusal(call: Awaitable[object]) -> BlixardError:
     return caught.value
 
 
-async def test_windows_11_gets_what_it_needs_and_is_not_told_otherwise(node: InProcessNode) -> None:
-    empty = node.root / "empty.qcow2"  # to install on, as the docs say
+async def test_windows_11_sets_hardware_defaults_that_can_be_overridden(
+    node: InProcessNode,
+) -> None:
+    empty = node.root / "empty.qcow2"  # an installation target, as in the docs
     subprocess.run(("qemu-img", "create", "-q", "-f", "qcow2", empty, "1G"), check=True)
     await node.upload(empty.read_bytes(), name="empty")
-    wish = VmSpec(name="web1", image="empty", os=GuestOs.WINDOWS_11, memory_mib=64)
-    await node.call(CREATE, r.CreateVmRequest(spec=wish))
+    requested = VmSpec(name="web1", image="empty", os=GuestOs.WINDOWS_11, memory_mib=64)
+    await node.call(CREATE, r.CreateVmRequest(spec=requested))
     await node.wait("web1", W.DEFINED)
     assert node.vm("web1").spec.graphics is Graphics.VNC
     domain = node.backend._records[node.vm("web1").uuid].domain
@@ -42,16 +44,16 @@ async def test_windows_11_gets_what_it_needs_and_is_not_told_otherwise(node: InP
     assert (domain.clock, domain.hyperv, domain.memory_mib) == (GuestClock.LOCAL, True, 64)
 
     given = ("disk_bus", "tpm", "firmware")
-    await node.call(CREATE, r.CreateVmRequest(spec=replace(wish, name="web2"), given=given))
+    await node.call(CREATE, r.CreateVmRequest(spec=replace(requested, name="web2"), given=given))
     spec = node.vm("web2").spec
     assert (spec.disk_bus, spec.tpm, spec.secure_boot) == (DiskBus.VIRTIO, False, False)
     assert spec.hyperv
     reply = await node.apply("web2", os=GuestOs.LINUX)
     assert "os: linux\n" in reply.after and "hyperv: true\n" in reply.after
-    assert node.vm("web2").spec == replace(spec, os=GuestOs.LINUX), "later it sets nothing"
+    assert node.vm("web2").spec == replace(spec, os=GuestOs.LINUX), "a later os sets no defaults"
 
 
-async def test_what_does_not_go_together(node: InProcessNode) -> None:
+async def test_incompatible_hardware_is_refused(node: InProcessNode) -> None:
     await node.apply(image="tiny", state=DesiredState.STARTED, disk_bus=DiskBus.SATA)
     await node.wait("web1", W.RUNNING)
     assert (await refusal(node.apply(secure_boot=True))).field == "spec.secure_boot"
@@ -64,7 +66,7 @@ async def test_what_does_not_go_together(node: InProcessNode) -> None:
     assert node.vm("signed").spec.firmware is Firmware.UEFI
 
 
-async def test_nothing_loses_the_keys_of_a_tpm_unasked(node: InProcessNode) -> None:
+async def test_changes_that_would_lose_tpm_keys_are_refused(node: InProcessNode) -> None:
     await node.apply(image="tiny", tpm=True)
     await node.wait("web1", W.DEFINED)
     before = node.digest()
@@ -82,7 +84,9 @@ async def test_nothing_loses_the_keys_of_a_tpm_unasked(node: InProcessNode) -> N
     assert "snapshots" in (await refusal(node.apply("web2", tpm=True))).message
 
 
-async def test_a_disc_of_drivers_is_held_while_it_is_needed(node: InProcessNode) -> None:
+async def test_drivers_image_cannot_be_deleted_while_a_snapshot_uses_it(
+    node: InProcessNode,
+) -> None:
     disc = (await node.upload(b"drivers" * 512, name="virtio-win")).image
     assert disc is not None
     await node.apply(image="tiny", state=DesiredState.STARTED)
@@ -101,7 +105,7 @@ async def test_a_disc_of_drivers_is_held_while_it_is_needed(node: InProcessNode)
     assert "web1" in (await refusal(node.call("VmImageService/DeleteVmImage", delete))).message
 
 
-async def test_older_members_are_spared_all_of_it(node: InProcessNode) -> None:
+async def test_hardware_fields_require_their_feature_level(node: InProcessNode) -> None:
     older = replace(node.state, level=10)
     check_feature_level(older, VmSpec())
     for name in hardware.FIELDS:

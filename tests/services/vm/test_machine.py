@@ -1,4 +1,4 @@
-"""CPUs, memory, firmware and screen through the pipeline of a real node."""
+"""A VM's CPUs, memory, firmware and display on an in-process node."""
 
 from __future__ import annotations
 
@@ -22,30 +22,30 @@ SECONDS = 60
 STARTED, STOPPED = DesiredState.STARTED, DesiredState.STOPPED
 
 
-async def on(node: InProcessNode, **spec: Any) -> None:
-    """web1 runs."""
+async def start_vm(node: InProcessNode, **spec: Any) -> None:
+    """Create web1, and wait until it runs."""
     await node.apply("web1", image="tiny", state=STARTED, **spec)
     await node.wait("web1", WaitCondition.RUNNING)
 
 
-async def shown(node: InProcessNode) -> Vm:
+async def get_vm(node: InProcessNode) -> Vm:
     reply = await node.call("VmService/GetVmStatus", r.GetVmStatusRequest(name="web1"))
     vm: Vm = reply.vm
     return vm
 
 
-async def guest_has(node: InProcessNode, vcpus: int, memory_mib: int) -> Vm:
-    """Wait until that is reported of web1."""
+async def wait_for_size(node: InProcessNode, vcpus: int, memory_mib: int) -> Vm:
+    """Wait until web1 is reported with that size."""
     return await until(
         node, lambda vm: (vm.status.vcpus, vm.status.memory_mib) == (vcpus, memory_mib)
     )
 
 
-async def until(node: InProcessNode, holds: Callable[[Vm], bool]) -> Vm:
-    """Look at web1 after each change of the state."""
+async def until(node: InProcessNode, condition: Callable[[Vm], bool]) -> Vm:
+    """Read web1 after each state change until the condition holds."""
     async with asyncio.timeout(SECONDS):
         async for _ in node.node.consensus.watch():
-            if holds(vm := await shown(node)):
+            if condition(vm := await get_vm(node)):
                 return vm
     raise AssertionError("the node stopped")
 
@@ -62,19 +62,19 @@ async def refusal(node: InProcessNode, **spec: Any) -> BlixardError:
     return refusals[1]
 
 
-async def test_within_its_limits_a_running_guest_follows(node: InProcessNode) -> None:
-    await on(node, vcpus=1, max_vcpus=4, memory_mib=256, max_memory_mib=1024)
-    await guest_has(node, 1, 256)
+async def test_resize_within_the_limits_is_applied_live(node: InProcessNode) -> None:
+    await start_vm(node, vcpus=1, max_vcpus=4, memory_mib=256, max_memory_mib=1024)
+    await wait_for_size(node, 1, 256)
     dry = await node.apply("web1", vcpus=3, memory_mib=512, dry_run=True)
-    wet = await node.apply("web1", vcpus=3, memory_mib=512)
-    assert (dry.before, dry.after, dry.actions) == (wet.before, wet.after, wet.actions)
-    assert wet.actions == ("update vcpus", "update memory_mib")
+    applied = await node.apply("web1", vcpus=3, memory_mib=512)
+    assert (dry.before, dry.after, dry.actions) == (applied.before, applied.after, applied.actions)
+    assert applied.actions == ("update vcpus", "update memory_mib")
     assert not dry.reboot_required
-    assert not wet.reboot_required
-    vm = await guest_has(node, 3, 512)
+    assert not applied.reboot_required
+    vm = await wait_for_size(node, 3, 512)
     assert (vm.status.message, vm.status.reboot_required) == ("", False)
     await node.apply("web1", memory_mib=128)
-    vm = await guest_has(node, 3, 128)
+    vm = await wait_for_size(node, 3, 128)
     assert not vm.status.reboot_required
     assert node.calls["start"] == 1
     assert not (await node.apply("web1", memory_mib=128)).changed
@@ -93,14 +93,14 @@ async def test_within_its_limits_a_running_guest_follows(node: InProcessNode) ->
         ({}, {"graphics": Graphics.VNC}),
     ],
 )
-async def test_everything_else_waits_for_a_start(
+async def test_other_changes_require_a_restart(
     node: InProcessNode, limits: dict[str, Any], change: dict[str, Any]
 ) -> None:
-    await on(node, vcpus=2, memory_mib=256, **limits)
-    before = await guest_has(node, 2, 256)
+    await start_vm(node, vcpus=2, memory_mib=256, **limits)
+    before = await wait_for_size(node, 2, 256)
     assert (await node.apply("web1", **change)).reboot_required
     await node.wait_called("update")
-    vm = await shown(node)
+    vm = await get_vm(node)
     assert vm.status.reboot_required
     assert (vm.status.vcpus, vm.status.memory_mib) == (
         before.status.vcpus,
@@ -108,42 +108,44 @@ async def test_everything_else_waits_for_a_start(
     )
     await node.apply("web1", state=DesiredState.RESTARTED, force=True)
     await node.wait("web1", WaitCondition.RUNNING)
-    vm = await guest_has(node, change.get("vcpus", 2), change.get("memory_mib", 256))
+    vm = await wait_for_size(node, change.get("vcpus", 2), change.get("memory_mib", 256))
     assert not vm.status.reboot_required
 
 
-async def test_a_guest_that_has_not_followed_is_told_of(node: InProcessNode) -> None:
+async def test_status_reports_a_guest_that_ignores_the_balloon(node: InProcessNode) -> None:
     node.backend.faults.ignores_balloon = lambda uuid: True
-    await on(node, memory_mib=256, max_memory_mib=512)
-    vm = await guest_has(node, 1, 512)
-    assert vm.status.message.startswith("the guest has 512 MiB, not 256 MiB: its balloon driver")
+    await start_vm(node, memory_mib=256, max_memory_mib=512)
+    vm = await wait_for_size(node, 1, 512)
+    assert vm.status.message.startswith(
+        "the guest has 512 MiB of memory instead of 256 MiB: the balloon driver"
+    )
     node.backend.faults.ignores_balloon = lambda uuid: False
     await node.apply("web1", memory_mib=128)
-    vm = await guest_has(node, 1, 128)
+    vm = await wait_for_size(node, 1, 128)
     assert vm.status.message == ""
     await node.apply("web1", state=STOPPED, force=True)
     await node.wait("web1", WaitCondition.STOPPED)
-    vm = await guest_has(node, 0, 0)
+    vm = await wait_for_size(node, 0, 0)
 
 
-async def test_of_a_guest_that_must_be_restarted_no_more_is_expected(node: InProcessNode) -> None:
-    await on(node, memory_mib=256, max_memory_mib=512)
+async def test_no_balloon_message_while_a_restart_is_required(node: InProcessNode) -> None:
+    await start_vm(node, memory_mib=256, max_memory_mib=512)
     reply = await node.apply("web1", memory_mib=1024, max_memory_mib=1024)
     assert reply.reboot_required
-    vm = await guest_has(node, 1, 512)
+    vm = await wait_for_size(node, 1, 512)
     assert (vm.status.message, vm.status.reboot_required) == ("", True)
 
 
-async def test_what_the_guest_refuses_is_said_and_tried_again_later(node: InProcessNode) -> None:
-    await on(node, max_vcpus=2)
-    no = BlixardError(Code.FAILED_PRECONDITION, "the guest takes no CPU")
-    node.fail = lambda operation, uuid: no if operation == "update" else None
+async def test_change_refused_by_the_guest_is_reported_and_retried(node: InProcessNode) -> None:
+    await start_vm(node, max_vcpus=2)
+    failure = BlixardError(Code.FAILED_PRECONDITION, "the guest takes no CPU")
+    node.fail = lambda operation, uuid: failure if operation == "update" else None
     await node.apply("web1", vcpus=2)
     await node.wait_called("update")
     await until(node, lambda vm: "takes no CPU" in vm.status.message)
     node.fail = lambda operation, uuid: None
     await node.apply("web1", description="try again")
-    vm = await guest_has(node, 2, 1024)
+    vm = await wait_for_size(node, 2, 1024)
     assert vm.status.message == ""
 
 
@@ -155,14 +157,14 @@ async def test_what_the_guest_refuses_is_said_and_tried_again_later(node: InProc
         ({"max_memory_mib": 1023}, "spec.max_memory_mib"),
     ],
 )
-async def test_a_new_vm_has_no_more_than_its_limits(
+async def test_new_vm_cannot_exceed_its_limits(
     node: InProcessNode, spec: dict[str, Any], field: str
 ) -> None:
     error = await refusal(node, **spec)
     assert (error.code, error.field) == (Code.INVALID_ARGUMENT, field)
 
 
-async def test_neither_has_one_that_changes(node: InProcessNode) -> None:
+async def test_changed_vm_cannot_exceed_its_limits(node: InProcessNode) -> None:
     await node.apply("web1", image="tiny", max_vcpus=2, memory_mib=256, max_memory_mib=512)
     for spec, field in (
         ({"vcpus": 3}, "spec.vcpus"),
@@ -176,7 +178,7 @@ async def test_neither_has_one_that_changes(node: InProcessNode) -> None:
     assert yaml.safe_load(reply.after)["max_vcpus"] == 0, "without limits again"
 
 
-async def test_the_node_must_hold_the_most_that_a_guest_can_have(node: InProcessNode) -> None:
+async def test_maximum_memory_must_fit_the_node(node: InProcessNode) -> None:
     error = await refusal(node, memory_mib=64, max_memory_mib=1 << 24)
     assert (error.code, error.field) == (Code.RESOURCE_EXHAUSTED, "spec.max_memory_mib")
     await node.apply("web1", image="tiny", memory_mib=64)
@@ -184,18 +186,20 @@ async def test_the_node_must_hold_the_most_that_a_guest_can_have(node: InProcess
     assert (error.code, error.field) == (Code.RESOURCE_EXHAUSTED, "spec.max_memory_mib")
 
 
-async def test_firmware_and_screen_are_in_the_texts_and_come_back(node: InProcessNode) -> None:
+async def test_firmware_and_graphics_appear_in_the_yaml_and_can_be_reset(
+    node: InProcessNode,
+) -> None:
     reply = await node.apply("web1", image="tiny", firmware=Firmware.UEFI)
     assert yaml.safe_load(reply.after)["firmware"] == "uefi"
     assert yaml.safe_load(reply.after)["graphics"] == "none"
     reply = await node.apply("web1", update_mask=("firmware",))
     assert reply.actions == ("update firmware",)
-    assert (await shown(node)).spec.firmware is Firmware.BIOS
+    assert (await get_vm(node)).spec.firmware is Firmware.BIOS
     assert node.vm("web1").power is Power.STOPPED
 
 
-def test_a_change_is_live_only_where_the_running_guest_has_room() -> None:
-    """Whatever the limits: live needs the old one, and says nothing of a limit that is gone."""
+def test_change_is_live_only_within_the_limits_of_the_running_guest() -> None:
+    """A live change needs a value within the old limit, and a limit that is still set."""
     numbers = (0, 1, 2, 3)
     for old_limit, new_limit in itertools.product(numbers, numbers):
         for old_value, new_value in itertools.product((1, 2, 3), (1, 2, 3)):
@@ -218,7 +222,7 @@ def test_a_change_is_live_only_where_the_running_guest_has_room() -> None:
             assert (vcpus is Change.LIVE) == (fits and new_value > old_value)
 
 
-async def test_a_snapshot_keeps_what_is_said_and_leaves_out_what_is_not(
+async def test_state_snapshot_omits_fields_with_default_values(
     node: InProcessNode,
 ) -> None:
     await node.apply("web1", image="tiny", firmware=Firmware.UEFI, max_vcpus=4)

@@ -1,4 +1,4 @@
-"""Names and forwarded ports on nat, through the pipeline and the loops of a real node."""
+"""DNS names and port forwards on the network nat, on an in-process node."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def nat(port: int, guest: int = 22, address: str = "", network: str = "nat") -> 
 
 
 def is_open(port: int) -> bool:
-    """Asked without a connection: there is no guest for one to be passed on to."""
+    """Check by binding, not by connecting: there is no guest to forward a connection to."""
     try:
         socket.create_server(("127.0.0.1", port)).close()
     except OSError:
@@ -40,10 +40,10 @@ def is_open(port: int) -> bool:
     return False
 
 
-async def soon(holds: Callable[[], bool]) -> None:
+async def soon(condition: Callable[[], bool]) -> None:
     async with asyncio.timeout(60):
-        while not holds():
-            await asyncio.sleep(0.01)  # neither a port nor a name announces itself
+        while not condition():
+            await asyncio.sleep(0.01)  # ports and DNS names have no change event
 
 
 @pytest.fixture
@@ -52,9 +52,9 @@ def port(monkeypatch: pytest.MonkeyPatch) -> int:
     return free_ports(1)[0]
 
 
-async def test_a_port_is_open_while_its_guest_is_on(node: InProcessNode, port: int) -> None:
-    made = await node.apply(image="tiny", nics=nat(port), state=STARTED)
-    assert f"host_port: {port}" in made.after
+async def test_port_is_open_while_its_guest_runs(node: InProcessNode, port: int) -> None:
+    reply = await node.apply(image="tiny", nics=nat(port), state=STARTED)
+    assert f"host_port: {port}" in reply.after
     assert node.vm("web1").spec.nics[0].forwards == nat(port, address="127.0.0.1")[0].forwards
     assert not (await node.apply(nics=nat(port))).changed
     await soon(lambda: is_open(port))
@@ -72,72 +72,74 @@ async def test_a_port_is_open_while_its_guest_is_on(node: InProcessNode, port: i
     await node.apply("web2", image="tiny", nics=nat(port))
 
 
-async def test_the_status_says_why_a_port_is_not_open(node: InProcessNode, port: int) -> None:
-    def says(text: str) -> Callable[[], bool]:
+async def test_status_says_why_a_port_is_not_open(node: InProcessNode, port: int) -> None:
+    def has_message(text: str) -> Callable[[], bool]:
         return lambda: node.vm("web1").report.message == text
 
     with socket.create_server(("127.0.0.1", port)):
         await node.apply(image="tiny", nics=nat(port), state=STARTED)
-        busy = "another program on the host has it"
-        await node.until(says(f"127.0.0.1:{port} is not forwarded: {busy}"))
-    await node.until(says(""))
+        busy = "another program on the host is using the port"
+        await node.until(has_message(f"127.0.0.1:{port} is not forwarded: {busy}"))
+    await node.until(has_message(""))
     assert is_open(port)
     reply = await node.apply(nics=nat(port, address="0.0.0.0"))
-    assert "open to all who reach" in reply.warnings[0]
+    assert "open to anyone who can reach" in reply.warnings[0]
     off = "vm.forward_beyond_loopback is false on node n1"
-    await node.until(says(f"0.0.0.0:{port} is not forwarded: {off}"))
+    await node.until(has_message(f"0.0.0.0:{port} is not forwarded: {off}"))
     assert not is_open(port)
 
 
-async def test_a_port_is_one_vms_in_the_cluster(node: InProcessNode, port: int) -> None:
-    wish = DesiredVm(
+async def test_host_port_is_unique_in_the_cluster(node: InProcessNode, port: int) -> None:
+    desired = DesiredVm(
         spec=VmSpec(name="late", image="tiny", nics=nat(port)),
         given=frozenset({"image", "nics"}),
         state=DesiredState.STOPPED,
     )
-    late = plan_vm(node.state, wish).body
+    late = plan_vm(node.state, desired).body
     assert isinstance(late, c.CreateVm)
     with pytest.raises(BlixardError, match="install this version"):
-        plan_vm(replace(node.state, level=c.FORWARDS_LEVEL - 1), wish)
+        plan_vm(replace(node.state, level=c.FORWARDS_LEVEL - 1), desired)
     await node.apply(image="tiny", nics=nat(port))
     outcome = await node.propose(replace(late, vm=replace(late.vm, uuid="0" * 32)))
     assert (outcome.code, str(port) in outcome.message) == (Code.CONFLICT, True)
     await node.upload(b"boot" * 512, name="theirs", tenant="blue")
-    for more, whose in (
+    for overrides, owner in (
         ({"image": "tiny"}, "VM web1"),
         ({"image": "theirs", "tenants": ("blue",)}, "another VM"),
     ):
-        with pytest.raises(BlixardError, match=f"forwarded to {whose},") as caught:
-            await node.apply("web2", nics=nat(port, address="::1"), **more)
+        with pytest.raises(BlixardError, match=f"forwarded to {owner},") as caught:
+            await node.apply("web2", nics=nat(port, address="::1"), **overrides)
         assert caught.value.code is Code.ALREADY_EXISTS
     await node.wait("web1", WaitCondition.DEFINED)
     await node.apply("copy", clone_of="web1")
     assert node.vm("copy").spec.nics[0].forwards is UNSET
 
 
-async def test_what_is_no_forward_is_refused_by_its_field(node: InProcessNode) -> None:
+async def test_invalid_forward_is_refused_with_its_field(node: InProcessNode) -> None:
     cases: list[tuple[Any, str, str]] = [
         (nat(22), "forwards[0].host_port", "1024 to 65535"),
-        (nat(7002), "forwards[0].host_port", "a port of Blixard"),
+        (nat(7002), "forwards[0].host_port", "reserved for Blixard"),
         (nat(2222, 0), "forwards[0].guest_port", "1 to 65535"),
-        (nat(2222, address="localhost"), "forwards[0].host_address", "no IP address"),
+        (nat(2222, address="localhost"), "forwards[0].host_address", "not a valid host IP address"),
         (nat(2222, network="user"), "forwards", "on network nat, not user"),
         (nat(2222) + nat(2222, 80), "forwards", "port 2222 is given twice"),
     ]
-    for nics, field, says in cases:
-        with pytest.raises(BlixardError, match=says) as caught:
+    for nics, field, expected_text in cases:
+        with pytest.raises(BlixardError, match=expected_text) as caught:
             await node.apply(image="tiny", nics=nics)
         assert caught.value.field == f"spec.nics[{len(nics) - 1}].{field}"
 
 
-def test_forwards_cross_the_wire_and_none_are_left_out() -> None:
+def test_forwards_survive_encoding() -> None:
     spec = VmSpec(nics=(*nat(2222), NicSpec()))
     assert convert.decode(VmSpec, convert.encode(spec)) == spec
 
 
-async def test_names_follow_the_vms(node: InProcessNode, port: int) -> None:
-    away = BlixardError(Code.UNAVAILABLE, "libvirtd is away")
-    node.fail = lambda operation, _: away if operation == "name_guests" else None
+async def test_dns_names_follow_creation_rename_and_deletion(
+    node: InProcessNode, port: int
+) -> None:
+    unavailable = BlixardError(Code.UNAVAILABLE, "libvirtd is away")
+    node.fail = lambda operation, _: unavailable if operation == "name_guests" else None
     await node.apply("apart", image="tiny")
     await node.apply(image="tiny", nics=(NicSpec(network="nat"),))
     await node.wait("web1", WaitCondition.DEFINED)

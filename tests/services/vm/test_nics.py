@@ -1,4 +1,4 @@
-"""Interfaces through the pipeline of a real node: chosen, refused, and changed on running VMs."""
+"""Network interfaces on an in-process node: assignment, validation and live changes."""
 
 from __future__ import annotations
 
@@ -25,31 +25,31 @@ async def started(node: InProcessNode, *nics: NicSpec, name: str = "web1") -> No
     await node.wait(name, WaitCondition.RUNNING)
 
 
-async def brought(node: InProcessNode, name: str = "web1") -> None:
-    """Wait until the running guest is as its record says, and that is reported."""
+async def wait_until_applied(node: InProcessNode, name: str = "web1") -> None:
+    """Wait until the running guest matches its record, and the node has reported that."""
     record = node.vm(name)
     async with asyncio.timeout(60):
         while True:
-            seen = await node.backend.observe(record.uuid)
-            assert seen is not None
+            observed = await node.backend.observe(record.uuid)
+            assert observed is not None
             wanted = node.vm(name)
-            reported = wanted.report.addresses == seen.addresses
-            if seen.running_revision == wanted.config_revision and reported:
+            reported = wanted.report.addresses == observed.addresses
+            if observed.running_revision == wanted.config_revision and reported:
                 return
-            await asyncio.sleep(0.01)  # an update that changes no address is told nobody
+            await asyncio.sleep(0.01)  # an update that changes no address is not reported
 
 
-async def test_a_node_tells_its_networks(node: InProcessNode) -> None:
-    (told,) = (await node.call("NodeService/ListNodes", r.ListNodesRequest())).nodes
-    assert told.networks == ("user", "nat", "lan")
-    assert node.state.nodes["n1"].networks == ("lan",), "what is built in is not recorded"
+async def test_node_reports_its_networks(node: InProcessNode) -> None:
+    (listed,) = (await node.call("NodeService/ListNodes", r.ListNodesRequest())).nodes
+    assert listed.networks == ("user", "nat", "lan")
+    assert node.state.nodes["n1"].networks == ("lan",), "built-in networks are not recorded"
     await node.stop()
     node.settings = msgspec.structs.replace(node.settings, networks={})
     await node.start()
     assert node.state.nodes["n1"].networks is msgspec.UNSET
 
 
-async def test_a_vm_on_nat_is_waited_for_until_it_has_an_address(node: InProcessNode) -> None:
+async def test_wait_for_an_address_on_nat_returns_it(node: InProcessNode) -> None:
     await started(node, NicSpec(network="nat"), NicSpec(network="lan"))
     reply = await node.wait("web1", WaitCondition.ADDRESS)
     assert reply.vm is not None
@@ -58,7 +58,9 @@ async def test_a_vm_on_nat_is_waited_for_until_it_has_an_address(node: InProcess
 
 
 @pytest.mark.parametrize("dry_run", [True, False])
-async def test_what_cannot_be_is_refused_by_field(node: InProcessNode, dry_run: bool) -> None:
+async def test_invalid_interface_is_refused_with_its_field(
+    node: InProcessNode, dry_run: bool
+) -> None:
     await node.apply("other", image="tiny", nics=(NicSpec(mac=A),))
     await node.apply(image="tiny")
     before = node.digest()
@@ -68,14 +70,14 @@ async def test_what_cannot_be_is_refused_by_field(node: InProcessNode, dry_run: 
         (NicSpec(network="br0"),): (Code.NOT_FOUND, "spec.nics[0].network"),
     }
     for nics, (code, field) in cases.items():
-        for name, more in (("web1", {}), ("web3", {"image": "tiny"})):
+        for name, overrides in (("web1", {}), ("web3", {"image": "tiny"})):
             with pytest.raises(BlixardError) as caught:
-                await node.apply(name, nics=nics, dry_run=dry_run, **more)
+                await node.apply(name, nics=nics, dry_run=dry_run, **overrides)
             assert (caught.value.code, caught.value.field) == (code, field)
     assert node.digest() == before
 
 
-async def test_a_running_guest_changes_its_interfaces_at_once(node: InProcessNode) -> None:
+async def test_running_guest_changes_its_interfaces_at_once(node: InProcessNode) -> None:
     await started(node, NicSpec(mac=A))
     boots = node.calls["start"]
     dry = await node.apply(nics=(NicSpec(network="nat"), NicSpec(network="lan")), dry_run=True)
@@ -83,21 +85,21 @@ async def test_a_running_guest_changes_its_interfaces_at_once(node: InProcessNod
     assert A in dry.after
     reply = await node.apply(nics=(NicSpec(network="nat"), NicSpec(network="lan")))
     assert (reply.after, reply.reboot_required) == (dry.after, False)
-    await brought(node)
+    await wait_until_applied(node)
     record = node.vm("web1")
     assert [nic.network for nic in record.spec.nics] == ["nat", "lan"]
     assert record.spec.nics[0].mac == A, "it is the same interface on another network"
     assert (record.state, record.reboot_required) == (VmState.RUNNING, False)
     assert record.report.addresses[0].startswith("192.168.147.")
     await node.apply(nics=record.spec.nics[1:])
-    await brought(node)
+    await wait_until_applied(node)
     assert node.vm("web1").report.addresses == ()
     assert node.calls["start"] == boots
     again = await node.apply(nics=node.vm("web1").spec.nics)
     assert not again.changed
 
 
-async def test_a_restart_of_the_daemon_finishes_a_change(node: InProcessNode) -> None:
+async def test_restart_of_the_daemon_finishes_a_change(node: InProcessNode) -> None:
     await started(node, NicSpec(mac=A))
     crash = BlixardError(Code.UNAVAILABLE, "libvirt is away")
     node.fail = lambda operation, uuid: crash if operation == "update" else None
@@ -106,20 +108,20 @@ async def test_a_restart_of_the_daemon_finishes_a_change(node: InProcessNode) ->
     await node.stop()
     node.fail = lambda operation, uuid: None
     await node.start()
-    await brought(node)
+    await wait_until_applied(node)
     assert node.vm("web1").report.addresses[0].startswith("192.168.147.")
 
 
-async def test_a_missing_bridge_is_told_and_a_change_tries_again(node: InProcessNode) -> None:
+async def test_missing_bridge_is_reported_and_the_next_change_retries(node: InProcessNode) -> None:
     await started(node, NicSpec(mac=A))
     node.backend.faults.has_bridge = lambda name: False
     await node.apply(nics=(NicSpec(mac=A), NicSpec(mac=B, network="lan")))
-    await node.until(lambda: "is the bridge 'br0'" in node.vm("web1").report.message)
+    await node.until(lambda: "uses the bridge 'br0'" in node.vm("web1").report.message)
     await node.until(lambda: node.vm("web1").state is VmState.RUNNING)
-    assert "is the bridge 'br0'" in node.vm("web1").report.message
+    assert "uses the bridge 'br0'" in node.vm("web1").report.message
     node.backend.faults.has_bridge = lambda name: True
     await node.apply(description="try again")
-    await brought(node)
+    await wait_until_applied(node)
     await node.until(lambda: node.vm("web1").report.message == "")
 
 
@@ -138,28 +140,28 @@ NAT = NicSpec(network="nat")
 FIXED = "192.168.147.77"
 
 
-async def test_an_address_on_nat_is_fixed_on_request_and_shown(node: InProcessNode) -> None:
+async def test_address_on_nat_is_fixed_on_request_and_shown(node: InProcessNode) -> None:
     wanted = (msgspec.structs.replace(NAT, address=FIXED), NAT, NicSpec())
     dry = await node.apply(image="tiny", nics=wanted, state=STARTED, dry_run=True)
     await started(node, *wanted)
-    fixed, drawn, user = node.vm("web1").spec.nics
+    fixed, assigned, user = node.vm("web1").spec.nics
     assert (fixed.address, user.address) == (FIXED, msgspec.UNSET)
     assert f"address: {FIXED}" in dry.after
-    assert f"address: {drawn.address}" in dry.after, "the very one"
+    assert f"address: {assigned.address}" in dry.after, "the dry run shows the same address"
     shown = (await node.wait("web1", WaitCondition.ADDRESS)).vm
     assert shown is not None
     assert shown.spec.nics == node.vm("web1").spec.nics
-    assert shown.status.addresses == (FIXED, drawn.address, "10.0.2.15")
-    assert not (await node.apply(nics=wanted)).changed, "said again, it means the same"
+    assert shown.status.addresses == (FIXED, assigned.address, "10.0.2.15")
+    assert not (await node.apply(nics=wanted)).changed, "a repeated apply changes nothing"
     assert not (await node.apply(nics=(NAT, NAT, NicSpec()))).changed
     with pytest.raises(BlixardError) as caught:
         await node.apply("web2", image="tiny", nics=wanted)
     error = caught.value
     assert (error.code, error.field) == (Code.ALREADY_EXISTS, "spec.nics[0].address")
-    assert "VM web1 has it" in error.message
+    assert "is in use by VM web1" in error.message
 
 
-async def test_a_running_guest_gets_another_address(node: InProcessNode) -> None:
+async def test_running_guest_gets_another_address(node: InProcessNode) -> None:
     await started(node, NAT)
     boots = node.calls["start"]
     reply = await node.apply(nics=(msgspec.structs.replace(NAT, address=FIXED),))
@@ -168,7 +170,7 @@ async def test_a_running_guest_gets_another_address(node: InProcessNode) -> None
     assert node.calls["start"] == boots
 
 
-async def test_guests_of_before_keep_their_addresses(
+async def test_guests_of_an_older_version_keep_their_addresses(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = InProcessNode(tmp_path)
@@ -180,13 +182,13 @@ async def test_guests_of_before_keep_their_addresses(
         await started(node, NAT)
         await node.apply("off", image="tiny", nics=(NAT,))
         await node.until(lambda: bool(node.vm("web1").report.addresses))
-        had = node.vm("web1").report.addresses
+        leased = node.vm("web1").report.addresses
         assert node.vm("web1").spec.nics[0].address is msgspec.UNSET
         await node.stop()
     await node.start()
     boots = node.calls["start"]
     await node.until(lambda: all(vm.spec.nics[0].address for vm in node.state.vms_sorted()))
-    await brought(node)
-    assert had == (node.vm("web1").spec.nics[0].address,) == node.vm("web1").report.addresses
+    await wait_until_applied(node)
+    assert leased == (node.vm("web1").spec.nics[0].address,) == node.vm("web1").report.addresses
     assert (node.calls["start"], node.vm("web1").reboot_required) == (boots, False)
     await node.stop()

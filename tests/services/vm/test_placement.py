@@ -1,4 +1,4 @@
-"""Where VMs go, as callers see it: the dry run, their home, rules that are not kept."""
+"""VM placement as callers see it: dry runs, home nodes, and violated rules."""
 
 from __future__ import annotations
 
@@ -23,23 +23,23 @@ APART = PlacementSpec(apart=("web",))
 async def pair(node: InProcessNode) -> InProcessNode:
     """A cluster with n2, which has less memory."""
     await node.join(2)
-    far = replace(node.state.nodes["n1"], name="n2", memory_mib=4096, labels={"disk": "ssd"})
-    await node.propose(c.PutNode(node=far), "n2")
+    second = replace(node.state.nodes["n1"], name="n2", memory_mib=4096, labels={"disk": "ssd"})
+    await node.propose(c.PutNode(node=second), "n2")
     return node
 
 
-async def test_a_dry_run_says_of_each_node_why(pair: InProcessNode) -> None:
-    wish = {"image": "tiny", "memory_mib": 128, "state": DesiredState.STARTED, "dry_run": True}
-    reply = await pair.apply("web1", **wish)
-    assert [(one.node, one.verdict) for one in reply.nodes] == [
+async def test_dry_run_explains_the_verdict_for_each_node(pair: InProcessNode) -> None:
+    options = {"image": "tiny", "memory_mib": 128, "state": DesiredState.STARTED, "dry_run": True}
+    reply = await pair.apply("web1", **options)
+    assert [(node.node, node.verdict) for node in reply.nodes] == [
         ("n1", Verdict.CHOSEN),
         ("n2", Verdict.POSSIBLE),
     ]
     assert reply.nodes[0].reason.endswith("of memory free, 0 VMs")
-    assert reply.nodes[1].reason.endswith("0 VMs, fetches the image tiny:1 first (4.0 KiB)")
+    assert reply.nodes[1].reason.endswith("0 VMs, must first fetch image tiny:1 (4.0 KiB)")
     await pair.propose(c.CordonNode(node="n1", reason="a new disk"))
-    reply = await pair.apply("web1", **wish)
-    assert [(one.node, one.verdict) for one in reply.nodes] == [
+    reply = await pair.apply("web1", **options)
+    assert [(node.node, node.verdict) for node in reply.nodes] == [
         ("n2", Verdict.CHOSEN),
         ("n1", Verdict.REFUSED),
     ]
@@ -47,34 +47,34 @@ async def test_a_dry_run_says_of_each_node_why(pair: InProcessNode) -> None:
     assert pair.state.vm("web1") is None
 
 
-async def test_the_node_that_is_asked_for_is_the_home(pair: InProcessNode) -> None:
-    home = {"image": "tiny", "memory_mib": 128}
-    created = await pair.apply("web1", on_node="n1", **home)
+async def test_requested_node_becomes_the_home_node(pair: InProcessNode) -> None:
+    options = {"image": "tiny", "memory_mib": 128}
+    created = await pair.apply("web1", on_node="n1", **options)
     assert created.vm is not None
     assert (created.vm.node, created.vm.home) == ("n1", "n1")
-    assert not (await pair.apply("web1", on_node="n1", **home)).changed
-    moved = await pair.apply("web1", on_node="n2", **home)
-    assert moved.vm is not None
-    assert (moved.changed, moved.actions) == (True, ("update home",))
-    assert (moved.vm.node, moved.vm.home) == ("n1", "n2"), "who wants it there moves it"
-    assert yaml.safe_load(moved.before)["node"] == "n1"
-    assert yaml.safe_load(moved.after)["node"] == "n2"
-    assert not (await pair.apply("web1", **home)).changed, "nothing is said of it"
-    forgotten = await pair.apply("web1", on_node="*", **home)
+    assert not (await pair.apply("web1", on_node="n1", **options)).changed
+    rehomed = await pair.apply("web1", on_node="n2", **options)
+    assert rehomed.vm is not None
+    assert (rehomed.changed, rehomed.actions) == (True, ("update home",))
+    assert (rehomed.vm.node, rehomed.vm.home) == ("n1", "n2"), "changing the home does not migrate"
+    assert yaml.safe_load(rehomed.before)["node"] == "n1"
+    assert yaml.safe_load(rehomed.after)["node"] == "n2"
+    assert not (await pair.apply("web1", **options)).changed, "an omitted node keeps the home"
+    forgotten = await pair.apply("web1", on_node="*", **options)
     assert forgotten.vm is not None
     assert (forgotten.vm.home, yaml.safe_load(forgotten.after)["node"]) == ("", "*")
-    assert not (await pair.apply("web1", on_node="*", **home)).changed
+    assert not (await pair.apply("web1", on_node="*", **options)).changed
     request = r.UpdateVmRequest(spec=VmSpec(name="web1"), home="n2")
     assert (await pair.call("VmService/UpdateVm", request)).vm.home == "n2"
     with pytest.raises(BlixardError) as refusal:
         await pair.call("VmService/UpdateVm", replace(request, home="n9"))
     assert str(refusal.value) == "home: there is no node n9 (nodes: n1, n2)"
-    away = await pair.apply("web2", on_node="*", **home)
-    assert away.vm is not None
-    assert away.vm.home == ""
+    homeless = await pair.apply("web2", on_node="*", **options)
+    assert homeless.vm is not None
+    assert homeless.vm.home == ""
 
 
-async def test_a_home_that_is_gone_is_forgotten(pair: InProcessNode) -> None:
+async def test_home_is_cleared_when_its_node_is_removed(pair: InProcessNode) -> None:
     await pair.apply("web1", image="tiny", memory_mib=128, on_node="n1")
     await pair.apply("web1", on_node="n2")
     assert pair.vm("web1").home == "n2"
@@ -83,16 +83,16 @@ async def test_a_home_that_is_gone_is_forgotten(pair: InProcessNode) -> None:
     assert not pair.vm("web1").home
 
 
-async def test_a_rule_that_does_not_hold_is_said_and_moves_nobody(pair: InProcessNode) -> None:
+async def test_violated_rule_gives_a_warning_and_migrates_nothing(pair: InProcessNode) -> None:
     for name in ("web1", "web2"):
         await pair.apply(name, image="tiny", memory_mib=128, on_node="n1")
     assert (await pair.apply("web1", placement=APART)).warnings == ()
     reply = await pair.apply("web2", placement=APART)
-    why = "placement.apart web keeps VM web2 off node n1, which has web1"
-    assert reply.warnings == (f"{why}: it stays where it is until it is moved",)
+    reason = "placement.apart web keeps VM web2 off node n1, which has web1"
+    assert reply.warnings == (f"{reason}: the VM stays on its current node until it is migrated",)
     assert yaml.safe_load(reply.after)["placement"] == {"apart": ["web"]}
     shown = (await pair.call("VmService/GetVmStatus", r.GetVmStatusRequest(name="web2"))).vm
-    assert (shown.node, why in shown.status.message) == ("n1", True)
+    assert (shown.node, reason in shown.status.message) == ("n1", True)
     with pytest.raises(BlixardError) as refusal:
         await pair.apply("web3", image="tiny", memory_mib=128, on_node="n1", placement=APART)
     assert (refusal.value.code, refusal.value.field) == (
@@ -101,19 +101,22 @@ async def test_a_rule_that_does_not_hold_is_said_and_moves_nobody(pair: InProces
     )
 
 
-async def test_a_clone_begins_where_its_source_is(pair: InProcessNode) -> None:
+async def test_clone_is_placed_on_the_node_of_its_source(pair: InProcessNode) -> None:
     await pair.apply("web1", image="tiny", memory_mib=128, on_node="n1", placement=APART)
     await pair.wait("web1", WaitCondition.STOPPED)
     request = r.CloneVmRequest(name="web1", spec=VmSpec(name="web2"))
     reply = await pair.call("VmService/CloneVm", request)
     assert (reply.vm.node, reply.vm.home, reply.vm.spec.placement) == ("n1", "", APART)
     assert reply.warnings == (
-        "placement.apart web keeps VM web2 off node n1, which has web1: it stays where it is until "
-        "it is moved",
+        "placement.apart web keeps VM web2 off node n1, which has web1: the VM stays on its "
+        "current node until "
+        "it is migrated",
     )
 
 
-async def test_an_import_goes_elsewhere_where_this_node_takes_none(pair: InProcessNode) -> None:
+async def test_import_is_placed_elsewhere_if_the_local_node_is_cordoned(
+    pair: InProcessNode,
+) -> None:
     await pair.apply("web1", image="tiny", memory_mib=128, on_node="n1")
     await pair.wait("web1", WaitCondition.STOPPED)
     exported = [
@@ -132,40 +135,40 @@ async def test_an_import_goes_elsewhere_where_this_node_takes_none(pair: InProce
     assert await imported("web3") == "n2"
 
 
-async def test_many_at_once_are_spread(pair: InProcessNode) -> None:
+async def test_concurrently_created_vms_are_spread(pair: InProcessNode) -> None:
     twin = replace(pair.state.nodes["n1"], name="n2")
     await pair.propose(c.PutNode(node=twin), "n2")
-    wish = {"image": "tiny", "memory_mib": 768, "state": DesiredState.STARTED}
-    replies = await asyncio.gather(*(pair.apply(f"web{at}", **wish) for at in range(14)))
+    options = {"image": "tiny", "memory_mib": 768, "state": DesiredState.STARTED}
+    replies = await asyncio.gather(*(pair.apply(f"web{at}", **options) for at in range(14)))
     nodes = Counter(reply.vm.node for reply in replies if reply.vm)
     assert sorted(nodes.values()) in ([6, 8], [7, 7]), "n1 has the image"
 
 
-async def test_many_at_once_that_are_apart_do_not_meet(pair: InProcessNode) -> None:
+async def test_concurrently_created_vms_respect_anti_affinity(pair: InProcessNode) -> None:
     for number in range(3, 24):
         await pair.join(number)
         twin = replace(pair.state.nodes["n1"], name=f"n{number}")
         await pair.propose(c.PutNode(node=twin), f"n{number}")
-    wish = {"image": "tiny", "memory_mib": 32, "placement": APART}
-    replies = await asyncio.gather(*(pair.apply(f"web{at}", **wish) for at in range(20)))
+    options = {"image": "tiny", "memory_mib": 32, "placement": APART}
+    replies = await asyncio.gather(*(pair.apply(f"web{at}", **options) for at in range(20)))
     assert len({reply.vm.node for reply in replies if reply.vm}) == 20
 
 
 @pytest.mark.parametrize(
-    ("placement", "said"),
+    ("placement", "expected_text"),
     [
         (PlacementSpec(apart=("Web",)), r"spec\.placement\.apart\[0\]: 'Web' is not valid"),
         (PlacementSpec(together=("a", "a")), r"spec\.placement\.together\[1\]: a is given twice"),
-        (PlacementSpec(apart=("a",), together=("a",)), "a is in together as well"),
+        (PlacementSpec(apart=("a",), together=("a",)), "a is also listed in together"),
         (
             PlacementSpec(node_labels={"": "x"}),
             r"spec\.placement\.node_labels: key '' is not valid",
         ),
     ],
 )
-async def test_what_is_wrong_is_named(
-    node: InProcessNode, placement: PlacementSpec, said: str
+async def test_invalid_placement_names_its_field(
+    node: InProcessNode, placement: PlacementSpec, expected_text: str
 ) -> None:
-    with pytest.raises(BlixardError, match=said) as refusal:
+    with pytest.raises(BlixardError, match=expected_text) as refusal:
         await node.apply("web1", image="tiny", placement=placement)
     assert refusal.value.code is Code.INVALID_ARGUMENT

@@ -1,4 +1,4 @@
-"""Pausing, resuming, restarting and resetting VMs through the pipeline of a real node."""
+"""Pausing, resuming, restarting and resetting VMs on an in-process node."""
 
 from __future__ import annotations
 
@@ -19,16 +19,16 @@ PAUSED, RESTARTED = DesiredState.PAUSED, DesiredState.RESTARTED
 
 
 async def running(node: InProcessNode) -> str:
-    """web1, running; its UUID."""
+    """Start web1, and return its UUID."""
     await node.apply(image="tiny", state=STARTED)
     await node.wait("web1", W.RUNNING)
     return node.vm("web1").uuid
 
 
 async def pid(node: InProcessNode) -> int | None:
-    seen = await node.backend.observe(node.vm("web1").uuid)
-    assert seen is not None
-    return seen.pid
+    observed = await node.backend.observe(node.vm("web1").uuid)
+    assert observed is not None
+    return observed.pid
 
 
 async def refusal(call: object) -> BlixardError:
@@ -37,7 +37,7 @@ async def refusal(call: object) -> BlixardError:
     return caught.value
 
 
-async def test_pause_and_resume(node: InProcessNode) -> None:
+async def test_pause_and_resume_are_idempotent(node: InProcessNode) -> None:
     await running(node)
     boot = await pid(node)
     paused = await node.call("VmService/PauseVm", r.PauseVmRequest(name="web1"))
@@ -58,7 +58,9 @@ async def test_pause_and_resume(node: InProcessNode) -> None:
 
 
 @pytest.mark.parametrize("method", ["Pause", "Resume", "Reset"])
-async def test_what_is_off_is_refused(node: InProcessNode, method: str) -> None:
+async def test_pause_resume_and_reset_are_refused_for_a_stopped_vm(
+    node: InProcessNode, method: str
+) -> None:
     await node.apply(image="tiny")
     await node.wait("web1", W.DEFINED)
     request = getattr(r, f"{method}VmRequest")
@@ -69,7 +71,7 @@ async def test_what_is_off_is_refused(node: InProcessNode, method: str) -> None:
     assert (error.code, error.field) == (Code.NOT_FOUND, "name")
 
 
-async def test_a_new_vm_cannot_be_paused(node: InProcessNode) -> None:
+async def test_new_vm_cannot_be_paused(node: InProcessNode) -> None:
     error = await refusal(node.apply(image="tiny", state=PAUSED))
     assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "state")
 
@@ -77,31 +79,31 @@ async def test_a_new_vm_cannot_be_paused(node: InProcessNode) -> None:
 async def test_paused_is_a_declared_state(node: InProcessNode) -> None:
     await running(node)
     dry = await node.apply(state=PAUSED, dry_run=True)
-    wet = await node.apply(state=PAUSED)
-    assert (dry.before, dry.after, dry.actions) == (wet.before, wet.after, wet.actions)
-    assert wet.actions == ("pause",)
-    states = [yaml.safe_load(text)["state"] for text in (wet.before, wet.after)]
+    applied = await node.apply(state=PAUSED)
+    assert (dry.before, dry.after, dry.actions) == (applied.before, applied.after, applied.actions)
+    assert applied.actions == ("pause",)
+    states = [yaml.safe_load(text)["state"] for text in (applied.before, applied.after)]
     assert states == ["started", "paused"]
-    assert not (await node.apply(state=PAUSED)).changed, "also before it is carried out"
+    assert not (await node.apply(state=PAUSED)).changed, "also before the guest is paused"
     await node.wait("web1", W.PAUSED)
     assert not (await node.apply(state=PAUSED)).changed
     assert not (await node.apply()).changed
-    back = await node.apply(state=STARTED)
-    assert back.actions == ("resume",)
+    resumed = await node.apply(state=STARTED)
+    assert resumed.actions == ("resume",)
     await node.wait("web1", W.RUNNING)
     assert node.calls["start"] == 2, "a start also resumes"
 
 
-async def test_a_paused_vm_can_be_stopped(node: InProcessNode) -> None:
+async def test_paused_vm_can_be_stopped(node: InProcessNode) -> None:
     await running(node)
     await node.apply(state=PAUSED)
     await node.wait("web1", W.PAUSED)
     await node.apply(state=STOPPED)
     await node.wait("web1", W.STOPPED)
-    assert node.calls["destroy"] == 0, "it heard the power button"
+    assert node.calls["destroy"] == 0, "the guest shut down gracefully"
 
 
-async def test_a_resume_never_boots(node: InProcessNode) -> None:
+async def test_resume_never_boots(node: InProcessNode) -> None:
     uuid = await running(node)
     await node.apply(state=PAUSED)
     await node.wait("web1", W.PAUSED)
@@ -114,7 +116,7 @@ async def test_a_resume_never_boots(node: InProcessNode) -> None:
     assert node.calls["start"] == 1
 
 
-async def test_a_pause_that_fails_says_why_while_the_guest_runs(node: InProcessNode) -> None:
+async def test_pause_that_fails_says_why_while_the_guest_runs(node: InProcessNode) -> None:
     await running(node)
     node.fail = lambda op, _: BlixardError(Code.INTERNAL, "no halt") if op == "pause" else None
     await node.apply(state=PAUSED)
@@ -125,7 +127,7 @@ async def test_a_pause_that_fails_says_why_while_the_guest_runs(node: InProcessN
 
 
 @pytest.mark.parametrize("force", [False, True])
-async def test_a_restart_boots_anew_and_takes_up_what_was_changed(
+async def test_restart_boots_again_and_applies_pending_changes(
     node: InProcessNode, force: bool
 ) -> None:
     await running(node)
@@ -142,10 +144,12 @@ async def test_a_restart_boots_anew_and_takes_up_what_was_changed(
     assert node.vm("web1").report.console_offset > offset
     await node.apply(state=RESTARTED, force=force)
     await node.wait("web1", W.RUNNING)
-    assert await pid(node) == 3, "each one acts"
+    assert await pid(node) == 3, "every restart boots the guest"
 
 
-async def test_a_guest_that_ignores_the_button_is_restarted_by_force(node: InProcessNode) -> None:
+async def test_guest_that_ignores_the_power_button_is_restarted_by_force(
+    node: InProcessNode,
+) -> None:
     node.deaf = True
     await running(node)
     request = r.RestartVmRequest(name="web1", timeout_seconds=1)
@@ -156,7 +160,7 @@ async def test_a_guest_that_ignores_the_button_is_restarted_by_force(node: InPro
     assert (await pid(node), node.calls["destroy"]) == (2, 1)
 
 
-async def test_a_restart_starts_what_is_off_or_new(node: InProcessNode) -> None:
+async def test_restart_starts_a_stopped_or_new_vm(node: InProcessNode) -> None:
     await node.apply(image="tiny", state=RESTARTED)
     await node.wait("web1", W.RUNNING)
     assert await pid(node) == 1
@@ -167,31 +171,35 @@ async def test_a_restart_starts_what_is_off_or_new(node: InProcessNode) -> None:
     assert await pid(node) == 2
 
 
-@pytest.mark.parametrize("cut", ["destroy", "NOTE_OFF", "start", "told"])
-async def test_a_restart_interrupted_anywhere_boots_once(node: InProcessNode, cut: str) -> None:
-    """The daemon dies before a step, or before it can tell what it did."""
+@pytest.mark.parametrize("failure_point", ["destroy", "report_off", "start", "report_started"])
+async def test_restart_interrupted_anywhere_boots_once(
+    node: InProcessNode, failure_point: str
+) -> None:
+    """The daemon stops before a step, or before it can report a step."""
     await running(node)
-    propose, unheard = node.node.consensus.propose, asyncio.Event()
+    propose, report_lost = node.node.consensus.propose, asyncio.Event()
     seen_reports = 0
 
     async def lossy(payload: bytes) -> object:
         nonlocal seen_reports
-        if b"report_vm" in payload and cut in {"NOTE_OFF", "told"}:
+        if b"report_vm" in payload and failure_point in {"report_off", "report_started"}:
             seen_reports += 1
-            if cut == "NOTE_OFF" or seen_reports > 1:
-                unheard.set()
+            if failure_point == "report_off" or seen_reports > 1:
+                report_lost.set()
                 raise BlixardError(Code.UNAVAILABLE, "the log is away")
         return await propose(payload)
 
     node.node.consensus.propose = lossy  # type: ignore[method-assign]
-    if cut in {"destroy", "start"}:
-        node.fail = lambda op, _: BlixardError(Code.UNAVAILABLE, "away") if op == cut else None
-    done = node.calls[cut]
+    if failure_point in {"destroy", "start"}:
+        node.fail = lambda op, _: (
+            BlixardError(Code.UNAVAILABLE, "away") if op == failure_point else None
+        )
+    done = node.calls[failure_point]
     await node.apply(state=RESTARTED, force=True)
-    if cut in {"destroy", "start"}:
-        await node.wait_called(cut, done + 1)
+    if failure_point in {"destroy", "start"}:
+        await node.wait_called(failure_point, done + 1)
     else:
-        await asyncio.wait_for(unheard.wait(), 60)
+        await asyncio.wait_for(report_lost.wait(), 60)
     await node.stop()
     node.fail = lambda op, _: None
     await node.start()
@@ -199,13 +207,13 @@ async def test_a_restart_interrupted_anywhere_boots_once(node: InProcessNode, cu
     assert await pid(node) == 2
 
 
-async def test_a_reset_boots_anew_in_its_process(node: InProcessNode) -> None:
+async def test_reset_reboots_in_the_same_process(node: InProcessNode) -> None:
     await running(node)
     await node.apply(vcpus=2)
     await node.until(lambda: node.vm("web1").reboot_required)
     await node.call("VmService/ResetVm", r.ResetVmRequest(name="web1"))
     vm = (await node.wait("web1", W.RUNNING)).vm
-    assert vm is not None and vm.status.reboot_required, "it runs on what it ran on"
+    assert vm is not None and vm.status.reboot_required, "a reset applies no changes"
     log = node.root / "vms" / node.vm("web1").uuid / "console.log"
     assert log.read_text().count("booted") == 2
     assert node.vm("web1").report.console_offset == len(log.read_bytes()) // 2

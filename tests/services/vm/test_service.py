@@ -1,4 +1,4 @@
-"""The life of VMs through the pipeline of a real node."""
+"""The lifecycle of VMs on an in-process node."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ async def running(node: InProcessNode, name: str = "web1", **fields: object) -> 
 
 
 def fingerprint(node: InProcessNode) -> str:
-    """What stands for SECRET on that node: not its plain hash, which could be guessed."""
+    """Return the node's keyed fingerprint of SECRET. A plain hash would allow guessing."""
     shown = open_box(node.root / "pki", required_key_ids=frozenset()).fingerprint(SECRET)
     assert shown != hashlib.sha256(SECRET.encode()).hexdigest()
     return shown
@@ -50,9 +50,9 @@ async def refusal(call: object) -> BlixardError:
     return caught.value
 
 
-async def test_a_life(node: InProcessNode) -> None:
-    made = await node.call("VmService/CreateVm", create(power=Power.RUNNING, user_data=SECRET))
-    assert made.vm.status.state is VmState.CREATING
+async def test_vm_is_created_stopped_started_and_deleted(node: InProcessNode) -> None:
+    created = await node.call("VmService/CreateVm", create(power=Power.RUNNING, user_data=SECRET))
+    assert created.vm.status.state is VmState.CREATING
     reply = await node.wait("web1", W.RUNNING, W.ADDRESS)
     assert reply.vm is not None and reply.vm.status.addresses
     assert reply.vm.spec.user_data == ""
@@ -76,26 +76,26 @@ async def test_defaults_are_filled_in(node: InProcessNode) -> None:
     assert len(vm.spec.nics) == 1 and vm.spec.nics[0].mac.startswith("52:54:00:")
 
 
-async def test_a_drawn_address_evades_given_ones_and_survives_a_new_creation(
+async def test_generated_mac_avoids_used_ones_and_is_stable_across_recreation(
     node: InProcessNode,
 ) -> None:
     await node.apply(image="tiny")
-    (drawn,) = node.vm("web1").spec.nics
+    (generated,) = node.vm("web1").spec.nics
     await node.apply(state=ABSENT)
     await node.wait("web1", W.ABSENT)
-    await node.apply("web2", image="tiny", nics=(drawn,))
+    await node.apply("web2", image="tiny", nics=(generated,))
     await node.apply(image="tiny", nics=(NicSpec(), NicSpec()))
-    one, two = node.vm("web1").spec.nics
-    assert len({drawn, one, two}) == 3
+    first, second = node.vm("web1").spec.nics
+    assert len({generated, first, second}) == 3
     await node.apply("web2", state=ABSENT)
     await node.apply(state=ABSENT)
     await asyncio.gather(node.wait("web1", W.ABSENT), node.wait("web2", W.ABSENT))
-    await node.apply(image="tiny", nics=(NicSpec(), drawn))
-    assert node.vm("web1").spec.nics == (one, drawn)
+    await node.apply(image="tiny", nics=(NicSpec(), generated))
+    assert node.vm("web1").spec.nics == (first, generated)
     await node.apply(state=ABSENT)
     await node.wait("web1", W.ABSENT)
     await node.apply(image="tiny")
-    assert node.vm("web1").spec.nics == (drawn,)
+    assert node.vm("web1").spec.nics == (generated,)
 
 
 async def test_lists_are_filtered(node: InProcessNode) -> None:
@@ -122,7 +122,7 @@ async def test_lists_are_filtered(node: InProcessNode) -> None:
         (create("Bad"), Code.INVALID_ARGUMENT, "spec.name"),
     ],
 )
-async def test_create_refused(
+async def test_invalid_creation_is_refused(
     node: InProcessNode, request_: r.CreateVmRequest, code: Code, field: str
 ) -> None:
     await node.call("VmService/CreateVm", create("taken"))
@@ -130,13 +130,13 @@ async def test_create_refused(
     assert (error.code, error.field) == (code, field)
 
 
-async def test_a_disk_smaller_than_the_image_is_refused(node: InProcessNode) -> None:
+async def test_disk_smaller_than_the_image_is_refused(node: InProcessNode) -> None:
     await node.upload(b"x" * (3 * 2**20), name="big")
     error = await refusal(node.apply(image="big", disk_mib=2))
     assert (error.field, "at least 3 MiB" in error.message) == ("spec.disk_mib", True)
 
 
-async def test_of_many_creates_of_one_name_one_wins(node: InProcessNode) -> None:
+async def test_one_of_many_concurrent_creations_of_a_name_succeeds(node: InProcessNode) -> None:
     calls = [node.call("VmService/CreateVm", create(vcpus=at + 1)) for at in range(50)]
     outcomes = await asyncio.gather(*calls, return_exceptions=True)
     won = [outcome for outcome in outcomes if not isinstance(outcome, BaseException)]
@@ -155,7 +155,7 @@ async def test_of_many_creates_of_one_name_one_wins(node: InProcessNode) -> None
         ("network_config", "version: 2\n"),
     ],
 )
-async def test_what_never_changes_is_refused_by_name(
+async def test_changing_an_immutable_field_is_refused_with_its_name(
     node: InProcessNode, field: str, value: object
 ) -> None:
     await node.apply(image="tiny", user_data=SECRET)
@@ -181,7 +181,7 @@ async def test_what_never_changes_is_refused_by_name(
         {"vcpus": 1, "memory_mib": 1024},
     ],
 )
-async def test_other_words_for_what_is_there_change_nothing(
+async def test_equivalent_values_change_nothing(
     node: InProcessNode, same: dict[str, object]
 ) -> None:
     await node.apply(image="tiny", user_data=SECRET)
@@ -192,14 +192,14 @@ async def test_other_words_for_what_is_there_change_nothing(
     assert node.digest() == before
 
 
-async def test_a_newer_version_of_the_image_leaves_vms_alone(node: InProcessNode) -> None:
+async def test_newer_image_version_does_not_change_existing_vms(node: InProcessNode) -> None:
     await node.apply(image="tiny")
     await node.upload(b"newer" * 100, version="2")
     assert not (await node.apply(image="tiny")).changed
     assert (await refusal(node.apply(image="tiny:2"))).field == "spec.image"
 
 
-async def test_a_mask_clears_what_no_mask_leaves(node: InProcessNode) -> None:
+async def test_omitted_fields_are_cleared_only_if_they_are_in_the_mask(node: InProcessNode) -> None:
     await node.apply(image="tiny", description="old", labels={"a": "b"})
     assert not (await node.apply()).changed
     reply = await node.apply(update_mask=("description", "labels"))
@@ -207,7 +207,7 @@ async def test_a_mask_clears_what_no_mask_leaves(node: InProcessNode) -> None:
     assert (node.vm("web1").spec.description, node.vm("web1").spec.labels) == ("", {})
 
 
-async def test_an_update_names_when_it_takes_effect(node: InProcessNode) -> None:
+async def test_update_reports_whether_it_needs_a_reboot(node: InProcessNode) -> None:
     await running(node)
     live = await node.apply(description="x")
     assert (live.changed, live.reboot_required) == (True, False)
@@ -223,14 +223,14 @@ async def test_an_update_names_when_it_takes_effect(node: InProcessNode) -> None
     assert vm is not None and not vm.status.reboot_required
 
 
-async def test_secrets_are_hashed_in_texts(node: InProcessNode) -> None:
+async def test_secrets_are_shown_only_as_fingerprints(node: InProcessNode) -> None:
     reply = await node.apply(image="tiny", user_data=SECRET, dry_run=True)
     assert "horse" not in repr(reply)
     shown = yaml.safe_load(reply.after)["user_data"]
     assert shown == "hmac-sha256:" + fingerprint(node)
 
 
-async def test_a_running_vm_is_deleted_only_by_force(node: InProcessNode) -> None:
+async def test_running_vm_is_deleted_only_by_force(node: InProcessNode) -> None:
     await running(node)
     error = await refusal(node.call("VmService/DeleteVm", r.DeleteVmRequest(name="web1")))
     assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "force")
@@ -239,7 +239,7 @@ async def test_a_running_vm_is_deleted_only_by_force(node: InProcessNode) -> Non
     await node.wait("web1", W.ABSENT)
 
 
-async def test_absent_stops_gracefully_and_force_hurries_it(node: InProcessNode) -> None:
+async def test_absent_stops_gracefully_unless_forced(node: InProcessNode) -> None:
     node.deaf = True
     await running(node)
     assert (await node.apply(state=ABSENT)).changed
@@ -250,7 +250,7 @@ async def test_absent_stops_gracefully_and_force_hurries_it(node: InProcessNode)
     await node.wait("web1", W.ABSENT)
 
 
-async def test_a_vm_being_deleted_can_be_neither_changed_nor_made(node: InProcessNode) -> None:
+async def test_vm_being_deleted_can_be_neither_changed_nor_created(node: InProcessNode) -> None:
     node.fail = lambda op, _: BlixardError(Code.UNAVAILABLE, "away") if op == "undefine" else None
     await node.apply(image="tiny")
     await node.apply(state=ABSENT)
@@ -259,7 +259,7 @@ async def test_a_vm_being_deleted_can_be_neither_changed_nor_made(node: InProces
     assert (error.code, "being deleted" in error.message) == (Code.ALREADY_EXISTS, True)
 
 
-async def test_a_guest_that_ignores_the_button_is_switched_off(node: InProcessNode) -> None:
+async def test_guest_that_ignores_the_power_button_is_forced_off(node: InProcessNode) -> None:
     node.deaf = True
     await running(node)
     await node.call("VmService/StopVm", r.StopVmRequest(name="web1", timeout_seconds=1))
@@ -278,7 +278,7 @@ async def test_force_overtakes_a_graceful_stop(node: InProcessNode) -> None:
     await node.wait("web1", W.STOPPED)
 
 
-async def test_a_start_during_a_stop_boots_the_guest_again(node: InProcessNode) -> None:
+async def test_start_during_a_stop_boots_the_guest_again(node: InProcessNode) -> None:
     node.deaf = True
     await running(node)
     uuid = node.vm("web1").uuid
@@ -286,12 +286,12 @@ async def test_a_start_during_a_stop_boots_the_guest_again(node: InProcessNode) 
     await node.wait_called("shutdown")
     await node.call("VmService/StartVm", r.StartVmRequest(name="web1"))
     assert (await refusal(node.wait("web1", W.RUNNING, seconds=0.1))).code is Code.DEADLINE_EXCEEDED
-    await node.backend.force_off_externally(uuid)  # the guest obeyed after all
+    await node.backend.force_off_externally(uuid)  # the guest shuts down late
     await node.wait("web1", W.RUNNING)
     assert node.calls["start"] == 2
 
 
-async def test_a_start_that_fails_says_why_and_a_later_one_clears_it(node: InProcessNode) -> None:
+async def test_start_that_fails_says_why_and_a_later_one_clears_it(node: InProcessNode) -> None:
     await node.apply(image="tiny")
     await node.wait("web1", W.DEFINED)
     node.fail = lambda op, _: BlixardError(Code.INTERNAL, "no boot") if op == "start" else None
@@ -307,22 +307,22 @@ async def test_a_start_that_fails_says_why_and_a_later_one_clears_it(node: InPro
     assert vm is not None and vm.status.message == ""
 
 
-async def test_what_may_pass_is_tried_again(node: InProcessNode) -> None:
-    left = 3
+async def test_transient_failure_is_retried(node: InProcessNode) -> None:
+    failures_left = 3
 
-    def away(operation: str, _: str) -> BlixardError | None:
-        nonlocal left
-        if operation != "start" or not left:
+    def fail_start(operation: str, _: str) -> BlixardError | None:
+        nonlocal failures_left
+        if operation != "start" or not failures_left:
             return None
-        left -= 1
+        failures_left -= 1
         return BlixardError(Code.UNAVAILABLE, "libvirtd is away")
 
-    node.fail = away
+    node.fail = fail_start
     await running(node)
-    assert (left, node.calls["start"]) == (0, 4)
+    assert (failures_left, node.calls["start"]) == (0, 4)
 
 
-async def test_many_vms_at_once(node: InProcessNode) -> None:
+async def test_many_vms_are_created_and_deleted_concurrently(node: InProcessNode) -> None:
     names = [f"vm-{at}" for at in range(30)]
     await asyncio.gather(*(running(node, name, memory_mib=64) for name in names))
     assert len({nic.mac for vm in node.state.vms.values() for nic in vm.spec.nics}) == 30
@@ -330,10 +330,10 @@ async def test_many_vms_at_once(node: InProcessNode) -> None:
     await asyncio.gather(*(node.wait(name, W.ABSENT) for name in names))
 
 
-async def test_a_vm_that_is_gone_before_the_answer_is_in_it(
+async def test_delete_reply_names_the_vm_even_if_it_is_already_removed(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """Its node may be quicker than a leader with much to do; and a call may be repeated late."""
+    """The VM's node may be faster than a busy leader, and a call may be repeated late."""
     await node.apply(image="tiny")
     await node.wait("web1", WaitCondition.DEFINED)
     uuid = node.vm("web1").uuid
@@ -345,14 +345,14 @@ async def test_a_vm_that_is_gone_before_the_answer_is_in_it(
         return outcome
 
     monkeypatch.setattr(CallContext, "commit", slow)
-    drawn = ids.new(node.pipeline.node_ctx.now_ms(), bytes(ids.RANDOM_BYTES))
+    request_id = ids.new(node.pipeline.node_ctx.now_ms(), bytes(ids.RANDOM_BYTES))
     for _ in range(2):
         request = r.DeleteVmRequest(name="web1")
-        reply = await node.call("VmService/DeleteVm", request, request_id=drawn)
+        reply = await node.call("VmService/DeleteVm", request, request_id=request_id)
         assert (reply.vm.uuid, reply.vm.spec.name) == (uuid, "web1")
 
 
-async def test_a_call_that_is_repeated_after_the_deletion_still_names_its_vm(
+async def test_call_that_is_repeated_after_the_deletion_still_names_its_vm(
     node: InProcessNode,
 ) -> None:
     calls = {
@@ -361,13 +361,15 @@ async def test_a_call_that_is_repeated_after_the_deletion_still_names_its_vm(
         "UpdateVm": r.UpdateVmRequest(spec=VmSpec(name="web1", description="shop")),
     }
     now = node.pipeline.node_ctx.now_ms()
-    drawn = {name: ids.new(now, bytes([n]) * ids.RANDOM_BYTES) for n, name in enumerate(calls)}
+    request_ids = {
+        name: ids.new(now, bytes([n]) * ids.RANDOM_BYTES) for n, name in enumerate(calls)
+    }
     for name, request in calls.items():
-        first = await node.call(f"VmService/{name}", request, request_id=drawn[name])
+        first = await node.call(f"VmService/{name}", request, request_id=request_ids[name])
     await node.call("VmService/DeleteVm", r.DeleteVmRequest(name="web1", force=True))
     await node.wait("web1", W.ABSENT)
-    await node.call("VmService/CreateVm", create())  # another one of that name
+    await node.call("VmService/CreateVm", create())  # a new VM with the same name
     for name, request in calls.items():
-        vm = (await node.call(f"VmService/{name}", request, request_id=drawn[name])).vm
+        vm = (await node.call(f"VmService/{name}", request, request_id=request_ids[name])).vm
         assert (vm.uuid, vm.spec.name) == (first.vm.uuid, "web1")
-        assert vm.status.state is VmState.DELETING and "deleted since" in vm.status.message
+        assert vm.status.state is VmState.DELETING and "has since been deleted" in vm.status.message

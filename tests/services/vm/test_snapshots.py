@@ -1,4 +1,4 @@
-"""Snapshots through the pipeline of a real node."""
+"""VM snapshots on an in-process node."""
 
 from __future__ import annotations
 
@@ -21,22 +21,22 @@ STARTED, STOPPED = DesiredState.STARTED, DesiredState.STOPPED
 MIB = 1024 * 1024
 
 
-async def create(node: InProcessNode, snapshot: str = "s1", **more: Any) -> r.VmSnapshotReply:
-    request = r.CreateVmSnapshotRequest(name="web1", snapshot=snapshot, **more)
+async def create(node: InProcessNode, snapshot: str = "s1", **overrides: Any) -> r.VmSnapshotReply:
+    request = r.CreateVmSnapshotRequest(name="web1", snapshot=snapshot, **overrides)
     reply: r.VmSnapshotReply = await node.call("VmService/CreateVmSnapshot", request)
     return reply
 
 
-async def delete(node: InProcessNode, snapshot: str = "s1", **more: Any) -> r.VmSnapshotReply:
-    request = r.DeleteVmSnapshotRequest(name="web1", snapshot=snapshot, **more)
+async def delete(node: InProcessNode, snapshot: str = "s1", **overrides: Any) -> r.VmSnapshotReply:
+    request = r.DeleteVmSnapshotRequest(name="web1", snapshot=snapshot, **overrides)
     reply: r.VmSnapshotReply = await node.call("VmService/DeleteVmSnapshot", request)
     return reply
 
 
 async def revert(
-    node: InProcessNode, snapshot: str = "s1", request_id: str = "", **more: Any
+    node: InProcessNode, snapshot: str = "s1", request_id: str = "", **overrides: Any
 ) -> r.VmSnapshotReply:
-    request = r.RevertVmSnapshotRequest(name="web1", snapshot=snapshot, **more)
+    request = r.RevertVmSnapshotRequest(name="web1", snapshot=snapshot, **overrides)
     reply: r.VmSnapshotReply = await node.call(
         "VmService/RevertVmSnapshot", request, request_id=request_id
     )
@@ -57,24 +57,24 @@ async def listed(node: InProcessNode) -> r.ListVmSnapshotsReply:
     return reply
 
 
-async def taken(node: InProcessNode, snapshot: str = "s1") -> None:
+async def take_snapshot(node: InProcessNode, snapshot: str = "s1") -> None:
     await create(node, snapshot)
     await wait(node, snapshot)
 
 
-async def running(node: InProcessNode, **more: Any) -> str:
-    await node.apply(image="tiny", state=STARTED, **more)
+async def running(node: InProcessNode, **overrides: Any) -> str:
+    await node.apply(image="tiny", state=STARTED, **overrides)
     await node.wait("web1", W.RUNNING)
     return node.vm("web1").uuid
 
 
-async def stopped(node: InProcessNode, **more: Any) -> str:
-    await node.apply(image="tiny", **more)
+async def stopped(node: InProcessNode, **overrides: Any) -> str:
+    await node.apply(image="tiny", **overrides)
     await node.wait("web1", W.DEFINED)
     return node.vm("web1").uuid
 
 
-async def seen(node: InProcessNode) -> Observation:
+async def observe(node: InProcessNode) -> Observation:
     found = await node.backend.observe(node.vm("web1").uuid)
     assert found is not None
     return found
@@ -99,7 +99,7 @@ def read(node: InProcessNode) -> str:
     return disk(node).read_text().split("\n")[1]
 
 
-async def test_a_snapshot_of_a_running_vm(node: InProcessNode) -> None:
+async def test_snapshot_of_a_running_vm_includes_its_memory(node: InProcessNode) -> None:
     await running(node, disk_mib=8)
     reply = await create(node, description="before the upgrade")
     assert reply.changed
@@ -116,20 +116,20 @@ async def test_a_snapshot_of_a_running_vm(node: InProcessNode) -> None:
     assert await listed(node) == r.ListVmSnapshotsReply(snapshots=(ready,))
 
 
-async def test_without_snapshots_nothing_is_recorded_of_them(node: InProcessNode) -> None:
+async def test_deleting_the_last_snapshot_restores_the_record(node: InProcessNode) -> None:
     await stopped(node)
     before = node.vm("web1")
-    await taken(node)
+    await take_snapshot(node)
     await delete(node)
     assert (await wait(node)).snapshot is None
     after = replace(node.vm("web1"), revision=before.revision)
     assert (after, node.calls["snapshot_delete"]) == (before, 1)
 
 
-async def test_a_revert_takes_disk_and_power_back(node: InProcessNode) -> None:
+async def test_revert_restores_the_disk_and_power_state(node: InProcessNode) -> None:
     await stopped(node)
     write(node, "old")
-    await taken(node)
+    await take_snapshot(node)
     await node.apply(state=STARTED)
     await node.wait("web1", W.RUNNING)
     write(node, "new")
@@ -144,21 +144,21 @@ async def test_a_revert_takes_disk_and_power_back(node: InProcessNode) -> None:
     assert (node.calls["snapshot_revert"], node.calls["start"]) == (1, 1)
 
 
-async def test_a_revert_with_memory_goes_on_where_it_was(node: InProcessNode) -> None:
+async def test_revert_with_memory_resumes_the_guest_without_booting(node: InProcessNode) -> None:
     await running(node)
-    await taken(node)
-    boot = (await seen(node)).pid
+    await take_snapshot(node)
+    boot = (await observe(node)).pid
     await node.apply(state=STOPPED, force=True)
     await node.wait("web1", W.STOPPED)
     await revert(node)
     vm = (await wait(node)).vm
     assert vm is not None
     assert (vm.status.state, vm.power) == (VmState.RUNNING, Power.RUNNING)
-    assert (node.calls["start"], (await seen(node)).pid != boot) == (1, True)
+    assert (node.calls["start"], (await observe(node)).pid != boot) == (1, True)
 
 
 @pytest.mark.parametrize(
-    ("on", "power", "state"),
+    ("is_running", "power", "state"),
     [
         (True, Power.STOPPED, VmState.STOPPED),
         (True, Power.RUNNING, VmState.RUNNING),
@@ -166,24 +166,24 @@ async def test_a_revert_with_memory_goes_on_where_it_was(node: InProcessNode) ->
         (False, Power.STOPPED, VmState.STOPPED),
     ],
 )
-async def test_the_power_afterwards_is_as_asked(
-    node: InProcessNode, on: bool, power: Power, state: VmState
+async def test_revert_ends_in_the_requested_power_state(
+    node: InProcessNode, is_running: bool, power: Power, state: VmState
 ) -> None:
-    await (running(node) if on else stopped(node))
-    await taken(node)
+    await (running(node) if is_running else stopped(node))
+    await take_snapshot(node)
     await revert(node, power=power)
     vm = (await wait(node)).vm
     assert vm is not None
     assert (vm.status.state, vm.power, vm.reverting_to) == (state, power, "")
-    assert (await seen(node)).state.value == state.value
+    assert (await observe(node)).state.value == state.value
     assert node.vm("web1").settled
 
 
-async def test_a_paused_guest_is_paused_again(node: InProcessNode) -> None:
+async def test_revert_to_a_snapshot_of_a_paused_guest_pauses_it(node: InProcessNode) -> None:
     await running(node)
     await node.call("VmService/PauseVm", r.PauseVmRequest(name="web1"))
     await node.wait("web1", W.PAUSED)
-    await taken(node)
+    await take_snapshot(node)
     await node.call("VmService/ResumeVm", r.ResumeVmRequest(name="web1"))
     await node.wait("web1", W.RUNNING)
     await revert(node)
@@ -196,26 +196,26 @@ async def test_a_paused_guest_is_paused_again(node: InProcessNode) -> None:
     assert (error.code, error.field) == (Code.INVALID_ARGUMENT, "power")
 
 
-async def test_disks_alone_keep_the_present_spec(node: InProcessNode) -> None:
+async def test_revert_without_memory_keeps_the_current_spec(node: InProcessNode) -> None:
     await stopped(node, vcpus=1, disk_mib=8)
-    await taken(node)
+    await take_snapshot(node)
     await node.apply(vcpus=2, disk_mib=16)
     await revert(node, power=Power.RUNNING)
     vm = (await wait(node)).vm
     assert vm is not None
     assert (vm.spec.vcpus, vm.spec.disk_mib) == (2, 16)
     assert not vm.status.reboot_required
-    found = await seen(node)
+    found = await observe(node)
     assert (found.revision, found.disk_bytes) == (node.vm("web1").config_revision, 16 * MIB)
     assert node.backend._records[vm.uuid].booted is not None
     assert node.backend._records[vm.uuid].booted.vcpus == 2  # type: ignore[union-attr]
 
 
-async def test_with_memory_the_guest_has_its_old_config_until_it_restarts(
+async def test_revert_with_memory_restores_the_old_config_until_a_restart(
     node: InProcessNode,
 ) -> None:
     await running(node, vcpus=1, disk_mib=8)
-    await taken(node)
+    await take_snapshot(node)
     await node.apply(vcpus=2, disk_mib=16, state=DesiredState.RESTARTED)
     await node.wait("web1", W.RUNNING)
     assert not node.vm("web1").reboot_required
@@ -224,22 +224,22 @@ async def test_with_memory_the_guest_has_its_old_config_until_it_restarts(
     assert vm is not None
     assert (vm.spec.vcpus, vm.status.reboot_required) == (2, True)
 
-    def at_rest() -> bool:
+    def is_redefined() -> bool:
         kept = node.backend._records[vm.uuid]
         return kept.domain.vcpus == 2 and kept.disk_bytes == 16 * MIB
 
     async with asyncio.timeout(60):
-        while not at_rest():
-            await asyncio.sleep(0.01)  # the fake's files announce nothing
+        while not is_redefined():
+            await asyncio.sleep(0.01)  # the fake backend has no change event for its files
     assert node.backend._records[vm.uuid].booted.vcpus == 1  # type: ignore[union-attr]
     await node.apply(state=DesiredState.RESTARTED)
     await node.wait("web1", W.RUNNING)
     assert not node.vm("web1").reboot_required
 
 
-async def test_names(node: InProcessNode) -> None:
+async def test_duplicate_missing_and_invalid_names_are_refused(node: InProcessNode) -> None:
     await stopped(node)
-    await taken(node)
+    await take_snapshot(node)
     error = await refusal(create(node))
     assert (error.code, error.field) == (Code.ALREADY_EXISTS, "snapshot")
     error = await refusal(revert(node, "s2"))
@@ -259,7 +259,7 @@ async def test_names(node: InProcessNode) -> None:
         assert (error.code, error.field) == (Code.NOT_FOUND, "name")
 
 
-async def test_there_is_a_limit(node: InProcessNode) -> None:
+async def test_snapshot_count_is_limited(node: InProcessNode) -> None:
     await stopped(node)
     for number in range(SNAPSHOTS_MAX):
         await create(node, f"s{number}")
@@ -268,17 +268,17 @@ async def test_there_is_a_limit(node: InProcessNode) -> None:
     await wait(node, f"s{SNAPSHOTS_MAX - 1}")
     await delete(node, "s0")
     await wait(node, "s0")
-    await taken(node, "one-more")
+    await take_snapshot(node, "one-more")
 
 
-async def test_a_dry_run_says_what_would_be_and_changes_nothing(node: InProcessNode) -> None:
+async def test_dry_run_predicts_the_result_and_changes_nothing(node: InProcessNode) -> None:
     await stopped(node)
     index = node.node.consensus.applied_index
     assert (await create(node, dry_run=True)).changed
     error = await refusal(delete(node, dry_run=True))
     assert error.code is Code.NOT_FOUND
     assert node.node.consensus.applied_index == index
-    await taken(node)
+    await take_snapshot(node)
     index = node.node.consensus.applied_index
     error = await refusal(create(node, dry_run=True))
     assert error.code is Code.ALREADY_EXISTS
@@ -287,7 +287,7 @@ async def test_a_dry_run_says_what_would_be_and_changes_nothing(node: InProcessN
     assert node.node.consensus.applied_index == index
 
 
-async def test_a_full_disk_fails_the_snapshot_and_not_the_guest(node: InProcessNode) -> None:
+async def test_full_disk_fails_the_snapshot_and_not_the_guest(node: InProcessNode) -> None:
     await running(node)
     full = BlixardError(Code.RESOURCE_EXHAUSTED, "no space left")
     node.fail = lambda operation, _: full if operation == "snapshot_create" else None
@@ -307,10 +307,10 @@ async def test_a_full_disk_fails_the_snapshot_and_not_the_guest(node: InProcessN
     assert (ready.state, ready.description) == (SnapshotState.READY, "again")
 
 
-async def test_a_failed_one_can_be_deleted(node: InProcessNode) -> None:
+async def test_failed_snapshot_can_be_deleted(node: InProcessNode) -> None:
     await stopped(node)
-    no = BlixardError(Code.FAILED_PRECONDITION, "cannot", field="firmware")
-    node.fail = lambda operation, _: no if operation == "snapshot_create" else None
+    failure = BlixardError(Code.FAILED_PRECONDITION, "cannot", field="firmware")
+    node.fail = lambda operation, _: failure if operation == "snapshot_create" else None
     await create(node)
     error = await refusal(wait(node))
     assert "firmware: cannot" in error.message
@@ -318,37 +318,39 @@ async def test_a_failed_one_can_be_deleted(node: InProcessNode) -> None:
     assert (await wait(node)).snapshot is None
 
 
-async def test_one_that_cannot_be_deleted_is_there_and_says_why(node: InProcessNode) -> None:
+async def test_snapshot_that_cannot_be_deleted_stays_and_reports_why(node: InProcessNode) -> None:
     await stopped(node)
-    await taken(node)
-    no = BlixardError(Code.FAILED_PRECONDITION, "it is in use")
-    node.fail = lambda operation, _: no if operation == "snapshot_delete" else None
+    await take_snapshot(node)
+    failure = BlixardError(Code.FAILED_PRECONDITION, "it is in use")
+    node.fail = lambda operation, _: failure if operation == "snapshot_delete" else None
     await delete(node)
     error = await refusal(wait(node))
     assert (error.code, error.message) == (Code.FAILED_PRECONDITION, "it is in use")
-    (one,) = (await listed(node)).snapshots
-    assert (one.state, one.message) == (SnapshotState.READY, "it is in use")
+    (snapshot,) = (await listed(node)).snapshots
+    assert (snapshot.state, snapshot.message) == (SnapshotState.READY, "it is in use")
     node.fail = lambda operation, _: None
     await delete(node)
     assert (await wait(node)).snapshot is None
 
 
-@pytest.mark.parametrize("on", [True, False])
-async def test_a_revert_that_cannot_be_done_says_so_once(node: InProcessNode, on: bool) -> None:
-    await (running(node) if on else stopped(node))
-    await taken(node)
-    no = BlixardError(Code.FAILED_PRECONDITION, "damaged")
-    node.fail = lambda operation, _: no if operation == "snapshot_revert" else None
+@pytest.mark.parametrize("is_running", [True, False])
+async def test_failed_revert_is_reported_and_not_retried(
+    node: InProcessNode, is_running: bool
+) -> None:
+    await (running(node) if is_running else stopped(node))
+    await take_snapshot(node)
+    failure = BlixardError(Code.FAILED_PRECONDITION, "damaged")
+    node.fail = lambda operation, _: failure if operation == "snapshot_revert" else None
     await revert(node)
     error = await refusal(wait(node))
     assert (error.code, error.message) == (Code.FAILED_PRECONDITION, "damaged")
     await node.until(lambda: node.vm("web1").settled)
-    state = VmState.RUNNING if on else VmState.STOPPED
+    state = VmState.RUNNING if is_running else VmState.STOPPED
     assert (node.vm("web1").state, node.calls["snapshot_revert"]) == (state, 1)
-    looks = node.calls["observe"]
+    observations = node.calls["observe"]
     node.backend._events.put(Event(uuid=node.vm("web1").uuid))
-    await node.wait_called("observe", looks + 1)
-    await asyncio.sleep(0.1)  # what follows a look that finds nothing new announces nothing
+    await node.wait_called("observe", observations + 1)
+    await asyncio.sleep(0.1)  # an observation that changes nothing has no event to wait for
     assert node.vm("web1").report.message == "damaged"
     node.fail = lambda operation, _: None
     await revert(node)
@@ -356,12 +358,12 @@ async def test_a_revert_that_cannot_be_done_says_so_once(node: InProcessNode, on
     assert (node.vm("web1").state, node.calls["snapshot_revert"]) == (state, 2)
 
 
-async def test_meanwhile_nothing_else_is_ordered(node: InProcessNode) -> None:
+async def test_pending_revert_blocks_power_requests(node: InProcessNode) -> None:
     await running(node)
-    await taken(node, "s1")
-    await taken(node, "s2")
-    away = BlixardError(Code.UNAVAILABLE, "away")
-    node.fail = lambda operation, _: away if operation == "snapshot_revert" else None
+    await take_snapshot(node, "s1")
+    await take_snapshot(node, "s2")
+    unavailable = BlixardError(Code.UNAVAILABLE, "away")
+    node.fail = lambda operation, _: unavailable if operation == "snapshot_revert" else None
     await revert(node)
     await node.wait_called("snapshot_revert")
     assert (await listed(node)).reverting_to == "s1"
@@ -375,51 +377,51 @@ async def test_meanwhile_nothing_else_is_ordered(node: InProcessNode) -> None:
     ):
         error = await refusal(call)
         assert error.code is Code.FAILED_PRECONDITION
-    assert not (await revert(node)).changed, "just that is pending"
-    await node.apply(description="a change of the spec is none of the power")
+    assert not (await revert(node)).changed, "the same revert is pending"
+    await node.apply(description="a spec change is not a power request")
     await delete(node, "s2")
     error = await refusal(wait(node, seconds=0.05))
     assert (error.code, "being reverted to" in error.message) == (Code.DEADLINE_EXCEEDED, True)
     node.fail = lambda operation, _: None
-    await node.apply(labels={"ring": "the bell"})
+    await node.apply(labels={"wake": "worker"})
     await wait(node)
     assert node.vm("web1").state is VmState.RUNNING
 
 
-async def test_a_snapshot_shows_what_the_vm_was_when_it_was_asked_for(node: InProcessNode) -> None:
-    """Orders given faster than they are carried out are carried out in turn."""
+async def test_snapshot_captures_the_power_state_at_its_request(node: InProcessNode) -> None:
+    """Requests that arrive faster than the node handles them are handled in order."""
     await running(node)
-    away = BlixardError(Code.UNAVAILABLE, "away")
-    node.fail = lambda operation, _: away if operation == "observe" else None
+    unavailable = BlixardError(Code.UNAVAILABLE, "away")
+    node.fail = lambda operation, _: unavailable if operation == "observe" else None
     await create(node, "on")
     await node.apply(state=STOPPED, force=True)
     await create(node, "off")
     node.fail = lambda operation, _: None
-    await node.apply(labels={"ring": "the bell"})
+    await node.apply(labels={"wake": "worker"})
     await wait(node, "on")
     await wait(node, "off")
-    found = {one.name: one.memory for one in (await listed(node)).snapshots}
+    found = {snapshot.name: snapshot.memory for snapshot in (await listed(node)).snapshots}
     assert found == {"on": True, "off": False}
 
 
-async def test_a_snapshot_holds_the_definition_that_was_asked_for_before(
+async def test_snapshot_includes_earlier_spec_changes(
     node: InProcessNode,
 ) -> None:
     uuid = await stopped(node, vcpus=1)
-    away = BlixardError(Code.UNAVAILABLE, "away")
-    node.fail = lambda operation, _: away if operation == "observe" else None
+    unavailable = BlixardError(Code.UNAVAILABLE, "away")
+    node.fail = lambda operation, _: unavailable if operation == "observe" else None
     await node.apply(vcpus=2)
     await create(node)
     node.fail = lambda operation, _: None
-    await node.apply(labels={"ring": "the bell"})
+    await node.apply(labels={"wake": "worker"})
     await wait(node)
     kept = node.backend._snapshot_files.load(uuid)["s1"]
     assert kept.record.domain.vcpus == 2
 
 
-async def test_deleting_a_vm_with_snapshots(node: InProcessNode) -> None:
+async def test_deleting_a_vm_removes_its_snapshots(node: InProcessNode) -> None:
     uuid = await stopped(node)
-    await taken(node)
+    await take_snapshot(node)
     await node.apply(state=DesiredState.ABSENT)
     error = await refusal(create(node, "s2"))
     assert (error.code, error.field) in {
@@ -430,21 +432,21 @@ async def test_deleting_a_vm_with_snapshots(node: InProcessNode) -> None:
     assert not (node.root / "fake" / f"{uuid}.snapshots").exists()
 
 
-async def test_a_vm_that_is_being_deleted(node: InProcessNode) -> None:
+async def test_snapshot_calls_are_refused_for_a_vm_being_deleted(node: InProcessNode) -> None:
     await stopped(node)
-    await taken(node)
-    away = BlixardError(Code.UNAVAILABLE, "away")
-    node.fail = lambda operation, _: away if operation == "undefine" else None
+    await take_snapshot(node)
+    unavailable = BlixardError(Code.UNAVAILABLE, "away")
+    node.fail = lambda operation, _: unavailable if operation == "undefine" else None
     await node.apply(state=DesiredState.ABSENT)
     for call in (create(node, "s2"), revert(node), delete(node)):
         error = await refusal(call)
         assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "name")
 
 
-async def test_waiting_for_a_vm_that_goes_away(node: InProcessNode) -> None:
+async def test_wait_fails_when_the_vm_is_deleted(node: InProcessNode) -> None:
     await stopped(node)
-    away = BlixardError(Code.UNAVAILABLE, "away")
-    node.fail = lambda operation, _: away if operation == "snapshot_create" else None
+    unavailable = BlixardError(Code.UNAVAILABLE, "away")
+    node.fail = lambda operation, _: unavailable if operation == "snapshot_create" else None
     await create(node)
     async with asyncio.TaskGroup() as group:
         waiting = group.create_task(refusal(wait(node)))
@@ -453,37 +455,37 @@ async def test_waiting_for_a_vm_that_goes_away(node: InProcessNode) -> None:
     assert (waiting.result().code, waiting.result().field) == (Code.NOT_FOUND, "name")
 
 
-async def test_one_that_somebody_removed_is_lost(node: InProcessNode) -> None:
+async def test_externally_removed_snapshot_is_marked_failed(node: InProcessNode) -> None:
     uuid = await running(node)
-    await taken(node)
+    await take_snapshot(node)
     await node.backend.snapshot_delete(uuid, "s1")
     await node.backend.force_off_externally(uuid)
     await node.until(lambda: record(node).state is SnapshotState.FAILED)
-    assert "no longer has it" in record(node).message
+    assert "no longer exists" in record(node).message
 
 
-async def test_a_vm_that_cannot_be_defined_has_no_snapshot(node: InProcessNode) -> None:
+async def test_vm_that_cannot_be_defined_has_no_snapshot(node: InProcessNode) -> None:
     full = BlixardError(Code.RESOURCE_EXHAUSTED, "no space left")
-    away = BlixardError(Code.UNAVAILABLE, "away")
-    node.fail = lambda operation, _: away if operation == "define" else None
+    unavailable = BlixardError(Code.UNAVAILABLE, "away")
+    node.fail = lambda operation, _: unavailable if operation == "define" else None
     await node.apply(image="tiny")
     await create(node)
     node.fail = lambda operation, _: full if operation == "define" else None
-    await node.apply(labels={"ring": "the bell"})
+    await node.apply(labels={"wake": "worker"})
     error = await refusal(wait(node))
     assert (error.code, "no space left" in error.message) == (Code.FAILED_PRECONDITION, True)
 
 
-async def test_one_to_delete_of_a_vm_that_cannot_be_defined_stays(node: InProcessNode) -> None:
+async def test_snapshot_is_not_deleted_while_its_vm_cannot_be_defined(node: InProcessNode) -> None:
     await stopped(node, vcpus=1)
-    await taken(node)
+    await take_snapshot(node)
     full = BlixardError(Code.RESOURCE_EXHAUSTED, "no space left")
-    away = BlixardError(Code.UNAVAILABLE, "away")
-    node.fail = lambda operation, _: away if operation == "observe" else None
+    unavailable = BlixardError(Code.UNAVAILABLE, "away")
+    node.fail = lambda operation, _: unavailable if operation == "observe" else None
     await node.apply(vcpus=2)
     await delete(node)
     node.fail = lambda operation, _: full if operation == "define" else None
-    await node.apply(labels={"ring": "the bell"})
+    await node.apply(labels={"wake": "worker"})
     error = await refusal(wait(node))
     assert (error.code, "no space left" in error.message) == (Code.FAILED_PRECONDITION, True)
     assert record(node).state is SnapshotState.READY
@@ -493,11 +495,11 @@ async def test_one_to_delete_of_a_vm_that_cannot_be_defined_stays(node: InProces
 
 
 def record(node: InProcessNode, name: str = "s1") -> SnapshotRecord:
-    return next(one for one in node.vm("web1").kept_snapshots if one.name == name)
+    return next(snapshot for snapshot in node.vm("web1").kept_snapshots if snapshot.name == name)
 
 
 CRASHES = [
-    (operation, on)
+    (operation, is_running)
     for operation in (
         "snapshots",
         "snapshot_create",
@@ -506,21 +508,21 @@ CRASHES = [
         "snapshot_revert",
         "snapshot_revert:done",
     )
-    for on in (True, False)
+    for is_running in (True, False)
 ]
 
 
-@pytest.mark.parametrize(("operation", "on"), CRASHES)
-async def test_a_crash_at_any_step_takes_and_reverts_once(
-    node: InProcessNode, operation: str, on: bool
+@pytest.mark.parametrize(("operation", "is_running"), CRASHES)
+async def test_crash_at_any_step_snapshots_and_reverts_exactly_once(
+    node: InProcessNode, operation: str, is_running: bool
 ) -> None:
-    """The daemon ends in the middle of a call; the next one finishes what that one began."""
-    await (running(node) if on else stopped(node))
+    """The daemon stops in the middle of a step, and finishes the work after a restart."""
+    await (running(node) if is_running else stopped(node))
     write(node, "old")
     reached = asyncio.Event()
 
-    def stop(asked: str, _: str) -> BlixardError | None:
-        if asked != operation:
+    def stop(called: str, _: str) -> BlixardError | None:
+        if called != operation:
             return None
         reached.set()
         return BlixardError(Code.UNAVAILABLE, "the daemon ends here")
@@ -548,14 +550,16 @@ async def test_a_crash_at_any_step_takes_and_reverts_once(
             write(node, "since")
     await wait(node)
     assert read(node) == ("since" if operation == "snapshot_revert:done" else "old")
-    state = VmState.RUNNING if on else VmState.STOPPED
+    state = VmState.RUNNING if is_running else VmState.STOPPED
     assert (node.vm("web1").state, record(node).state) == (state, SnapshotState.READY)
-    assert (await seen(node)).state is (DomainState.RUNNING if on else DomainState.STOPPED)
+    assert (await observe(node)).state is (
+        DomainState.RUNNING if is_running else DomainState.STOPPED
+    )
 
 
-async def test_a_repeated_request_reverts_once(node: InProcessNode) -> None:
+async def test_repeated_request_reverts_once(node: InProcessNode) -> None:
     await stopped(node)
-    await taken(node)
+    await take_snapshot(node)
     request_id = node.new_id()
     await revert(node, request_id=request_id)
     await wait(node)
@@ -565,17 +569,17 @@ async def test_a_repeated_request_reverts_once(node: InProcessNode) -> None:
     assert (read(node), node.calls["snapshot_revert"]) == ("since", 1)
 
 
-async def test_the_audit_log_names_the_snapshot(node: InProcessNode) -> None:
+async def test_audit_log_names_the_snapshot(node: InProcessNode) -> None:
     await stopped(node)
-    await taken(node)
+    await take_snapshot(node)
     await revert(node)
     await wait(node)
     await delete(node)
     await wait(node)
     request = r.ListAuditEventsRequest(vm="web1")
     events = [item.event async for item in node.stream("AuditService/ListAuditEvents", request)]
-    told = [(e.method, e.fields) for e in events if "Snapshot" in e.method]
-    assert told == [
+    summaries = [(e.method, e.fields) for e in events if "Snapshot" in e.method]
+    assert summaries == [
         ("VmService/CreateVmSnapshot", ("snapshot=s1",)),
         ("VmService/RevertVmSnapshot", ("snapshot=s1", "power=stopped")),
         ("VmService/DeleteVmSnapshot", ("snapshot=s1",)),
@@ -584,8 +588,8 @@ async def test_the_audit_log_names_the_snapshot(node: InProcessNode) -> None:
 
 async def test_waiting_ends_when_the_node_stops(node: InProcessNode) -> None:
     await stopped(node)
-    away = BlixardError(Code.UNAVAILABLE, "away")
-    node.fail = lambda operation, _: away if operation == "snapshot_create" else None
+    unavailable = BlixardError(Code.UNAVAILABLE, "away")
+    node.fail = lambda operation, _: unavailable if operation == "snapshot_create" else None
     await create(node)
     async with asyncio.TaskGroup() as group:
         waiting = group.create_task(refusal(wait(node, seconds=60)))

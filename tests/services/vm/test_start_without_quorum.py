@@ -1,4 +1,4 @@
-"""A VM that is started on its node alone, while most voters do not answer."""
+"""Starting a VM on its node while the cluster has no quorum."""
 
 from __future__ import annotations
 
@@ -18,21 +18,21 @@ ROOT = Principal(kind="unix", name="root", role=Role.ADMIN)
 
 
 class Voters:
-    """Those of a node's cluster: they answer, or they do not."""
+    """Simulates the loss of quorum for a node."""
 
     def __init__(self, node: InProcessNode, monkeypatch: pytest.MonkeyPatch) -> None:
-        self.answer = True
+        self.has_quorum = True
         consensus = node.node.consensus
         for name in ("read_index", "propose"):
-            monkeypatch.setattr(consensus, name, self._asked(getattr(consensus, name)))
+            monkeypatch.setattr(consensus, name, self._guard(getattr(consensus, name)))
 
-    def _asked(self, call):  # type: ignore[no-untyped-def]
-        async def asked(*arguments: bytes) -> object:
-            if not self.answer:
+    def _guard(self, call):  # type: ignore[no-untyped-def]
+        async def guarded(*arguments: bytes) -> object:
+            if not self.has_quorum:
                 raise BlixardError(Code.UNAVAILABLE, "no leader")
             return await call(*arguments)
 
-        return asked
+        return guarded
 
 
 @pytest.fixture
@@ -44,62 +44,66 @@ async def voters(node: InProcessNode, monkeypatch: pytest.MonkeyPatch) -> AsyncI
     yield Voters(node, monkeypatch)
 
 
-async def alone(node: InProcessNode, who: Principal = ROOT) -> None:
+async def start_without_quorum(node: InProcessNode, principal: Principal = ROOT) -> None:
     call = node._call("NodeService/StartVmAlone", r.StartVmAloneRequest(name="web1"))
-    await node.pipeline.unary(replace(call, principal=who))
+    await node.pipeline.unary(replace(call, principal=principal))
 
 
 def audited(node: InProcessNode) -> list[tuple[str, str]]:
-    """Chain and what it says, of each record about such a start."""
+    """Return the chain and fields of each audit event about a start without quorum."""
     trail = node.node.audit
     trail.flush()
     found = [(event.chain, " ".join(event.fields)) for event in trail.read()]
-    return [(chain, said) for chain, said in found if said.startswith("started ")]
+    return [(chain, fields) for chain, fields in found if fields.startswith("started ")]
 
 
-async def test_it_starts_and_the_log_hears_of_it_later(node: InProcessNode, voters: Voters) -> None:
-    voters.answer = False
-    await alone(node)
+async def test_vm_starts_and_the_start_is_replicated_later(
+    node: InProcessNode, voters: Voters
+) -> None:
+    voters.has_quorum = False
+    await start_without_quorum(node)
     assert node.calls["start"] == 1
-    await node.stop()  # a restart forgets nothing
+    await node.stop()  # the pending record survives a restart
     assert audited(node) == [("denied", "started alone")]
     await node.start()
     await node.until(lambda: node.vm("web1").state is VmState.RUNNING)
     await node.until(lambda: len(audited(node)) == 2)
     assert node.calls["start"] == 1
-    _, (chain, said) = audited(node)
+    _, (chain, fields) = audited(node)
     assert chain == "changes"
-    assert said.startswith("started without the cluster by unix:root (admin) at ")
+    assert fields.startswith("started without the cluster by unix:root (admin) at ")
 
 
-async def test_who_has_a_majority_asks_it(node: InProcessNode, voters: Voters) -> None:
-    with pytest.raises(BlixardError, match="the cluster has its majority") as caught:
-        await alone(node)
+async def test_start_is_refused_while_the_cluster_has_quorum(
+    node: InProcessNode, voters: Voters
+) -> None:
+    with pytest.raises(BlixardError, match="the cluster has quorum") as caught:
+        await start_without_quorum(node)
     assert caught.value.code is Code.FAILED_PRECONDITION
     assert node.calls["start"] == 0
 
 
-async def test_only_somebody_on_the_host_may(node: InProcessNode, voters: Voters) -> None:
-    voters.answer = False
+async def test_tokens_cannot_start_a_vm_without_quorum(node: InProcessNode, voters: Voters) -> None:
+    voters.has_quorum = False
     with pytest.raises(BlixardError, match=r"lacks the permission vm\.alone"):
-        await alone(node, Principal(kind="token", name="ci", role=Role.ADMIN))
+        await start_without_quorum(node, Principal(kind="token", name="ci", role=Role.ADMIN))
     assert node.calls["start"] == 0
 
 
-async def test_a_start_that_fails_gives_no_permit(node: InProcessNode, voters: Voters) -> None:
+async def test_failed_start_leaves_no_run_permit(node: InProcessNode, voters: Voters) -> None:
     permit = node.root / "run" / "permits" / node.vm("web1").uuid
     await node.stop()
-    permit.unlink()  # as a boot does
+    permit.unlink()  # as after a host reboot
     await node.start(serve=False)
     voters = Voters(node, pytest.MonkeyPatch())
-    voters.answer = False
+    voters.has_quorum = False
     await node.start_local_loops()
     node.fail = lambda operation, uuid: (
         BlixardError(Code.RESOURCE_EXHAUSTED, "no memory") if operation == "start" else None
     )
     with pytest.raises(BlixardError, match="no memory"):
-        await alone(node)
+        await start_without_quorum(node)
     assert not permit.exists()
     node.fail = lambda operation, uuid: None
-    await alone(node)
+    await start_without_quorum(node)
     assert permit.exists()

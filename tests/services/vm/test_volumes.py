@@ -1,4 +1,4 @@
-"""Volumes and discs through the pipeline of a real node, from the call to the guest."""
+"""Volumes and CD-ROM images on an in-process node, from the call to the guest."""
 
 from __future__ import annotations
 
@@ -45,8 +45,8 @@ async def resize(node: InProcessNode, size_mib: int, name: str = "data") -> None
     await node.call("VolumeService/ResizeVolume", request)
 
 
-async def apply_volume(node: InProcessNode, **more: Any) -> r.ApplyVolumeReply:
-    request = r.ApplyVolumeRequest(name="data", **more)
+async def apply_volume(node: InProcessNode, **overrides: Any) -> r.ApplyVolumeReply:
+    request = r.ApplyVolumeRequest(name="data", **overrides)
     reply: r.ApplyVolumeReply = await node.call("VolumeService/ApplyVolume", request)
     return reply
 
@@ -63,7 +63,7 @@ def files(node: InProcessNode) -> list[Path]:
 
 
 def guest(node: InProcessNode, name: str = "web1") -> Domain:
-    """What runs."""
+    """Return the domain definition that the guest is running with."""
     booted = node.backend._records[node.vm(name).uuid].booted
     assert booted is not None
     return booted
@@ -74,23 +74,23 @@ def disks_of(node: InProcessNode, name: str = "web1") -> list[str]:
 
 
 async def updated(node: InProcessNode, name: str = "web1") -> None:
-    """Wait until the guest has what its VM's newest spec says."""
+    """Wait until the guest has the newest configuration of its VM."""
     vm = node.vm(name)
     while guest(node, name).revision != node.vm(name).config_revision:
         await node.wait_called("observe", node.calls["observe"] + 1)
     await node.until(lambda: not isinstance(node.state.vms[vm.uuid].detaching, tuple))
 
 
-async def running(node: InProcessNode, name: str = "web1", **more: Any) -> None:
-    await node.apply(name, image="tiny", state=STARTED, **more)
+async def running(node: InProcessNode, name: str = "web1", **overrides: Any) -> None:
+    await node.apply(name, image="tiny", state=STARTED, **overrides)
     await node.wait(name, W.RUNNING)
 
 
-async def test_a_volume_is_made_grows_and_goes(node: InProcessNode) -> None:
-    made = await create(node)
-    assert (made.state, made.size_mib, made.seen_mib) == (VolumeState.READY, 8, 8)
-    assert (made.node, made.attached_to, made.message) == ("n1", "", "")
-    assert [path.name for path in files(node)] == [f"{made.uuid}.qcow2"]
+async def test_volume_is_created_grown_and_deleted(node: InProcessNode) -> None:
+    created = await create(node)
+    assert (created.state, created.size_mib, created.seen_mib) == (VolumeState.READY, 8, 8)
+    assert (created.node, created.attached_to, created.message) == ("n1", "", "")
+    assert [path.name for path in files(node)] == [f"{created.uuid}.qcow2"]
     await refused(Code.ALREADY_EXISTS, "name", create(node))
     await resize(node, 16)
     assert (await volume(node)).seen_mib == 16
@@ -100,10 +100,10 @@ async def test_a_volume_is_made_grows_and_goes(node: InProcessNode) -> None:
     await refused(Code.NOT_FOUND, "name", volume(node))
     assert files(node) == []
     again = await create(node)
-    assert again.uuid != made.uuid, "nobody gets the file of a deleted one"
+    assert again.uuid != created.uuid, "a deleted volume's file is not reused"
 
 
-async def test_applying_a_volume_is_what_its_dry_run_says(node: InProcessNode) -> None:
+async def test_applying_a_volume_matches_its_dry_run(node: InProcessNode) -> None:
     await refused(Code.INVALID_ARGUMENT, "size_mib", apply_volume(node))
     for wanted, actions in (
         ({"size_mib": 8}, ("create",)),
@@ -114,10 +114,14 @@ async def test_applying_a_volume_is_what_its_dry_run_says(node: InProcessNode) -
         digest = node.digest()
         dry = await apply_volume(node, **wanted, dry_run=True)
         assert node.digest() == digest
-        wet = await apply_volume(node, **wanted)
-        assert (dry.changed, dry.before, dry.after) == (wet.changed, wet.before, wet.after)
-        assert dry.actions == wet.actions == actions
-        assert wet.changed == bool(actions)
+        applied = await apply_volume(node, **wanted)
+        assert (dry.changed, dry.before, dry.after) == (
+            applied.changed,
+            applied.before,
+            applied.after,
+        )
+        assert dry.actions == applied.actions == actions
+        assert applied.changed == bool(actions)
         if "absent" not in wanted:
             await volume(node)
     await node.until(lambda: "data" not in node.state.volumes)
@@ -129,8 +133,8 @@ async def test_volumes_are_listed_by_node_and_vm(node: InProcessNode) -> None:
     await create(node, "a")
     await running(node, disks=(DiskSpec(volume="b"),))
 
-    async def listed(**more: str) -> list[str]:
-        request = r.ListVolumesRequest(**more)
+    async def listed(**overrides: str) -> list[str]:
+        request = r.ListVolumesRequest(**overrides)
         reply = await node.call("VolumeService/ListVolumes", request)
         return [f"{found.name}:{found.attached_to}" for found in reply.volumes]
 
@@ -140,7 +144,7 @@ async def test_volumes_are_listed_by_node_and_vm(node: InProcessNode) -> None:
     assert await listed(node="n2") == []
 
 
-async def test_a_vm_is_made_with_new_and_old_volumes(node: InProcessNode) -> None:
+async def test_vm_is_created_with_new_and_existing_volumes(node: InProcessNode) -> None:
     await create(node, "old", 4)
     wanted = (DATA, DiskSpec(volume="old", read_only=True))
     dry = await node.apply(image="tiny", state=STARTED, disks=wanted, dry_run=True)
@@ -157,10 +161,10 @@ async def test_a_vm_is_made_with_new_and_old_volumes(node: InProcessNode) -> Non
     assert node.vm("web1").report.message == ""
 
 
-async def test_a_running_guest_gets_loses_and_grows_volumes(node: InProcessNode) -> None:
+async def test_volumes_are_attached_grown_and_detached_live(node: InProcessNode) -> None:
     await running(node)
-    got = await node.apply(disks=(DATA,))
-    assert (got.actions, got.reboot_required) == (("update disks",), False)
+    attached = await node.apply(disks=(DATA,))
+    assert (attached.actions, attached.reboot_required) == (("update disks",), False)
     await updated(node)
     assert disks_of(node) == ["data"]
     before = node.vm("web1").config_revision
@@ -170,8 +174,8 @@ async def test_a_running_guest_gets_loses_and_grows_volumes(node: InProcessNode)
     await resize(node, 24)
     assert node.vm("web1").spec.disks[0].size_mib == 24
     assert not (await node.apply(disks=(DiskSpec(volume="data"),))).changed
-    lost = await node.apply(disks=(), update_mask=("disks",))
-    assert lost.changed
+    detached = await node.apply(disks=(), update_mask=("disks",))
+    assert detached.changed
     await updated(node)
     assert disks_of(node) == []
     kept = await volume(node)
@@ -179,37 +183,37 @@ async def test_a_running_guest_gets_loses_and_grows_volumes(node: InProcessNode)
     assert not node.vm("web1").reboot_required
 
 
-async def test_a_vm_that_is_off_starts_with_its_new_volume(node: InProcessNode) -> None:
+async def test_stopped_vm_starts_with_its_new_volume(node: InProcessNode) -> None:
     await node.apply(image="tiny")
     await node.apply(disks=(DATA,))
     await running(node)
     assert disks_of(node) == ["data"]
 
 
-async def test_what_cannot_be_attached_is_refused(node: InProcessNode) -> None:
+async def test_invalid_attachment_is_refused(node: InProcessNode) -> None:
     await running(node, disks=(DATA,))
     await node.apply("web2", image="tiny")
-    at = "spec.disks[0]"
+    field = "spec.disks[0]"
 
-    def wish(name: str, **more: Any) -> Any:
-        return node.apply("web2", disks=(DiskSpec(volume=name, **more),))
+    def attach(name: str, **overrides: Any) -> Any:
+        return node.apply("web2", disks=(DiskSpec(volume=name, **overrides),))
 
-    said = await refused(Code.FAILED_PRECONDITION, f"{at}.volume", wish("data"))
-    assert "web1" in said
-    said = await refused(Code.NOT_FOUND, f"{at}.volume", wish("none"))
-    assert "size_mib" in said
+    message = await refused(Code.FAILED_PRECONDITION, f"{field}.volume", attach("data"))
+    assert "web1" in message
+    message = await refused(Code.NOT_FOUND, f"{field}.volume", attach("none"))
+    assert "size_mib" in message
     await create(node, "big", 9)
-    await refused(Code.FAILED_PRECONDITION, f"{at}.size_mib", wish("big", size_mib=8))
-    await refused(Code.INVALID_ARGUMENT, f"{at}.volume", wish("A"))
+    await refused(Code.FAILED_PRECONDITION, f"{field}.size_mib", attach("big", size_mib=8))
+    await refused(Code.INVALID_ARGUMENT, f"{field}.volume", attach("A"))
     alike = tuple(DiskSpec(volume=f"{'a' * 20}{n}", size_mib=1) for n in range(2))
-    said = await refused(
+    message = await refused(
         Code.INVALID_ARGUMENT, "spec.disks[1].volume", node.apply("web2", disks=alike)
     )
-    assert "a" * 20 in said
+    assert "a" * 20 in message
     assert node.vm("web2").spec.disks == ()
 
 
-async def test_a_volume_in_use_is_not_deleted(node: InProcessNode) -> None:
+async def test_volume_in_use_is_not_deleted(node: InProcessNode) -> None:
     await running(node, disks=(DATA,))
     assert "web1" in await refused(Code.FAILED_PRECONDITION, "name", delete(node))
     with pytest.raises(BlixardError, match="web1"):
@@ -227,17 +231,17 @@ async def test_deleting_a_vm_keeps_its_volumes(node: InProcessNode) -> None:
     assert disks_of(node, "web2") == ["data"]
 
 
-async def test_a_guest_that_keeps_a_volume_keeps_it_from_others(node: InProcessNode) -> None:
+async def test_volume_stays_reserved_until_the_guest_releases_it(node: InProcessNode) -> None:
     await running(node, disks=(DATA,))
     node.backend.faults.keeps_disks = lambda uuid: True
     await node.apply(disks=(), update_mask=("disks",))
-    await node.until(lambda: "has not let go" in node.vm("web1").report.message)
+    await node.until(lambda: "has not released" in node.vm("web1").report.message)
     assert node.vm("web1").state is VmState.RUNNING
     assert (await volume(node)).attached_to == "web1"
-    assert "not let go" in await refused(Code.FAILED_PRECONDITION, "name", delete(node))
+    assert "has not released" in await refused(Code.FAILED_PRECONDITION, "name", delete(node))
     await node.apply("web2", image="tiny")
-    wish = node.apply("web2", disks=(DiskSpec(volume="data"),))
-    await refused(Code.FAILED_PRECONDITION, "spec.disks[0].volume", wish)
+    attach = node.apply("web2", disks=(DiskSpec(volume="data"),))
+    await refused(Code.FAILED_PRECONDITION, "spec.disks[0].volume", attach)
     times = node.calls["update"]
     await node.wait_called("update", times + 2)
     node.backend.faults.keeps_disks = lambda uuid: False
@@ -247,21 +251,21 @@ async def test_a_guest_that_keeps_a_volume_keeps_it_from_others(node: InProcessN
     assert (await volume(node)).attached_to == "web2"
 
 
-async def test_a_kept_volume_is_free_once_its_guest_is_off(node: InProcessNode) -> None:
+async def test_unreleased_volume_is_free_once_its_guest_stops(node: InProcessNode) -> None:
     await running(node, disks=(DATA,))
     node.backend.faults.keeps_disks = lambda uuid: True
     await node.apply(disks=(), update_mask=("disks",))
-    await node.until(lambda: "has not let go" in node.vm("web1").report.message)
+    await node.until(lambda: "has not released" in node.vm("web1").report.message)
     await node.apply(state=STOPPED, force=True)
     await node.until(lambda: not isinstance(node.vm("web1").detaching, tuple))
     await delete(node)
     await refused(Code.NOT_FOUND, "name", volume(node))
 
 
-async def test_who_may_write_changes_at_the_next_start(node: InProcessNode) -> None:
+async def test_read_only_changes_at_the_next_start(node: InProcessNode) -> None:
     await running(node, disks=(DATA,))
-    told = await node.apply(disks=(DiskSpec(volume="data", read_only=True),))
-    assert told.reboot_required
+    reply = await node.apply(disks=(DiskSpec(volume="data", read_only=True),))
+    assert reply.reboot_required
     await node.until(lambda: node.vm("web1").reboot_required)
     await node.apply(state=DesiredState.RESTARTED, force=True)
     await node.until(lambda: not node.vm("web1").reboot_required)
@@ -269,7 +273,7 @@ async def test_who_may_write_changes_at_the_next_start(node: InProcessNode) -> N
     assert guest(node).disks[0].read_only
 
 
-async def test_no_room_for_a_volume_is_said_and_tried_again(node: InProcessNode) -> None:
+async def test_creation_without_disk_space_is_reported_and_retried(node: InProcessNode) -> None:
     node.fail = lambda op, _: (
         BlixardError(Code.RESOURCE_EXHAUSTED, "no space") if op == "create_volume" else None
     )
@@ -287,7 +291,7 @@ async def test_no_room_for_a_volume_is_said_and_tried_again(node: InProcessNode)
     assert disks_of(node) == ["data"]
 
 
-async def test_no_room_to_grow_leaves_the_volume_as_it_is(node: InProcessNode) -> None:
+async def test_growth_without_disk_space_leaves_the_volume_unchanged(node: InProcessNode) -> None:
     await running(node, disks=(DATA,))
     node.fail = lambda op, _: (
         BlixardError(Code.RESOURCE_EXHAUSTED, "no space") if op == "grow_volume" else None
@@ -302,9 +306,7 @@ async def test_no_room_to_grow_leaves_the_volume_as_it_is(node: InProcessNode) -
 
 
 @pytest.mark.parametrize("damage", ["missing", "overwritten"])
-async def test_a_volume_lost_behind_our_back_is_never_made_anew(
-    node: InProcessNode, damage: str
-) -> None:
+async def test_externally_lost_volume_is_never_recreated(node: InProcessNode, damage: str) -> None:
     await running(node, disks=(DATA,))
     await node.apply(state=STOPPED, force=True)
     await node.wait("web1", W.STOPPED)
@@ -327,7 +329,7 @@ async def test_a_volume_lost_behind_our_back_is_never_made_anew(
     await running(node)
 
 
-async def test_a_running_guest_stays_so_when_a_volume_for_it_is_lost(node: InProcessNode) -> None:
+async def test_guest_keeps_running_if_a_volume_to_attach_is_lost(node: InProcessNode) -> None:
     await running(node)
     await create(node)
     (file,) = files(node)
@@ -343,7 +345,7 @@ async def test_a_running_guest_stays_so_when_a_volume_for_it_is_lost(node: InPro
     await node.until(lambda: node.vm("web1").report.message == "")
 
 
-async def test_what_a_running_guest_cannot_take_up_is_said(node: InProcessNode) -> None:
+async def test_failed_live_attachment_is_reported(node: InProcessNode) -> None:
     await running(node)
     node.fail = lambda op, _: (
         BlixardError(Code.FAILED_PRECONDITION, "no port left") if op == "update" else None
@@ -362,7 +364,7 @@ async def test_what_a_running_guest_cannot_take_up_is_said(node: InProcessNode) 
     assert disks_of(node) == ["data"]
 
 
-async def test_a_node_that_comes_back_finishes_what_it_was_told(node: InProcessNode) -> None:
+async def test_restarted_node_completes_pending_volume_changes(node: InProcessNode) -> None:
     await create(node, "gone")
     await create(node, "grows")
     await node.stop()
@@ -382,7 +384,7 @@ async def test_a_node_that_comes_back_finishes_what_it_was_told(node: InProcessN
     assert len(files(node)) == 2
 
 
-async def test_a_disc_is_inserted_changed_and_ejected(node: InProcessNode) -> None:
+async def test_disc_is_inserted_changed_and_ejected(node: InProcessNode) -> None:
     await node.upload(b"first disc" * 100, name="disc", version="1")
     await node.upload(b"second disc" * 100, name="disc", version="2")
     await running(node, cdrom="disc:1")
@@ -393,9 +395,9 @@ async def test_a_disc_is_inserted_changed_and_ejected(node: InProcessNode) -> No
         return b"" if cdrom is None else Path(cdrom.path).read_bytes()
 
     assert path() == b"first disc" * 100
-    assert not (await node.apply(cdrom="disc")).changed, "a name alone means what is in it"
-    told = await node.apply(cdrom="disc:2")
-    assert (told.actions, told.reboot_required) == (("update cdrom",), False)
+    assert not (await node.apply(cdrom="disc")).changed, "the name matches the inserted disc"
+    reply = await node.apply(cdrom="disc:2")
+    assert (reply.actions, reply.reboot_required) == (("update cdrom",), False)
     await updated(node)
     assert path() == b"second disc" * 100
     await node.apply(description="else")
@@ -405,19 +407,19 @@ async def test_a_disc_is_inserted_changed_and_ejected(node: InProcessNode) -> No
     assert path() == b""
 
 
-async def test_an_image_in_a_drive_is_in_use(node: InProcessNode) -> None:
+async def test_image_in_a_drive_is_in_use(node: InProcessNode) -> None:
     await node.upload(b"a disc" * 100, name="disc")
     await running(node, cdrom="disc")
     request = r.DeleteVmImageRequest(name="disc", version="1")
-    said = await refused(
+    message = await refused(
         Code.FAILED_PRECONDITION, "name", node.call("VmImageService/DeleteVmImage", request)
     )
-    assert "web1" in said
+    assert "web1" in message
     await node.apply(cdrom="", update_mask=("cdrom",))
     await node.call("VmImageService/DeleteVmImage", request)
 
 
-async def test_a_disc_is_a_raw_image_that_exists(node: InProcessNode) -> None:
+async def test_cdrom_must_be_an_existing_raw_image(node: InProcessNode) -> None:
     record = node.state.images["tiny:1"]
     qcow2 = type(record)(
         **{f: getattr(record, f) for f in record.__struct_fields__ if f not in {"name", "format"}},
@@ -427,14 +429,14 @@ async def test_a_disc_is_a_raw_image_that_exists(node: InProcessNode) -> None:
     from blixard.model import command as c
 
     await node.node.propose(c.PutImage(image=qcow2))
-    said = await refused(
+    message = await refused(
         Code.FAILED_PRECONDITION, "spec.cdrom", node.apply(image="tiny", cdrom="cow")
     )
-    assert "raw" in said
+    assert "raw" in message
     await refused(Code.NOT_FOUND, "spec.cdrom", node.apply(image="tiny", cdrom="none"))
 
 
-async def test_a_snapshot_keeps_volumes_and_discs(node: InProcessNode) -> None:
+async def test_state_snapshot_keeps_volumes_and_discs(node: InProcessNode) -> None:
     await node.upload(b"a disc" * 100, name="disc")
     await running(node, disks=(DATA,), cdrom="disc")
     await volume(node)

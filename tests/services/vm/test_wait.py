@@ -1,4 +1,4 @@
-"""WaitVm and the console, on a real node."""
+"""WaitVm and ReadVmConsole on an in-process node."""
 
 from __future__ import annotations
 
@@ -25,18 +25,18 @@ async def refusal(call: Awaitable[object]) -> BlixardError:
     return caught.value
 
 
-async def test_absent_is_met_by_what_never_was(node: InProcessNode) -> None:
+async def test_absent_is_met_by_a_vm_that_never_existed(node: InProcessNode) -> None:
     reply = await node.wait("never", W.ABSENT, seconds=0)
     assert (reply.vm, reply.console_line) == (None, "")
 
 
-async def test_a_vm_that_never_was_cannot_come_to_run(node: InProcessNode) -> None:
+async def test_waiting_for_a_missing_vm_to_run_fails(node: InProcessNode) -> None:
     error = await refusal(node.wait("never", W.RUNNING, seconds=60))
     assert (error.code, error.field) == (Code.NOT_FOUND, "name")
     assert "does not exist" in error.message
 
 
-async def test_a_vm_deleted_while_it_is_waited_for(node: InProcessNode) -> None:
+async def test_deleting_a_vm_ends_the_waits_for_it(node: InProcessNode) -> None:
     await node.apply(image="tiny")
     await node.wait("web1", W.DEFINED)
     waiting = asyncio.gather(
@@ -46,12 +46,15 @@ async def test_a_vm_deleted_while_it_is_waited_for(node: InProcessNode) -> None:
         node.apply(state=ABSENT),
     )
     running, both, absent, _ = await waiting
-    assert (running.code, "was deleted while" in running.message) == (Code.NOT_FOUND, True)
+    assert (running.code, "was deleted during the wait" in running.message) == (
+        Code.NOT_FOUND,
+        True,
+    )
     assert both.code is Code.NOT_FOUND
     assert absent.vm is None
 
 
-async def test_a_new_vm_of_the_same_name_is_another_one(node: InProcessNode) -> None:
+async def test_absent_is_met_even_if_the_name_is_reused(node: InProcessNode) -> None:
     release = asyncio.Event()
     await node.apply(image="tiny")
     await node.wait("web1", W.DEFINED)
@@ -63,15 +66,15 @@ async def test_a_new_vm_of_the_same_name_is_another_one(node: InProcessNode) -> 
     await node.wait_called("undefine")
     release.set()
 
-    async def again() -> None:
+    async def recreate() -> None:
         await node.until(lambda: node.state.vm("web1") is None)
         await node.apply(image="tiny")
 
-    await asyncio.gather(again(), waiting)
+    await asyncio.gather(recreate(), waiting)
     assert waiting.result().vm is None
 
 
-async def test_a_timeout_says_what_is_missing(node: InProcessNode) -> None:
+async def test_timeout_names_the_unmet_conditions(node: InProcessNode) -> None:
     node.fail = lambda op, _: (
         BlixardError(Code.UNAVAILABLE, "gone fishing") if op == "start" else None
     )
@@ -83,7 +86,7 @@ async def test_a_timeout_says_what_is_missing(node: InProcessNode) -> None:
         assert part in error.message
 
 
-async def test_the_console_is_searched_from_the_last_start_on(node: InProcessNode) -> None:
+async def test_console_is_searched_from_the_last_start_on(node: InProcessNode) -> None:
     await node.apply(image="tiny", state=STARTED)
     reply = await node.wait("web1", W.CONSOLE, text="web1 booted")
     assert reply.console_line == "fake guest web1 booted"
@@ -96,7 +99,7 @@ async def test_the_console_is_searched_from_the_last_start_on(node: InProcessNod
     await node.wait("web1", W.STOPPED)
     await node.apply(state=STARTED)
     error = await refusal(node.wait("web1", W.CONSOLE, text="old login:", seconds=0.1))
-    assert error.code is Code.DEADLINE_EXCEEDED, "a start is pending: the log is an old boot's"
+    assert error.code is Code.DEADLINE_EXCEEDED, "the log is from an earlier boot"
     node.fail = lambda op, _: None
     await node.wait("web1", W.RUNNING)
     error = await refusal(node.wait("web1", W.CONSOLE, text="old login:", seconds=0.1))
@@ -111,7 +114,7 @@ async def test_the_console_is_searched_from_the_last_start_on(node: InProcessNod
     assert (await waiting).console_line == "new login:"
 
 
-async def test_a_line_written_before_the_watch_begins_is_found(
+async def test_line_written_before_the_watch_begins_is_found(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await node.apply(image="tiny", state=STARTED)
@@ -119,7 +122,7 @@ async def test_a_line_written_before_the_watch_begins_is_found(
     log = node.root / "vms" / node.vm("web1").uuid / "console.log"
 
     async def late(stack: AsyncExitStack, directory: Path) -> object:
-        await asyncio.sleep(0.1)  # let the first look pass
+        await asyncio.sleep(0.1)  # let the first search finish
         with log.open("a") as file:
             file.write("in between\n")
         return await watch_directory(stack, directory)
@@ -129,7 +132,7 @@ async def test_a_line_written_before_the_watch_begins_is_found(
     assert reply.console_line == "in between"
 
 
-async def test_many_wait_for_one_console(node: InProcessNode) -> None:
+async def test_many_callers_can_wait_for_one_console(node: InProcessNode) -> None:
     await node.apply(image="tiny", state=STARTED)
     waiting = [node.wait("web1", W.CONSOLE, text="web1 booted") for _ in range(40)]
     assert len({reply.console_line for reply in await asyncio.gather(*waiting)}) == 1
@@ -144,7 +147,7 @@ async def test_waiting_ends_when_the_node_stops(node: InProcessNode) -> None:
     assert (await refusal(waiting)).code is Code.UNAVAILABLE
 
 
-async def test_a_stopped_vm_counts_as_stopped_also_after_a_crash(node: InProcessNode) -> None:
+async def test_stopped_vm_counts_as_stopped_also_after_a_crash(node: InProcessNode) -> None:
     await node.apply(image="tiny", state=STARTED)
     await node.wait("web1", W.RUNNING)
     await node.backend.crash(node.vm("web1").uuid)
@@ -153,14 +156,14 @@ async def test_a_stopped_vm_counts_as_stopped_also_after_a_crash(node: InProcess
     assert (await refusal(node.wait("web1", W.RUNNING))).code is Code.FAILED_PRECONDITION
 
 
-async def read(node: InProcessNode, **more: object) -> bytes:
-    request = r.ReadVmConsoleRequest(name="web1", **more)  # type: ignore[arg-type]
+async def read(node: InProcessNode, **overrides: object) -> bytes:
+    request = r.ReadVmConsoleRequest(name="web1", **overrides)  # type: ignore[arg-type]
     items = [item async for item in node.stream("VmService/ReadVmConsole", request)]
     assert all(0 < len(item.data) <= 65536 for item in items)
     return b"".join(item.data for item in items)
 
 
-async def test_reading_the_console(node: InProcessNode) -> None:
+async def test_console_is_read_completely_or_from_its_tail(node: InProcessNode) -> None:
     await node.apply(image="tiny", state=STARTED)
     await node.wait("web1", W.RUNNING)
     assert (
@@ -178,21 +181,21 @@ async def test_following_ends_with_the_vm_and_survives_rotation(node: InProcessN
     node.fail = lambda op, _: BlixardError(Code.UNAVAILABLE, "away") if op == "define" else None
     await node.apply(image="tiny", state=STARTED)
     await node.wait_called("define")
-    got, seen = bytearray(), asyncio.Event()
+    received, seen = bytearray(), asyncio.Event()
 
     async def follow() -> None:
         request = r.ReadVmConsoleRequest(name="web1", follow=True)
         async for item in node.stream("VmService/ReadVmConsole", request):
-            got.extend(item.data)
+            received.extend(item.data)
             seen.set()
 
     async def until(text: bytes) -> None:
-        while text not in got:
+        while text not in received:
             seen.clear()
             await seen.wait()
 
     following = asyncio.get_running_loop().create_task(follow())
-    node.fail = lambda op, _: None  # it had no directory yet
+    node.fail = lambda op, _: None  # following began before the VM had a directory
     async with asyncio.timeout(60):
         await until(b"web1 booted\n")
         log = node.root / "vms" / node.vm("web1").uuid / "console.log"
@@ -201,7 +204,7 @@ async def test_following_ends_with_the_vm_and_survives_rotation(node: InProcessN
         await until(b"after the rotation")
         await node.apply(state=ABSENT, force=True)
         await following
-    assert got.count(b"web1 booted") == 1
+    assert received.count(b"web1 booted") == 1
 
 
 async def test_following_a_vm_that_is_removed_before_it_ever_ran_ends(node: InProcessNode) -> None:
@@ -213,11 +216,11 @@ async def test_following_a_vm_that_is_removed_before_it_ever_ran_ends(node: InPr
     assert await following == b""
 
 
-async def test_console_of_no_vm(node: InProcessNode) -> None:
+async def test_reading_the_console_of_a_missing_vm_fails(node: InProcessNode) -> None:
     assert (await refusal(read(node))).code is Code.NOT_FOUND
 
 
-def test_a_line_is_found_across_pieces_and_long_lines(tmp_path: Path) -> None:
+def test_line_is_found_across_reads_and_long_lines(tmp_path: Path) -> None:
     log = tmp_path / "log"
     log.write_bytes(b"a" * 65_530 + b"\nlog")
     search = LineSearch(log, "login:", 0)

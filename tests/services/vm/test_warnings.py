@@ -1,4 +1,4 @@
-"""What a guest would stumble over is said in the reply, whichever call brings it about."""
+"""Every call warns about cloud-init data that would cause problems in the guest."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def seed(node: InProcessNode, name: str) -> bytes:
     return (node.root / "vms" / node.vm(name).uuid / "seed.iso").read_bytes()
 
 
-async def test_each_call_that_takes_texts_for_the_guest_warns(node: InProcessNode) -> None:
+async def test_each_call_that_takes_cloud_init_data_warns(node: InProcessNode) -> None:
     texts = {"user_data": TABS, "network_config": INTERFACES}
     node.backend.foreign_domains.append(
         ForeignDomain(name="old", uuid="u", vcpus=1, memory_mib=64, disk_path=__file__)
@@ -57,7 +57,7 @@ async def test_each_call_that_takes_texts_for_the_guest_warns(node: InProcessNod
         assert second.startswith("network_config, line 1: ")
 
 
-async def test_nothing_is_said_of_what_is_good_or_not_asked_for(node: InProcessNode) -> None:
+async def test_valid_or_unused_data_gives_no_warning(node: InProcessNode) -> None:
     reply = await node.apply(image="tiny", user_data=GOOD, network_config=static())
     assert reply.warnings == ()
     reply = await node.apply(user_data=TABS, update_mask=("description",))
@@ -66,20 +66,20 @@ async def test_nothing_is_said_of_what_is_good_or_not_asked_for(node: InProcessN
     assert reply.warnings == ()
 
 
-async def test_an_address_that_two_vms_give_themselves(node: InProcessNode) -> None:
+async def test_duplicate_static_address_gives_a_warning(node: InProcessNode) -> None:
     given = {"image": "tiny", "nics": LAN, "state": STOPPED}
     await node.apply(**given, network_config=static())
     await node.wait("web1", W.DEFINED)
     for dry_run in (True, False):
         reply = await node.apply("web2", clone_of="web1", dry_run=dry_run)
         (warning,) = reply.warnings
-        assert "10.0.0.5 is the address of VM web1 too, on network lan" in warning
+        assert "VM web1 also uses 10.0.0.5 on network lan" in warning
     other = await node.apply("web3", **given, network_config=static(address="10.0.0.6"))
     elsewhere = await node.apply("web4", **given | {"nics": ()}, network_config=static())
     assert (other.warnings, elsewhere.warnings) == ((), ())
 
 
-async def test_a_copy_has_its_own_macs_in_its_network_config(node: InProcessNode) -> None:
+async def test_clone_and_import_get_their_own_macs_in_network_config(node: InProcessNode) -> None:
     mac = "52:54:00:00:00:01"
     nics = (NicSpec(network="lan", mac=mac), NicSpec())
     await node.apply(image="tiny", nics=nics, state=STOPPED, network_config=static(mac.upper()))
@@ -95,15 +95,15 @@ async def test_a_copy_has_its_own_macs_in_its_network_config(node: InProcessNode
         assert spec.network_config.encode() in seed(node, name)
     given = await node.apply("web4", clone_of="web1", network_config=static())
     assert given.vm is not None
-    assert given.vm.spec.network_config == static(), "what is given stays as it is"
+    assert given.vm.spec.network_config == static(), "a given config is not rewritten"
 
 
-async def test_the_seed_brings_up_every_card(node: InProcessNode) -> None:
+async def test_seed_configures_every_interface(node: InProcessNode) -> None:
     await node.apply("one", image="tiny", state=STOPPED)
     await node.apply("two", image="tiny", state=STOPPED, nics=(NicSpec(), *LAN))
     for name in ("one", "two"):
         await node.wait(name, W.DEFINED)
-    assert b"dhcp4" not in seed(node, "one"), "one card is left to the image"
+    assert b"dhcp4" not in seed(node, "one"), "the image configures a single interface"
     for nic in node.vm("two").spec.nics:
         assert nic.mac.encode() in seed(node, "two")
     await node.apply("one", nics=(NicSpec(), *LAN))
@@ -127,24 +127,24 @@ async def test_user_data_is_changed_for_the_next_first_boot(node: InProcessNode)
     await node.until_backend(lambda: b"battery-staple" in seed(node, "web1"))
     after = node.vm("web1")
     assert isinstance(after.sealed_user_data, c.Sealed)
-    assert before.uuid.encode() in seed(node, "web1"), "the instance id says when it is read"
+    assert before.uuid.encode() in seed(node, "web1"), "the instance ID is unchanged"
     await node.apply(user_data="", update_mask=("user_data",))
     await node.until_backend(lambda: b"#cloud-config" not in seed(node, "web1"))
     assert node.vm("web1").sealed_user_data is UNSET
 
 
-async def test_members_of_an_older_version_keep_user_data_as_it_is(node: InProcessNode) -> None:
+async def test_changing_user_data_requires_its_feature_level(node: InProcessNode) -> None:
     await node.apply(image="tiny", state=STOPPED)
     vm = node.vm("web1")
     body = c.ChangeVm(uuid=vm.uuid, expect_revision=vm.revision, spec=vm.spec, user_data=None)
     command = c.Command(level=7, at_ms=node.state.clock_ms, proposer="n1", body=body)
     outcome = await node.node.consensus.propose(c.encode(command))
     assert (outcome.code, outcome.field) == (Code.FAILED_PRECONDITION, "spec.user_data")
-    wish = DesiredVm(
+    desired = DesiredVm(
         spec=VmSpec(name="web1", user_data=GOOD),
         given=frozenset({"user_data"}),
         state=DesiredState.PRESENT,
         user_data="its fingerprint",
     )
     with pytest.raises(BlixardError, match="install this version"):
-        plan_vm(replace(node.state, level=7), wish)
+        plan_vm(replace(node.state, level=7), desired)

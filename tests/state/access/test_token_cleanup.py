@@ -1,4 +1,4 @@
-"""Tokens that ended long ago leave the state when others are made."""
+"""Creating a token removes the tokens that expired or were revoked long ago."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def enrolment(name: str, expires_at_ms: int) -> c.CreateEnrolment:
 
 
 @pytest.mark.parametrize(
-    ("after_ms", "level", "left"),
+    ("after_ms", "level", "remaining"),
     [
         (9, LEVEL, {"good", "expired", "revoked"}),
         (10, LEVEL, {"good", "revoked"}),
@@ -60,15 +60,17 @@ def enrolment(name: str, expires_at_ms: int) -> c.CreateEnrolment:
         (20, LEVEL - 1, {"good", "expired", "revoked"}),
     ],
 )
-def test_api_tokens_go_a_while_after_they_ended(after_ms: int, level: int, left: set[str]) -> None:
-    """One expires at 10, and one that would be good for much longer is revoked at 20."""
-    made = (token("good"), token("expired", 10), token("revoked", 9 * ENDED_RETENTION_MS))
-    state = run(run(ClusterState(), 1, *made), 20, c.RevokeToken(id="revoked"))
+def test_api_tokens_are_removed_after_the_retention_period(
+    after_ms: int, level: int, remaining: set[str]
+) -> None:
+    """The token `expired` expires at 10 ms; the long-lived token `revoked` is revoked at 20 ms."""
+    created = (token("good"), token("expired", 10), token("revoked", 9 * ENDED_RETENTION_MS))
+    state = run(run(ClusterState(), 1, *created), 20, c.RevokeToken(id="revoked"))
     state = run(state, after_ms + ENDED_RETENTION_MS, token("new"), level=level)
-    assert set(state.tokens) == left | {"new"}
+    assert set(state.tokens) == remaining | {"new"}
 
 
-def test_of_a_token_that_an_older_level_revoked_the_time_runs_from_when_it_is_seen() -> None:
+def test_retention_of_a_token_revoked_at_an_older_level_starts_at_the_next_cleanup() -> None:
     state = run(ClusterState(), 1, token("old"), c.RevokeToken(id="old"), level=LEVEL - 1)
     assert state.tokens["old"].expires_at_ms == 0
     state = run(state, 5 * ENDED_RETENTION_MS, token("b"))
@@ -76,7 +78,7 @@ def test_of_a_token_that_an_older_level_revoked_the_time_runs_from_when_it_is_se
     assert set(run(state, 6 * ENDED_RETENTION_MS, token("c")).tokens) == {"b", "c"}
 
 
-def test_a_clock_that_once_ran_ahead_takes_no_good_token() -> None:
+def test_earlier_clock_jump_does_not_remove_valid_tokens() -> None:
     state = run(ClusterState(), 9 * ENDED_RETENTION_MS, token("a"))
     state = run(state, 5, token("brief", 1000), enrolment("brief", 1000))
     state = run(state, 6, token("b"), enrolment("b", 1000))
@@ -84,7 +86,7 @@ def test_a_clock_that_once_ran_ahead_takes_no_good_token() -> None:
     assert (set(state.tokens), set(state.enrolments)) == ({"a", "brief", "b"}, {"brief", "b"})
 
 
-def test_enrolment_tokens_go_a_while_after_they_expired() -> None:
+def test_enrolment_tokens_are_removed_after_the_retention_period() -> None:
     state = run(ClusterState(), 1, enrolment("a", 10), enrolment("b", 11))
     new, at_ms = enrolment("new", 9 * ENDED_RETENTION_MS), 10 + ENDED_RETENTION_MS
     assert set(run(state, at_ms - 1, new).enrolments) == {"a", "b", "new"}
@@ -92,7 +94,7 @@ def test_enrolment_tokens_go_a_while_after_they_expired() -> None:
     assert set(run(state, at_ms, new, level=LEVEL - 1).enrolments) == {"a", "b", "new"}
 
 
-def test_a_revoked_token_says_when_that_was() -> None:
+def test_revocation_time_is_recorded_as_the_expiry() -> None:
     state = run(ClusterState(), 1, token("a"))
     revoked = run(state, 20, c.RevokeToken(id="a")).tokens["a"]
     assert revoked == replace(state.tokens["a"], revoked=True, expires_at_ms=20)

@@ -7,7 +7,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model import command as c
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.record import Restoring, VmReport
 from blixard.model.snapshot import SnapshotRecord
 from blixard.model.vm import VmState
@@ -16,16 +16,25 @@ from blixard.scheduler.backup import restores
 from blixard.services.authz.actions import command_actions
 from blixard.services.backup.fencing import Fence
 from blixard.state.cluster import ClusterState
-from tests.state.migration.test_operations import TO_TARGET, VM, S, begin, led, refused, step, told
+from tests.state.migration.test_operations import (
+    TO_TARGET,
+    VM,
+    S,
+    advance_through,
+    begin,
+    refused,
+    step,
+    told,
+)
 from tests.state.replication.test_failover import NEWER, SILENT, state, with_vm
 
 __all__ = ["state"]
 
 
 def restore(state: ClusterState, node: str = "n3") -> c.ImportVm:
-    """The command for a backup that has the volume `data`, but not `late`."""
+    """Return the command that restores a backup with the volume `data`, but without `late`."""
     old = state.vms[VM]
-    how = Restoring(
+    restoring = Restoring(
         id="s",
         store="nas",
         backup="b",
@@ -38,7 +47,7 @@ def restore(state: ClusterState, node: str = "n3") -> c.ImportVm:
         node=node,
         spec=replace(old.spec, disks=old.spec.disks[:1]),
         report=VmReport(),
-        restoring=how,
+        restoring=restoring,
         **dict.fromkeys(("standbys", "moving", "snapshots"), UNSET),
     )
     volume = VolumeRecord(name="data", uuid="v-restored", node=node, size_mib=1)
@@ -47,8 +56,8 @@ def restore(state: ClusterState, node: str = "n3") -> c.ImportVm:
     )
 
 
-def test_the_old_node_loses_the_permit_and_keeps_its_disks(state: ClusterState) -> None:
-    assert "n1 answers" in refused(state, restore(state), "n3").message
+def test_old_node_loses_the_run_permit_and_keeps_its_disks(state: ClusterState) -> None:
+    assert "n1 is reachable" in refused(state, restore(state), "n3").message
     state = told(state, SILENT)
     after = told(state, restore(state), proposer="n3")
     assert (after.vms[VM].node, after.vms[VM].permit_epoch) == ("n3", 1)
@@ -63,21 +72,32 @@ def test_the_old_node_loses_the_permit_and_keeps_its_disks(state: ClusterState) 
     assert refused(after, restore(state, "n2"), "n2").code is Code.CONFLICT
 
 
-def test_policies_judge_it_as_a_failover_on_both_nodes(state: ClusterState) -> None:
-    judged = command_actions(state, restore(state), "VmService/RestoreVm")
-    nodes = {action.resource.node for action in judged if action.method == "VmService/RecoverVm"}
+def test_replacing_a_running_vm_on_its_own_node_is_refused(state: ClusterState) -> None:
+    command = restore(state, "n1")
+    local = replace(command.vm, restoring=replace(command.vm.restoring, host_is_off=False))
+    outcome = refused(state, replace(command, vm=local))
+    assert (outcome.code, outcome.reason) == (Code.FAILED_PRECONDITION, Reason.VM_NOT_STOPPED)
+
+
+def test_restore_is_authorized_as_a_failover_on_both_nodes(state: ClusterState) -> None:
+    authorized = command_actions(state, restore(state), "VmService/RestoreVm")
+    nodes = {
+        action.resource.node for action in authorized if action.method == "VmService/RecoverVm"
+    }
     assert nodes == {"n1", "n3"}
 
 
-def test_a_migration_fails_unless_its_target_has_the_complete_guest(state: ClusterState) -> None:
-    state = told(led(told(state, begin(state)), *TO_TARGET[:2]), SILENT)
+def test_migration_fails_unless_its_target_has_the_complete_guest(state: ClusterState) -> None:
+    state = told(advance_through(told(state, begin(state)), *TO_TARGET[:2]), SILENT)
     assert "from migration o1" in refused(state, restore(state, "n2"), "n2").message
     assert told(state, restore(state), proposer="n3").operations["o1"].state is S.FAILED
     state = told(state, step(state, S.SWITCHING, arrived=True), proposer="n2")
     assert "blixard operation resolve o1" in refused(state, restore(state), "n3").message
 
 
-def test_a_newer_replica_is_discarded_only_for_a_backup_that_is_named(state: ClusterState) -> None:
+def test_newer_replica_is_discarded_only_if_the_backup_is_selected_by_id(
+    state: ClusterState,
+) -> None:
     state = with_vm(told(state, SILENT), snapshots=(SnapshotRecord(name="before"),))
     vm, older_ms = state.vms[VM], NEWER.taken_at_ms - 1
     with pytest.raises(BlixardError, match="n3 has a replica of VM web1 that is newer"):
@@ -85,15 +105,15 @@ def test_a_newer_replica_is_discarded_only_for_a_backup_that_is_named(state: Clu
     restores.check_takeover(state, vm, "n2", backup_at_ms=older_ms, by_id=True)
     restores.check_takeover(state, vm, "n2", backup_at_ms=NEWER.taken_at_ms, by_id=False)
     _, snapshots, replicas = restores.takeover_warnings(state, vm)
-    assert snapshots.endswith("no longer has before")
-    assert replicas == "its replicas on n3, n2 are discarded"
+    assert snapshots.endswith("the VM loses before")
+    assert replicas == "the VM's replicas on n3, n2 are discarded"
 
 
-def test_a_disc_that_only_the_dead_host_has_is_left_out(state: ClusterState) -> None:
+def test_cdrom_image_that_only_the_failed_host_has_is_ejected(state: ClusterState) -> None:
     disc = replace(state.images["tiny:1"], name="disc", sha256="cd" * 32, holders=("n1",))
     state = replace(state, images=state.images.insert(disc.key, disc))
     vm = state.vms[VM]
-    fit = restores.adapt_spec(
+    adapted = restores.adapt_spec(
         state,
         replace(vm.spec, cdrom=disc.key),
         vm.name,
@@ -103,8 +123,10 @@ def test_a_disc_that_only_the_dead_host_has_is_left_out(state: ClusterState) -> 
         used_volume_names=frozenset(state.volumes),
         lost_node="n1",
     )
-    assert (fit.spec.cdrom, fit.spec.disks) == ("", vm.spec.disks)
-    assert fit.warnings == ("its drive is empty: no node that answers has image disc:1",)
+    assert (adapted.spec.cdrom, adapted.spec.disks) == ("", vm.spec.disks)
+    assert adapted.warnings == (
+        "the CD-ROM drive is left empty: no reachable node has image disc:1",
+    )
 
 
 def test_host_is_off_does_not_cover_a_later_outage(state: ClusterState) -> None:
@@ -113,5 +135,5 @@ def test_host_is_off_does_not_cover_a_later_outage(state: ClusterState) -> None:
     fence.check(state, state.vms[VM])
     back = told(state, c.NoteSilence(node="n1", silent=False))
     for later in (back, told(replace(back, clock_ms=back.clock_ms + 1), SILENT)):
-        with pytest.raises(BlixardError, match="node n1 has answered"):
+        with pytest.raises(BlixardError, match="node n1 has been reachable"):
             fence.check(later, later.vms[VM])

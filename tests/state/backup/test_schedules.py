@@ -17,7 +17,7 @@ SPEC = BackupScheduleSpec(name="nightly", all_vms=True, every_seconds=86400, sto
     [PutSchedule(spec=SPEC, expect_revision=1), DropSchedule(name="nightly", expect_revision=1)],
     ids=["changed", "deleted"],
 )
-def test_a_schedule_outlives_a_vm_that_was_removed_with_its_node(
+def test_schedule_can_be_changed_after_its_vm_was_removed_with_its_node(
     change: PutSchedule | DropSchedule,
 ) -> None:
     state = told(cluster(record("a", node="n2")), PutSchedule(spec=SPEC))

@@ -1,4 +1,4 @@
-"""Copies of images: where they are to be, and that none goes which is needed."""
+"""Image replicas: where they are placed, and that a required replica is never removed."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ NODES = ("n1", "n2", "n3")
 
 
 def tell(state: ClusterState, node: str, body: c.Body, at_ms: int = 1) -> ClusterState:
-    """A command that has to be accepted."""
+    """Apply a command that must be accepted, and return the new state."""
     state, outcome = propose(state, node, body, at_ms)
     assert outcome.code is None, outcome
     return state
@@ -49,7 +49,7 @@ def place(**after: object) -> c.PlaceImage:
 
 @pytest.fixture
 def spread() -> ClusterState:
-    """tiny:1, which all three nodes have."""
+    """A cluster whose three nodes all have tiny:1."""
     state = tell(ClusterState(), "n1", c.Initialise(cluster_id="c", result_window_ms=WINDOW_MS))
     for name in NODES:
         record = NodeRecord(name=name, memory_mib=1024, labels={"zone": name[-1]})
@@ -60,8 +60,8 @@ def spread() -> ClusterState:
     return state
 
 
-def test_the_last_whole_copy_stays_whoever_asks_first(spread: ClusterState) -> None:
-    """Each of the three has heard of the two others, and wants to be rid of its copy."""
+def test_last_complete_replica_survives_concurrent_removals(spread: ClusterState) -> None:
+    """Each node has confirmed the other two replicas and tries to remove its own."""
     state = tell(spread, "n1", drop("n1", "n2", "n3"))
     state = tell(state, "n2", drop("n2", "n1", "n3"))
     after, outcome = propose(state, "n3", drop("n3", "n1", "n2"))
@@ -69,7 +69,7 @@ def test_the_last_whole_copy_stays_whoever_asks_first(spread: ClusterState) -> N
     assert after.images["tiny:1"].holders == ("n3",)
 
 
-def test_a_copy_that_is_not_shared_is_none_for_the_others(spread: ClusterState) -> None:
+def test_unshared_replica_does_not_count_for_other_nodes(spread: ClusterState) -> None:
     record = replace(spread.nodes["n2"], image_sharing=False)
     state = tell(spread, "n2", c.PutNode(node=record))
     state = tell(state, "n3", drop("n3", "n1", "n2"))
@@ -79,46 +79,48 @@ def test_a_copy_that_is_not_shared_is_none_for_the_others(spread: ClusterState) 
 
 
 @pytest.mark.parametrize(
-    ("before", "confirmed", "says"),
+    ("before", "confirmed", "expected_text"),
     [
-        (None, (), "answer: none"),
-        (c.ReportImage(sha256=SHA, node="n2", damaged=True), ("n2",), "answer: none"),
-        (place(replicas=2), ("n2",), "has to have 2 whole copies without the one on n1"),
-        (c.SetImageRules(rules=ImageRules(replicas=3)), ("n2", "n3"), "3 whole copies"),
+        (None, (), "share a replica: none"),
+        (c.ReportImage(sha256=SHA, node="n2", damaged=True), ("n2",), "share a replica: none"),
+        (place(replicas=2), ("n2",), "needs 2 complete replicas besides the one on n1"),
+        (c.SetImageRules(rules=ImageRules(replicas=3)), ("n2", "n3"), "3 complete replicas"),
         (place(pins=("n1",)), ("n2", "n3"), "image tiny:1 is pinned on n1: unpin it first"),
         (place(pins=("zone=1",)), ("n2", "n3"), "is pinned on zone=1"),
         (place(pins=("*",)), ("n2", "n3"), r"is pinned on \*"),
         (c.CreateVm(vm=vm()), ("n2", "n3"), "VM web1 on n1 needs image tiny:1"),
     ],
 )
-def test_a_copy_stays_that_is_needed(
-    spread: ClusterState, before: c.Body | None, confirmed: tuple[str, ...], says: str
+def test_required_replica_cannot_be_removed(
+    spread: ClusterState, before: c.Body | None, confirmed: tuple[str, ...], expected_text: str
 ) -> None:
     if before is not None:
         spread = tell(spread, getattr(before, "node", "n1"), before)
     after, outcome = propose(spread, "n1", drop("n1", *confirmed))
     assert outcome.code is Code.FAILED_PRECONDITION
-    assert re.search(says, outcome.message), outcome.message
+    assert re.search(expected_text, outcome.message), outcome.message
     assert after.images["tiny:1"].holders == NODES
 
 
-def test_what_is_pinned_elsewhere_or_used_elsewhere_may_go(spread: ClusterState) -> None:
+def test_pins_and_vms_on_other_nodes_do_not_block_removal(spread: ClusterState) -> None:
     state = tell(spread, "n1", place(pins=("n2", "zone=3")))
     state = tell(state, "n2", c.CreateVm(vm=replace(vm(), node="n2")))
     assert tell(state, "n1", drop("n1", "n2")).images["tiny:1"].holders == ("n2", "n3")
 
 
-def test_a_node_speaks_of_its_own_copy_alone(spread: ClusterState) -> None:
+def test_node_can_report_only_its_own_replica(spread: ClusterState) -> None:
     for body in (drop("n1", "n2"), hold("n1")):
         assert propose(spread, "n2", body)[1].code is Code.PERMISSION_DENIED
 
 
-def test_who_has_no_copy_may_remove_what_is_left_of_it(spread: ClusterState) -> None:
+def test_removing_an_absent_replica_changes_nothing(spread: ClusterState) -> None:
     state = tell(spread, "n1", drop("n1", "n2"))
     assert tell(state, "n1", drop("n1")).images == state.images
 
 
-def test_a_whole_copy_counts_under_each_name_and_ends_its_order(spread: ClusterState) -> None:
+def test_complete_replica_counts_for_every_alias_and_ends_its_prefetch(
+    spread: ClusterState,
+) -> None:
     state = tell(spread, "n1", c.PutImage(image=image("2", holders=("n1",))))
     state = tell(state, "n1", place(prefetch=("n2", "zone=9")))
     state = tell(state, "n2", c.ReportImage(sha256=SHA, node="n2", damaged=True))
@@ -129,19 +131,19 @@ def test_a_whole_copy_counts_under_each_name_and_ends_its_order(spread: ClusterS
     assert (first.placed.prefetch, second.placing) == (("zone=9",), UNSET)
 
 
-def test_a_manifest_never_changes(spread: ClusterState) -> None:
+def test_manifest_never_changes(spread: ClusterState) -> None:
     state = tell(spread, "n2", hold("n2", "ab" * 32))
     state = tell(state, "n3", hold("n3", "cd" * 32))
     state = tell(state, "n1", c.PutImage(image=image(holders=("n1",), manifest="ef" * 32)))
     assert state.images["tiny:1"].manifest == "ab" * 32
 
 
-def test_a_decision_on_an_old_placing_is_taken_again(spread: ClusterState) -> None:
+def test_placement_change_based_on_stale_state_conflicts(spread: ClusterState) -> None:
     state = tell(spread, "n1", place(replicas=2))
     assert propose(state, "n1", place(replicas=3))[1].code is Code.CONFLICT
 
 
-def test_starts_are_counted_until_there_are_none_for_long(spread: ClusterState) -> None:
+def test_start_count_is_reset_after_a_long_idle_period(spread: ClusterState) -> None:
     def started(state: ClusterState, number: int, at_ms: int) -> ClusterState:
         new = replace(vm(f"web{number}", f"u{number}"), power=Power.RUNNING, power_generation=1)
         return tell(state, "n1", c.CreateVm(vm=new), at_ms)
@@ -153,7 +155,7 @@ def test_starts_are_counted_until_there_are_none_for_long(spread: ClusterState) 
     assert codec.decode(codec.encode(state)) == state
 
 
-def test_starts_are_forgotten_with_the_last_image_of_the_name(spread: ClusterState) -> None:
+def test_start_count_is_removed_with_the_last_version_of_the_image(spread: ClusterState) -> None:
     on = replace(vm(), power=Power.RUNNING, power_generation=1)
     state = tell(spread, "n1", c.CreateVm(vm=on))
     state = tell(state, "n1", c.PutImage(image=image("2", "cd" * 32, holders=("n1",))))
@@ -167,7 +169,7 @@ def test_starts_are_forgotten_with_the_last_image_of_the_name(spread: ClusterSta
     assert not tell(state, "n1", c.DropImage(name="tiny", version="2")).launches
 
 
-def test_nodes_are_named_by_name_by_label_or_all() -> None:
+def test_selector_matches_nodes_by_name_label_or_wildcard() -> None:
     node = NodeRecord(name="n1", labels={"zone": "a"})
     assert matching_selector(("n2", "zone=a"), node) == "zone=a"
     assert matching_selector(("*",), node) == "*"

@@ -1,4 +1,4 @@
-"""The index of MACs: what it holds after any history, and what it refuses."""
+"""The index of MAC addresses: its content after any history, and its uniqueness check."""
 
 from __future__ import annotations
 
@@ -19,25 +19,25 @@ nics = st.lists(st.sampled_from([A, B]), unique=True).map(
 
 
 @given(st.lists(st.tuples(st.sampled_from("123"), nics)))
-def test_it_holds_what_the_vms_have_whatever_the_order(history: list[tuple[str, tuple]]) -> None:
-    have: dict[str, tuple[NicSpec, ...]] = {}
+def test_index_matches_the_vms_after_any_history(history: list[tuple[str, tuple]]) -> None:
+    nics_by_vm: dict[str, tuple[NicSpec, ...]] = {}
     index: macs.MacIndex = HashTrieMap()
     for uuid, new in history:
-        index = macs.update_index(index, uuid, have.get(uuid, ()), new)
-        have[uuid] = new
+        index = macs.update_index(index, uuid, nics_by_vm.get(uuid, ()), new)
+        nics_by_vm[uuid] = new
     expected = {
-        mac: tuple(sorted(uuid for uuid, own in have.items() if NicSpec(mac=mac) in own))
+        mac: tuple(sorted(uuid for uuid, own in nics_by_vm.items() if NicSpec(mac=mac) in own))
         for mac in (A, B)
     }
     assert dict(index.items()) == {mac: uuids for mac, uuids in expected.items() if uuids}
 
 
-def test_an_address_given_away_meanwhile_is_a_conflict() -> None:
+def test_concurrently_assigned_mac_is_a_conflict() -> None:
     index = macs.update_index(HashTrieMap(), "u1", (), (NicSpec(mac=A),))
     macs.check_unique(index, "u1", (), (NicSpec(mac=A), NicSpec(mac=B)))
     macs.check_unique(
         index, "u2", (NicSpec(mac=A),), (NicSpec(mac=A),)
-    )  # an old log's: not judged again
+    )  # a duplicate from an old log is not checked again
     with pytest.raises(Refused) as caught:
         macs.check_unique(index, "u2", (), (NicSpec(mac=A),))
     assert (caught.value.outcome.code, caught.value.outcome.field) == (Code.CONFLICT, "spec.nics")

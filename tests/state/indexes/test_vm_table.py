@@ -1,4 +1,4 @@
-"""The indexes follow from the table of VMs, whatever is written to it and in which order."""
+"""The indexes match the VM table after any sequence of writes."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.tables import vms as vm_table
 
 NODES = st.sampled_from(["n1", "n2", "n3"])
-MOVES = {
+MIGRATIONS = {
     way.value: OperationRecord(
         id=way.value,
         kind=OperationKind.MIGRATE_VM,
@@ -70,7 +70,7 @@ def vms(draw: st.DrawFn) -> VmRecord:
         power_generation=draw(st.integers(0, 1)),
         deleting=draw(st.booleans()),
         report=VmReport(state=draw(st.sampled_from(VmState))),
-        moving=draw(st.sampled_from([UNSET, *MOVES])),
+        moving=draw(st.sampled_from([UNSET, *MIGRATIONS])),
         home=draw(st.one_of(st.just(UNSET), NODES)),
         tenant=draw(st.sampled_from([UNSET, "shop"])),
     )
@@ -78,14 +78,16 @@ def vms(draw: st.DrawFn) -> VmRecord:
 
 @settings(max_examples=300, deadline=None)
 @given(st.lists(st.one_of(vms(), st.sampled_from("abc")), max_size=12))
-def test_indexes_are_as_if_made_anew(writes: list[VmRecord | str]) -> None:
-    """A VM is written, or removed by its UUID."""
+def test_incrementally_updated_indexes_equal_rebuilt_ones(writes: list[VmRecord | str]) -> None:
+    """Each write stores a VM record, or removes the VM with that UUID."""
     nodes = {name: NodeRecord(name=name, memory_mib=200) for name in ("n1", "n2")}
-    state = vm_table.with_nodes(ClusterState(operations=HashTrieMap(MOVES)), HashTrieMap(nodes))
-    for one in writes:
-        if isinstance(one, VmRecord):
-            state = vm_table.put(state, one)
-        elif one in state.vms:
-            state = vm_table.remove(state, state.vms[one])
+    state = vm_table.with_nodes(
+        ClusterState(operations=HashTrieMap(MIGRATIONS)), HashTrieMap(nodes)
+    )
+    for write in writes:
+        if isinstance(write, VmRecord):
+            state = vm_table.put(state, write)
+        elif write in state.vms:
+            state = vm_table.remove(state, state.vms[write])
         assert state == vm_table.with_all_vms(state, state.vms.values())
     assert codec.decode(codec.encode(state)) == state

@@ -1,4 +1,4 @@
-"""The rules for operations: who may say what, what a VM may not do meanwhile, what is kept."""
+"""State rules for migrations: allowed transitions, blocked VM changes, and retention."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from rpds import HashTrieMap
 
 from blixard.model import command as c
-from blixard.model.errors import Code
+from blixard.model.errors import Code, Reason
 from blixard.model.image import ImageFormat
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord, OperationState
 from blixard.model.record import ImageRecord, NodeRecord, Outcome, VmRecord, VmReport
@@ -24,7 +24,7 @@ S = OperationState
 SHA = "ab" * 32
 VM = "u1"
 NODES = ("n1", "n2", "n3")
-MOVE = OperationRecord(
+MIGRATION = OperationRecord(
     id="o1",
     kind=OperationKind.MIGRATE_VM,
     vm=VM,
@@ -35,38 +35,41 @@ MOVE = OperationRecord(
 )
 
 
-def say(state: ClusterState, body: c.Body, proposer: str = "n1") -> tuple[ClusterState, Outcome]:
+def propose(
+    state: ClusterState, body: c.Body, proposer: str = "n1"
+) -> tuple[ClusterState, Outcome]:
     command = c.Command(level=c.FEATURE_LEVEL, at_ms=1, age_ms=1, proposer=proposer, body=body)
     return apply(state, command)
 
 
 def told(state: ClusterState, *bodies: c.Body, proposer: str = "n1") -> ClusterState:
+    """Apply commands that must be accepted, and return the new state."""
     for body in bodies:
-        state, outcome = say(state, body, proposer)
+        state, outcome = propose(state, body, proposer)
         assert outcome.code is None, outcome
     return state
 
 
 def refused(state: ClusterState, body: c.Body, proposer: str = "n1") -> Outcome:
-    after, outcome = say(state, body, proposer)
+    after, outcome = propose(state, body, proposer)
     assert outcome.code is not None
     assert (after.vms, after.operations) == (state.vms, state.operations)
     return outcome
 
 
-def begin(state: ClusterState, **more: Any) -> c.BeginMigration:
-    one = replace(MOVE, **more)
-    return c.BeginMigration(operation=one, expect_revision=state.vms[VM].revision)
+def begin(state: ClusterState, **overrides: Any) -> c.BeginMigration:
+    migration = replace(MIGRATION, **overrides)
+    return c.BeginMigration(operation=migration, expect_revision=state.vms[VM].revision)
 
 
-def step(state: ClusterState, to: OperationState, **more: Any) -> c.AdvanceOperation:
-    """A word about the newest operation, as who has just read the state says it."""
-    one = state.operations_sorted()[-1]
-    values = {"seen": one.state, "turn": one.turn} | more
-    return c.AdvanceOperation(id=one.id, state=to, **values)
+def step(state: ClusterState, to: OperationState, **overrides: Any) -> c.AdvanceOperation:
+    """Return a command that advances the newest operation from its current state."""
+    migration = state.operations_sorted()[-1]
+    values = {"seen": migration.state, "turn": migration.turn} | overrides
+    return c.AdvanceOperation(id=migration.id, state=to, **values)
 
 
-def led(state: ClusterState, *steps: tuple[str, OperationState]) -> ClusterState:
+def advance_through(state: ClusterState, *steps: tuple[str, OperationState]) -> ClusterState:
     for proposer, to in steps:
         state = told(state, step(state, to), proposer=proposer)
     return state
@@ -111,28 +114,28 @@ def idle() -> ClusterState:
         power=Power.RUNNING,
         power_generation=1,
     )
-    runs = VmReport(state=VmState.RUNNING, power_generation=1)
+    running = VmReport(state=VmState.RUNNING, power_generation=1)
     return told(
-        state, c.CreateVolume(volume=data), c.CreateVm(vm=vm), c.ReportVm(uuid=VM, report=runs)
+        state, c.CreateVolume(volume=data), c.CreateVm(vm=vm), c.ReportVm(uuid=VM, report=running)
     )
 
 
 @pytest.fixture
-def moving(idle: ClusterState) -> ClusterState:
-    """`web1` is on its way from n1 to n2."""
+def migrating(idle: ClusterState) -> ClusterState:
+    """`web1` is migrating from n1 to n2."""
     return told(idle, begin(idle))
 
 
-def test_a_vm_its_volumes_and_the_permit_go_together(moving: ClusterState) -> None:
-    state = led(moving, ("n2", S.TRANSFERRING), ("n1", S.SWITCHING))
+def test_vm_volumes_and_run_permit_change_node_atomically(migrating: ClusterState) -> None:
+    state = advance_through(migrating, ("n2", S.TRANSFERRING), ("n1", S.SWITCHING))
     before = state.vms[VM]
     assert (before.node, before.state, before.permit_epoch) == ("n1", VmState.MIGRATING, 0)
-    state = led(state, ("n1", S.COMPLETING))
+    state = advance_through(state, ("n1", S.COMPLETING))
     vm = state.vms[VM]
     assert (vm.node, vm.permit_epoch, vm.moving) == ("n2", 1, "o1")
     assert state.volumes["data"].node == "n2"
-    assert [[one.uuid for one in state.vms_on(node)] for node in NODES] == [[], [VM], []]
-    state = led(state, ("n2", S.COMPLETED))
+    assert [[resident.uuid for resident in state.vms_on(node)] for node in NODES] == [[], [VM], []]
+    state = advance_through(state, ("n2", S.COMPLETED))
     assert state.vms[VM].moving is UNSET
     assert state.operations["o1"].leftovers == ("n1",)
     state = told(state, c.TidyOperation(id="o1", node="n1"))
@@ -151,7 +154,7 @@ ALLOWED = {
     (S.TRANSFERRING, S.SWITCHING): {"n1"},
     (S.COMPLETING, S.COMPLETED): {"n2"},
 }
-WAYS = {
+STEPS_TO_STATE = {
     S.PREPARING: (),
     S.TRANSFERRING: TO_TARGET[:1],
     S.SWITCHING: TO_TARGET[:2],
@@ -163,80 +166,89 @@ WAYS = {
 
 
 @pytest.mark.parametrize("seen", list(S))
-def test_who_may_say_how_far_it_is(moving: ClusterState, seen: OperationState) -> None:
-    state = led(moving, *WAYS[seen])
+def test_each_transition_is_accepted_only_from_the_responsible_node(
+    migrating: ClusterState, seen: OperationState
+) -> None:
+    state = advance_through(migrating, *STEPS_TO_STATE[seen])
     for to in S:
-        may = set()
+        accepted_from = set()
         for node in NODES:
-            _, outcome = say(state, step(state, to), node)
+            _, outcome = propose(state, step(state, to), node)
             if outcome.code is None:
-                may.add(node)
-        tells = {"n1", "n2"} if to is seen and not state.operations["o1"].ended else set()
-        assert may == (ALLOWED.get((seen, to)) or tells), (seen, to)
+                accepted_from.add(node)
+        progress_reporters = (
+            {"n1", "n2"} if to is seen and not state.operations["o1"].ended else set()
+        )
+        assert accepted_from == (ALLOWED.get((seen, to)) or progress_reporters), (seen, to)
 
 
-def test_what_was_decided_before_comes_too_late(moving: ClusterState) -> None:
-    state = led(moving, ("n2", S.TRANSFERRING))
-    again = step(state, S.PREPARING)  # it is on its way for long
-    whole = step(state, S.TRANSFERRING, arrived=True)
-    next_attempt = led(state, ("n1", S.PREPARING), ("n2", S.TRANSFERRING))
+def test_delayed_commands_conflict(migrating: ClusterState) -> None:
+    state = advance_through(migrating, ("n2", S.TRANSFERRING))
+    again = step(state, S.PREPARING)  # delivered late
+    arrival = step(state, S.TRANSFERRING, arrived=True)
+    next_attempt = advance_through(state, ("n1", S.PREPARING), ("n2", S.TRANSFERRING))
     assert refused(next_attempt, again).code is Code.CONFLICT
-    assert refused(next_attempt, whole, "n2").code is Code.CONFLICT
+    assert refused(next_attempt, arrival, "n2").code is Code.CONFLICT
     sends = told(state, step(state, S.TRANSFERRING, sends=True))
     assert sends.operations["o1"].sending is True
     assert refused(sends, again).code is Code.CONFLICT
-    assert refused(sends, whole, "n2").code is Code.CONFLICT
+    assert refused(sends, arrival, "n2").code is Code.CONFLICT
 
 
-def test_words_about_progress_do_not_make_others_late(moving: ClusterState) -> None:
-    state = led(moving, ("n2", S.TRANSFERRING))
+def test_progress_report_does_not_invalidate_a_pending_transition(migrating: ClusterState) -> None:
+    state = advance_through(migrating, ("n2", S.TRANSFERRING))
     switching = step(state, S.SWITCHING)
     state = told(state, step(state, S.TRANSFERRING, message="sends memory"))
     assert told(state, switching).operations["o1"].state is S.SWITCHING
 
 
-def test_a_guest_that_is_gone_waits_for_no_word_about_its_way(moving: ClusterState) -> None:
-    state = led(moving, ("n2", S.TRANSFERRING))
-    gone, tells = step(state, S.COMPLETING), step(state, S.TRANSFERRING, message="late")
-    state = led(state, ("n1", S.SWITCHING))
-    assert told(state, tells).operations["o1"].state is S.SWITCHING
-    assert told(state, gone).vms[VM].node == "n2"
+def test_completion_is_accepted_despite_intermediate_reports(migrating: ClusterState) -> None:
+    state = advance_through(migrating, ("n2", S.TRANSFERRING))
+    completing, progress = step(state, S.COMPLETING), step(state, S.TRANSFERRING, message="late")
+    state = advance_through(state, ("n1", S.SWITCHING))
+    assert told(state, progress).operations["o1"].state is S.SWITCHING
+    assert told(state, completing).vms[VM].node == "n2"
 
 
-def test_attempts_are_counted_and_begin_anew(moving: ClusterState) -> None:
-    state = led(moving, ("n2", S.TRANSFERRING))
+def test_retry_is_counted_and_resets_the_transfer_flags(migrating: ClusterState) -> None:
+    state = advance_through(migrating, ("n2", S.TRANSFERRING))
     state = told(state, step(state, S.TRANSFERRING, sends=True))
     state = told(state, step(state, S.TRANSFERRING, arrived=True), proposer="n2")
     assert state.operations["o1"].arrived is True
-    one = led(state, ("n1", S.PREPARING)).operations["o1"]
-    assert (one.attempts, one.arrived, one.sending) == (1, UNSET, UNSET)
+    migration = advance_through(state, ("n1", S.PREPARING)).operations["o1"]
+    assert (migration.attempts, migration.arrived, migration.sending) == (1, UNSET, UNSET)
 
 
 @pytest.mark.parametrize(
-    ("more", "code", "says"),
+    ("overrides", "code", "expected_text"),
     [
-        ({"target": "n1"}, Code.FAILED_PRECONDITION, "on node n1 already"),
+        ({"target": "n1"}, Code.FAILED_PRECONDITION, "is already on node n1"),
         ({"target": "n9"}, Code.FAILED_PRECONDITION, "there is no node n9"),
-        ({"source": "n3"}, Code.CONFLICT, "changed meanwhile"),
+        ({"source": "n3"}, Code.CONFLICT, "changed concurrently"),
     ],
 )
-def test_where_a_vm_cannot_go(
-    idle: ClusterState, more: dict[str, str], code: Code, says: str
+def test_migration_with_an_invalid_source_or_target_is_refused(
+    idle: ClusterState, overrides: dict[str, str], code: Code, expected_text: str
 ) -> None:
-    outcome = refused(idle, begin(idle, **more))
+    outcome = refused(idle, begin(idle, **overrides))
     assert outcome.code is code
-    assert says in outcome.message
+    assert expected_text in outcome.message
 
 
-def test_one_move_at_a_time(moving: ClusterState) -> None:
-    outcome = refused(moving, begin(moving, id="o2", target="n3"))
-    assert "is on its way from n1 to n2: wait for operation o1, or cancel it" in outcome.message
-    ended = led(moving, ("n1", S.CANCELLED))
-    assert refused(ended, begin(ended, target="n3")).code is Code.CONFLICT  # o1 was there
+def test_vm_has_only_one_migration_at_a_time(migrating: ClusterState) -> None:
+    outcome = refused(migrating, begin(migrating, id="o2", target="n3"))
+    assert "is being migrated from n1 to n2: wait for operation o1, or cancel it" in outcome.message
+    assert outcome.reason == Reason.VM_MIGRATING
+    ended = advance_through(migrating, ("n1", S.CANCELLED))
+    assert (
+        refused(ended, begin(ended, target="n3")).code is Code.CONFLICT
+    )  # the ID o1 is already used
 
 
-def test_a_node_with_leftovers_takes_the_vm_only_without_them(moving: ClusterState) -> None:
-    state = led(moving, ("n1", S.CANCELLED))
+def test_node_must_remove_leftover_files_before_it_is_a_target_again(
+    migrating: ClusterState,
+) -> None:
+    state = advance_through(migrating, ("n1", S.CANCELLED))
     assert "still has files of VM web1" in refused(state, begin(state, id="o2")).message
     told(state, begin(state, id="o2", target="n3"))
     outcome = refused(state, c.TidyOperation(id="o1", node="n2"), "n1")
@@ -245,100 +257,110 @@ def test_a_node_with_leftovers_takes_the_vm_only_without_them(moving: ClusterSta
     told(state, begin(state, id="o2"))
 
 
-def change(state: ClusterState, **more: Any) -> c.ChangeVm:
+def change(state: ClusterState, **overrides: Any) -> c.ChangeVm:
     vm = state.vms[VM]
-    return c.ChangeVm(uuid=VM, expect_revision=vm.revision, **{"spec": vm.spec} | more)
+    return c.ChangeVm(uuid=VM, expect_revision=vm.revision, **{"spec": vm.spec} | overrides)
 
 
-def test_what_a_vm_is_stays_as_it_is_while_it_moves(moving: ClusterState) -> None:
-    spec = moving.vms[VM].spec
+def test_vm_changes_are_refused_during_a_migration(migrating: ClusterState) -> None:
+    spec = migrating.vms[VM].spec
     for body in (
-        change(moving, spec=replace(spec, memory_mib=256)),
-        change(moving, spec=replace(spec, vcpus=2)),
-        change(moving, spec=replace(spec, disks=())),
-        c.CreateVmSnapshot(uuid=VM, name="s", expect_revision=moving.vms[VM].revision),
-        c.ChangeVolume(name="data", expect_revision=moving.volumes["data"].revision, size_mib=2),
+        change(migrating, spec=replace(spec, memory_mib=256)),
+        change(migrating, spec=replace(spec, vcpus=2)),
+        change(migrating, spec=replace(spec, disks=())),
+        c.CreateVmSnapshot(uuid=VM, name="s", expect_revision=migrating.vms[VM].revision),
+        c.ChangeVolume(name="data", expect_revision=migrating.volumes["data"].revision, size_mib=2),
     ):
-        outcome = refused(moving, body)
+        outcome = refused(migrating, body)
         assert outcome.code is Code.FAILED_PRECONDITION, body
-        assert "on its way" in outcome.message, body
+        assert "is being migrated" in outcome.message, body
+        assert outcome.reason == Reason.VM_MIGRATING, body
 
 
-def test_orders_for_its_power_and_its_end_are_taken(moving: ClusterState) -> None:
-    state = told(moving, change(moving, power=Power.STOPPED))
+def test_power_changes_and_deletion_are_accepted_during_a_migration(
+    migrating: ClusterState,
+) -> None:
+    state = told(migrating, change(migrating, power=Power.STOPPED))
     assert state.vms[VM].power is Power.STOPPED
     state = told(state, c.DeleteVm(uuid=VM, stop_force=True, stop_timeout_seconds=0))
     assert state.vms[VM].deleting
 
 
-def test_cancel(moving: ClusterState) -> None:
-    assert told(moving, c.CancelOperation(id="o1")).operations["o1"].cancel is True
-    assert refused(moving, c.CancelOperation(id="o9")).code is Code.NOT_FOUND
-    late = led(moving, *TO_TARGET)
+def test_only_a_migration_before_its_switchover_can_be_cancelled(migrating: ClusterState) -> None:
+    assert told(migrating, c.CancelOperation(id="o1")).operations["o1"].cancel is True
+    assert refused(migrating, c.CancelOperation(id="o9")).code is Code.NOT_FOUND
+    assert refused(migrating, c.CancelOperation(id="o9")).reason == Reason.OPERATION_NOT_FOUND
+    late = advance_through(migrating, *TO_TARGET)
     assert "VM web1 is on node n2" in refused(late, c.CancelOperation(id="o1")).message
-    over = led(moving, ("n1", S.CANCELLED))
-    assert "VM web1 is on node n1" in refused(over, c.CancelOperation(id="o1")).message
+    cancelled = advance_through(migrating, ("n1", S.CANCELLED))
+    assert "VM web1 is on node n1" in refused(cancelled, c.CancelOperation(id="o1")).message
 
 
-def test_a_host_that_is_off_gives_up_the_guest_that_the_target_has_whole(
-    moving: ClusterState,
+def test_resolve_requires_an_unreachable_source_and_a_complete_guest_on_the_target(
+    migrating: ClusterState,
 ) -> None:
     resolve, silent = c.ResolveOperation(id="o1"), c.NoteSilence(node="n1", silent=True)
-    state = led(moving, ("n2", S.TRANSFERRING))
-    assert "n1 answers" in refused(state, resolve).message
+    state = advance_through(migrating, ("n2", S.TRANSFERRING))
+    assert "n1 is reachable" in refused(state, resolve).message
     state = told(state, silent)
-    assert "its one copy is on n1" in refused(state, resolve).message
+    assert "the only copy is on n1" in refused(state, resolve).message
     state = told(state, step(state, S.TRANSFERRING, arrived=True), proposer="n2")
     state = told(state, resolve)
     assert (state.vms[VM].node, state.operations["o1"].state) == ("n2", S.COMPLETING)
-    assert "nothing is to be resolved" in refused(state, resolve).message
+    assert "there is nothing to resolve" in refused(state, resolve).message
 
 
-def lost(node: str) -> c.RemoveMember:
+def remove_node(node: str) -> c.RemoveMember:
     return c.RemoveMember(name=node, id=0, data_lost=True)
 
 
-def test_a_target_that_is_removed_ends_the_move(moving: ClusterState) -> None:
-    state = told(led(moving, ("n2", S.TRANSFERRING)), lost("n2"))
-    one, vm = state.operations["o1"], state.vms[VM]
-    assert (one.state, one.message, one.leftovers) == (S.FAILED, "n2 is gone", ())
+def test_removing_the_target_fails_the_migration(migrating: ClusterState) -> None:
+    state = told(advance_through(migrating, ("n2", S.TRANSFERRING)), remove_node("n2"))
+    migration, vm = state.operations["o1"], state.vms[VM]
+    assert (migration.state, migration.message, migration.leftovers) == (
+        S.FAILED,
+        "n2 was removed from the cluster",
+        (),
+    )
     assert (vm.node, vm.moving) == ("n1", UNSET)
 
 
-def test_a_source_that_is_removed_takes_its_vm_along(moving: ClusterState) -> None:
-    state = told(led(moving, ("n2", S.TRANSFERRING)), lost("n1"))
+def test_removing_the_source_removes_the_vm(migrating: ClusterState) -> None:
+    state = told(advance_through(migrating, ("n2", S.TRANSFERRING)), remove_node("n1"))
     assert VM not in state.vms
-    one = state.operations["o1"]
-    assert (one.state, one.leftovers) == (S.FAILED, ("n2",))
+    migration = state.operations["o1"]
+    assert (migration.state, migration.leftovers) == (S.FAILED, ("n2",))
 
 
-def test_a_guest_that_has_left_goes_on_when_its_source_is_removed(moving: ClusterState) -> None:
-    state = told(led(moving, *TO_TARGET), lost("n1"))
+def test_migration_completes_if_the_source_is_removed_after_the_switchover(
+    migrating: ClusterState,
+) -> None:
+    state = told(advance_through(migrating, *TO_TARGET), remove_node("n1"))
     assert state.operations["o1"].state is S.COMPLETING
-    state = led(state, ("n2", S.COMPLETED))
+    state = advance_through(state, ("n2", S.COMPLETED))
     assert (state.vms[VM].node, state.vms[VM].moving) == ("n2", UNSET)
     assert state.operations["o1"].leftovers == ()
 
 
-def test_a_target_that_is_removed_with_the_guest_leaves_the_sources_files(
-    moving: ClusterState,
+def test_removing_the_target_after_the_switchover_leaves_files_on_the_source(
+    migrating: ClusterState,
 ) -> None:
-    state = told(led(moving, *TO_TARGET), lost("n2"))
+    state = told(advance_through(migrating, *TO_TARGET), remove_node("n2"))
     assert VM not in state.vms
-    one = state.operations["o1"]
-    assert (one.state, one.leftovers) == (S.FAILED, ("n1",))
+    migration = state.operations["o1"]
+    assert (migration.state, migration.leftovers) == (S.FAILED, ("n1",))
 
 
-def test_the_oldest_that_are_over_are_forgotten(
+def test_oldest_finished_operations_are_removed(
     idle: ClusterState, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """But for those that have left something somewhere."""
+    """Operations with leftover files are retained."""
     assert operation_table.FINISHED_RETAINED == 1000
     monkeypatch.setattr(operation_table, "FINISHED_RETAINED", 3)
     state = told(idle, begin(idle, id="o0", target="n3"))
-    state = led(state, ("n1", S.CANCELLED))
+    state = advance_through(state, ("n1", S.CANCELLED))
     for number in range(1, 7):
         name = f"o{number}"
-        state = led(told(state, begin(state, id=name)), ("n1", S.CANCELLED))
+        state = advance_through(told(state, begin(state, id=name)), ("n1", S.CANCELLED))
         state = told(state, c.TidyOperation(id=name, node="n2"), proposer="n2")
     assert sorted(state.operations) == ["o0", "o4", "o5", "o6"]

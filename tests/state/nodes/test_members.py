@@ -1,4 +1,4 @@
-"""The rules for members: who joins by what, who may go, and what goes with them."""
+"""State rules for membership: joining, role changes, and removal of a node with its data."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ HOUR_MS = 3_600_000
 VOTER, LEARNER = MemberRole.VOTER, MemberRole.LEARNER
 
 
-def tried(
+def propose(
     state: ClusterState, body: c.Body, *, proposer: str = "n1", at_ms: int = 1, level: int = LEVEL
 ) -> tuple[ClusterState, Outcome]:
     command = c.Command(level=level, at_ms=at_ms, proposer=proposer, body=body)
@@ -36,14 +36,14 @@ def tried(
 
 def run(state: ClusterState, *bodies: c.Body, **extra: typing.Any) -> ClusterState:
     for body in bodies:
-        state, outcome = tried(state, body, **extra)
+        state, outcome = propose(state, body, **extra)
         assert outcome.code is None, outcome
     return state
 
 
 def refused(state: ClusterState, body: c.Body, **extra: typing.Any) -> Outcome:
-    """Apply what must be refused and must change nothing but the clock."""
-    after, outcome = tried(state, body, **extra)
+    """Apply a command that must be refused and must change nothing but the clock."""
+    after, outcome = propose(state, body, **extra)
     assert outcome.code is not None
     assert codec.encode(replace(after, clock_ms=0)) == codec.encode(replace(state, clock_ms=0))
     return outcome
@@ -74,15 +74,15 @@ def founded(*bodies: c.Body) -> ClusterState:
     return run(ClusterState(), initialise, admit(1, role=VOTER), *bodies)
 
 
-def test_a_new_cluster_has_the_level_of_its_first_command_and_its_founder() -> None:
+def test_new_cluster_has_the_level_of_its_first_command_and_one_voter() -> None:
     state = founded()
-    assert (state.level, [one.name for one in state.voters()]) == (LEVEL, ["n1"])
+    assert (state.level, [voter.name for voter in state.voters()]) == (LEVEL, ["n1"])
     assert codec.decode(codec.encode(state)) == state
-    # Nobody else founds it.
+    # Only the first node joins without a token.
     assert refused(state, admit(2)).code is Code.UNAUTHENTICATED
 
 
-def test_a_token_admits_as_many_hosts_as_it_says_in_its_role_until_it_expires() -> None:
+def test_enrolment_token_enforces_its_role_uses_expiry_and_revocation() -> None:
     state = founded(token("two", uses=2))
     assert refused(state, admit(2, "other")).message.startswith("this cluster does not know")
     assert refused(state, admit(2, "two", VOTER)).field == "role"
@@ -95,31 +95,31 @@ def test_a_token_admits_as_many_hosts_as_it_says_in_its_role_until_it_expires() 
     assert refused(state, token("one")).code is Code.ALREADY_EXISTS
 
 
-def test_a_token_for_several_hosts_makes_no_voters() -> None:
+def test_multi_use_token_cannot_admit_voters() -> None:
     outcome = refused(founded(), token("many", VOTER, 2))
     assert (outcome.code, outcome.field) == (Code.INVALID_ARGUMENT, "role")
     assert refused(founded(), token("none", uses=0)).field == "uses"
 
 
-def test_names_and_numbers_belong_to_one_member() -> None:
+def test_node_names_and_ids_are_unique() -> None:
     state = founded(token("t", uses=9))
     state = run(state, admit(2, "t"))
     assert refused(state, admit(3, "t", name="n2")).code is Code.ALREADY_EXISTS
     assert refused(state, admit(2, "t", name="n3")).code is Code.CONFLICT
     assert refused(state, admit(2**53, "t")).field == "id"
     state = run(state, c.RemoveMember(name="n2", id=2))
-    assert refused(state, admit(2, "t")).code is Code.CONFLICT, "a number is never used again"
+    assert refused(state, admit(2, "t")).code is Code.CONFLICT, "an ID is never reused"
     state = run(state, admit(5, "t", name="n2"))
     assert refused(state, c.RemoveMember(name="n2", id=2)).code is Code.CONFLICT
 
 
-def test_a_host_that_is_too_old_is_refused() -> None:
+def test_host_with_an_older_feature_level_is_refused() -> None:
     state = replace(founded(token("t")), level=LEVEL + 1)
     outcome = refused(state, admit(2, "t"))
     assert (outcome.code, "feature level" in outcome.message) == (Code.FAILED_PRECONDITION, True)
 
 
-def test_the_last_voter_stays_and_there_are_no_more_than_seven() -> None:
+def test_cluster_has_between_one_and_seven_voters() -> None:
     state = founded(token("t", uses=9), *(admit(number, "t") for number in range(2, 10)))
     for body in (c.ChangeMember(name="n1", role=LEARNER), c.RemoveMember(name="n1", id=1)):
         assert "only voter" in refused(state, body).message
@@ -132,12 +132,12 @@ def test_the_last_voter_stays_and_there_are_no_more_than_seven() -> None:
     assert (state.members["n1"].address, state.members["n1"].role) == ("n1:7002", LEARNER)
 
 
-def test_who_joins_without_a_wish_becomes_a_voter_while_there_is_room_and_then_an_agent() -> None:
+def test_node_without_a_requested_role_joins_as_voter_up_to_the_limit_then_as_agent() -> None:
     state = founded()
     for number in range(2, VOTERS_MAX + 3):
         record = replace(token(f"t{number}", VOTER).enrolment, or_agent=True)
         state = run(state, c.CreateEnrolment(enrolment=record), admit(number, f"t{number}", VOTER))
-    roles = [member.role for member in sorted(state.members.values(), key=lambda one: one.id)]
+    roles = [member.role for member in sorted(state.members.values(), key=lambda member: member.id)]
     assert roles == [VOTER] * VOTERS_MAX + [MemberRole.AGENT] * 2
     assert codec.decode(codec.encode(state)) == state
     state = run(state, c.ChangeMember(name="n1", role=MemberRole.AGENT))
@@ -146,7 +146,7 @@ def test_who_joins_without_a_wish_becomes_a_voter_while_there_is_room_and_then_a
 
 
 def with_data() -> ClusterState:
-    """n2 has a VM, a volume, an image of its own and one that n1 has too."""
+    """Return a state in which n2 has a VM, a volume, an image of its own and a shared image."""
 
     def image(version: str, *holders: str) -> ImageRecord:
         return ImageRecord(
@@ -182,7 +182,7 @@ def with_data() -> ClusterState:
     )
 
 
-def test_a_member_goes_with_what_it_alone_has_only_when_told_that_this_is_lost() -> None:
+def test_removing_a_node_with_unreplicated_data_requires_data_lost() -> None:
     state = with_data()
     outcome = refused(state, c.RemoveMember(name="n2", id=2))
     assert outcome.field == "data_lost"
@@ -190,7 +190,7 @@ def test_a_member_goes_with_what_it_alone_has_only_when_told_that_this_is_lost()
     state = run(state, c.RemoveMember(name="n2", id=2, data_lost=True))
     tables = (state.vms, state.vm_names, state.macs, state.volumes)
     assert not any(tables)
-    assert [(one.key, one.holders) for one in state.images_sorted()] == [("tiny:2", ("n1",))]
+    assert [(image.key, image.holders) for image in state.images_sorted()] == [("tiny:2", ("n1",))]
     assert (set(state.nodes), set(state.members), set(state.removed_members)) == (
         {"n1"},
         {"n1"},
@@ -199,7 +199,7 @@ def test_a_member_goes_with_what_it_alone_has_only_when_told_that_this_is_lost()
     assert codec.decode(codec.encode(state)) == state
 
 
-def test_who_is_no_member_changes_nothing_and_leaves_no_result() -> None:
+def test_command_from_a_removed_node_changes_nothing_and_stores_no_result() -> None:
     state = run(with_data(), c.RemoveMember(name="n2", id=2, data_lost=True))
     command = c.Command(
         level=LEVEL,
@@ -214,7 +214,7 @@ def test_who_is_no_member_changes_nothing_and_leaves_no_result() -> None:
     assert apply(state, replace(command, body=token("x"), proposer="n1")).outcome.code is None
 
 
-def test_a_node_that_the_cluster_was_recovered_without_can_come_back_or_be_given_up() -> None:
+def test_node_left_out_of_a_cluster_recovery_can_rejoin_or_be_removed() -> None:
     state = with_data()
     state = replace(state, members=state.members.remove("n2"))
     back = run(state, token("again"), admit(7, "again", name="n2"))
@@ -226,18 +226,18 @@ def test_a_node_that_the_cluster_was_recovered_without_can_come_back_or_be_given
     assert refused(gone, c.RemoveMember(name="n2", id=0)).code is Code.NOT_FOUND
 
 
-@pytest.mark.parametrize("said", [UNSET, LEVEL, LEVEL + 1])
-def test_a_level_is_activated_when_every_member_knows_it(said: typing.Any) -> None:
+@pytest.mark.parametrize("reported_level", [UNSET, LEVEL, LEVEL + 1])
+def test_level_is_activated_only_when_every_node_supports_it(reported_level: typing.Any) -> None:
     state = founded(token("t"), admit(2, "t"))
     body = c.ActivateLevel(level=LEVEL + 1)
     state = run(state, c.PutNode(node=NodeRecord(name="n1", level=LEVEL + 1)))
-    assert "n2" in refused(state, body).message, "it has not described itself"
-    state = run(state, c.PutNode(node=NodeRecord(name="n2", level=said)), proposer="n2")
-    after, outcome = tried(state, body)
-    assert (outcome.code is None) == (after.level == LEVEL + 1) == (said == LEVEL + 1)
+    assert "n2" in refused(state, body).message, "n2 has not reported its level"
+    state = run(state, c.PutNode(node=NodeRecord(name="n2", level=reported_level)), proposer="n2")
+    after, outcome = propose(state, body)
+    assert (outcome.code is None) == (after.level == LEVEL + 1) == (reported_level == LEVEL + 1)
 
 
-def test_an_old_log_gets_its_level_and_its_founder_later() -> None:
+def test_old_log_can_activate_a_level_and_admit_its_first_member_later() -> None:
     state = run(ClusterState(), c.Initialise(cluster_id="c", result_window_ms=1000), level=2)
     assert state.level == 2
     state = run(state, c.PutNode(node=NodeRecord(name="n1", level=3)), level=2)
@@ -255,10 +255,10 @@ bodies = st.one_of(
 
 
 @given(st.lists(bodies, max_size=60))
-def test_whatever_comes_somebody_decides_and_no_number_comes_back(history: list[c.Body]) -> None:
+def test_any_history_keeps_a_voter_and_never_reuses_an_id(history: list[c.Body]) -> None:
     state = founded(token("v1", VOTER), token("v2", VOTER), token("l", uses=20))
     for body in history:
-        before, (state, _) = state, tried(state, body)
+        before, (state, _) = state, propose(state, body)
         assert 1 <= len(state.voters()) <= VOTERS_MAX
         now = {member.id for member in state.members.values()}
         assert not now & set(state.removed_members)

@@ -1,4 +1,4 @@
-"""How full nodes may be: what counts, what is refused, and what never is."""
+"""Node capacity: which guests count, which commands are refused, and which never are."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from rpds import HashTrieMap
 
 from blixard.model import command as c
-from blixard.model.errors import Code
+from blixard.model.errors import Code, Reason
 from blixard.model.image import ImageFormat
 from blixard.model.operation import (
     MigrationWay,
@@ -30,12 +30,12 @@ from blixard.state.placement import capacity
 S = OperationState
 SHA = "ab" * 32
 GIB = 1 << 30
-ROOM = 1024
-"""What a node gives its guests."""
+CAPACITY_MIB = 1024
+"""The memory that a node offers to its guests."""
 
 
 def node(name: str) -> NodeRecord:
-    return NodeRecord(name=name, memory_mib=512 + ROOM, cpus=1)
+    return NodeRecord(name=name, memory_mib=512 + CAPACITY_MIB, cpus=1)
 
 
 def image(version: str, *holders: str, size_bytes: int = 1) -> ImageRecord:
@@ -51,22 +51,22 @@ def image(version: str, *holders: str, size_bytes: int = 1) -> ImageRecord:
 
 
 def empty(**rules: Any) -> ClusterState:
-    """Two nodes, and images of which n2 has one."""
+    """Return a cluster of two nodes without VMs. n1 has both images, and n2 only the first."""
     images = (image("1", "n1", "n2"), image("2", "n1", size_bytes=GIB))
     return ClusterState(
         cluster_id="c",
         level=c.FEATURE_LEVEL,
         nodes=HashTrieMap({name: node(name) for name in ("n1", "n2")}),
-        images=HashTrieMap({one.key: one for one in images}),
+        images=HashTrieMap({item.key: item for item in images}),
         placement_rules=PlacementRules(**rules),
     )
 
 
-def vm(name: str, memory_mib: int = 256, on: str = "n1", **more: Any) -> VmRecord:
-    """One that is to run."""
-    spec = VmSpec(name=name, image="tiny:1", memory_mib=memory_mib, vcpus=more.pop("vcpus", 1))
-    version = more.pop("version", "1")
-    values = {"power": Power.RUNNING, "power_generation": 1} | more
+def vm(name: str, memory_mib: int = 256, on: str = "n1", **overrides: Any) -> VmRecord:
+    """Return the record of a VM whose desired state is running."""
+    spec = VmSpec(name=name, image="tiny:1", memory_mib=memory_mib, vcpus=overrides.pop("vcpus", 1))
+    version = overrides.pop("version", "1")
+    values = {"power": Power.RUNNING, "power_generation": 1} | overrides
     return VmRecord(
         name=name,
         uuid=name,
@@ -80,42 +80,47 @@ def vm(name: str, memory_mib: int = 256, on: str = "n1", **more: Any) -> VmRecor
     )
 
 
-def say(
+def propose(
     state: ClusterState, body: c.Body, proposer: str = "n1", level: int = c.FEATURE_LEVEL
 ) -> tuple[ClusterState, Outcome]:
     return apply(state, c.Command(level=level, at_ms=1, age_ms=1, proposer=proposer, body=body))
 
 
-def told(state: ClusterState, *bodies: c.Body, proposer: str = "n1") -> ClusterState:
+def apply_all(state: ClusterState, *bodies: c.Body, proposer: str = "n1") -> ClusterState:
     for body in bodies:
-        state, outcome = say(state, body, proposer)
+        state, outcome = propose(state, body, proposer)
         assert outcome.code is None, outcome
     return state
 
 
 def refused(state: ClusterState, body: c.Body) -> Outcome:
-    """Who places a VM decides again: there may be room elsewhere."""
-    after, outcome = say(state, body)
+    """Expect a refusal. A command that places a VM conflicts, so that another node is tried."""
+    after, outcome = propose(state, body)
     placed = isinstance(body, c.CreateVm | c.ImportVm | c.BeginMigration)
     assert outcome.code is (Code.CONFLICT if placed else Code.RESOURCE_EXHAUSTED), outcome
     assert (after.vms, after.loads) == (state.vms, state.loads)
+    assert outcome.reason == Reason.NODE_FULL
     return outcome
 
 
-def seen(state: ClusterState, name: str, power: VmState = VmState.RUNNING) -> ClusterState:
-    """The VM's node has carried out its newest order."""
+def report_state(state: ClusterState, name: str, power: VmState = VmState.RUNNING) -> ClusterState:
+    """Report that the VM's node has applied the latest power request."""
     record = state.vms[name]
     report = VmReport(state=power, power_generation=record.power_generation)
-    return told(state, c.ReportVm(uuid=name, report=report), proposer=record.node)
+    return apply_all(state, c.ReportVm(uuid=name, report=report), proposer=record.node)
 
 
-def order(state: ClusterState, name: str, power: Power, **more: Any) -> c.ChangeVm:
+def set_power(state: ClusterState, name: str, power: Power, **overrides: Any) -> c.ChangeVm:
     record = state.vms[name]
-    spec = replace(record.spec, **more.pop("spec", {}))
-    return c.ChangeVm(uuid=name, expect_revision=record.revision, spec=spec, power=power, **more)
+    spec = replace(record.spec, **overrides.pop("spec", {}))
+    return c.ChangeVm(
+        uuid=name, expect_revision=record.revision, spec=spec, power=power, **overrides
+    )
 
 
-def move(state: ClusterState, name: str, way: MigrationWay = MigrationWay.LIVE) -> c.BeginMigration:
+def migrate(
+    state: ClusterState, name: str, way: MigrationWay = MigrationWay.LIVE
+) -> c.BeginMigration:
     record = state.vms[name]
     operation = OperationRecord(
         id=f"move-{name}",
@@ -130,202 +135,210 @@ def move(state: ClusterState, name: str, way: MigrationWay = MigrationWay.LIVE) 
 
 
 def memory(state: ClusterState) -> tuple[int, int]:
-    """What is taken on n1 and n2, without what QEMU takes for the one guest of these tests."""
-    taken = (capacity.node_capacity(state, name).memory_mib for name in ("n1", "n2"))
-    one, two = (max(0, mib - QEMU_MIB) for mib in taken)
-    return one, two
+    """Return the memory in use on n1 and n2, without the QEMU overhead of a single guest."""
+    used = (capacity.node_capacity(state, name).memory_mib for name in ("n1", "n2"))
+    first, second = (max(0, mib - QEMU_MIB) for mib in used)
+    return first, second
 
 
-def test_a_guest_counts_while_it_is_on() -> None:
-    state = told(empty(), c.CreateVm(vm=vm("a")))
+def test_guest_counts_while_it_runs() -> None:
+    state = apply_all(empty(), c.CreateVm(vm=vm("a")))
     assert capacity.node_capacity(state, "n1") == NodeLoad(
-        memory_mib=256 + QEMU_MIB, most_memory_mib=ROOM, vcpus=1, most_vcpus=16
+        memory_mib=256 + QEMU_MIB, most_memory_mib=CAPACITY_MIB, vcpus=1, most_vcpus=16
     )
-    state = seen(state, "a")
+    state = report_state(state, "a")
     assert memory(state) == (256, 0)
-    state = told(state, order(state, "a", Power.STOPPED))
-    assert memory(state) == (256, 0), "it is still on"
-    state = seen(state, "a", VmState.STOPPED)
+    state = apply_all(state, set_power(state, "a", Power.STOPPED))
+    assert memory(state) == (256, 0), "the guest is still running"
+    state = report_state(state, "a", VmState.STOPPED)
     assert memory(state) == (0, 0)
     assert state.loads["n1"].stopped_mib == 256 + QEMU_MIB
-    state = told(state, order(state, "a", Power.RUNNING))
-    assert memory(state) == (256, 0), "it is about to be"
-    state = seen(state, "a")
-    deleted = told(state, c.DeleteVm(uuid="a", stop_force=True, stop_timeout_seconds=0))
+    state = apply_all(state, set_power(state, "a", Power.RUNNING))
+    assert memory(state) == (256, 0), "the guest is about to start"
+    state = report_state(state, "a")
+    deleted = apply_all(state, c.DeleteVm(uuid="a", stop_force=True, stop_timeout_seconds=0))
     assert memory(deleted) == (256, 0), "until its node has removed it"
-    assert not told(deleted, c.RemoveVm(uuid="a")).loads
+    assert not apply_all(deleted, c.RemoveVm(uuid="a")).loads
 
 
 @pytest.mark.parametrize("way", [MigrationWay.LIVE, MigrationWay.RESTART])
-def test_a_guest_counts_where_it_goes_as_well(way: MigrationWay) -> None:
-    state = seen(told(empty(), c.CreateVm(vm=vm("a"))), "a")
-    state = told(state, move(state, "a", way))
+def test_migrating_guest_counts_on_both_nodes(way: MigrationWay) -> None:
+    state = report_state(apply_all(empty(), c.CreateVm(vm=vm("a"))), "a")
+    state = apply_all(state, migrate(state, "a", way))
     assert memory(state) == (256, 256)
     if way is MigrationWay.RESTART:
-        state = seen(state, "a", VmState.STOPPED)
-        assert memory(state) == (256, 256), "it is off for its move alone"
+        state = report_state(state, "a", VmState.STOPPED)
+        assert memory(state) == (256, 256), "stopped only for the migration"
     for proposer, to in (("n2", S.TRANSFERRING), ("n1", S.COMPLETING)):
-        one = state.operations["move-a"]
-        step = c.AdvanceOperation(id=one.id, seen=one.state, state=to, turn=one.turn)
-        state = told(state, step, proposer=proposer)
+        operation = state.operations["move-a"]
+        step = c.AdvanceOperation(
+            id=operation.id, seen=operation.state, state=to, turn=operation.turn
+        )
+        state = apply_all(state, step, proposer=proposer)
     assert memory(state) == (0, 256)
 
 
-def test_a_guest_counts_at_its_home() -> None:
-    state = seen(told(empty(), c.CreateVm(vm=vm("a", home="n2"))), "a")
+def test_guest_also_counts_on_its_home_node() -> None:
+    state = report_state(apply_all(empty(), c.CreateVm(vm=vm("a", home="n2"))), "a")
     assert memory(state) == (256, 256)
     late = vm("b", 800, on="n2")
-    assert "352 are taken, VM b needs 897" in refused(state, c.CreateVm(vm=late)).message
-    state = told(state, move(state, "a"))
-    assert memory(state) == (256, 256), "once"
+    assert "352 are in use, VM b needs 897" in refused(state, c.CreateVm(vm=late)).message
+    state = apply_all(state, migrate(state, "a"))
+    assert memory(state) == (256, 256), "counted once on n2"
 
 
-def test_who_returns_first_has_the_room() -> None:
-    """More guests have their home on n1 than fit there."""
-    state = told(empty(), c.SetPlacementRules(rules=PlacementRules(enforced=False)))
+def test_first_vm_to_return_gets_the_capacity() -> None:
+    """n1 is the home node of more guests than fit on it."""
+    state = apply_all(empty(), c.SetPlacementRules(rules=PlacementRules(enforced=False)))
     for name in "ab":
-        state = seen(told(state, c.CreateVm(vm=vm(name, 600, on="n2", home="n1"))), name)
-    state = told(state, c.SetPlacementRules(rules=PlacementRules()))
+        state = report_state(
+            apply_all(state, c.CreateVm(vm=vm(name, 600, on="n2", home="n1"))), name
+        )
+    state = apply_all(state, c.SetPlacementRules(rules=PlacementRules()))
     assert capacity.node_capacity(state, "n1").memory_mib == 2 * (600 + QEMU_MIB + 1)
     refused(state, c.CreateVm(vm=vm("c", 64)))
-    state = told(state, move(state, "a"))
-    assert "697 are taken, VM b needs 697" in refused(state, move(state, "b")).message
+    state = apply_all(state, migrate(state, "a"))
+    assert "697 are in use, VM b needs 697" in refused(state, migrate(state, "b")).message
 
 
-def test_what_does_not_fit_is_refused_with_the_sum() -> None:
-    state = seen(told(empty(), c.CreateVm(vm=vm("a", 600))), "a")
-    told_ = refused(state, c.CreateVm(vm=vm("b", 512)))
-    assert (told_.message, told_.field) == (
-        "node n1 gives its guests 1024 MiB: 697 are taken, VM b needs 609",
+def test_refusal_states_the_capacity_usage_and_need() -> None:
+    state = report_state(apply_all(empty(), c.CreateVm(vm=vm("a", 600))), "a")
+    outcome = refused(state, c.CreateVm(vm=vm("b", 512)))
+    assert (outcome.message, outcome.field) == (
+        "node n1 has a capacity of 1024 MiB: 697 are in use, VM b needs 609",
         "spec.memory_mib",
     )
     many = refused(state, c.CreateVm(vm=vm("b", 64, vcpus=16)))
     assert (many.message, many.field) == (
-        "node n1 gives its guests 16 virtual CPUs: 1 are taken, VM b needs 16",
+        "node n1 has a capacity of 16 virtual CPUs: 1 are in use, VM b needs 16",
         "spec.vcpus",
     )
-    state = told(state, c.CreateVm(vm=vm("b", 512, power=Power.STOPPED, power_generation=0)))
-    state = seen(state, "b", VmState.STOPPED)
-    assert "VM b needs 609" in refused(state, order(state, "b", Power.RUNNING)).message
-    state = told(state, order(state, "b", Power.RUNNING, spec={"memory_mib": 128}))
-    larger = order(state, "b", Power.RUNNING, spec={"memory_mib": 512})
+    state = apply_all(state, c.CreateVm(vm=vm("b", 512, power=Power.STOPPED, power_generation=0)))
+    state = report_state(state, "b", VmState.STOPPED)
+    assert "VM b needs 609" in refused(state, set_power(state, "b", Power.RUNNING)).message
+    state = apply_all(state, set_power(state, "b", Power.RUNNING, spec={"memory_mib": 128}))
+    larger = set_power(state, "b", Power.RUNNING, spec={"memory_mib": 512})
     assert "VM b needs 609" in refused(state, larger).message
-    there = told(state, c.CreateVm(vm=vm("c", 800, on="n2")))
-    full = refused(there, move(there, "a"))
+    there = apply_all(state, c.CreateVm(vm=vm("c", 800, on="n2")))
+    full = refused(there, migrate(there, "a"))
     assert (full.message, full.field) == (
-        "node n2 gives its guests 1024 MiB: 897 are taken, VM a needs 697",
+        "node n2 has a capacity of 1024 MiB: 897 are in use, VM a needs 697",
         "target_node_id",
     )
 
 
-def test_a_revert_needs_room_for_the_memory_that_comes_back() -> None:
-    state = seen(told(empty(), c.CreateVm(vm=vm("a", 600))), "a")
+def test_revert_needs_capacity_for_the_memory_of_the_snapshot() -> None:
+    state = report_state(apply_all(empty(), c.CreateVm(vm=vm("a", 600))), "a")
     revision = state.vms["a"].revision
-    state = told(state, c.CreateVmSnapshot(uuid="a", expect_revision=revision, name="s"))
+    state = apply_all(state, c.CreateVmSnapshot(uuid="a", expect_revision=revision, name="s"))
     (taken,) = state.vms["a"].kept_snapshots
     ready = replace(taken, state=SnapshotState.READY, power=Power.RUNNING)
-    state = told(state, c.ReportVmSnapshot(uuid="a", seen=taken.state, snapshot=ready))
-    state = seen(told(state, order(state, "a", Power.STOPPED)), "a", VmState.STOPPED)
-    state = told(state, order(state, "a", Power.RUNNING, spec={"memory_mib": 64}))
-    state = told(seen(state, "a"), c.CreateVm(vm=vm("b", 512)))
+    state = apply_all(state, c.ReportVmSnapshot(uuid="a", seen=taken.state, snapshot=ready))
+    state = report_state(
+        apply_all(state, set_power(state, "a", Power.STOPPED)), "a", VmState.STOPPED
+    )
+    state = apply_all(state, set_power(state, "a", Power.RUNNING, spec={"memory_mib": 64}))
+    state = apply_all(report_state(state, "a"), c.CreateVm(vm=vm("b", 512)))
     revert = c.RevertVm(
         uuid="a", expect_revision=state.vms["a"].revision, snapshot="s", power=Power.RUNNING
     )
     full = refused(state, revert)
-    assert full.message.endswith("609 are taken, VM a needs 697")
+    assert full.message.endswith("609 are in use, VM a needs 697")
     assert full.field == "snapshot"
 
 
-def test_a_guest_that_is_on_is_never_refused_its_start() -> None:
-    state = seen(told(empty(), c.CreateVm(vm=vm("a", 800))), "a")
-    state = told(state, c.SetPlacementRules(rules=PlacementRules(memory_per_mille=100)))
-    told(state, order(state, "a", Power.RUNNING))
-    told(state, order(state, "a", Power.RUNNING, action=PowerAction.RESTART))
-    told(state, order(state, "a", Power.PAUSED))
-    told(state, order(state, "a", Power.RUNNING, spec={"memory_mib": 512}))
-    told(state, order(state, "a", Power.RUNNING, spec={"description": "web"}))
+def test_running_guest_is_not_refused_on_an_overcommitted_node() -> None:
+    state = report_state(apply_all(empty(), c.CreateVm(vm=vm("a", 800))), "a")
+    state = apply_all(state, c.SetPlacementRules(rules=PlacementRules(memory_per_mille=100)))
+    apply_all(state, set_power(state, "a", Power.RUNNING))
+    apply_all(state, set_power(state, "a", Power.RUNNING, action=PowerAction.RESTART))
+    apply_all(state, set_power(state, "a", Power.PAUSED))
+    apply_all(state, set_power(state, "a", Power.RUNNING, spec={"memory_mib": 512}))
+    apply_all(state, set_power(state, "a", Power.RUNNING, spec={"description": "web"}))
 
 
-def test_without_a_limit_nothing_is_refused() -> None:
-    state = told(empty(enforced=False), c.CreateVm(vm=vm("a", 1500)))
+def test_nothing_is_refused_if_capacity_is_not_enforced() -> None:
+    state = apply_all(empty(enforced=False), c.CreateVm(vm=vm("a", 1500)))
     assert capacity.capacity_blocker(state, "n1", state.vms["a"]).endswith("VM a needs 1598")
     strict = empty()
-    _, outcome = say(strict, c.CreateVm(vm=vm("a", 1500)), level=c.PLACEMENT_LEVEL - 1)
+    _, outcome = propose(strict, c.CreateVm(vm=vm("a", 1500)), level=c.PLACEMENT_LEVEL - 1)
     assert outcome.code is None, "the rules of older commands do not change"
 
 
-def test_a_disk_has_room_for_what_is_missing_there() -> None:
-    room = c.ReportRoom(room=RoomRecord(node="n2", disk_mib=4000, free_mib=1300))
-    state = told(empty(), room, proposer="n2")
-    state = told(state, c.CreateVm(vm=vm("a", 64, on="n2")))
+def test_missing_images_need_disk_space() -> None:
+    disk_report = c.ReportRoom(room=RoomRecord(node="n2", disk_mib=4000, free_mib=1300))
+    state = apply_all(empty(), disk_report, proposer="n2")
+    state = apply_all(state, c.CreateVm(vm=vm("a", 64, on="n2")))
     big = vm("b", 64, on="n2", version="2")
-    state = told(state, c.CreateVm(vm=big))  # 1024 of 1100
-    told(state, c.CreateVm(vm=replace(big, name="c", uuid="c")))  # the image comes once
+    state = apply_all(state, c.CreateVm(vm=big))  # 1024 of 1100
+    apply_all(state, c.CreateVm(vm=replace(big, name="c", uuid="c")))  # the image is counted once
     other = replace(image("3", "n1", size_bytes=GIB // 8), sha256="3" * 64)
     state = replace(state, images=state.images.insert(other.key, other))
     full = refused(state, c.CreateVm(vm=vm("d", 64, on="n2", version="3")))
     assert (full.message, full.field) == (
-        "the disk of node n2 has 76 MiB for more: the files of VM d need 128",
+        "the disk of node n2 has 76 MiB available: the files of VM d need 128",
         "spec.image",
     )
 
 
-def test_a_disk_has_room_for_the_files_that_a_vm_brings() -> None:
-    room = c.ReportRoom(room=RoomRecord(node="n2", disk_mib=1000, free_mib=250))
-    state = told(empty(), room, proposer="n2")
+def test_files_of_a_migrating_vm_need_disk_space() -> None:
+    disk_report = c.ReportRoom(room=RoomRecord(node="n2", disk_mib=1000, free_mib=250))
+    state = apply_all(empty(), disk_report, proposer="n2")
     for name in "ab":
-        state = seen(told(state, c.CreateVm(vm=vm(name, 64))), name)
+        state = report_state(apply_all(state, c.CreateVm(vm=vm(name, 64))), name)
 
-    def bringing(name: str, mib: int) -> c.BeginMigration:
-        begin = move(state, name)
+    def migrate_with_files(name: str, mib: int) -> c.BeginMigration:
+        begin = migrate(state, name)
         files = Progress(bytes_total=mib << 20)
         return replace(begin, operation=replace(begin.operation, progress=files))
 
-    assert "has 200 MiB for more" in refused(state, bringing("a", 201)).message
-    state = told(state, bringing("a", 150))
-    assert "has 50 MiB for more" in refused(state, bringing("b", 51)).message
-    told(state, bringing("b", 50))
+    assert "has 200 MiB available" in refused(state, migrate_with_files("a", 201)).message
+    state = apply_all(state, migrate_with_files("a", 150))
+    assert "has 50 MiB available" in refused(state, migrate_with_files("b", 51)).message
+    apply_all(state, migrate_with_files("b", 50))
 
 
-def test_only_a_node_itself_tells_of_its_disk() -> None:
-    room = c.ReportRoom(room=RoomRecord(node="n2", disk_mib=1, free_mib=1))
-    assert say(empty(), room)[1].code is Code.PERMISSION_DENIED
-    assert say(empty(), room)[0].rooms.get("n2") is None
+def test_node_can_report_only_its_own_disk() -> None:
+    disk_report = c.ReportRoom(room=RoomRecord(node="n2", disk_mib=1, free_mib=1))
+    assert propose(empty(), disk_report)[1].code is Code.PERMISSION_DENIED
+    assert propose(empty(), disk_report)[0].rooms.get("n2") is None
     assert vm("a").home is UNSET
 
 
 @pytest.mark.parametrize("memory_mib", [1536, 800])
-def test_an_upgrade_makes_room_for_all_that_there_is(memory_mib: int) -> None:
-    """Also on a node that has less memory than is usually its own."""
+def test_upgrade_sets_overcommit_high_enough_for_existing_vms(memory_mib: int) -> None:
+    """This includes a node with less memory than the default reservation for the host."""
     state = replace(empty(), level=c.PLACEMENT_LEVEL - 1)
     here = replace(node("n1"), memory_mib=memory_mib, level=c.PLACEMENT_LEVEL)
     state = replace(state, nodes=state.nodes.remove("n2").insert("n1", here))
     off = {"power": Power.STOPPED, "power_generation": 0}
     for name in "abcd":
-        made = c.CreateVm(vm=vm(name, 700, vcpus=6, **({} if name == "a" else off)))
-        state, outcome = say(state, made, level=state.level)
+        create = c.CreateVm(vm=vm(name, 700, vcpus=6, **({} if name == "a" else off)))
+        state, outcome = propose(state, create, level=state.level)
         assert outcome.code is None, outcome
     body = c.ActivateLevel(level=c.PLACEMENT_LEVEL)
-    state, _ = say(state, body, level=state.level)
+    state, _ = propose(state, body, level=state.level)
     rules = state.placement_rules
     assert not rules.enforced
     assert (rules.cpus_per_mille, state.level) == (24_000, c.PLACEMENT_LEVEL)
-    state = told(state, c.SetPlacementRules(rules=replace(rules, enforced=True)))
+    state = apply_all(state, c.SetPlacementRules(rules=replace(rules, enforced=True)))
     for name in "bcd":
-        state = told(seen(state, name, VmState.STOPPED), order(state, name, Power.RUNNING))
+        state = apply_all(
+            report_state(state, name, VmState.STOPPED), set_power(state, name, Power.RUNNING)
+        )
     load = capacity.node_capacity(state, "n1")
     assert load.vcpus == load.most_vcpus == 24
     assert 0 <= load.most_memory_mib - load.memory_mib < 2
     refused(state, c.CreateVm(vm=vm("e", 64)))
-    lenient = told(state, c.SetPlacementRules(rules=rules))
+    lenient = apply_all(state, c.SetPlacementRules(rules=rules))
     one_more = c.CreateVm(vm=vm("e", 64))
-    after = told(lenient, one_more)
-    memory_, vcpus = capacity.warnings(lenient, after, one_more)
-    assert memory_.endswith("VM e needs 160")
-    assert vcpus == "node n1 gives its guests 24 virtual CPUs: 24 are taken, VM e needs 1"
-    assert capacity.warnings(lenient, after, order(after, "a", Power.RUNNING)) == ()
+    after = apply_all(lenient, one_more)
+    memory_warning, vcpus = capacity.warnings(lenient, after, one_more)
+    assert memory_warning.endswith("VM e needs 160")
+    assert vcpus == "node n1 has a capacity of 24 virtual CPUs: 24 are in use, VM e needs 1"
+    assert capacity.warnings(lenient, after, set_power(after, "a", Power.RUNNING)) == ()
 
 
-def test_an_empty_cluster_that_is_upgraded_keeps_the_usual_rules() -> None:
+def test_upgrade_of_an_empty_cluster_keeps_the_default_ratios() -> None:
     state = replace(empty(), level=c.PLACEMENT_LEVEL - 1)
     assert capacity.initial_rules(state) == PlacementRules(enforced=False)

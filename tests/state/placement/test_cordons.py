@@ -1,4 +1,4 @@
-"""What a cordoned node refuses, and what becomes of the VMs that were shut down for it."""
+"""Commands that a cordoned node refuses, and the node's state while it is cordoned."""
 
 from __future__ import annotations
 
@@ -40,16 +40,18 @@ def record(name: str, *, on: bool = True, node: str = "n1") -> VmRecord:
     )
 
 
-def made(vm: VmRecord) -> tuple[c.Body, ...]:
-    """The commands after which a VM is there, and as it was ordered."""
+def creation_commands(vm: VmRecord) -> tuple[c.Body, ...]:
+    """Return the commands that create a VM and report its desired power state as reached."""
     state = VmState.RUNNING if vm.power is Power.RUNNING else VmState.STOPPED
     report = VmReport(state=state, power_generation=vm.power_generation)
     return c.CreateVm(vm=vm), c.ReportVm(uuid=vm.uuid, report=report)
 
 
-def ordered(state: ClusterState, name: str, power: Power, **more: Any) -> c.ChangeVm:
+def ordered(state: ClusterState, name: str, power: Power, **overrides: Any) -> c.ChangeVm:
     vm = state.vms[name]
-    return c.ChangeVm(uuid=name, expect_revision=vm.revision, spec=vm.spec, power=power, **more)
+    return c.ChangeVm(
+        uuid=name, expect_revision=vm.revision, spec=vm.spec, power=power, **overrides
+    )
 
 
 def cluster(*vms: VmRecord) -> ClusterState:
@@ -71,26 +73,26 @@ def cluster(*vms: VmRecord) -> ClusterState:
         node = NodeRecord(name=name, memory_mib=4096, cpus=2, offer=offer)
         state = told(state, c.PutNode(node=node), proposer=name)
     for vm in vms:
-        state = told(state, *made(vm), proposer=vm.node)
+        state = told(state, *creation_commands(vm), proposer=vm.node)
     return state
 
 
 @pytest.fixture
 def cordoned() -> ClusterState:
-    """n1 with a guest that is on, and one that is off."""
+    """A cordoned n1 with one running and one stopped guest."""
     state = cluster(record("on"), record("off", on=False), record("far", node="n2"))
     return told(state, c.CordonNode(node="n1", reason="new disk"))
 
 
-def test_nobody_makes_or_starts_a_vm_there(cordoned: ClusterState) -> None:
+def test_no_vm_is_created_started_or_migrated_onto_a_cordoned_node(cordoned: ClusterState) -> None:
     new = refused(cordoned, c.CreateVm(vm=record("new", on=False)))
     assert (new.code, new.field) == (Code.FAILED_PRECONDITION, "on_node")
     assert "cordoned (new disk)" in new.message
     assert "blixard node uncordon n1" in new.message
     start = refused(cordoned, ordered(cordoned, "off", Power.RUNNING))
     assert start.message.startswith("VM off is off, and node n1 is cordoned")
-    far = cordoned.vms["far"]
-    move = OperationRecord(
+    remote = cordoned.vms["far"]
+    migration = OperationRecord(
         id="o1",
         kind=OperationKind.MIGRATE_VM,
         vm="far",
@@ -99,11 +101,11 @@ def test_nobody_makes_or_starts_a_vm_there(cordoned: ClusterState) -> None:
         target="n1",
         way=MigrationWay.LIVE,
     )
-    come = c.BeginMigration(operation=move, expect_revision=far.revision)
-    assert "cordoned" in refused(cordoned, come).message
+    begin = c.BeginMigration(operation=migration, expect_revision=remote.revision)
+    assert "cordoned" in refused(cordoned, begin).message
 
 
-def test_a_guest_that_is_on_is_restarted_and_reset(cordoned: ClusterState) -> None:
+def test_running_guest_can_be_restarted_and_reset(cordoned: ClusterState) -> None:
     for action in (PowerAction.RESTART, PowerAction.RESET):
         state = told(cordoned, ordered(cordoned, "on", Power.RUNNING, action=action))
         assert state.vms["on"].power is Power.RUNNING
@@ -125,23 +127,23 @@ def test_only_a_revert_that_starts_a_guest_is_refused(cordoned: ClusterState) ->
     assert "cordoned" in refused(state, revert("off", Power.RUNNING)).message
 
 
-def test_a_persons_cordon_keeps_its_reason(cordoned: ClusterState) -> None:
+def test_repeated_cordon_keeps_the_reason(cordoned: ClusterState) -> None:
     again = told(cordoned, c.CordonNode(node="n1"))
     assert again.cordons["n1"].reason == "new disk"
     assert refused(cordoned, c.CordonNode(node="n9")).code is Code.NOT_FOUND
     assert refused(cordoned, c.UncordonNode(node="n9")).code is Code.NOT_FOUND
 
 
-def test_a_node_is_drained_once_no_guest_can_be_on(cordoned: ClusterState) -> None:
+def test_node_is_drained_once_all_guests_are_reported_stopped(cordoned: ClusterState) -> None:
     assert node_state(cordoned, "n2") is NodeState.ACTIVE
     assert node_state(cordoned, "n1") is NodeState.CORDONED
     state = told(cordoned, ordered(cordoned, "on", Power.STOPPED))
-    assert node_state(state, "n1") is NodeState.CORDONED, "nobody has said yet that it is off"
+    assert node_state(state, "n1") is NodeState.CORDONED, "the stop is not reported yet"
     off = VmReport(state=VmState.STOPPED, power_generation=2)
     state = told(state, c.ReportVm(uuid="on", report=off))
     assert node_state(state, "n1") is NodeState.DRAINED
 
 
-def test_a_cordon_goes_with_its_node(cordoned: ClusterState) -> None:
+def test_cordon_is_removed_with_its_node(cordoned: ClusterState) -> None:
     state = told(cordoned, c.RemoveMember(name="n1", id=0, data_lost=True))
     assert "n1" not in state.cordons

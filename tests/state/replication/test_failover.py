@@ -1,4 +1,4 @@
-"""The rules by which a VM starts from its copy, and what is decided before them."""
+"""State rules for the failover of a VM to a replica, and the planning that precedes it."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from rpds import HashTrieMap
 
 from blixard.hypervisor.fake.domains import FACTS
 from blixard.model import command as c
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.image import ImageFormat
 from blixard.model.placement import PlacementRules, PlacementSpec
 from blixard.model.record import ImageRecord, NodeRecord, VmRecord, VmReport
@@ -34,10 +34,10 @@ from tests.state.migration.test_operations import (
     TO_TARGET,
     VM,
     S,
+    advance_through,
     begin,
-    led,
+    propose,
     refused,
-    say,
     step,
     told,
 )
@@ -49,7 +49,7 @@ NEWER = StandbyRecord(node="n3", checkpoint="b", taken_at_ms=2000, volumes=("v-d
 
 @pytest.fixture
 def state() -> ClusterState:
-    """A guest runs on n1. Both copies have its volume `data`, and neither has `late`."""
+    """A guest runs on n1. Both replicas have its volume `data`, and neither has `late`."""
     image = ImageRecord(
         name="tiny",
         version="1",
@@ -90,7 +90,9 @@ def state() -> ClusterState:
         power=Power.RUNNING,
         power_generation=1,
     )
-    volumes = tuple(VolumeRecord(name=one, uuid=f"v-{one}", node="n1", size_mib=1) for one in names)
+    volumes = tuple(
+        VolumeRecord(name=item, uuid=f"v-{item}", node="n1", size_mib=1) for item in names
+    )
     return told(
         state,
         c.CreateVm(vm=vm, volumes=volumes),
@@ -99,20 +101,20 @@ def state() -> ClusterState:
     )
 
 
-def planned(state: ClusterState, **more: Any) -> FailoverPlan:
-    wish = {"node": "", "host_is_off": True, "force": False} | more
-    return plan_failover(state, state.vms[VM], **wish)
+def planned(state: ClusterState, **overrides: Any) -> FailoverPlan:
+    options = {"node": "", "host_is_off": True, "force": False} | overrides
+    return plan_failover(state, state.vms[VM], **options)
 
 
-def why_not(state: ClusterState, **more: Any) -> str:
+def failover_error(state: ClusterState, **overrides: Any) -> str:
     with pytest.raises(BlixardError) as caught:
-        planned(state, **more)
+        planned(state, **overrides)
     return caught.value.message
 
 
-def recovered(state: ClusterState, **more: Any) -> ClusterState:
+def recovered(state: ClusterState, **overrides: Any) -> ClusterState:
     state = told(state, c.NoteSilence(node=state.vms[VM].node, silent=True))
-    return told(state, planned(state, **more).body)
+    return told(state, planned(state, **overrides).body)
 
 
 def with_vm(state: ClusterState, **fields: Any) -> ClusterState:
@@ -123,17 +125,20 @@ def with_node(state: ClusterState, name: str, **fields: Any) -> ClusterState:
     return told(state, c.PutNode(node=replace(state.nodes[name], **fields)), proposer=name)
 
 
-def test_the_permit_and_the_volumes_in_the_copy_go_in_one_step(state: ClusterState) -> None:
+def test_run_permit_and_replicated_volumes_change_node_atomically(state: ClusterState) -> None:
     state = with_vm(state, snapshots=(SnapshotRecord(name="before"),))
     assert planned(state).summary.notes == (
-        "volume late is not in the copy: it is detached, and stays on n1",
-        "snapshots are not in a copy: the VM no longer has before",
+        "volume late is not in the replica: the volume is detached and stays on n1",
+        "replicas do not include snapshots: the VM loses before",
     )
     after = recovered(state)
     vm = after.vms[VM]
     assert (vm.node, vm.permit_epoch, vm.recovering, vm.settled) == ("n3", 1, True, False)
     assert ([disk.volume for disk in vm.spec.disks], vm.kept_snapshots) == (["data"], ())
-    assert {one.name: one.node for one in after.volumes.values()} == {"data": "n3", "late": "n1"}
+    assert {volume.name: volume.node for volume in after.volumes.values()} == {
+        "data": "n3",
+        "late": "n1",
+    }
     assert vm.spec.nics[0].address == "10.0.0.7"
     assert after.loads["n3"].memory_mib > 0
     assert "n1" not in after.loads
@@ -143,7 +148,7 @@ def test_the_permit_and_the_volumes_in_the_copy_go_in_one_step(state: ClusterSta
     assert (read.vms, read.old_disks, read.loads) == (after.vms, after.old_disks, after.loads)
 
 
-def test_the_old_node_has_no_say_any_more(state: ClusterState) -> None:
+def test_old_node_can_no_longer_report_on_the_vm(state: ClusterState) -> None:
     after = recovered(state)
     for body in (
         c.ReportVm(uuid=VM, report=VmReport(state=VmState.RUNNING)),
@@ -153,20 +158,20 @@ def test_the_old_node_has_no_say_any_more(state: ClusterState) -> None:
         assert refused(after, body).code is Code.PERMISSION_DENIED
 
 
-def test_a_word_counts_for_a_silent_host_and_for_one_recovery(state: ClusterState) -> None:
+def test_host_is_off_applies_to_an_unreachable_host_and_one_failover(state: ClusterState) -> None:
     body = planned(state).body
-    assert refused(state, body).message == "node n1 answers"
+    assert refused(state, body).message == "node n1 is reachable"
     after = told(state, SILENT, body, c.NoteSilence(node="n3", silent=True))
     assert refused(after, replace(body, node="n2")).code is Code.CONFLICT
 
 
-def test_nothing_changes_the_disks_until_the_copy_is_in_place(state: ClusterState) -> None:
+def test_disk_changes_are_refused_until_the_failover_is_complete(state: ClusterState) -> None:
     state = recovered(state)
     vm = state.vms[VM]
     detach = c.ChangeVm(uuid=VM, expect_revision=vm.revision, spec=replace(vm.spec, disks=()))
     snapshot = c.CreateVmSnapshot(uuid=VM, expect_revision=vm.revision, name="s")
     for body in (detach, snapshot, begin(state, source="n3")):
-        assert "is being recovered" in refused(state, body).message
+        assert "is failing over" in refused(state, body).message
     finish = c.FinishRecovery(uuid=VM, epoch=1, copy_at_ms=2500)
     done = told(state, finish, proposer="n3")
     vm = done.vms[VM]
@@ -174,33 +179,35 @@ def test_nothing_changes_the_disks_until_the_copy_is_in_place(state: ClusterStat
     assert refused(done, finish, "n3").code is Code.CONFLICT
 
 
-def test_which_copy_is_taken(state: ClusterState) -> None:
+def test_newest_reachable_replica_is_chosen_by_default(state: ClusterState) -> None:
     assert planned(state).body.node == "n3"
-    assert planned(state, node="n2").summary.notes[0] == "a newer copy is on n3"
+    assert planned(state, node="n2").summary.notes[0] == "a newer replica is on n3"
     away = planned(told(state, c.NoteSilence(node="n3", silent=True))).summary
     assert (away.target, away.copy_at_ms) == ("n2", 1000)
-    assert away.notes[0] == "a newer copy is on n3, which does not answer"
-    cordoned = why_not(told(state, c.CordonNode(node="n3")))
-    assert cordoned.endswith("Other copies, taken by name, are on n2"), "no data is lost unasked"
-    assert why_not(state, node="n1").endswith("look on n3, n2")
-    assert why_not(with_vm(state, standbys=(StandbyRecord(node="n2"),))).endswith(
+    assert away.notes[0] == "a newer replica is on n3, which is unreachable"
+    cordoned = failover_error(told(state, c.CordonNode(node="n3")))
+    assert cordoned.endswith("Other replicas, which you can select by node name, are on n2"), (
+        "an older replica is never implied"
+    )
+    assert failover_error(state, node="n1").endswith("choose from n3, n2")
+    assert failover_error(with_vm(state, standbys=(StandbyRecord(node="n2"),))).endswith(
         "blixard vm backup restore web1 --replace --host-is-off"
     )
 
 
-def test_the_copy_of_a_vm_that_has_been_off_since_lacks_nothing(state: ClusterState) -> None:
+def test_replica_is_current_if_the_vm_has_been_stopped_since(state: ClusterState) -> None:
     assert not planned(state).summary.off_since
     off = with_vm(state, report=VmReport(state=VmState.STOPPED, power_generation=1))
     assert not planned(off).summary.off_since
     current = with_vm(off, standbys=(replace(NEWER, at_rest=off.vms[VM].rest),))
     assert planned(current, host_is_off=False).summary.off_since
     unseen = planned(current).summary
-    assert not unseen.off_since, "a host that is cut off can start the VM without the cluster"
+    assert not unseen.off_since, "a partitioned host can start the VM without quorum"
     assert "vm start --alone" in unseen.notes[-1]
 
 
 @pytest.mark.parametrize(
-    ("observed", "orders", "power"),
+    ("observed", "power_generation", "power"),
     [
         (VmState.STOPPED, 1, Power.STOPPED),
         (VmState.STOPPED, 2, Power.RUNNING),
@@ -210,42 +217,44 @@ def test_the_copy_of_a_vm_that_has_been_off_since_lacks_nothing(state: ClusterSt
     ids=["shut itself down", "about to start", "failed", "paused"],
 )
 def test_only_a_stopped_vm_stays_stopped(
-    state: ClusterState, observed: VmState, orders: int, power: Power
+    state: ClusterState, observed: VmState, power_generation: int, power: Power
 ) -> None:
     report = VmReport(state=observed, power_generation=1)
-    state = with_vm(state, report=report, power_generation=orders)
+    state = with_vm(state, report=report, power_generation=power_generation)
     plan = planned(state)
     assert recovered(state).vms[VM].power is power
     assert plan.summary.starts is (power is Power.RUNNING)
-    judged = {action.method for action in command_actions(state, plan.body, "VmService/RecoverVm")}
-    assert ("VmService/StartVm" in judged) is plan.summary.starts
+    authorized = {
+        action.method for action in command_actions(state, plan.body, "VmService/RecoverVm")
+    }
+    assert ("VmService/StartVm" in authorized) is plan.summary.starts
 
 
-def test_a_cluster_with_older_nodes_gets_a_command_that_they_can_read(state: ClusterState) -> None:
+def test_cluster_with_older_nodes_gets_a_command_that_they_can_read(state: ClusterState) -> None:
     off = with_vm(state, report=VmReport(state=VmState.STOPPED, power_generation=1))
     older = replace(off, level=c.INTEGRITY_LEVEL - 1)
     assert (planned(older).body.stays_off, planned(older).summary.starts) == (UNSET, True)
     cordoned = replace(told(state, c.CordonNode(node="n3")), level=older.level)
-    assert "blixard node uncordon n3" in why_not(cordoned, force=True)
+    assert "blixard node uncordon n3" in failover_error(cordoned, force=True)
 
 
-def test_force_overrides_a_cordon_of_the_replicas_node(state: ClusterState) -> None:
+def test_force_overrides_a_cordon_of_the_replica_node(state: ClusterState) -> None:
     state = told(state, c.CordonNode(node="n3"), SILENT)
-    assert why_not(state).startswith("node n3 is cordoned; force overrides that")
+    assert failover_error(state).startswith("node n3 is cordoned; force overrides that")
     body = planned(state, force=True).body
     assert "is cordoned" in refused(state, replace(body, forced=False)).message
     vm = told(state, body).vms[VM]
     assert (vm.node, vm.power) == ("n3", Power.RUNNING)
     same_age = with_vm(state, standbys=(replace(OLDER, node="n3"), OLDER))
     same_age = told(same_age, c.UncordonNode(node="n3"), c.CordonNode(node="n2"))
-    assert planned(same_age, force=True).body.node == "n3", "it needs no override"
+    assert planned(same_age, force=True).body.node == "n3", "n3 needs no override"
 
 
-def test_a_node_without_room_is_refused_also_by_the_rule(state: ClusterState) -> None:
+def test_node_without_capacity_is_refused_by_planner_and_state(state: ClusterState) -> None:
     rules = c.SetPlacementRules(rules=PlacementRules(host_memory_mib=0))
     body = planned(state).body
     small = told(with_node(state, "n3", memory_mib=130), rules, SILENT)
-    assert "gives its guests 130 MiB" in why_not(small, force=True)
+    assert "has a capacity of 130 MiB" in failover_error(small, force=True)
     assert refused(small, body).code is Code.RESOURCE_EXHAUSTED
     assert recovered(with_vm(small, power=Power.STOPPED)).vms[VM].power is Power.STOPPED
 
@@ -253,11 +262,11 @@ def test_a_node_without_room_is_refused_also_by_the_rule(state: ClusterState) ->
 def test_force_overrides_the_placement(state: ClusterState) -> None:
     labelled = replace(state.vms[VM].spec, placement=PlacementSpec(node_labels={"disk": "fast"}))
     state = with_vm(state, spec=labelled)
-    assert "; force overrides that" in why_not(state)
+    assert "; force overrides that" in failover_error(state)
     assert planned(state, force=True).summary.notes[-1].startswith("overridden: ")
 
 
-def test_what_the_new_node_cannot_give_is_left_out(state: ClusterState) -> None:
+def test_unavailable_cdrom_image_and_address_are_dropped(state: ClusterState) -> None:
     disc = replace(state.images["tiny:1"], name="disc", sha256="cd" * 32, holders=("n1",))
     state = replace(state, images=state.images.insert(disc.key, disc))
     spec = replace(state.vms[VM].spec, cdrom=disc.key)
@@ -271,35 +280,39 @@ def test_what_the_new_node_cannot_give_is_left_out(state: ClusterState) -> None:
 
 
 @pytest.mark.parametrize(
-    ("steps", "keepers", "tidies"),
+    ("steps", "old_disk_nodes", "leftovers"),
     [(0, ["n1"], ("n2",)), (2, ["n1"], ("n2",)), (3, ["n1", "n2"], ())],
 )
-def test_a_move_ends_and_no_whole_disk_is_tidied_away(
-    state: ClusterState, steps: int, keepers: list[str], tidies: tuple[str, ...]
+def test_failover_fails_a_migration_and_keeps_every_complete_disk(
+    state: ClusterState, steps: int, old_disk_nodes: list[str], leftovers: tuple[str, ...]
 ) -> None:
-    state = led(told(state, begin(state)), *TO_TARGET[:steps])
-    assert "is on its way" in why_not(state, host_is_off=False)
+    state = advance_through(told(state, begin(state)), *TO_TARGET[:steps])
+    assert "is being migrated" in failover_error(state, host_is_off=False)
     after = recovered(state)
-    one = after.operations["o1"]
-    assert (one.state, one.leftovers, after.vms[VM].moving) == (S.FAILED, tidies, UNSET)
-    assert sorted(old.node for old in after.old_disks.values()) == keepers
+    migration = after.operations["o1"]
+    assert (migration.state, migration.leftovers, after.vms[VM].moving) == (
+        S.FAILED,
+        leftovers,
+        UNSET,
+    )
+    assert sorted(old.node for old in after.old_disks.values()) == old_disk_nodes
     assert set(after.loads) == {"n3"}
 
 
-def test_a_guest_that_has_arrived_is_better_than_any_copy(state: ClusterState) -> None:
-    state = led(told(state, begin(state)), *TO_TARGET[:2])
+def test_completely_migrated_guest_is_preferred_to_a_replica(state: ClusterState) -> None:
+    state = advance_through(told(state, begin(state)), *TO_TARGET[:2])
     state = told(state, step(state, S.SWITCHING, arrived=True), proposer="n2")
-    assert "blixard operation resolve o1 --host-is-off" in why_not(state)
+    assert "blixard operation resolve o1 --host-is-off" in failover_error(state)
     after = recovered(told(state, c.NoteSilence(node="n2", silent=True)))
     assert sorted(old.node for old in after.old_disks.values()) == ["n1", "n2"]
 
 
-def test_an_old_disk_stays_until_its_node_has_removed_it(state: ClusterState) -> None:
+def test_old_disk_is_listed_until_its_node_has_removed_it(state: ClusterState) -> None:
     state = told(recovered(state), c.FinishRecovery(uuid=VM, epoch=1, copy_at_ms=1), proposer="n3")
-    runs = VmReport(state=VmState.RUNNING, power_generation=2)
-    state = told(state, c.ReportVm(uuid=VM, report=runs), proposer="n3")
+    running = VmReport(state=VmState.RUNNING, power_generation=2)
+    state = told(state, c.ReportVm(uuid=VM, report=running), proposer="n3")
     back, (key,) = begin(state, source="n3", target="n1"), state.old_disks
-    assert "has not set the old disks" in refused(state, back).message
+    assert "has not set aside the old disks" in refused(state, back).message
     kept = c.ReportOldDisk(id=key, paths=("/root.qcow2",), size_bytes=7)
     assert refused(state, kept, "n2").code is Code.PERMISSION_DENIED
     state = told(state, kept, back, c.DeleteOldDisk(id=key))
@@ -309,10 +322,12 @@ def test_an_old_disk_stays_until_its_node_has_removed_it(state: ClusterState) ->
     assert not told(state, c.ReportOldDisk(id=key)).old_disks
 
 
-def test_a_removal_keeps_vms_with_a_copy_and_says_so_before(state: ClusterState) -> None:
+def test_node_removal_announces_and_performs_failover_of_replicated_vms(
+    state: ClusterState,
+) -> None:
     assert refused(state, c.RemoveMember(name="n1", id=0), "n2").message.startswith(
-        "n1 alone has the volumes late; what the VMs web1 wrote since their last copies (these VMs "
-        "would stay, off, where their copies are)"
+        "only n1 has the volumes late; the data that the VMs web1 wrote since their last "
+        "replication (these VMs would fail over to their replicas and stay stopped)"
     )
     after = told(state, c.RemoveMember(name="n1", id=0, data_lost=True), proposer="n2")
     vm = after.vms[VM]
@@ -328,18 +343,34 @@ def test_a_removal_keeps_vms_with_a_copy_and_says_so_before(state: ClusterState)
     assert (again.vms[VM].node, again.vms[VM].kept_standbys) == ("n2", (OLDER,))
 
 
-def test_the_audit_log_and_the_policies_hear_of_both_nodes(state: ClusterState) -> None:
+def test_deleting_an_unknown_old_disk_is_refused(state: ClusterState) -> None:
+    outcome = refused(state, c.DeleteOldDisk(id="unknown"))
+    assert (outcome.code, outcome.reason) == (Code.NOT_FOUND, Reason.OLD_DISK_NOT_FOUND)
+
+
+def test_error_suggests_force_only_if_force_would_help(state: ClusterState) -> None:
+    cordoned = told(state, c.CordonNode(node="n3"))
+    for before, reason in (
+        (cordoned, Reason.FORCE_REQUIRED),
+        (with_node(cordoned, "n3", memory_mib=64), ""),
+    ):
+        with pytest.raises(BlixardError) as caught:
+            planned(before)
+        assert caught.value.reason == reason
+
+
+def test_audit_log_and_authorization_cover_both_nodes(state: ClusterState) -> None:
     state = told(state, SILENT)
     body = planned(state).body
     command = c.Command(level=c.FEATURE_LEVEL, at_ms=1, proposer="n2", body=body)
-    event = describe(state, command, *say(state, body, "n2"))
+    event = describe(state, command, *propose(state, body, "n2"))
     assert (event.resource, event.tenant) == ("vm/web1", "default")
     assert event.fields == ("from=n1", "to=n3", "host_is_off=n1", "copy_of=1970-01-01T00:00:02Z")
-    judged = {
-        (one.method, one.resource.node)
-        for one in command_actions(state, body, "VmService/RecoverVm")
+    authorized = {
+        (command_action.method, command_action.resource.node)
+        for command_action in command_actions(state, body, "VmService/RecoverVm")
     }
-    assert judged == {
+    assert authorized == {
         ("VmService/RecoverVm", "n1"),
         *((f"VmService/{verb}Vm", "n3") for verb in ("Recover", "Create", "Start")),
     }

@@ -1,4 +1,4 @@
-"""The rules for addresses on network nat: whose each is, and what a node may say of them."""
+"""State rules for addresses on the network nat: uniqueness, and assignment by nodes."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from tests.scheduler.vm.test_nics import IMAGE, vm
 
 A, B, C = (f"52:54:00:00:00:0{at}" for at in (1, 2, 3))
 X, Y, Z = (f"10.9.0.{last}" for last in (10, 11, 12))
-SUBNET = "10.9.0.8/29"  # has room for five
+SUBNET = "10.9.0.8/29"  # five usable addresses
 
 
 def on_nat(mac: str, address: str = "") -> NicSpec:
@@ -68,7 +68,7 @@ BASE = run(
 )
 
 
-def test_the_index_follows_every_change_and_is_the_same_from_a_snapshot() -> None:
+def test_index_follows_every_change_and_survives_a_snapshot() -> None:
     state = run(BASE, c.CreateVm(vm=vm("one", on_nat(A, X), on_nat(B))))
     state = run(state, c.CreateVm(vm=at("n2", vm("two", on_nat(C, Y)))))
     assert dict(state.addresses) == {X: ("u-one",), Y: ("u-two",)}
@@ -82,19 +82,19 @@ def test_the_index_follows_every_change_and_is_the_same_from_a_snapshot() -> Non
 
 
 @pytest.mark.parametrize("where", ["n1", "n2"])
-def test_an_address_given_away_meanwhile_is_a_conflict_on_every_node(where: str) -> None:
+def test_concurrently_assigned_address_is_a_conflict_on_every_node(where: str) -> None:
     state = run(BASE, c.CreateVm(vm=vm("one", on_nat(A, X))))
     outcome = refused(state, c.CreateVm(vm=at(where, vm("two", on_nat(B, X)))))
     assert (outcome.code, outcome.field) == (Code.CONFLICT, "spec.nics")
     assert X in outcome.message
 
 
-def test_an_address_of_another_subnet_is_a_conflict() -> None:
+def test_address_of_another_subnet_is_a_conflict() -> None:
     outcome = refused(BASE, c.CreateVm(vm=at("far", vm("one", on_nat(A, X)))))
     assert outcome.code is Code.CONFLICT
 
 
-def test_where_all_are_taken_another_nodes_address_will_do() -> None:
+def test_address_used_on_another_node_is_accepted_if_the_subnet_is_full() -> None:
     state = BASE
     for last in range(10, 15):
         mac = f"52:54:00:00:01:{last}"
@@ -102,10 +102,10 @@ def test_where_all_are_taken_another_nodes_address_will_do() -> None:
     again = c.CreateVm(vm=at("n2", vm("more", on_nat(A, X))))
     assert run(state, again).addresses[X] == ("u-more", "u-vm10")
     here = c.CreateVm(vm=vm("more", on_nat(A, X)))
-    assert refused(state, here).code is Code.CONFLICT, "two guests of one network"
+    assert refused(state, here).code is Code.CONFLICT, "a duplicate on the same node"
 
 
-def given(state: ClusterState, name: str, **by_mac: str) -> c.GiveAddresses:
+def assign(state: ClusterState, name: str, **by_mac: str) -> c.GiveAddresses:
     record = state.vms[f"u-{name}"]
     macs = {"a": A, "b": B}
     return c.GiveAddresses(
@@ -115,40 +115,40 @@ def given(state: ClusterState, name: str, **by_mac: str) -> c.GiveAddresses:
     )
 
 
-def test_a_node_gives_addresses_to_its_own_vms_and_needs_no_start_for_it() -> None:
+def test_node_assigns_addresses_to_its_own_vms_without_a_restart() -> None:
     state = run(BASE, c.CreateVm(vm=vm("one", on_nat(A), NicSpec(mac=B))))
     before = state.vms["u-one"]
-    state = run(state, given(state, "one", a=X, b=Y))
+    state = run(state, assign(state, "one", a=X, b=Y))
     after = state.vms["u-one"]
-    assert after.spec.nics == (on_nat(A, X), NicSpec(mac=B)), "on nat alone"
+    assert after.spec.nics == (on_nat(A, X), NicSpec(mac=B)), "only on the network nat"
     assert (after.config_revision, after.needs_boot_of) == (2, before.needs_boot_of)
     assert dict(state.addresses) == {X: ("u-one",)}
-    stale = replace(given(state, "one", a=Y), expect_revision=1)
+    stale = replace(assign(state, "one", a=Y), expect_revision=1)
     assert refused(state, stale).code is Code.CONFLICT
-    assert refused(state, given(state, "one", a=Y), "n2").code is Code.PERMISSION_DENIED
+    assert refused(state, assign(state, "one", a=Y), "n2").code is Code.PERMISSION_DENIED
 
 
-def test_guests_of_two_nodes_keep_the_one_address_that_both_had_leased() -> None:
+def test_guests_on_different_nodes_keep_an_address_that_both_had_leased() -> None:
     state = run(BASE, c.CreateVm(vm=vm("one", on_nat(A))))
     state = run(state, c.CreateVm(vm=at("n2", vm("two", on_nat(B)))))
     state = run(state, c.CreateVm(vm=vm("three", on_nat(C))))
-    state = run(state, given(state, "one", a=X))
-    state = run(state, given(state, "two", b=X), proposer="n2")
+    state = run(state, assign(state, "one", a=X))
+    state = run(state, assign(state, "two", b=X), proposer="n2")
     assert state.addresses[X] == ("u-one", "u-two")
-    three = replace(given(state, "three"), addresses={C: X})
-    assert refused(state, three).code is Code.CONFLICT, "its neighbour on this node has it"
+    three = replace(assign(state, "three"), addresses={C: X})
+    assert refused(state, three).code is Code.CONFLICT, "another VM on this node has the address"
 
 
-def test_who_moves_gives_up_what_cannot_be_there() -> None:
+def test_migrated_vm_drops_addresses_that_are_unusable_on_the_target() -> None:
     state = run(BASE, c.CreateVm(vm=vm("one", on_nat(A, X), on_nat(B, Y), NicSpec(mac=C))))
-    one = state.vms["u-one"]
-    assert addresses.drop_unusable_addresses(state, at("n2", one)).spec == one.spec
-    there = addresses.drop_unusable_addresses(state, at("far", one))
+    record = state.vms["u-one"]
+    assert addresses.drop_unusable_addresses(state, at("n2", record)).spec == record.spec
+    there = addresses.drop_unusable_addresses(state, at("far", record))
     assert [nic.address for nic in there.spec.nics] == ["", "", UNSET]
     assert dict(vm_table.put(state, there).addresses) == {}
     state = run(state, c.CreateVm(vm=at("n2", vm("two", on_nat("52:54:00:00:00:09")))))
     two = c.GiveAddresses(uuid="u-two", expect_revision=1, addresses={"52:54:00:00:00:09": X})
     state = run(state, two, proposer="n2")
-    there = addresses.drop_unusable_addresses(state, at("n2", one))
+    there = addresses.drop_unusable_addresses(state, at("n2", record))
     assert [nic.address for nic in there.spec.nics] == ["", Y, UNSET]
     assert dict(vm_table.put(state, there).addresses) == {X: ("u-two",), Y: ("u-one",)}

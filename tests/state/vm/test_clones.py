@@ -1,4 +1,4 @@
-"""The rules for clones and for new names."""
+"""State rules for cloning and renaming VMs."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ def clone(name: str = "b", source: str = "a") -> VmRecord:
     return vm(name, clone_of=f"u-{source}")
 
 
-def told(state: ClusterState, *bodies: c.Body) -> ClusterState:
+def apply_all(state: ClusterState, *bodies: c.Body) -> ClusterState:
     for body in bodies:
         state, outcome = apply(state, c.Command(level=2, at_ms=1, proposer="n1", body=body))
         assert outcome.code is None, outcome
@@ -54,7 +54,7 @@ def refused(state: ClusterState, body: c.Body, proposer: str = "n1") -> tuple[Co
 
 @pytest.fixture
 def state() -> ClusterState:
-    """VM a, off, with an image and two nodes."""
+    """A cluster with two nodes, an image, and the stopped VM `a`."""
     image = ImageRecord(
         name="tiny",
         version="1",
@@ -67,7 +67,7 @@ def state() -> ClusterState:
     state = ClusterState(
         nodes=ClusterState().nodes.insert("n2", NodeRecord(name="n2", memory_mib=999))
     )
-    return told(
+    return apply_all(
         state,
         c.Initialise(cluster_id="c", result_window_ms=1000),
         c.PutNode(node=NodeRecord(name="n1", memory_mib=1024)),
@@ -77,103 +77,103 @@ def state() -> ClusterState:
     )
 
 
-def order(power: Power | None = None, **fields: object) -> c.ChangeVm:
+def change_source(power: Power | None = None, **fields: object) -> c.ChangeVm:
     spec = vm("a").spec
     if "disk_bytes" in fields:
         spec = replace(spec, disk_mib=2)
     return c.ChangeVm(uuid="u-a", expect_revision=1, spec=spec, power=power, **fields)  # type: ignore[arg-type]
 
 
-BUSY = (
-    order(Power.RUNNING),
-    order(disk_bytes=2**21),
+DISK_CHANGES = (
+    change_source(Power.RUNNING),
+    change_source(disk_bytes=2**21),
     c.DeleteVm(uuid="u-a", stop_force=True, stop_timeout_seconds=1),
 )
 
 
-@pytest.mark.parametrize("body", BUSY)
-def test_a_source_is_held_from_the_clones_creation_to_its_disk(
+@pytest.mark.parametrize("body", DISK_CHANGES)
+def test_source_is_locked_until_the_disk_of_the_clone_exists(
     state: ClusterState, body: c.Body
 ) -> None:
-    state = told(state, c.CreateVm(vm=clone()))
+    state = apply_all(state, c.CreateVm(vm=clone()))
     assert refused(state, body) == (Code.FAILED_PRECONDITION, "name")
-    state = told(codec.decode(codec.encode(state)), c.CloneMade(uuid="u-b"))
+    state = apply_all(codec.decode(codec.encode(state)), c.CloneMade(uuid="u-b"))
     assert state.vms["u-b"].clone_of is UNSET
-    told(state, body)
+    apply_all(state, body)
 
 
-@pytest.mark.parametrize("body", BUSY)
+@pytest.mark.parametrize("body", DISK_CHANGES)
 @pytest.mark.parametrize("end", ["deleted", "failed"])
-def test_a_clone_that_will_not_be_made_holds_nobody(
+def test_deleted_or_failed_clone_releases_its_source(
     state: ClusterState, body: c.Body, end: str
 ) -> None:
-    state = told(state, c.CreateVm(vm=clone()))
+    state = apply_all(state, c.CreateVm(vm=clone()))
     if end == "deleted":
-        state = told(state, c.DeleteVm(uuid="u-b", stop_force=False, stop_timeout_seconds=1))
+        state = apply_all(state, c.DeleteVm(uuid="u-b", stop_force=False, stop_timeout_seconds=1))
     else:
-        state = told(state, c.ReportVm(uuid="u-b", report=VmReport(state=VmState.FAILED)))
-    told(state, body)
+        state = apply_all(state, c.ReportVm(uuid="u-b", report=VmReport(state=VmState.FAILED)))
+    apply_all(state, body)
 
 
-def test_what_does_not_touch_the_disk_is_free(state: ClusterState) -> None:
-    state = told(state, c.CreateVm(vm=clone()), order(Power.STOPPED))
-    told(state, c.ChangeVm(uuid="u-a", expect_revision=2, spec=vm("a").spec, new_name="z"))
+def test_source_accepts_changes_that_do_not_touch_its_disk(state: ClusterState) -> None:
+    state = apply_all(state, c.CreateVm(vm=clone()), change_source(Power.STOPPED))
+    apply_all(state, c.ChangeVm(uuid="u-a", expect_revision=2, spec=vm("a").spec, new_name="z"))
 
 
-@pytest.mark.parametrize("why", ["on", "deleting", "a clone itself", "gone"])
-def test_a_source_that_has_moved_is_a_conflict(state: ClusterState, why: str) -> None:
+@pytest.mark.parametrize("source_state", ["on", "deleting", "a clone itself", "gone"])
+def test_concurrently_changed_source_is_a_conflict(state: ClusterState, source_state: str) -> None:
     source = "a"
-    if why == "on":
-        state = told(state, order(Power.RUNNING))
-    elif why == "deleting":
-        state = told(state, BUSY[2])
-    elif why == "a clone itself":
-        state, source = told(state, c.CreateVm(vm=clone("m"))), "m"
+    if source_state == "on":
+        state = apply_all(state, change_source(Power.RUNNING))
+    elif source_state == "deleting":
+        state = apply_all(state, DISK_CHANGES[2])
+    elif source_state == "a clone itself":
+        state, source = apply_all(state, c.CreateVm(vm=clone("m"))), "m"
     else:
-        state = told(state, BUSY[2], c.RemoveVm(uuid="u-a"))
+        state = apply_all(state, DISK_CHANGES[2], c.RemoveVm(uuid="u-a"))
     assert refused(state, c.CreateVm(vm=clone(source=source))) == (Code.CONFLICT, "clone_of")
 
 
-def test_a_clone_lies_where_its_source_does(state: ClusterState) -> None:
+def test_clone_must_be_on_the_node_of_its_source(state: ClusterState) -> None:
     body = c.CreateVm(vm=replace(clone(), node="n2"))
     assert refused(state, body) == (Code.FAILED_PRECONDITION, "clone_of")
 
 
-def test_only_its_node_says_that_a_clone_is_made(state: ClusterState) -> None:
-    state = told(state, c.CreateVm(vm=clone()))
+def test_only_the_node_of_a_clone_reports_its_completion(state: ClusterState) -> None:
+    state = apply_all(state, c.CreateVm(vm=clone()))
     assert refused(state, c.CloneMade(uuid="u-b"), "n2") == (Code.PERMISSION_DENIED, "")
     assert refused(state, c.CloneMade(uuid="u-none")) == (Code.NOT_FOUND, "")
-    once = told(state, c.CloneMade(uuid="u-b"))
-    assert codec.digest(told(once, c.CloneMade(uuid="u-b"))) == codec.digest(once)
+    once = apply_all(state, c.CloneMade(uuid="u-b"))
+    assert codec.digest(apply_all(once, c.CloneMade(uuid="u-b"))) == codec.digest(once)
 
 
-def test_a_new_name_is_in_the_record_the_spec_and_the_index(state: ClusterState) -> None:
-    state = told(state, order(Power.RUNNING, new_name="z"))
+def test_rename_updates_the_record_the_spec_and_the_index(state: ClusterState) -> None:
+    state = apply_all(state, change_source(Power.RUNNING, new_name="z"))
     record = state.vm("z")
     assert record is not None
     assert (record.name, record.spec.name, record.uuid) == ("z", "z", "u-a")
     assert (record.revision, record.config_revision, record.power) == (2, 1, Power.RUNNING)
     assert state.vm("a") is None
     assert codec.digest(codec.decode(codec.encode(state))) == codec.digest(state)
-    told(state, c.CreateVm(vm=vm("a", uuid="u-other")))
+    apply_all(state, c.CreateVm(vm=vm("a", uuid="u-other")))
 
 
-def test_a_name_that_is_taken_or_a_record_that_moved_is_refused(state: ClusterState) -> None:
-    state = told(state, c.CreateVm(vm=vm("b")))
-    assert refused(state, order(new_name="b")) == (Code.ALREADY_EXISTS, "new_name")
-    state = told(state, c.DeleteVm(uuid="u-b", stop_force=False, stop_timeout_seconds=1))
-    assert refused(state, order(new_name="b")) == (Code.ALREADY_EXISTS, "new_name")
-    moved = replace(order(new_name="z"), expect_revision=9)
-    assert refused(state, moved) == (Code.CONFLICT, "")
+def test_rename_is_refused_for_a_used_name_or_stale_revision(state: ClusterState) -> None:
+    state = apply_all(state, c.CreateVm(vm=vm("b")))
+    assert refused(state, change_source(new_name="b")) == (Code.ALREADY_EXISTS, "new_name")
+    state = apply_all(state, c.DeleteVm(uuid="u-b", stop_force=False, stop_timeout_seconds=1))
+    assert refused(state, change_source(new_name="b")) == (Code.ALREADY_EXISTS, "new_name")
+    stale = replace(change_source(new_name="z"), expect_revision=9)
+    assert refused(state, stale) == (Code.CONFLICT, "")
 
 
-def test_the_disk_of_a_saved_guest_is_neither_cloned_nor_kept_in_a_snapshot(
+def test_saved_guest_cannot_be_cloned_or_snapshotted(
     state: ClusterState,
 ) -> None:
-    saved = told(state, c.ReportVm(uuid="u-a", report=replace(OFF, saved=True)))
-    assert "start it" in disk_in_use_blocker(saved.vms["u-a"])
+    saved = apply_all(state, c.ReportVm(uuid="u-a", report=replace(OFF, saved=True)))
+    assert "start the VM" in disk_in_use_blocker(saved.vms["u-a"])
     assert refused(saved, c.CreateVm(vm=clone())) == (Code.CONFLICT, "clone_of")
     revision = saved.vms["u-a"].revision
     body = c.CreateVmSnapshot(uuid="u-a", expect_revision=revision, name="s")
     assert refused(saved, body) == (Code.FAILED_PRECONDITION, "name")
-    told(saved, c.ReportVm(uuid="u-a", report=OFF), c.CreateVm(vm=clone()))
+    apply_all(saved, c.ReportVm(uuid="u-a", report=OFF), c.CreateVm(vm=clone()))

@@ -1,4 +1,4 @@
-"""The rules of apply for snapshots."""
+"""State rules for VM snapshots."""
 
 from __future__ import annotations
 
@@ -35,47 +35,47 @@ def revert(name: str = "s1", revision: int = 2, power: Power = Power.RUNNING) ->
     return c.RevertVm(uuid="u1", expect_revision=revision, snapshot=name, power=power)
 
 
-def report(seen: SnapshotState, new: SnapshotRecord, **more: bool) -> c.ReportVmSnapshot:
-    return c.ReportVmSnapshot(uuid="u1", seen=seen, snapshot=new, **more)
+def report(seen: SnapshotState, new: SnapshotRecord, **overrides: bool) -> c.ReportVmSnapshot:
+    return c.ReportVmSnapshot(uuid="u1", seen=seen, snapshot=new, **overrides)
 
 
 @pytest.fixture
-def ordered(base: ClusterState) -> ClusterState:
-    """web1 with a snapshot to take."""
+def requested(base: ClusterState) -> ClusterState:
+    """web1 with a snapshot that is requested but not yet taken."""
     new = vm(power=Power.RUNNING, power_generation=1)
     return run(base, c.CreateVm(vm=new), create(), at_ms=50)
 
 
 @pytest.fixture
-def taken(ordered: ClusterState) -> ClusterState:
-    return run(ordered, report(S.CREATING, READY))
+def taken(requested: ClusterState) -> ClusterState:
+    return run(requested, report(S.CREATING, READY))
 
 
-def test_a_snapshot_from_order_to_end(ordered: ClusterState) -> None:
-    (new,) = ordered.vms["u1"].kept_snapshots
+def test_snapshot_lifecycle_from_request_to_deletion(requested: ClusterState) -> None:
+    (new,) = requested.vms["u1"].kept_snapshots
     assert new == SnapshotRecord(name="s1", after=1, created_at_ms=50)
-    assert ordered.vms["u1"].revision == 2
-    taken = run(ordered, report(S.CREATING, READY))
+    assert requested.vms["u1"].revision == 2
+    taken = run(requested, report(S.CREATING, READY))
     assert taken.vms["u1"].kept_snapshots == (READY,)
-    assert taken.vms["u1"].revision == 2, "a report is no change by a caller"
-    going = run(taken, delete())
-    assert going.vms["u1"].kept_snapshots == (replace(READY, state=S.DELETING),)
-    gone = run(going, report(S.DELETING, READY, gone=True))
+    assert taken.vms["u1"].revision == 2, "a report does not change the revision"
+    deleting = run(taken, delete())
+    assert deleting.vms["u1"].kept_snapshots == (replace(READY, state=S.DELETING),)
+    gone = run(deleting, report(S.DELETING, READY, gone=True))
     assert gone.vms["u1"].snapshots is UNSET
 
 
-def test_states_without_snapshots_keep_their_bytes(ordered: ClusterState) -> None:
-    before = codec.encode(ordered)
+def test_state_without_snapshots_encodes_no_snapshots_field(requested: ClusterState) -> None:
+    before = codec.encode(requested)
     assert b"snapshots" in before
-    going = run(ordered, delete())
-    gone = run(going, report(S.DELETING, READY, gone=True))
+    deleting = run(requested, delete())
+    gone = run(deleting, report(S.DELETING, READY, gone=True))
     assert b"snapshots" not in codec.encode(gone)
     assert codec.encode(codec.decode(before)) == before
 
 
-def test_none_of_a_guest_that_has_not_let_go_of_a_volume(base: ClusterState) -> None:
-    leaving = vm(power=Power.RUNNING, power_generation=1, detaching=("data",))
-    state = run(base, c.CreateVm(vm=leaving))
+def test_snapshot_is_refused_while_a_volume_is_detaching(base: ClusterState) -> None:
+    detaching = vm(power=Power.RUNNING, power_generation=1, detaching=("data",))
+    state = run(base, c.CreateVm(vm=detaching))
     outcome = refused(state, create())
     assert outcome.code is Code.FAILED_PRECONDITION
     assert "data" in outcome.message
@@ -83,7 +83,7 @@ def test_none_of_a_guest_that_has_not_let_go_of_a_volume(base: ClusterState) -> 
     assert run(released, create()).vms["u1"].kept_snapshots
 
 
-def test_a_revert_is_two_orders(taken: ClusterState) -> None:
+def test_revert_takes_two_power_generations(taken: ClusterState) -> None:
     failed = replace(READY, code=Code.FAILED_PRECONDITION, message="before")
     state = run(taken, report(S.READY, failed), revert(power=Power.STOPPED))
     record = state.vms["u1"]
@@ -92,7 +92,7 @@ def test_a_revert_is_two_orders(taken: ClusterState) -> None:
     order = record.reverting_to
     assert order is not None
     assert (order.snapshot, order.memory, order.boot_revision) == ("s1", True, 1)
-    assert record.kept_snapshots == (READY,), "what went wrong before is past"
+    assert record.kept_snapshots == (READY,), "the earlier error is cleared"
     noted = VmReport(state=VmState.RUNNING, power_generation=2)
     half = run(state, c.ReportVm(uuid="u1", report=noted))
     assert half.vms["u1"].reverting_to == order
@@ -114,28 +114,32 @@ def test_a_revert_is_two_orders(taken: ClusterState) -> None:
         (report(S.READY, replace(READY, name="s2")), Code.NOT_FOUND),
     ],
 )
-def test_refusals(taken: ClusterState, body: c.Body, code: Code) -> None:
+def test_invalid_snapshot_commands_are_refused(
+    taken: ClusterState, body: c.Body, code: Code
+) -> None:
     assert refused(taken, body).code is code
 
 
 @pytest.mark.parametrize("state", [S.CREATING, S.DELETING, S.FAILED])
-def test_only_a_ready_one_can_be_gone_back_to(taken: ClusterState, state: SnapshotState) -> None:
-    state_ = run(taken, report(S.READY, replace(READY, state=state)))
-    assert refused(state_, revert()).code is Code.FAILED_PRECONDITION
+def test_revert_requires_a_ready_snapshot(taken: ClusterState, state: SnapshotState) -> None:
+    changed = run(taken, report(S.READY, replace(READY, state=state)))
+    assert refused(changed, revert()).code is Code.FAILED_PRECONDITION
 
 
-def test_only_its_node_reports(ordered: ClusterState) -> None:
+def test_only_the_vms_node_reports_snapshots(requested: ClusterState) -> None:
     body = report(S.CREATING, READY)
-    assert refused(ordered, body, proposer="n2").code is Code.PERMISSION_DENIED
+    assert refused(requested, body, proposer="n2").code is Code.PERMISSION_DENIED
 
 
-def test_what_a_caller_ordered_meanwhile_stands(ordered: ClusterState) -> None:
-    going = run(ordered, delete())
-    assert refused(going, report(S.CREATING, READY)).code is Code.CONFLICT
-    assert going.vms["u1"].kept_snapshots[0].state is S.DELETING
+def test_late_report_does_not_undo_a_deletion_request(requested: ClusterState) -> None:
+    deleting = run(requested, delete())
+    assert refused(deleting, report(S.CREATING, READY)).code is Code.CONFLICT
+    assert deleting.vms["u1"].kept_snapshots[0].state is S.DELETING
 
 
-def test_while_a_revert_is_pending(taken: ClusterState) -> None:
+def test_pending_revert_blocks_another_revert_and_deletion_of_its_snapshot(
+    taken: ClusterState,
+) -> None:
     state = run(taken, revert())
     assert refused(state, revert(revision=3)).code is Code.FAILED_PRECONDITION
     assert refused(state, delete(revision=3)).code is Code.FAILED_PRECONDITION
@@ -144,14 +148,14 @@ def test_while_a_revert_is_pending(taken: ClusterState) -> None:
     run(state, delete("s2", revision=4))
 
 
-def test_of_a_vm_that_is_being_deleted(taken: ClusterState) -> None:
+def test_snapshot_commands_are_refused_for_a_vm_being_deleted(taken: ClusterState) -> None:
     state = run(taken, c.DeleteVm(uuid="u1", stop_force=False, stop_timeout_seconds=1))
     for body in (create("s2", revision=3), delete(revision=3), revert(revision=3)):
         outcome = refused(state, body)
         assert (outcome.code, outcome.field) == (Code.FAILED_PRECONDITION, "name")
 
 
-def test_a_failed_one_is_replaced_and_there_is_a_limit(taken: ClusterState) -> None:
+def test_failed_snapshot_is_replaced_and_the_count_is_limited(taken: ClusterState) -> None:
     state = run(taken, report(S.READY, replace(READY, state=S.FAILED, message="no")))
     state = run(state, create(revision=2))
     assert state.vms["u1"].kept_snapshots[0].state is S.CREATING

@@ -1,4 +1,4 @@
-"""The rules for volumes: whatever a decision did not see is a conflict, or refused."""
+"""State rules for volumes. A command based on stale state conflicts or is refused."""
 
 from __future__ import annotations
 
@@ -23,7 +23,9 @@ DATA = VolumeRecord(name="data", uuid="v1", node="n1", size_mib=8)
 READY = VolumeReport(state=VolumeState.READY, size_mib=8)
 
 
-def tried(state: ClusterState, body: c.Body, proposer: str = "n1") -> tuple[ClusterState, Outcome]:
+def propose(
+    state: ClusterState, body: c.Body, proposer: str = "n1"
+) -> tuple[ClusterState, Outcome]:
     command = c.Command(level=2, at_ms=state.clock_ms + 1, proposer=proposer, body=body)
     after, outcome = apply(state, command)
     if outcome.code is not None:
@@ -33,7 +35,7 @@ def tried(state: ClusterState, body: c.Body, proposer: str = "n1") -> tuple[Clus
 
 def run(state: ClusterState, *bodies: c.Body) -> ClusterState:
     for body in bodies:
-        state, outcome = tried(state, body)
+        state, outcome = propose(state, body)
         assert outcome.code is None, outcome
     return state
 
@@ -51,7 +53,7 @@ def image(name: str, sha256: str) -> c.PutImage:
     )
 
 
-def vm(name: str, *disks: DiskSpec, **more: Any) -> VmRecord:
+def vm(name: str, *disks: DiskSpec, **overrides: Any) -> VmRecord:
     spec = VmSpec(name=name, image="tiny:1", vcpus=1, memory_mib=64, disk_mib=1, disks=disks)
     values = {
         "name": name,
@@ -63,7 +65,7 @@ def vm(name: str, *disks: DiskSpec, **more: Any) -> VmRecord:
         "image_format": ImageFormat.RAW,
         "disk_bytes": 2**20,
     }
-    return VmRecord(**(values | more))  # type: ignore[arg-type]
+    return VmRecord(**(values | overrides))  # type: ignore[arg-type]
 
 
 BASE = run(
@@ -81,11 +83,13 @@ def attached(state: ClusterState = BASE) -> ClusterState:
     return run(state, c.CreateVm(vm=vm("web1", DiskSpec(volume="data", size_mib=8))))
 
 
-def change(state: ClusterState, *disks: DiskSpec, name: str = "web1", **more: Any) -> c.ChangeVm:
+def change(
+    state: ClusterState, *disks: DiskSpec, name: str = "web1", **overrides: Any
+) -> c.ChangeVm:
     record = state.vm(name)
     assert record is not None
     spec = replace(record.spec, disks=disks)
-    return c.ChangeVm(uuid=record.uuid, expect_revision=record.revision, spec=spec, **more)
+    return c.ChangeVm(uuid=record.uuid, expect_revision=record.revision, spec=spec, **overrides)
 
 
 @pytest.mark.parametrize(
@@ -108,39 +112,39 @@ def change(state: ClusterState, *disks: DiskSpec, name: str = "web1", **more: An
         (c.CreateVm(vm=vm("a", cdrom_sha256="ee" * 32)), Code.CONFLICT),
     ],
 )
-def test_what_was_not_decided_on_this_state_is_refused(body: c.Body, code: Code) -> None:
-    assert tried(BASE, body)[1].code is code
+def test_stale_or_invalid_commands_are_refused(body: c.Body, code: Code) -> None:
+    assert propose(BASE, body)[1].code is code
 
 
-def test_a_node_speaks_of_its_own_volumes_alone() -> None:
+def test_node_can_report_only_its_own_volumes() -> None:
     deleting = run(BASE, c.DeleteVolume(name="data", expect_revision=1))
     for state, body in (
         (BASE, c.ReportVolume(name="data", uuid="v1", report=READY)),
         (deleting, c.RemoveVolume(name="data", uuid="v1")),
         (attached(), c.ReleaseVolumes(uuid="u-web1", config_revision=1)),
     ):
-        assert tried(state, body, proposer="n2")[1].code is Code.PERMISSION_DENIED
+        assert propose(state, body, proposer="n2")[1].code is Code.PERMISSION_DENIED
 
 
-def test_a_volume_has_one_vm() -> None:
+def test_attached_volume_cannot_be_shared_or_deleted() -> None:
     state = attached()
     other = c.CreateVm(vm=vm("web2", DiskSpec(volume="data", size_mib=8)))
-    assert tried(state, other)[1].code is Code.CONFLICT
-    assert tried(state, c.DeleteVolume(name="data", expect_revision=1))[1].code is (
+    assert propose(state, other)[1].code is Code.CONFLICT
+    assert propose(state, c.DeleteVolume(name="data", expect_revision=1))[1].code is (
         Code.FAILED_PRECONDITION
     )
 
 
-def test_what_is_taken_out_is_held_until_the_node_says_otherwise() -> None:
+def test_detached_volume_stays_reserved_until_the_node_releases_it() -> None:
     state = attached()
     state = run(state, change(state))
     record = state.vm("web1")
     assert record is not None
     assert (record.detaching, record.config_revision) == (("data",), 2)
     delete = c.DeleteVolume(name="data", expect_revision=1)
-    assert "not let go" in tried(state, delete)[1].message
+    assert "has not released" in propose(state, delete)[1].message
     early = c.ReleaseVolumes(uuid="u-web1", config_revision=1)
-    assert tried(state, early)[1].code is Code.CONFLICT, "seen before it was taken out"
+    assert propose(state, early)[1].code is Code.CONFLICT, "the report predates the detach"
     again = run(state, change(state, DiskSpec(volume="data", size_mib=8)))
     assert again.vm("web1") is not None and again.vms["u-web1"].detaching is UNSET
     free = run(state, c.ReleaseVolumes(uuid="u-web1", config_revision=2))
@@ -148,7 +152,7 @@ def test_what_is_taken_out_is_held_until_the_node_says_otherwise() -> None:
     assert run(free, delete).volumes["data"].state is VolumeState.DELETING
 
 
-def test_sizes_stay_in_step() -> None:
+def test_volume_and_disk_sizes_stay_equal() -> None:
     state = attached()
     state = run(state, c.ChangeVolume(name="data", expect_revision=1, size_mib=9))
     assert state.vms["u-web1"].spec.disks[0].size_mib == 9
@@ -158,30 +162,30 @@ def test_sizes_stay_in_step() -> None:
     assert state.vms["u-web1"].config_revision == 1
 
 
-def test_a_change_of_who_may_write_needs_a_start() -> None:
+def test_changing_read_only_needs_a_restart() -> None:
     state = attached()
     state = run(state, change(state, DiskSpec(volume="data", size_mib=8, read_only=True)))
     record = state.vms["u-web1"]
     assert (record.config_revision, record.needs_boot_of) == (2, 2)
     state = run(state, change(state))
-    assert state.vms["u-web1"].needs_boot_of == 2, "taking it out needs none"
+    assert state.vms["u-web1"].needs_boot_of == 2, "detaching needs no restart"
 
 
-def test_an_image_in_a_drive_is_not_dropped() -> None:
+def test_image_in_a_cdrom_drive_cannot_be_deleted() -> None:
     disc = vm("web1", cdrom_sha256=DISC)
     disc = replace(disc, spec=replace(disc.spec, cdrom="disc:1"))
     state = run(BASE, c.CreateVm(vm=disc))
     drop = c.DropImage(name="disc", version="1")
-    assert "eject" in tried(state, drop)[1].message
+    assert "eject" in propose(state, drop)[1].message
     state = run(state, change(state))
-    assert state.vms["u-web1"].cdrom_sha256 == DISC, "a command that leaves it be keeps it"
+    assert state.vms["u-web1"].cdrom_sha256 == DISC, "an unrelated change keeps the disc"
     ejected = replace(disc.spec, cdrom="")
     state = run(state, c.ChangeVm(uuid="u-web1", expect_revision=2, spec=ejected))
     assert state.vms["u-web1"].cdrom_sha256 is UNSET
     run(state, drop)
 
 
-def test_snapshots_hold_volumes_and_have_the_old_bytes_without_them() -> None:
+def test_state_snapshot_encodes_volume_fields_only_if_used() -> None:
     state = run(attached(), c.ReportVolume(name="data", uuid="v1", report=READY))
     assert codec.decode(codec.encode(state)) == state
     plain = run(BASE, c.CreateVm(vm=vm("web1")), c.DeleteVolume(name="data", expect_revision=1))
