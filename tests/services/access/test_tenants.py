@@ -337,7 +337,7 @@ async def test_name_used_by_another_tenant_is_refused_without_details(node: InPr
         )
         assert refusal[:2] == (Code.ALREADY_EXISTS, expected)
     again = r.CreateVmRequest(spec=VmSpec(name="mine", image="tiny"))
-    assert "VM mine exists already" in (await refused(node, "VmService/CreateVm", again, **ACME))[1]
+    assert "VM mine already exists" in (await refused(node, "VmService/CreateVm", again, **ACME))[1]
 
 
 def test_empty_request_names_no_records() -> None:

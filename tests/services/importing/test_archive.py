@@ -231,7 +231,7 @@ HOSTILE: dict[str, tuple[Make, str]] = {
     ),
     "members in the wrong order": (
         lambda s, m, d: pack_tar(("vm.json", m), ("SHA256SUMS", s), ("disk.raw", d)),
-        "where SHA256SUMS is due",
+        "where SHA256SUMS is expected",
     ),
     "an absolute path": (lambda s, m, d: pack_tar(("/etc/passwd", s)), "/etc/passwd"),
     "a path upwards": (
@@ -270,13 +270,13 @@ HOSTILE: dict[str, tuple[Make, str]] = {
         lambda s, m, d: pack_tar(
             ("SHA256SUMS", s), ("vm.json", m), ("vm.json", m), ("disk.raw", d)
         ),
-        "has 'vm.json' where",
+        "contains 'vm.json' where",
     ),
     "one member too many": (
         lambda s, m, d: pack_tar(
             ("SHA256SUMS", s), ("vm.json", m), ("disk.raw", d), ("disk.raw", d)
         ),
-        "holds more",
+        "contains files other than",
     ),
     "an archive after it": (
         lambda s, m, d: valid_archive(m, d) + valid_archive(m, d),
@@ -288,7 +288,7 @@ HOSTILE: dict[str, tuple[Make, str]] = {
     ),
     "a modified manifest": (
         lambda s, m, d: pack_tar(("SHA256SUMS", s), ("vm.json", m + b" "), ("disk.raw", d)),
-        "another SHA-256",
+        "SHA-256 of vm.json does not match",
     ),
     "a modified disk": (
         lambda s, m, d: pack_tar(("SHA256SUMS", s), ("vm.json", m), ("disk.raw", d[:-1] + b"?")),
@@ -308,15 +308,21 @@ HOSTILE: dict[str, tuple[Make, str]] = {
         lambda s, m, d: pack_tar(("SHA256SUMS", s + s), ("vm.json", m), ("disk.raw", d)),
         "format of sha256sum",
     ),
-    "huge sums": (lambda s, m, d: pack_tar(("SHA256SUMS", s * 100)), "at most 4096"),
-    "a huge manifest": (lambda s, m, d: valid_archive(m + b" " * (4 << 20), d), "at most 4194304"),
-    "no JSON": (lambda s, m, d: valid_archive(b"{", d), "cannot be parsed"),
-    "deep JSON": (lambda s, m, d: valid_archive(b"[" * 100_000, d), "cannot be parsed"),
+    "huge sums": (lambda s, m, d: pack_tar(("SHA256SUMS", s * 100)), "the maximum is 4096"),
+    "a huge manifest": (
+        lambda s, m, d: valid_archive(m + b" " * (4 << 20), d),
+        "the maximum is 4194304",
+    ),
+    "no JSON": (lambda s, m, d: valid_archive(b"{", d), "has an invalid vm.json"),
+    "deep JSON": (lambda s, m, d: valid_archive(b"[" * 100_000, d), "has an invalid vm.json"),
     "JSON that is not UTF-8": (
         lambda s, m, d: valid_archive(b'{"kind": "\xff"}', d),
-        "cannot be parsed",
+        "has an invalid vm.json",
     ),
-    "an unknown field": (lambda s, m, d: valid_archive(edited(m, extra=1), d), "cannot be parsed"),
+    "an unknown field": (
+        lambda s, m, d: valid_archive(edited(m, extra=1), d),
+        "has an invalid vm.json",
+    ),
     "another kind": (lambda s, m, d: valid_archive(edited(m, kind="zip"), d), "of kind"),
     "a newer version": (lambda s, m, d: valid_archive(edited(m, version=2), d), "version 2"),
     "an image": (
@@ -336,7 +342,7 @@ HOSTILE: dict[str, tuple[Make, str]] = {
     ),
     "a taken name": (
         lambda s, m, d: valid_archive(edited(m, spec={"name": "web1"}), d),
-        "exists already",
+        "already exists",
     ),
     "an empty disk": (lambda s, m, d: valid_archive(m, b""), "0 bytes"),
     "a qcow2 declared raw": (
@@ -351,7 +357,7 @@ HOSTILE: dict[str, tuple[Make, str]] = {
         lambda s, m, d: valid_archive(m, d, "disk.qcow2"),
         "declared format is qcow2",
     ),
-    "a disk of another kind": (lambda s, m, d: valid_archive(m, d, "disk.vmdk"), "is due"),
+    "a disk of another kind": (lambda s, m, d: valid_archive(m, d, "disk.vmdk"), "is expected"),
 }
 
 

@@ -98,7 +98,8 @@ async def test_two_disks_with_the_same_name_never_share_a_file(
     conf.write_text("name: twins\nmemory: 64\nsata0: fast:system\nsata1: slow:system\n")
     assert "sata0 and sata1 both resolve to" in (await refusal(import_path(empty, conf))).message
     assert (
-        "but sata0, sata1" in (await refusal(import_path(empty, conf, files={"x": conf}))).message
+        "it has sata0, sata1"
+        in (await refusal(import_path(empty, conf, files={"x": conf}))).message
     )
     (source / "data").write_bytes(foreign_vms.DATA)
     await import_path(empty, conf, files={"sata1": source / "data"})
@@ -126,7 +127,7 @@ async def test_ova_is_imported_with_its_members_in_any_order(
     repacked = source / "by hand.ova"
     repacked.write_bytes(foreign_vms.ova(source, "shop data.vmdk", "shop-disk1.vmdk", "shop.ovf"))
     reply = await import_path(node, repacked, name="two")
-    assert "card 1 has a new MAC address" in reply.warnings
+    assert "interface 1 has a new MAC address" in reply.warnings
     assert node.vm("two").image == node.vm("cafe-shop-prod").image
 
 
@@ -136,7 +137,7 @@ async def test_refused_import_leaves_nothing(empty: InProcessNode, source: Path)
     names = ("shop.ovf", "shop.mf", "shop data.vmdk", "shop-disk1.vmdk")
     complete = foreign_vms.ova(source, *names)
     error = await refusal(imported(node, foreign_vms.ova(source, *names[:3])))
-    assert "lacks shop-disk1" in error.message
+    assert "is missing shop-disk1" in error.message
     assert (
         "is truncated"
         in (await refusal(imported(node, complete[: len(complete) - 30_000]))).message

@@ -140,26 +140,29 @@ REFUSED: dict[str, tuple[Callable[[], bytes], str]] = {
         lambda: with_manifest(
             checksum_line("d1.img", b"", "SHA1", "sha1") + checksum_line("d1.img", DISK)
         ),
-        "its SHA1 is not",
+        "its SHA1 does not match",
     ),
     "a wrong sum after the disk": (
         lambda: pack_tar(*FILES, ("a.mf", checksum_line("d1.img", b"", "SHA512", "sha512"))),
-        "its SHA512 is not",
+        "its SHA512 does not match",
     ),
     "a malformed manifest": (lambda: with_manifest(b"ab12  d1.img"), "line 1 of its .mf"),
     "a truncated disk": (lambda: OVA[: len(OVA) // 2], "is truncated"),
     "a truncated gzip stream": (lambda: gzip.compress(OVA)[:-20], "truncated"),
     "a missing disk": (
         lambda: pack_tar(("a.ovf", ovf_text(disk_item("d2", 1), disks=("d2",)).encode()), FILES[1]),
-        "lacks d2.img",
+        "d2.img, the file of disk d2",
     ),
     "a disk twice": (lambda: pack_tar(*FILES, ("old/d1.img", b"x")), "several files named d1.img"),
     "a web page as disk": (lambda: with_disk(b"<html>Log in</html>"), "HTML page"),
     "a truncated VMDK": (lambda: with_disk(b"KDMV\1"), "truncated"),
     "a VMDK stream without its end": (lambda: with_disk(TRUNCATED_STREAM), "truncated"),
-    "a bare disk": (lambda: b"KDMV".ljust(4096, b"\0"), "a vmdk disk: import the .ovf"),
+    "a bare disk": (
+        lambda: b"KDMV".ljust(4096, b"\0"),
+        "a vmdk disk, not a tar archive: import the .ovf",
+    ),
     "a compressed bare disk": (lambda: gzip.compress(b"KDMV" + DISK), "a vmdk disk"),
-    "no description": (lambda: pack_tar(FILES[1]), "holds d1.img: it has no description"),
+    "no description": (lambda: pack_tar(FILES[1]), "contains d1.img: it has no VM description"),
 }
 
 
@@ -186,7 +189,7 @@ async def test_manifests_of_openssl_3_and_sha256sum_are_understood(import_archiv
     for dry_run in (True, False):
         reply = await import_archive(with_manifest(by_sha256sum), name="two", dry_run=dry_run)
         assert reply.warnings == (
-            "d1.img (d1) is not verified: the .mf file has no checksum for it",
+            "d1.img (d1) was not verified: the .mf file has no checksum for it",
         )
 
 
