@@ -11,7 +11,7 @@ from blixard.images.blobs.stored import StoredImage
 from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model import validate
-from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.record import ImageRecord, Restoring, VmRecord
 from blixard.model.tenant import stored as stored_tenant
 from blixard.model.vm import DesiredState, Power, VmSpec
@@ -169,7 +169,9 @@ class RestorePlan:
                     "the VM"
                 )
                 message += _dead_host_hint(state, current)
-                raise BlixardError(Code.ALREADY_EXISTS, message, field="new_name")
+                raise BlixardError(
+                    Code.ALREADY_EXISTS, message, field="new_name", reason=Reason.NAME_IN_USE
+                )
             if (twin := state.vms.get(self.uuid)) is not None:
                 owner = f"VM {twin.name}" if state.vm(twin.name) else "another VM"
                 message = (

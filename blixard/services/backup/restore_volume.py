@@ -18,7 +18,7 @@ from blixard.images.blobs.verify import ProgressListener
 from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model import validate
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.record import Outcome
 from blixard.model.vm_backup import VmBackup
 from blixard.model.vm_backup_commands import NoteVmBackups
@@ -88,7 +88,9 @@ class VolumeRestoreService:
             )
             if record.name in node_ctx.state_machine.state.volumes:
                 message = f"the volume name {record.name} is already in use: choose another name"
-                raise BlixardError(Code.ALREADY_EXISTS, message, field="volume")
+                raise BlixardError(
+                    Code.ALREADY_EXISTS, message, field="volume", reason=Reason.NAME_IN_USE
+                )
             foreseen = ctx.dry_run(c.CreateVolume(volume=record)).volumes[record.name]
             unpacking = RestoreWriter(node_ctx, visit, body, progress)
             await unpacking.check([content] if request.disk else [content, body.image.content])

@@ -14,7 +14,7 @@ from blixard.foreign_vms import conversion
 from blixard.images.blobs.stored import StoredImage
 from blixard.model import command as c
 from blixard.model import validate
-from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.image import ImageFormat
 from blixard.model.record import ImageRecord, Outcome
 from blixard.model.vm import DesiredState, NicSpec, Power, Vm, VmSpec
@@ -101,11 +101,15 @@ class VmRegistration:
         if (old := state.vm(name)) is not None:
             being = "is being deleted" if old.deleting else "already exists"
             message = f"VM {name} {being}: choose another name"
-            raise BlixardError(Code.ALREADY_EXISTS, message, field="spec.name")
+            raise BlixardError(
+                Code.ALREADY_EXISTS, message, field="spec.name", reason=Reason.NAME_IN_USE
+            )
         for volume in self._volumes:
             if volume in state.volumes:
                 message = f"volume {volume} already exists: delete it, or choose another name"
-                raise BlixardError(Code.ALREADY_EXISTS, message, field="spec.name")
+                raise BlixardError(
+                    Code.ALREADY_EXISTS, message, field="spec.name", reason=Reason.NAME_IN_USE
+                )
 
     def _decide(
         self, state: ClusterState, stored: StoredImage, extra_disks: ExtraDisks

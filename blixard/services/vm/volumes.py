@@ -8,7 +8,7 @@ import msgspec
 
 from blixard.model import requests as r
 from blixard.model.base import Value
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.volume import Volume, VolumeRecord
 from blixard.scheduler.vm.disks import VolumePlan, plan_volume
 from blixard.services.base.context import CallContext, Decision
@@ -38,7 +38,10 @@ class VolumeService:
             if (old := state.volumes.get(request.name)) is not None:
                 being = "is being deleted" if old.deleting else "already exists"
                 raise BlixardError(
-                    Code.ALREADY_EXISTS, f"volume {request.name} {being}", field="name"
+                    Code.ALREADY_EXISTS,
+                    f"volume {request.name} {being}",
+                    field="name",
+                    reason=Reason.NAME_IN_USE,
                 )
             return _plan(ctx, state, request.name, size_mib=request.size_mib)
 
