@@ -99,4 +99,4 @@ async def test_session_ends_when_its_vm_is_transferred_to_another_tenant(
         assert not done
         await node.apply(new_tenant="acme")
         error = await reading
-        assert (error.code, error.message) == (Code.NOT_FOUND, "there is no VM web1 now")
+        assert (error.code, error.message) == (Code.NOT_FOUND, "there is no VM web1 anymore")

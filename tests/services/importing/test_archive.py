@@ -240,7 +240,7 @@ HOSTILE: dict[str, tuple[Make, str]] = {
     ),
     "a name of 10,000 characters": (
         lambda s, m, d: pack_tar(("x" * 10_000, s)),
-        "not a regular file",
+        "file name that is too long",
     ),
     "a symbolic link": (
         lambda s, m, d: pack_tar(special("SHA256SUMS", tarfile.SYMTYPE, "/etc/passwd")),
@@ -292,7 +292,7 @@ HOSTILE: dict[str, tuple[Make, str]] = {
     ),
     "a modified disk": (
         lambda s, m, d: pack_tar(("SHA256SUMS", s), ("vm.json", m), ("disk.raw", d[:-1] + b"?")),
-        "disk.raw: expected",
+        "disk.raw: checksum mismatch: expected",
     ),
     "malformed checksums": (
         lambda s, m, d: pack_tar(("SHA256SUMS", b"hello\n" * 9), ("vm.json", m), ("disk.raw", d)),

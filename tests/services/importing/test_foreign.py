@@ -10,7 +10,7 @@ import pytest
 
 from blixard.client.machine_body import body_of
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.foreign import ForeignDomain
 from blixard.model.governing import Amounts
 from blixard.model.governing_requests import SetTenantQuotaRequest
@@ -154,6 +154,7 @@ async def test_refused_import_leaves_nothing(empty: InProcessNode, source: Path)
     await node.call("VolumeService/CreateVolume", create)
     error = await refusal(imported(node, complete, "web1"))
     assert (error.code, "disk2-web1" in error.message) == (Code.ALREADY_EXISTS, True)
+    assert error.reason == Reason.NAME_IN_USE
 
 
 async def test_files_are_removed_if_the_state_refuses_the_import(
