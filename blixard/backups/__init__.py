@@ -1,15 +1,16 @@
 """Implements VM backup stores: directories of verified, deduplicated chunks.
 
-A chunk (``piece`` in identifiers) is up to 64 KiB of data, named by its BLAKE3 digest. A block list
-is a chunk with the digests of 256 consecutive blocks. Chunks are stored in pack files, and a
-manifest names the block lists of one backup. Start with `blixard.backups.directory` (file layout)
-and `blixard.backups.stores` (entry point). See also docs/guides/backups.md.
+A chunk is up to 64 KiB of data, named by its BLAKE3 digest. A block list is a chunk with the
+digests of 256 consecutive disk blocks. Chunks are stored in pack files, and a manifest names the
+block lists of one backup. Start with `blixard.backups.directory` (file layout) and
+`blixard.backups.stores` (entry point). See also docs/guides/backups.md.
 
 Writing a backup proceeds as follows:
 
-1. `Stores.open_store` opens the store with its own thread; `blixard.backups.store_io` does the file
-IO.
-2. The writer takes a lease (`blixard.backups.lease`), which protects the packs that it reuses.
+1. `BackupStores.open_store` starts a thread for the job. A separate process does the file IO
+   (`blixard.backups.store_io`).
+2. The writer takes a lease (`blixard.backups.lease`), which keeps pruning from removing the packs
+   that the new backup reuses.
 3. `blixard.backups.disk_copy` reads the changed blocks of each disk and updates the block lists.
 4. `blixard.backups.chunks` skips chunks that the store has and writes the rest to new packs.
 5. The manifest is written last, so a backup appears only when it is complete.

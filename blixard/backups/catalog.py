@@ -34,13 +34,14 @@ async def find_backups(
     :param predicate: the filter, which runs in another thread.
     :raises BlixardError: if the store cannot be read.
     """
-    async with stores.open_store(store) as visit:
-        return await visit.run(partial(_read_listing, predicate=predicate))
+    async with stores.open_store(store) as handle:
+        return await handle.run(partial(_read_listing, predicate=predicate))
 
 
 async def list_backups(stores: BackupStores, uuid: str = "", *, store: str) -> tuple[VmBackup, ...]:
-    """Return the backups of one VM or all VMs, oldest first. :raises BlixardError: as
-    `find_backups`.
+    """Return the backups of one VM or all VMs, oldest first.
+
+    :raises BlixardError: if the store cannot be read.
     """
     return (await find_backups(stores, store, lambda label: uuid in {"", label.uuid})).backups
 
@@ -48,11 +49,12 @@ async def list_backups(stores: BackupStores, uuid: str = "", *, store: str) -> t
 async def with_damage(
     stores: BackupStores, backups: Sequence[VmBackup], *, store: str
 ) -> tuple[VmBackup, ...]:
-    """Return the backups with `damage` set from their marks. :raises BlixardError: as
-    `find_backups`.
+    """Return the backups with `damage` set to the damage that the store has recorded.
+
+    :raises BlixardError: if the store cannot be read.
     """
-    async with stores.open_store(store) as visit:
-        return await visit.run(partial(_with_damage, backups=backups))
+    async with stores.open_store(store) as handle:
+        return await handle.run(partial(_with_damage, backups=backups))
 
 
 def damage_warnings(backups: Sequence[VmBackup]) -> tuple[str, ...]:
@@ -70,13 +72,16 @@ def damage_warning(name: str, count: int) -> str:
 async def delete_backups(
     stores: BackupStores, backups: Sequence[VmBackup], *, store: str
 ) -> PruneResult:
-    """Delete backups and free unreferenced chunks. :raises BlixardError: if the store fails."""
-    async with stores.open_store(store) as visit:
-        own_bytes = await visit.run(
+    """Delete backups and free unreferenced chunks.
+
+    :raises BlixardError: if the store fails.
+    """
+    async with stores.open_store(store) as handle:
+        manifest_bytes = await handle.run(
             partial(_delete_manifests, labels=[label_of(backup) for backup in backups])
         )
     freed = await stores.prune(store)
-    return freed._replace(freed_bytes=freed.freed_bytes + own_bytes)
+    return freed._replace(freed_bytes=freed.freed_bytes + manifest_bytes)
 
 
 def _read_listing(store: OpenStore, predicate: Callable[[BackupLabel], bool]) -> BackupListing:
@@ -102,7 +107,11 @@ def _with_damage(store: OpenStore, backups: Sequence[VmBackup]) -> tuple[VmBacku
 
 
 def _delete_manifests(store: OpenStore, labels: Sequence[BackupLabel]) -> int:
-    """Delete manifests durably, so that none reappears without its chunks. Return their size."""
+    """Delete manifests, and return their total size.
+
+    The deletion is flushed to disk. Otherwise a crash could bring back a manifest whose chunks have
+    been pruned.
+    """
     size = 0
     paths = [store.directory.manifest_path(label) for label in labels]
     for path in paths:

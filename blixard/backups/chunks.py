@@ -1,4 +1,8 @@
-"""Reads and writes the chunks of a store, with deduplication. Every function blocks."""
+"""Reads and writes the chunks of a backup store, with deduplication. Every function blocks.
+
+A chunk is up to 64 KiB of data, named by its digest. Chunks are stored in pack files (packs). A
+marker file can mark a pack as damaged, or as retired (about to be removed by pruning).
+"""
 
 from __future__ import annotations
 
@@ -16,7 +20,7 @@ from blixard.backups.pack_reader import PackReader
 from blixard.backups.packs import CorruptDataError, PackBuilder, PackEntry
 
 RESERVE_BYTES = 8 << 20
-"""Space that writers leave free, because deleting a backup needs some space first."""
+"""Space that writers leave free, because pruning writes new packs before it frees old packs."""
 _RESCAN_SECONDS = 5.0
 
 
@@ -24,8 +28,9 @@ class ChunkStore:
     """One reader's or writer's view of the chunks in a store.
 
     A chunk is read from any pack that has it. A new chunk is deduplicated only against the packs in
-    `intact_packs`. Those packs were unmarked while the lease was held, so they stay until the lease
-    ends. With `verify_reused` set, a chunk is also read and verified before it is reused.
+    `intact_packs`. Those packs had no mark after this writer took its lease, and pruning does not
+    remove such a pack until the lease ends. With `verify_reused` set, a chunk is also read and
+    verified before it is reused.
 
     :param lease: None for read-only use.
     """
@@ -52,12 +57,14 @@ class ChunkStore:
         """Rescan the packs and update the index."""
         directory = self.directory
         marked = marks.damaged_packs(directory).union(*marks.retired_packs(directory).values())
-        known = self.index.packs()  # read first, so packs added meanwhile do not look deleted
+        # Read the index before listing the store. Otherwise a pack that another job adds in between
+        # would be in the index but not in the list, and would look deleted.
+        indexed = self.index.packs()
         self.pack_sizes = directory.packs()
-        if gone := [pack for pack, size in known.items() if self.pack_sizes.get(pack) != size]:
+        if gone := [pack for pack, size in indexed.items() if self.pack_sizes.get(pack) != size]:
             self.index.remove_packs(gone)
         for pack, size in list(self.pack_sizes.items()):
-            if known.get(pack) != size:
+            if indexed.get(pack) != size:
                 try:
                     self.index.add(pack, size, directory.read_pack_table(pack))
                 except FileNotFoundError:
@@ -68,9 +75,10 @@ class ChunkStore:
         self.intact_packs = self.pack_sizes.keys() - marked
 
     def ignore_packs_without_table(self) -> None:
-        """Stop reading from packs whose table is damaged.
+        """Stop reading from packs whose table of chunks is damaged.
 
-        This node's index may still know their chunks, but no other node could find them.
+        This node's cached index may still list the chunks of such a pack. No other node could find
+        those chunks, so they must count as lost.
         """
         for pack in marks.damaged_packs(self.directory) & self.pack_sizes.keys():
             try:
@@ -81,20 +89,20 @@ class ChunkStore:
     def missing(self, digests: Sequence[bytes]) -> set[bytes]:
         """Return the digests of the chunks that cannot be reused from the store."""
         self.directory.heartbeat()
-        lacking = set(digests) - self._pack.entries.keys()
-        for pack, entries in self._group_by_pack(self.intact_packs, list(lacking)):
-            wanted = [entry for entry in entries if entry.digest in lacking]
+        missing_digests = set(digests) - self._pack.entries.keys()
+        for pack, entries in self._group_by_pack(self.intact_packs, list(missing_digests)):
+            wanted = [entry for entry in entries if entry.digest in missing_digests]
             if wanted and self._can_reuse(pack, wanted):
-                lacking.difference_update(entry.digest for entry in wanted)
+                missing_digests.difference_update(entry.digest for entry in wanted)
                 self._reused_packs.add(pack)
-        return lacking
+        return missing_digests
 
     def add(self, chunks: Mapping[bytes, bytes | memoryview]) -> None:
         """Add the chunks, keyed by digest, that the store lacks. They are durable after `flush`."""
-        lacking = self.missing(list(chunks))
-        for digest, piece in chunks.items():
-            if digest in lacking:
-                self.put(digest, piece)
+        missing = self.missing(list(chunks))
+        for digest, chunk in chunks.items():
+            if digest in missing:
+                self.put(digest, chunk)
 
     def put(self, digest: bytes, chunk: bytes | memoryview) -> None:
         """Add a chunk to the current pack, even if another pack has it."""
@@ -123,68 +131,76 @@ class ChunkStore:
         self._pack = PackBuilder()
 
     def drop_damaged(self) -> bool:
-        """Stop relying on packs marked as damaged meanwhile; return whether any was relied on."""
+        """Stop reusing packs newly marked as damaged; return whether any had been reused."""
         self.intact_packs -= marks.damaged_packs(self.directory)
         lost = self._reused_packs - self.intact_packs
         self._reused_packs -= lost
         return bool(lost)
 
     def check_reused_packs_exist(self) -> None:
-        """Raise FileNotFoundError if a pack that is relied on was removed by hand."""
+        """Raise FileNotFoundError if a reused or newly written pack was removed by hand."""
         for pack in self._reused_packs:
             self.directory.heartbeat()
             self.directory.pack_path(pack).lstat()
 
     def get(self, digest: bytes) -> bytes:
-        """Return one chunk. :raises Damaged:"""
-        found = self.read([digest])
-        if not found:
+        """Return one chunk.
+
+        :raises CorruptDataError: if the stored data is missing or damaged.
+        """
+        chunks = self.read([digest])
+        if not chunks:
             raise CorruptDataError("has chunks that are missing or damaged")
-        return found[digest]
+        return chunks[digest]
 
     def read(self, digests: Sequence[bytes]) -> dict[bytes, bytes]:
         """Return the requested chunks that can be read, each verified."""
-        found = {
+        chunks = {
             digest: self._pack.chunk(digest) for digest in digests if digest in self._pack.entries
         }
-        found |= self.read_from(
-            self.pack_sizes, [digest for digest in digests if digest not in found]
+        chunks |= self.read_from(
+            self.pack_sizes, [digest for digest in digests if digest not in chunks]
         )
-        rest = [digest for digest in digests if digest not in found]
-        waited = time.monotonic() - self._last_futile_rescan_at >= _RESCAN_SECONDS
-        # Without a lease, pruning can move chunks to other packs.
-        if rest and self._lease is None and waited:
+        missing = [digest for digest in digests if digest not in chunks]
+        may_rescan = time.monotonic() - self._last_futile_rescan_at >= _RESCAN_SECONDS
+        # A reader without a lease does not hold off pruning, which may have moved the missing
+        # chunks to new packs.
+        if missing and self._lease is None and may_rescan:
             self.rescan()
-            found |= self.read_from(self.pack_sizes, rest)
-            if any(digest not in found for digest in rest):
+            chunks |= self.read_from(self.pack_sizes, missing)
+            if any(digest not in chunks for digest in missing):
                 self._last_futile_rescan_at = time.monotonic()
-        return found
+        return chunks
 
     def read_from(
         self, pack_names: Collection[str], digests: Sequence[bytes]
     ) -> dict[bytes, bytes]:
         """Return the requested chunks that can be read from the packs in `pack_names`."""
-        found: dict[bytes, bytes] = {}
+        chunks: dict[bytes, bytes] = {}
         for pack, entries in self._group_by_pack(pack_names, digests):
-            wanted = [entry for entry in entries if entry.digest not in found]
-            found |= self.reader.read(pack, wanted)
-        return found
+            wanted = [entry for entry in entries if entry.digest not in chunks]
+            chunks |= self.reader.read(pack, wanted)
+        return chunks
 
     def _group_by_pack(
         self, pack_names: Collection[str], digests: Sequence[bytes]
     ) -> list[tuple[str, list[PackEntry]]]:
         """Group the chunks' entries by pack: intact packs first, entries in file order."""
-        places = sorted(
+        locations = sorted(
             (pack not in self.intact_packs, pack, entry.offset, entry)
             for pack, entry in self.index.find(digests)
             if pack in pack_names and pack not in self._ignored_packs
         )
-        groups = groupby(places, key=lambda place: place[1])
-        return [(pack, [place[3] for place in group]) for pack, group in groups]
+        groups = groupby(locations, key=lambda location: location[1])
+        return [(pack, [location[3] for location in group]) for pack, group in groups]
 
     def _can_reuse(self, pack: str, entries: Sequence[PackEntry]) -> bool:
-        own = self._lease is not None and pack.startswith(self._lease.token)
-        if self.verify_reused and not own and len(self.reader.read(pack, entries)) < len(entries):
+        is_own_pack = self._lease is not None and pack.startswith(self._lease.token)
+        if (
+            self.verify_reused
+            and not is_own_pack
+            and len(self.reader.read(pack, entries)) < len(entries)
+        ):
             self._on_pack_damaged(pack)
         return pack in self.intact_packs
 

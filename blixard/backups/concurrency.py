@@ -1,4 +1,4 @@
-"""Runs a few jobs concurrently, so that reading one overlaps with writing another."""
+"""Runs a few jobs concurrently, so that one job's reads overlap with another job's writes."""
 
 from __future__ import annotations
 
@@ -29,13 +29,13 @@ async def run_concurrently(
         for job in waiting:
             await run_job(job)
 
-    working = {_start_task(worker()) for _ in range(CONCURRENCY)}
-    limit = set() if until is None else {_start_task(until())}
-    tasks = working | limit
+    workers = {_start_task(worker()) for _ in range(CONCURRENCY)}
+    until_tasks = set() if until is None else {_start_task(until())}
+    tasks = workers | until_tasks
     try:
-        while working and not any(task.done() for task in limit):
-            done, _ = await asyncio.wait(working | limit, return_when=asyncio.FIRST_COMPLETED)
-            working -= done
+        while workers and not any(task.done() for task in until_tasks):
+            done, _ = await asyncio.wait(workers | until_tasks, return_when=asyncio.FIRST_COMPLETED)
+            workers -= done
             for task in done:
                 task.result()
     finally:
@@ -45,6 +45,5 @@ async def run_concurrently(
 
 
 def _start_task(work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
-    return spawn(
-        work, name="backup disk copy", on_failure=lambda _: None
-    )  # `run_concurrently` raises it
+    # `run_concurrently` raises the task's exception, so the callback has nothing to do.
+    return spawn(work, name="backup disk copy", on_failure=lambda _: None)

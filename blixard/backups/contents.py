@@ -1,4 +1,9 @@
-"""Writes, checks and reads disks and files as block lists of chunks. Every function blocks."""
+"""Writes, checks and reads disks and files in a backup store. Every function blocks.
+
+A disk or file is split into 64 KiB blocks. Each block is stored as a chunk, which is named by its
+digest and kept in a pack file. A block list is a chunk that holds the digests of 256 consecutive
+blocks.
+"""
 
 from __future__ import annotations
 
@@ -24,23 +29,25 @@ def update_block_list(
 ) -> str:
     """Store blocks and the updated block list, and return the list's digest.
 
-    :param old: the digest of the list with the other blocks; '' if they are all unwritten.
+    :param old: the digest of the block list to update; '' to start with all blocks unwritten.
     :param runs: runs of consecutive blocks, by the index of the first block in the list.
     :param zeros: has a bit set for each block that is all zeros.
-    :raises Damaged:
+    :raises CorruptDataError: if the stored data is missing or damaged.
     """
-    names = manifest.split_block_list(chunks.get(bytes.fromhex(old)) if old else _EMPTY_LIST)
+    entries = manifest.split_block_list(chunks.get(bytes.fromhex(old)) if old else _EMPTY_LIST)
     new: dict[bytes, bytes | memoryview] = {}
     for first, data in runs.items():
         view = memoryview(data)
-        for place, at in enumerate(range(0, len(data), CHUNK_BYTES), first):
+        for position, at in enumerate(range(0, len(data), CHUNK_BYTES), first):
             block = view[at : at + CHUNK_BYTES]
             digest = digest_of(block)
-            names[place] = ZEROS if digest == _ZERO_DIGEST else digest
+            entries[position] = ZEROS if digest == _ZERO_DIGEST else digest
             if digest != _ZERO_DIGEST:
                 new[digest] = block
-    listed = b"".join(ZEROS if zeros >> place & 1 else name for place, name in enumerate(names))
-    new[digest := digest_of(listed)] = listed
+    block_list = b"".join(
+        ZEROS if zeros >> position & 1 else name for position, name in enumerate(entries)
+    )
+    new[digest := digest_of(block_list)] = block_list
     chunks.add(new)
     return digest.hex()
 
@@ -61,9 +68,11 @@ class FileBackup:
         self.lists: dict[int, str] = {}
 
     def step(self, chunks: ChunkStore) -> None:
-        """Store the next block list's worth of the file."""
+        """Store the next part of the file, as much as one block list covers."""
         length = min(LIST_SPAN_BYTES, self.size_bytes - self.done_bytes)
-        with self._path.open("rb") as file:  # reopened each time: a step may outlive its caller
+        # Reopen the file in each step. A step keeps running in its thread after the caller is
+        # cancelled, so the caller could not safely close a shared file.
+        with self._path.open("rb") as file:
             end = self.done_bytes + length
             hole = next_data(file.fileno(), self.done_bytes, end) >= end
             data = bytes(length) if hole else os.pread(file.fileno(), length, self.done_bytes)
@@ -79,68 +88,79 @@ def is_reusable(chunks: ChunkStore, content: StoredContent) -> bool:
     """Return whether a new backup can reuse all chunks of `content`."""
     with suppress(CorruptDataError):
         return not any(
-            chunks.missing([name, *needs]) for name, needs in block_lists(chunks, content)
+            chunks.missing([name, *referenced]) for name, referenced in block_lists(chunks, content)
         )
     return False
 
 
 def block_lists(chunks: ChunkStore, content: StoredContent) -> Iterator[tuple[bytes, list[bytes]]]:
-    """Yield the digest of each block list and the chunks that it refers to. :raises Damaged:"""
+    """Yield the digest of each block list and the chunks that it refers to.
+
+    :raises CorruptDataError: if the stored data is missing or damaged.
+    """
     for name in map(bytes.fromhex, content.lists.values()):
         yield name, manifest.referenced_chunks(chunks.get(name))
 
 
 def rewrite_from_damaged_packs(chunks: ChunkStore, content: StoredContent) -> None:
-    """Copy the chunks that only damaged packs have into a new pack. :raises Damaged:"""
-    for name, needs in block_lists(chunks, content):
-        for digest, piece in _read_unreusable(chunks, [name, *needs]).items():
-            chunks.put(digest, piece)
+    """Copy the chunks that only damaged packs have into a new pack.
+
+    :raises CorruptDataError: if the stored data is missing or damaged.
+    """
+    for name, referenced in block_lists(chunks, content):
+        for digest, chunk in _read_unreusable(chunks, [name, *referenced]).items():
+            chunks.put(digest, chunk)
 
 
 def check_known_damage(chunks: ChunkStore, content: StoredContent) -> None:
-    """Read only the chunks that no intact pack has. :raises Damaged: if any cannot be read."""
+    """Check `content` for known damage, reading only the data chunks that no intact pack has.
+
+    :raises CorruptDataError: if one of those chunks cannot be read.
+    """
     data_bytes(chunks, content)
 
 
 def data_bytes(chunks: ChunkStore, content: StoredContent) -> int:
     """Return roughly how many bytes of `content` are neither unwritten nor zeros.
 
-    :raises Damaged: also if a chunk is missing, or is damaged in a pack that is marked as damaged.
+    :raises CorruptDataError: if a block list or a chunk is missing or known to be damaged.
     """
     blocks = 0
-    for _, needs in block_lists(chunks, content):
-        _read_unreusable(chunks, needs)
-        blocks += len(needs)
+    for _, referenced in block_lists(chunks, content):
+        _read_unreusable(chunks, referenced)
+        blocks += len(referenced)
     return min(blocks * CHUNK_BYTES, content.size_bytes)
 
 
 def _read_unreusable(chunks: ChunkStore, digests: Sequence[bytes]) -> dict[bytes, bytes]:
-    lacking = chunks.missing(digests)
-    found = chunks.read(list(lacking))
-    if len(found) < len(lacking):
+    missing = chunks.missing(digests)
+    readable = chunks.read(list(missing))
+    if len(readable) < len(missing):
         raise CorruptDataError("has chunks that are missing or damaged")
-    return found
+    return readable
 
 
 def read_runs(
     chunks: ChunkStore, content: StoredContent, list_index: int, max_bytes: int
 ) -> list[tuple[int, bytes | int]]:
-    """Return a block list's written runs in order, as (offset, data) or (offset, zero length).
+    """Return a block list's written runs in order, as (offset, data) pairs.
+
+    For a run of zeros, the pair holds the length of the run instead of the data.
 
     :param max_bytes: the maximum length of a data run; a multiple of the block size.
-    :raises Damaged:
+    :raises CorruptDataError: if the stored data is missing or damaged.
     """
-    listed = chunks.get(bytes.fromhex(content.lists[list_index]))
-    found = chunks.read(manifest.referenced_chunks(listed))
+    block_list = chunks.get(bytes.fromhex(content.lists[list_index]))
+    blocks = chunks.read(manifest.referenced_chunks(block_list))
     runs: list[tuple[int, bool, list[bytes]]] = []
     end = -1
-    for number, name in enumerate(manifest.split_block_list(listed)):
+    for number, name in enumerate(manifest.split_block_list(block_list)):
         offset = list_index * LIST_SPAN_BYTES + number * CHUNK_BYTES
         length = min(CHUNK_BYTES, content.size_bytes - offset)
         if name == UNWRITTEN or length <= 0:
             continue
         zero = name == ZEROS
-        block = _ZERO_BLOCK[:length] if zero else found.get(name, b"")
+        block = _ZERO_BLOCK[:length] if zero else blocks.get(name, b"")
         if len(block) != length:
             raise CorruptDataError("has chunks that are missing or damaged")
         if offset != end or runs[-1][1] != zero or (not zero and offset - runs[-1][0] >= max_bytes):
@@ -151,7 +171,10 @@ def read_runs(
 
 
 def read_span(chunks: ChunkStore, content: StoredContent, list_index: int) -> bytes:
-    """Return the bytes of a file that one block list covers. :raises Damaged:"""
+    """Return the bytes of a file that one block list covers.
+
+    :raises CorruptDataError: if the stored data is missing or damaged.
+    """
     start = list_index * LIST_SPAN_BYTES
     data = bytearray(min(LIST_SPAN_BYTES, content.size_bytes - start))
     for offset, run in (

@@ -1,4 +1,4 @@
-"""Accesses the files of a store. Every function blocks and may raise OSError.
+"""Accesses the files of a backup store. Every function blocks and may raise OSError.
 
 ::
 
@@ -7,7 +7,8 @@
     packs/ab/ab12...-000000  a pack
     work/                    leases, marks and the scrub's progress; need not be copied
 
-Files outside `work` are immutable. Files with other names are ignored.
+A manifest describes one backup, and a pack holds chunks of backup data. Files outside `work` are
+immutable. Files whose names do not follow this layout are ignored.
 """
 
 from __future__ import annotations
@@ -78,20 +79,26 @@ class StoreDirectory:
         return self.path.free_bytes()
 
     def labels(self) -> list[BackupLabel]:
-        """Return the labels of all backups, ordered by ID."""
-        found = (manifest.read_label(name) for name in self._backups.list_names())
-        return sorted(filter(None, found), key=lambda label: (label.id, label.uuid))
+        """Return the label (VM name, VM UUID and backup ID) of each backup, ordered by ID."""
+        parsed = (manifest.read_label(name) for name in self._backups.list_names())
+        return sorted(filter(None, parsed), key=lambda label: (label.id, label.uuid))
 
     def manifest_path(self, label: BackupLabel) -> StorePath:
         """Return the path of a backup's manifest, whether or not it exists."""
         return self._backups / label.file_name
 
     def read_head(self, label: BackupLabel) -> ManifestHead:
-        """Read the head of a manifest. :raises Damaged:"""
+        """Read the head of a manifest.
+
+        :raises CorruptDataError: if the stored data is missing or damaged.
+        """
         return self._read(self.manifest_path(label), partial(_parse_head, label))
 
     def read_manifest(self, label: BackupLabel) -> Manifest:
-        """Read a complete manifest. :raises Damaged:"""
+        """Read a complete manifest.
+
+        :raises CorruptDataError: if the stored data is missing or damaged.
+        """
         return self._read(self.manifest_path(label), partial(_parse_manifest, label))
 
     def pack_path(self, pack: str) -> StorePath:
@@ -100,12 +107,12 @@ class StoreDirectory:
 
     def pack_names(self) -> list[str]:
         """Return the names of all packs, sorted."""
-        found: list[str] = []
-        for part in self._packs.list_names():
-            if re.fullmatch("[0-9a-f]{2}", part):
+        names: list[str] = []
+        for prefix in self._packs.list_names():
+            if re.fullmatch("[0-9a-f]{2}", prefix):
                 self.heartbeat()
-                found += filter(PACK_NAME.fullmatch, (self._packs / part).list_names())
-        return sorted(found)
+                names += filter(PACK_NAME.fullmatch, (self._packs / prefix).list_names())
+        return sorted(names)
 
     def packs(self) -> dict[str, int]:
         """Return the size of every pack, by name."""
@@ -113,25 +120,29 @@ class StoreDirectory:
 
     def pack_sizes(self, pack_names: Iterable[str]) -> dict[str, int]:
         """Return the sizes of the given packs. Missing packs are omitted."""
-        found: dict[str, int] = {}
-        for part, group in groupby(sorted(pack_names), key=lambda pack: pack[:2]):
+        sizes: dict[str, int] = {}
+        for prefix, group in groupby(sorted(pack_names), key=lambda pack: pack[:2]):
             names = list(group)
             for start in range(0, len(names), _SIZES_BATCH):
                 self.heartbeat()
-                found |= (self._packs / part).sizes(names[start : start + _SIZES_BATCH])
-        return found
+                sizes |= (self._packs / prefix).sizes(names[start : start + _SIZES_BATCH])
+        return sizes
 
     def read_pack_table(self, pack: str) -> list[PackEntry]:
-        """Read a pack's table of chunks. :raises Damaged:"""
+        """Read a pack's table of chunks.
+
+        :raises CorruptDataError: if the stored data is missing or damaged.
+        """
         return self._read(self.pack_path(pack), _parse_pack_table)
 
     def retry_on_eio(self, read: Callable[[], T]) -> T:
         """Call `read`, and call it again if it fails with EIO.
 
-        EIO can mean a bad sector, but a soft NFS mount also reports a timeout that way. So it
-        counts as damage only if it occurs twice, and the store answers after each failure.
+        EIO can mean a bad sector, but a soft NFS mount also reports a timeout that way. So EIO
+        counts as damage only if it occurs twice and the store responds to other requests after each
+        failure.
 
-        :raises Damaged: in that case.
+        :raises CorruptDataError: if the EIO counts as damage.
         """
         for _ in range(2):
             self.heartbeat()
@@ -141,7 +152,8 @@ class StoreDirectory:
                 if error.errno != errno.EIO:
                     raise
             self.heartbeat()
-            self.path.free_bytes()  # NFS always asks the server for this
+            # Check that the store responds. NFS never answers this request from its cache.
+            self.path.free_bytes()
             (self.path / MARKER).read(_MARKER_BYTES_MAX)
         raise CorruptDataError(f"cannot be read: {os.strerror(errno.EIO)}")
 

@@ -1,4 +1,8 @@
-"""Copies a disk into a store, over as many checkpoints as it takes."""
+"""Copies a disk into a backup store, block by block.
+
+A copy that is interrupted can continue from a later checkpoint (a point in time tracked by a dirty
+bitmap). The store tracks blocks in block lists, each of which covers 256 consecutive blocks.
+"""
 
 from __future__ import annotations
 
@@ -17,9 +21,10 @@ _RUN = re.compile(f"1{{1,{READ_BYTES_MAX // BLOCK_BYTES}}}")
 
 
 class DiskCopy:
-    """The stored part of a disk, and the dirty ("owed") blocks that still have to be copied.
+    """The stored part of a disk, and the dirty blocks that still have to be copied.
 
-    :param previous: the stored disk at the checkpoint that the first read is relative to, or None.
+    :param previous: the disk in the previous backup, on which an incremental backup builds; None
+        for a full backup.
     """
 
     def __init__(self, previous: StoredContent | None) -> None:
@@ -47,12 +52,14 @@ class DiskCopy:
         return sum(data.bit_count() for data, _ in self._dirty.values()) * BLOCK_BYTES
 
     def add_changes(self, reader: DiskReader) -> None:
-        """Mark the blocks that changed up to a new checkpoint as dirty too."""
+        """Add the blocks that `reader` reports as changed to the dirty blocks."""
         old, size = self._size_bytes, reader.size_bytes
         self._size_bytes = size
         if not reader.incremental or old is None or old > size:
             self._lists, self._dirty, self.incremental = {}, {}, False
-            if reader.incremental:  # relative to a base that the store does not have
+            # The reader reports only the changes since an earlier state of the disk. The store does
+            # not have that state, so the complete disk must be read.
+            if reader.incremental:
                 self._mark_dirty(Extent(0, size))
         elif old < size and old % BLOCK_BYTES:  # the last block has grown
             self._mark_dirty(Extent(old - old % BLOCK_BYTES, 1))
@@ -87,14 +94,14 @@ class DiskCopy:
             -(-(extent.offset + extent.length) // BLOCK_BYTES),
         )
         while block < end:
-            place, first = divmod(block, LIST_BLOCKS)
+            list_index, first = divmod(block, LIST_BLOCKS)
             count = min(end - block, LIST_BLOCKS - first)
             bits = ((1 << count) - 1) << first
-            data, zeros = self._dirty.get(place, (0, 0))
+            data, zeros = self._dirty.get(list_index, (0, 0))
             if extent.zero:
-                self._dirty[place] = (data & ~bits, zeros | bits)
+                self._dirty[list_index] = (data & ~bits, zeros | bits)
             else:
-                self._dirty[place] = (data | bits, zeros & ~bits)
+                self._dirty[list_index] = (data | bits, zeros & ~bits)
             block += count
 
 

@@ -1,7 +1,8 @@
-"""Reads and writes a store's known damage, kept in its `work` directory. Every function blocks.
+"""Reads a backup store's known damage and saves the progress of its scrub. Every function blocks.
 
-The information is kept in the store and not in the cluster's state, so that all nodes and clusters
-that share a store see the same.
+A scrub is the periodic verification of the store's packs (data files). This information is kept in
+the store's `work` directory and not in the cluster's state, so that all nodes and clusters that
+share a store see the same health.
 """
 
 from __future__ import annotations
@@ -25,8 +26,8 @@ class ScrubState(msgspec.Struct, frozen=True):
     """The progress of a store's scrub, from which any node can continue.
 
     `cursor` is the last pack that an unfinished scrub has read; '' if none is unfinished.
-    `assessed_packs` is a digest of the packs that were marked as damaged at `assessed_at_ms`, when
-    all backups were last assessed.
+    `assessed_packs` is a digest of the packs that were marked as damaged at `assessed_at_ms`, which
+    is when the scrub last worked out which backups those packs affect.
     """
 
     finished_at_ms: _Time = 0
@@ -44,7 +45,7 @@ class StoreHealth(NamedTuple):
 
 
 def read_health(directory: StoreDirectory) -> StoreHealth:
-    """Return the store's health. Reads no pack, and lists backups only if any is marked."""
+    """Return the store's health. Reads no pack, so the call is cheap."""
     backups = marks.damaged_backups(directory)
     if backups:
         backups &= set(directory.labels())
@@ -53,7 +54,7 @@ def read_health(directory: StoreDirectory) -> StoreHealth:
 
 
 def write_scrub_state(directory: StoreDirectory, lease: Lease, state: ScrubState) -> None:
-    """Replace the file atomically."""
+    """Replace the saved progress of the scrub atomically."""
     lease.publish(directory.work / _SCRUB_FILE, [msgspec.json.encode(state)])
 
 

@@ -1,7 +1,8 @@
-"""Caches which chunk is in which pack, from the packs' tables. Every function blocks.
+"""Caches which pack file of a backup store holds each chunk. Every function blocks.
 
-The index is an SQLite file in the node's data directory, so a backup reads only new tables and a
-large store needs no memory. The index can be deleted without losing data.
+The index is an SQLite file in the node's data directory, built from the table of chunks at the end
+of each pack. With the index, a backup reads only the tables of new packs, and memory use does not
+grow with the store. The index can be deleted without losing data.
 """
 
 from __future__ import annotations
@@ -80,17 +81,20 @@ class ChunkIndex:
             yield row[0], PackEntry(*row[1:])
 
     def mark_needed(self, digests: Iterable[bytes]) -> None:
-        """Add chunks to the noted set, a temporary table private to this connection."""
+        """Mark chunks as needed, in a temporary table that is private to this connection."""
         with self._db:
             rows = [(digest,) for digest in digests]
             self._db.executemany("INSERT OR IGNORE INTO noted VALUES (?)", rows)
 
     def filter_needed(self, digests: Sequence[bytes]) -> set[bytes]:
-        """Return the given digests that are in the noted set."""
+        """Return the given digests that are marked as needed."""
         return {row[0] for row in self._query_digests("SELECT digest FROM noted", digests)}
 
     def needed_bytes(self, packs: Iterable[str]) -> dict[str, int]:
-        """Return the noted bytes per pack. A chunk counts only in the first pack that has it."""
+        """Return the size of the needed chunks in each pack.
+
+        A chunk that is in several packs counts only in the pack whose name sorts first.
+        """
         self._select_packs(packs)
         return dict(
             self._db.execute(
@@ -101,13 +105,13 @@ class ChunkIndex:
         )
 
     def has_all_needed(self, packs: Iterable[str]) -> bool:
-        """Return whether these packs contain every noted chunk."""
+        """Return whether these packs contain every chunk that is marked as needed."""
         self._select_packs(packs)
-        lacking = self._db.execute(
+        missing = self._db.execute(
             "SELECT 1 FROM noted WHERE NOT EXISTS (SELECT 1 FROM pieces CROSS JOIN chosen "
             "USING (pack) WHERE pieces.digest = noted.digest) LIMIT 1"
         )
-        return not lacking.fetchall()
+        return not missing.fetchall()
 
     def _select_packs(self, packs: Iterable[str]) -> None:
         with self._db:
@@ -117,9 +121,9 @@ class ChunkIndex:
 
     def _query_digests(self, select: str, digests: Sequence[bytes]) -> Iterator[Any]:
         for at in range(0, len(digests), _QUERY_BATCH):
-            some = digests[at : at + _QUERY_BATCH]
-            query = f"{select} WHERE digest IN ({','.join('?' * len(some))})"
-            yield from self._db.execute(query, some).fetchall()
+            batch = digests[at : at + _QUERY_BATCH]
+            query = f"{select} WHERE digest IN ({','.join('?' * len(batch))})"
+            yield from self._db.execute(query, batch).fetchall()
 
 
 def discard(path: Path) -> None:

@@ -1,8 +1,9 @@
-"""Implements leases on a store, each a directory in `work`. Every function blocks.
+"""Implements leases on a backup store. Every function blocks.
 
-A lease holder adds or removes files only by renaming them out of or into its lease directory. So
-removing the directory of a holder that seems dead reliably fences that holder, regardless of clock
-errors and without file system locks.
+A lease is a directory under the store's `work` directory. Its holder adds a file to the store only
+by renaming the file out of the lease directory, and removes a file only by renaming it into that
+directory. Both renames fail once the lease directory is gone. Removing the directory therefore
+fences a holder that seems dead, even if clocks are wrong and without file system locks.
 """
 
 from __future__ import annotations
@@ -75,9 +76,9 @@ class Lease:
         draft = self._path / "draft"
         try:
             draft.create(parts)
-            place = self._directory.path
-            for part in path.parent.location.relative_to(place.location).parts:
-                files.ensure_directory(place := place / part)
+            parent = self._directory.path
+            for part in path.parent.location.relative_to(parent.location).parts:
+                files.ensure_directory(parent := parent / part)
             draft.rename(path)
         except OSError:
             self._check_held()
@@ -87,22 +88,21 @@ class Lease:
 
     def remove(self, path: StorePath) -> None:
         """Remove a file if it exists."""
-        gone = self._path / f"gone-{path.name}"
+        removed = self._path / f"gone-{path.name}"
         try:
-            path.rename(gone)
+            path.rename(removed)
         except FileNotFoundError:
             self._check_held()
         else:
-            gone.unlink()
+            removed.unlink()
 
     def other_leases(self, purpose: LeasePurpose) -> set[str]:
         """Return the other live leases for a purpose, and remove the leases of dead holders."""
         self._check_held()
         self._renew()
-        now = (
-            (self._path / _HEARTBEAT_FILE).lstat().st_mtime
-        )  # the store's clock, as for other leases
-        found = set()
+        # Take the time from the store's clock, which also dates the heartbeats of other leases.
+        now = (self._path / _HEARTBEAT_FILE).lstat().st_mtime
+        live_leases = set()
         for name in self._directory.work.list_names():
             if name == self.name or (match := _LEASE.fullmatch(name)) is None:
                 continue
@@ -110,8 +110,8 @@ class Lease:
             if match[1] == "ended" or crashed or now - self._last_heartbeat(name) > EXPIRY_SECONDS:
                 self._revoke(name, f"ended-{match[2]}-{match[3]}")
             elif match[1] == purpose:
-                found.add(name)
-        return found
+                live_leases.add(name)
+        return live_leases
 
     def _last_heartbeat(self, name: str) -> float:
         for path in (self._directory.work / name / _HEARTBEAT_FILE, self._directory.work / name):
@@ -139,5 +139,5 @@ class Lease:
 
 
 def is_written_under(pack: str, leases: Collection[str]) -> bool:
-    """Return whether a pack was written under one of these leases."""
+    """Return whether a pack (a data file of the store) was written under one of these leases."""
     return any(name.endswith(pack.partition("-")[0]) for name in leases)

@@ -1,7 +1,10 @@
-"""Encodes and decodes the manifest, the file that describes one backup. Pure.
+"""Encodes and decodes the manifest, the file that describes one backup. Does no I/O.
 
 A manifest has three lines: the BLAKE3 (hex) of the second line, a `ManifestHead` as JSON, and a
 `ManifestBody` as JSON. Listing backups reads only the first two lines.
+
+The data itself is stored in chunks of up to 64 KiB, each named by its digest. A block list is a
+chunk that holds the digests of consecutive blocks of a disk or file.
 """
 
 from __future__ import annotations
@@ -28,10 +31,10 @@ T = TypeVar("T")
 HEAD_BYTES_MAX = 1 << 20
 BODY_BYTES_MAX = 512 << 20
 LIST_BLOCKS = 256
-"""Number of consecutive blocks whose digests make up one block list, itself a chunk."""
+"""Number of consecutive blocks whose digests make up one block list."""
 LIST_SPAN_BYTES = LIST_BLOCKS * CHUNK_BYTES
 UNWRITTEN = bytes(32)
-"""Block list entry: the block comes from the image, or is zeros if there is no image."""
+"""Block list entry: the block comes from the base image, or is zeros if there is no image."""
 ZEROS = b"\xff" * 32
 """Block list entry: the block is all zeros."""
 
@@ -89,7 +92,7 @@ class ManifestBody(Value, frozen=True):
     """The complete description of a VM. `spec` is a VmSpec, which is decoded only for a restore.
 
     `discs` maps each CD-ROM field of the spec to the SHA-256 of the inserted image. `checkpoint` is
-    the checkpoint at which the disks were read.
+    the point in time (tracked by a dirty bitmap) at which the disks were read.
     """
 
     spec: dict[str, Any]
@@ -146,7 +149,10 @@ def encode_manifest(manifest: Manifest) -> bytes:
 
 
 def read_head(label: BackupLabel, first: bytes, second: bytes, size: int) -> ManifestHead:
-    """Decode the head from the first two lines of a file of `size` bytes. :raises Damaged:"""
+    """Decode the head from the first two lines of a file of `size` bytes.
+
+    :raises CorruptDataError: if the stored data is missing or damaged.
+    """
     if first != digest_of(second).hex().encode() + b"\n":
         raise CorruptDataError("has a damaged header")
     head = _decode(second, ManifestHead)
@@ -171,29 +177,40 @@ def read_head(label: BackupLabel, first: bytes, second: bytes, size: int) -> Man
 
 
 def read_body(head: ManifestHead, data: bytes) -> ManifestBody:
-    """Decode the body from the third line. :raises Damaged:"""
+    """Decode the body from the third line.
+
+    :raises CorruptDataError: if the stored data is missing or damaged.
+    """
     if digest_of(data).hex() != head.body_blake3:
         raise CorruptDataError("is damaged")
     body = _decode(data, ManifestBody)
     if tuple(volume.name for volume in body.volumes) != head.backup.volumes:
         raise CorruptDataError("lists different volumes in its header and its body")
-    for what, content in body.contents():
-        if not all(0 <= place * LIST_SPAN_BYTES < content.size_bytes for place in content.lists):
-            raise CorruptDataError(f"has blocks beyond the end of {what}")
+    for description, content in body.contents():
+        if not all(
+            0 <= list_index * LIST_SPAN_BYTES < content.size_bytes for list_index in content.lists
+        ):
+            raise CorruptDataError(f"has blocks beyond the end of {description}")
     if max(body.variables.size_bytes, body.tpm.size_bytes) > 4 * STATE_MAX:
         raise CorruptDataError("has firmware variables or a TPM state that exceed the maximum size")
     return body
 
 
 def split_block_list(chunk: bytes) -> list[bytes]:
-    """Split a block list into its entries, one per block. :raises Damaged:"""
+    """Split a block list into its entries, one per block.
+
+    :raises CorruptDataError: if the stored data is missing or damaged.
+    """
     if len(chunk) != LIST_BLOCKS * len(ZEROS):
         raise CorruptDataError("has an invalid block list")
     return [chunk[at : at + len(ZEROS)] for at in range(0, len(chunk), len(ZEROS))]
 
 
 def referenced_chunks(chunk: bytes) -> list[bytes]:
-    """Return the digests of the chunks that a block list refers to. :raises Damaged:"""
+    """Return the digests of the chunks that a block list refers to.
+
+    :raises CorruptDataError: if the stored data is missing or damaged.
+    """
     return [name for name in split_block_list(chunk) if name not in {UNWRITTEN, ZEROS}]
 
 

@@ -1,11 +1,16 @@
-"""Marks packs and backups with files in a store's `work` directory. Every function blocks.
+"""Marks packs (a backup store's data files) and backups. Every function blocks.
 
-A new backup must not reuse a marked pack. ``damaged-PACK`` is an empty file. ``retired-TOKEN``
-lists packs that are about to be removed, one per line. ``waiting-TOKEN`` lists the leases that
-existed when those packs were retired, which must end before the removal.
+A mark is a file in the store's `work` directory. A new backup must not reuse a marked pack.
 
-``unrestorable-MANIFEST`` holds the reason why a backup cannot be restored. It only informs users: a
-restore checks the chunks itself.
+- ``damaged-PACK`` is an empty file that marks one pack as damaged.
+
+- ``retired-TOKEN`` lists packs that pruning is about to remove, one per line. TOKEN is a random ID.
+
+- ``waiting-TOKEN`` lists the leases of the backups that were running when those packs were retired.
+  These backups may have reused the packs, so the removal waits until the leases end.
+
+- ``unrestorable-MANIFEST`` holds the reason why a backup cannot be restored. This mark is only
+  shown to users. A restore ignores the mark and checks the chunks itself.
 """
 
 from __future__ import annotations
@@ -74,10 +79,10 @@ def set_backup_damage(directory: StoreDirectory, label: BackupLabel, reason: str
 
 def retired_packs(directory: StoreDirectory) -> dict[str, set[str]]:
     """Return the retired packs, by the token of their mark."""
-    found = (_RETIRED.fullmatch(name) for name in directory.work.list_names())
+    matches = (_RETIRED.fullmatch(name) for name in directory.work.list_names())
     return {
         match[1]: set(filter(PACK_NAME.fullmatch, _read_lines(directory.work / match[0]) or ()))
-        for match in found
+        for match in matches
         if match is not None
     }
 

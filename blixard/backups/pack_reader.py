@@ -1,4 +1,7 @@
-"""Reads and verifies chunks in packs, and marks damaged packs. Every function blocks."""
+"""Reads and verifies the chunks in a backup store's pack files. Every function blocks.
+
+A pack in which a chunk or the table of chunks is corrupt gets marked as damaged in the store.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ PACK_REMOVED_ERRORS = {errno.ENOENT, errno.ESTALE}
 
 _OPEN_MAX = 16
 _BATCH_CHUNKS = 64
-"""Chunks in one request to the IO process: 4 MiB at most."""
+"""Chunks per request to the process that does the store's file IO. This is at most 4 MiB."""
 
 
 class PackReader:
@@ -38,15 +41,15 @@ class PackReader:
 
     def read(self, pack: str, entries: Sequence[PackEntry]) -> dict[bytes, bytes]:
         """Return the chunks by digest. Missing and damaged chunks are omitted."""
-        found: dict[bytes, bytes] = {}
+        chunks: dict[bytes, bytes] = {}
         for start in range(0, len(entries), _BATCH_CHUNKS):
             batch = entries[start : start + _BATCH_CHUNKS]
             try:
-                found |= self._read_verified(pack, batch)
+                chunks |= self._read_verified(pack, batch)
             except (OSError, CorruptDataError):  # find out which chunks are affected
                 for entry in batch:
-                    found |= self._read_chunk(pack, entry)
-        return found
+                    chunks |= self._read_chunk(pack, entry)
+        return chunks
 
     def verify(self, pack: str) -> None:
         """Read a pack's table and all of its chunks."""
@@ -58,7 +61,8 @@ class PackReader:
             if error.errno not in PACK_REMOVED_ERRORS:
                 raise
         else:
-            for start in range(0, len(entries), _BATCH_CHUNKS):  # unpacked, a pack can be gigabytes
+            # Read in batches, because the decompressed chunks of one pack can take gigabytes.
+            for start in range(0, len(entries), _BATCH_CHUNKS):
                 self.read(pack, entries[start : start + _BATCH_CHUNKS])
 
     def _read_chunk(self, pack: str, entry: PackEntry) -> dict[bytes, bytes]:
@@ -81,7 +85,9 @@ class PackReader:
         try:
             stored = file.read_ranges([(entry.offset, entry.length) for entry in entries])
         except OSError:
-            self._open_files.pop(pack).close()  # an error can stick to a descriptor
+            # Close the file so that a retry reopens it, because a descriptor that has failed once
+            # can keep failing.
+            self._open_files.pop(pack).close()
             raise
         self.read_bytes += sum(map(len, stored))
         return {

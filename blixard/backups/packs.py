@@ -1,4 +1,4 @@
-"""Encodes and decodes packs, the files that hold chunks. Pure.
+"""Encodes and decodes packs, the files that hold a backup store's chunks. Does no I/O.
 
 A chunk is at most 64 KiB and is named by its BLAKE3 digest. A pack is::
 
@@ -30,7 +30,11 @@ _COMPRESSED = 1 << 31
 
 
 class CorruptDataError(Exception):
-    """Stored data is corrupt. The message is a predicate that follows the object's name."""
+    """Stored data is corrupt.
+
+    The message has no subject, for example "has a damaged chunk". The caller puts the name of the
+    corrupt object in front.
+    """
 
 
 class PackEntry(NamedTuple):
@@ -62,10 +66,10 @@ class PackBuilder:
 
     def add(self, digest: bytes, chunk: bytes | memoryview) -> None:
         """Add a chunk that is not in the pack yet."""
-        small = self._compressor.compress(chunk)
-        pays = len(small) < len(chunk) - len(chunk) // 32
-        stored = small if pays else chunk
-        self.entries[digest] = PackEntry(digest, len(self._data), len(stored), pays)
+        compressed = self._compressor.compress(chunk)
+        is_worth_compressing = len(compressed) < len(chunk) - len(chunk) // 32
+        stored = compressed if is_worth_compressing else chunk
+        self.entries[digest] = PackEntry(digest, len(self._data), len(stored), is_worth_compressing)
         self._data += stored
 
     def chunk(self, digest: bytes) -> bytes:
@@ -83,7 +87,10 @@ class PackBuilder:
 
 
 def table_bytes(trailer: bytes, size: int) -> int:
-    """Return the length of a pack's table, from its trailer and file size. :raises Damaged:"""
+    """Return the length of a pack's table, from its trailer and file size.
+
+    :raises CorruptDataError: if the stored data is missing or damaged.
+    """
     if len(trailer) == TRAILER.size:
         count: int = TRAILER.unpack(trailer)[0]
         if count <= CHUNKS_MAX and len(MAGIC) + count * _ENTRY.size + TRAILER.size <= size:
@@ -92,31 +99,38 @@ def table_bytes(trailer: bytes, size: int) -> int:
 
 
 def decode_table(table: bytes, trailer: bytes, size: int) -> list[PackEntry]:
-    """Decode and check a pack's table. :raises Damaged:"""
+    """Decode and check a pack's table.
+
+    :raises CorruptDataError: if the stored data is missing or damaged.
+    """
     if digest_of(table) != TRAILER.unpack(trailer)[1] or len(table) % _ENTRY.size:
         raise CorruptDataError("has a damaged chunk table")
-    found, offset = [], len(MAGIC)
-    for digest, word in _ENTRY.iter_unpack(table):
-        length = word & ~_COMPRESSED
+    entries, offset = [], len(MAGIC)
+    for digest, length_and_flag in _ENTRY.iter_unpack(table):
+        length = length_and_flag & ~_COMPRESSED
         if not 0 < length <= CHUNK_BYTES:
             raise CorruptDataError(f"has a chunk with an invalid length of {length} bytes")
-        found.append(PackEntry(digest, offset, length, word != length))
+        entries.append(PackEntry(digest, offset, length, length_and_flag != length))
         offset += length
     if offset + len(table) + TRAILER.size != size:
         raise CorruptDataError("does not have the length that its chunk table specifies")
-    return found
+    return entries
 
 
 def decode_chunk(entry: PackEntry, stored: bytes) -> bytes:
-    """Return a chunk, decompressed and verified against its digest. :raises Damaged:"""
-    piece = stored
+    """Return a chunk, decompressed and verified against its digest.
+
+    :raises CorruptDataError: if the stored data is missing or damaged.
+    """
+    chunk = stored
     if entry.compressed:
         try:
-            # Check the declared size first, because the decompressor allocates that much.
+            # Check the size in the frame header first. The decompressor allocates that many bytes,
+            # so a corrupt header could exhaust the memory.
             fits = 0 < zstandard.frame_content_size(stored) <= CHUNK_BYTES
-            piece = zstandard.decompress(stored) if fits else b""
+            chunk = zstandard.decompress(stored) if fits else b""
         except zstandard.ZstdError:
-            piece = b""
-    if not piece or digest_of(piece) != entry.digest:
+            chunk = b""
+    if not chunk or digest_of(chunk) != entry.digest:
         raise CorruptDataError("has a damaged chunk")
-    return piece
+    return chunk

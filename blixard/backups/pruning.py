@@ -1,8 +1,13 @@
 """Frees the chunks that no backup needs, while other nodes may write. Every function blocks.
 
-A pack is removed in two steps. First its needed chunks are copied and the pack is retired, so that
-backups that start later do not reuse it. When all earlier backups have ended, the chunks that they
-came to need are copied too, and the pack is removed. Neither side waits for the other.
+Chunks are stored in immutable pack files, so freeing a chunk means removing its pack. That takes
+two steps. First the pack's needed chunks are copied to a new pack, and the old pack is marked as
+retired, so that backups that start later do not reuse it. Backups that were already running may
+still reuse its chunks. When those backups have ended, the chunks that they reused are copied too,
+and the pack is removed.
+
+Backups never wait for pruning, and pruning never waits for backups: a later run removes the packs
+that could not be removed yet.
 """
 
 from __future__ import annotations
@@ -54,7 +59,7 @@ class Pruner:
 
     def run(self) -> PruneResult:
         """Free all space that can be freed now."""
-        hindrance = ""
+        blocker = ""
         try:
             writers = self._lease.other_leases(LeasePurpose.WRITE)
             self._mark_needed_chunks()
@@ -62,28 +67,30 @@ class Pruner:
                 self._retire(packs)
                 self._remove_retired()
         except _UnreadableBackupError as unknown:
-            hindrance = (
+            blocker = (
                 f"cannot free space while backup {unknown} is unreadable, because the chunks that "
                 "it needs are unknown: delete the backup, or restore its files"
             )
         except OSError as error:
             if error.errno not in {errno.ENOSPC, errno.EDQUOT}:
                 raise
-            hindrance = "the store is too full to repack partly used packs: delete more backups"
+            blocker = "the store is too full to repack partly used packs: delete more backups"
         freed = max(0, self._removed_bytes - self._chunks.written_bytes)
-        return PruneResult(freed, self._waiting_bytes, hindrance)
+        return PruneResult(freed, self._waiting_bytes, blocker)
 
     def _mark_needed_chunks(self) -> None:
-        """Note the chunks needed by the backups that have not been scanned yet."""
+        """Mark as needed the chunks of the backups that have not been scanned yet."""
         labels = set(self._directory.labels()) - self._scanned_labels
-        self._chunks.rescan()  # after listing: a backup's packs exist before its manifest
+        # Rescan the packs after listing the backups. A backup's packs are written before its
+        # manifest, so the rescan finds the packs of every listed backup.
+        self._chunks.rescan()
         for label in sorted(labels):
             try:
                 for _, content in self._directory.read_manifest(label).body.contents():
                     for name in set(content.lists.values()) - self._scanned_lists:
                         digest = bytes.fromhex(name)
-                        needs = manifest.referenced_chunks(self._chunks.get(digest))
-                        self._chunks.index.mark_needed([digest, *needs])
+                        referenced = manifest.referenced_chunks(self._chunks.get(digest))
+                        self._chunks.index.mark_needed([digest, *referenced])
                         self._scanned_lists.add(name)
             except FileNotFoundError:
                 continue  # deleted meanwhile
@@ -100,49 +107,51 @@ class Pruner:
         rounds: list[list[str]] = [[]]
         copied = _ROUND_BYTES
         for pack in sorted(sizes.keys() - retired, key=lambda name: (needed.get(name, 0), name)):
-            keeps = needed.get(pack, 0)
+            needed_bytes = needed.get(pack, 0)
             if leases.is_written_under(pack, writers) or (
-                keeps and not self._should_repack(pack, keeps)
+                needed_bytes and not self._should_repack(pack, needed_bytes)
             ):
                 continue
-            if keeps and copied >= _ROUND_BYTES:
+            if needed_bytes and copied >= _ROUND_BYTES:
                 rounds.append([])
                 copied = 0
             rounds[-1].append(pack)
-            copied += keeps
+            copied += needed_bytes
         return rounds
 
     def _should_repack(self, pack: str, needed_bytes: int) -> bool:
         if needed_bytes * 100 >= self._chunks.pack_sizes[pack] * NEEDED_PERCENT:
             return False
-        try:  # with small chunks, the table is a large part of the file
-            holds = sum(entry.length for entry in self._directory.read_pack_table(pack))
+        # Compare again without the pack's table of chunks. If the chunks are small, the table is a
+        # large part of the file, and a fully used pack would look underused.
+        try:
+            chunk_bytes = sum(entry.length for entry in self._directory.read_pack_table(pack))
         except CorruptDataError:
             return True
-        return needed_bytes * 100 < holds * NEEDED_PERCENT
+        return needed_bytes * 100 < chunk_bytes * NEEDED_PERCENT
 
     def _retire(self, packs: list[str]) -> None:
         self._chunks.intact_packs -= set(packs)
-        saved = [pack for pack in packs if self._copy_needed_chunks(pack)]
+        removable = [pack for pack in packs if self._copy_needed_chunks(pack)]
         self._chunks.flush()
-        if saved:
-            marks.retire(self._directory, self._lease, os.urandom(8).hex(), saved)
+        if removable:
+            marks.retire(self._directory, self._lease, os.urandom(8).hex(), removable)
 
     def _remove_retired(self) -> None:
         directory, lease, sizes = self._directory, self._lease, self._chunks.pack_sizes
         retired = marks.retired_packs(directory)
         writers = lease.other_leases(LeasePurpose.WRITE)
-        ripe = [
+        ready_tokens = [
             token for token in retired if marks.have_writers_ended(directory, lease, token, writers)
         ]
-        waiting = (pack for token in retired.keys() - ripe for pack in retired[token])
+        waiting = (pack for token in retired.keys() - ready_tokens for pack in retired[token])
         self._waiting_bytes = sum(sizes.get(pack, 0) for pack in waiting)
-        if ripe:
+        if ready_tokens:
             self._mark_needed_chunks()
-        for token in ripe:
-            saved = [pack for pack in sorted(retired[token]) if self._copy_needed_chunks(pack)]
+        for token in ready_tokens:
+            removable = [pack for pack in sorted(retired[token]) if self._copy_needed_chunks(pack)]
             self._chunks.flush()
-            for pack in saved:
+            for pack in removable:
                 lease.remove(directory.pack_path(pack))
                 lease.remove(marks.damage_path(directory, pack))
                 self._removed_bytes += self._chunks.pack_sizes.pop(pack, 0)
@@ -150,25 +159,27 @@ class Pruner:
 
     def _copy_needed_chunks(self, pack: str) -> bool:
         """Copy a pack's needed chunks to intact packs; return whether the pack can be removed."""
-        pieces = self._chunks
+        chunks = self._chunks
         try:
             entries = self._directory.read_pack_table(pack)
         except FileNotFoundError:
             return True
         except CorruptDataError:
-            return pieces.index.has_all_needed(
-                pieces.intact_packs
-            )  # the pack's contents are unknown
-        needed = pieces.index.filter_needed([entry.digest for entry in entries])
+            # The pack's contents are unknown, so the pack can be removed only if the intact packs
+            # have every needed chunk.
+            return chunks.index.has_all_needed(chunks.intact_packs)
+        needed = chunks.index.filter_needed([entry.digest for entry in entries])
         entries = [entry for entry in entries if entry.digest in needed]
-        whole = True
+        all_copied = True
         for at in range(0, len(entries), _BATCH_CHUNKS):
-            some = entries[at : at + _BATCH_CHUNKS]
-            elsewhere = pieces.read_from(pieces.intact_packs, [entry.digest for entry in some])
-            wanted = [entry for entry in some if entry.digest not in elsewhere]
-            found = pieces.reader.read(pack, wanted)
-            for digest, piece in found.items():
-                pieces.put(digest, piece)
-            if any(entry.digest not in found for entry in wanted):
-                whole = False  # keep the pack: a later backup may supply the chunk again
-        return whole
+            batch = entries[at : at + _BATCH_CHUNKS]
+            elsewhere = chunks.read_from(chunks.intact_packs, [entry.digest for entry in batch])
+            wanted = [entry for entry in batch if entry.digest not in elsewhere]
+            readable = chunks.reader.read(pack, wanted)
+            for digest, chunk in readable.items():
+                chunks.put(digest, chunk)
+            if any(entry.digest not in readable for entry in wanted):
+                # A needed chunk is unreadable. Keep the pack until a later backup has stored that
+                # chunk again.
+                all_copied = False
+        return all_copied

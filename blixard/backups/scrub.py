@@ -1,8 +1,11 @@
 """Verifies a node's backup stores periodically.
 
-A scrub reads all packs in name order and marks the damaged packs. Then it assesses the backups,
-which also finds missing packs and damaged manifests. A large store takes days, so the work is done
-in slices: after each slice the position is saved in the store, and any node can continue.
+A scrub reads all packs (the store's data files) in name order, and marks each damaged pack with a
+marker file. Then the scrub assesses the backups: it marks the backups that cannot be restored. That
+step also finds missing packs and damaged manifests.
+
+A large store takes days, so the work is done in time slices. After each slice the position is saved
+in the store, so that any node can continue.
 """
 
 from __future__ import annotations
@@ -33,20 +36,30 @@ POLL_SECONDS = 300.0
 """How often a node reads a store's marks, and checks whether a scrub is due."""
 SLICE_SECONDS = 300.0
 REASSESS_MS = 3_600_000
-"""How often damaged backups are assessed again: a backup of any VM may have repaired them."""
+"""How often damaged backups are assessed again.
+
+Backups share chunks, so a new backup of any VM may have stored a lost chunk again.
+"""
 _CLOCK_SKEW_MS = 600_000
 
 
 def is_scrub_due(state: ScrubState, now_ms: int, interval_ms: int) -> bool:
-    """Return whether a scrub is due or unfinished. :param interval_ms: 0 turns scrubs off."""
+    """Return whether a scrub is due or unfinished.
+
+    :param interval_ms: 0 turns scrubs off.
+    """
     if not interval_ms:
         return False
-    never = not state.finished_at_ms
-    return never or bool(state.cursor) or _has_passed(state.finished_at_ms, now_ms, interval_ms)
+    never_scrubbed = not state.finished_at_ms
+    return (
+        never_scrubbed
+        or bool(state.cursor)
+        or _has_passed(state.finished_at_ms, now_ms, interval_ms)
+    )
 
 
 def is_assessment_due(health: StoreHealth, now_ms: int) -> bool:
-    """Return whether the marks on backups may no longer match the marks on packs."""
+    """Return whether the record of which backups are damaged may be out of date."""
     if health.scrub.assessed_packs != _damage_digest(health):
         return True
     stale = _has_passed(health.scrub.assessed_at_ms, now_ms, REASSESS_MS)
@@ -77,14 +90,16 @@ class Scrubber:
         await self._stores.refresh_health(self._name)
         failing = False
         while True:
-            # Nodes that claim the store at the same moment both give up, so they must drift apart.
+            # If two nodes take the scrub lease at the same moment, both give up. The jitter keeps
+            # them from colliding again at the next poll.
             await asyncio.sleep(POLL_SECONDS * random.uniform(0.8, 1.0))  # noqa: S311 - only jitter
             try:
                 while await self.step():
                     pass
                 failing = False
             except BlixardError as error:
-                if not failing:  # a read-only store fails at every poll
+                # Log only the first failure, because a read-only store fails at every poll.
+                if not failing:
                     _log.warning(
                         "failed to scrub a backup store", store=self._name, error=str(error)
                     )
@@ -92,32 +107,37 @@ class Scrubber:
             except (
                 OSError,
                 RuntimeError,
-            ):  # out of descriptors or threads: must not end the daemon
+            ):
+                # Running out of file descriptors or threads must not end the daemon.
                 _log.exception("failed to start a scrub", store=self._name)
 
     async def step(self) -> bool:
-        """Do one slice of the due work; return whether more is left. :raises BlixardError:"""
-        async with self._stores.open_store(self._name) as visit:
-            health = await self._refresh_health(visit)
+        """Do one slice of the due work; return whether more is left.
+
+        :raises BlixardError: if the store cannot be read or written.
+        """
+        async with self._stores.open_store(self._name) as handle:
+            health = await self._refresh_health(handle)
             due = is_scrub_due(health.scrub, self._now_ms(), self._interval_ms)
             if not (due or is_assessment_due(health, self._now_ms())):
                 return False
-            if not await visit.run(_try_take_scrub_lease):
+            if not await handle.run(_try_take_scrub_lease):
                 return False
-            state = (await self._refresh_health(visit)).scrub  # another node may have just finished
+            # Read the progress again under the lease: another node may have just finished.
+            state = (await self._refresh_health(handle)).scrub
             if due := is_scrub_due(state, self._now_ms(), self._interval_ms):
-                state = replace(state, cursor=await self._verify_packs(visit, state.cursor))
+                state = replace(state, cursor=await self._verify_packs(handle, state.cursor))
             finished = due and not state.cursor
-            health = await self._refresh_health(visit)
+            health = await self._refresh_health(handle)
             if finished or is_assessment_due(health, self._now_ms()):
-                await self._assess(visit)
+                await self._assess(handle)
                 state = replace(
                     state, assessed_at_ms=self._now_ms(), assessed_packs=_damage_digest(health)
                 )
             if finished:
                 state = replace(state, finished_at_ms=self._now_ms())
-            await visit.run(partial(_save_state, state=state))
-            health = await self._refresh_health(visit)
+            await handle.run(partial(_save_state, state=state))
+            health = await self._refresh_health(handle)
         if finished:
             log = _log.error if health.damaged_backups else _log.info
             log(
@@ -144,7 +164,8 @@ class Scrubber:
         return ""
 
     async def _assess(self, handle: StoreHandle) -> None:
-        # The labels come first: the packs of a backup exist before its manifest does.
+        # List the backups before the packs are scanned. A backup's packs are written before its
+        # manifest, so the scan finds the packs of every listed backup.
         labels = await handle.run(lambda store: store.directory.labels())
         assessor = await handle.run(lambda store: DamageAssessor(store.chunks))
         for label in labels:

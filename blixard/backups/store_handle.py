@@ -1,8 +1,8 @@
-"""Runs one job (a visit) on a store in a dedicated thread.
+"""Runs one job on a backup store, such as a backup or a listing, in a dedicated thread.
 
 The thread hashes and compresses, and leaves all file operations to the store's IO process (see
-`blixard.backups.store_io`). While a mount hangs, the thread waits on its socket, and nothing waits
-for the thread.
+`blixard.backups.store_io`). If the store's mount hangs, the thread blocks on its socket to that
+process. The caller then gets a timeout error and abandons the thread.
 """
 
 from __future__ import annotations
@@ -41,10 +41,11 @@ _CLOSE_TIMEOUT_SECONDS = 2.0
 
 
 class OpenStore:
-    """The open store as the visit's thread uses it. Parts open lazily; every method blocks.
+    """An open store, for use in the job's thread. Parts open lazily; every method blocks.
 
     :param index_path: None to read each pack's table instead of using the cached index.
-    :param owner: passed to `Lease`, as is `held`.
+    :param owner: identifies this node in the names of its leases.
+    :param held_leases: the names of the leases that this process holds.
     """
 
     def __init__(
@@ -82,7 +83,7 @@ class OpenStore:
         return self._chunks
 
     def take_lease(self, purpose: LeasePurpose) -> Lease:
-        """Take a lease, which is held until `release_lease` or the end of the visit."""
+        """Take a lease, which is held until `release_lease` or the end of the job."""
         self.lease = Lease(self.directory, purpose, self._owner, self._held_leases)
         return self.lease
 
@@ -93,7 +94,10 @@ class OpenStore:
             lease.release()
 
     def report_progress(self) -> None:
-        """Report progress. :raises BlixardError: if the visit has been abandoned."""
+        """Report progress.
+
+        :raises BlixardError: if the job has been abandoned.
+        """
         if self.is_abandoned:
             raise BlixardError(Code.UNAVAILABLE, "the job was abandoned")
         self.heartbeat()
@@ -124,17 +128,17 @@ class OpenStore:
     def _open_chunks(self) -> ChunkStore:
         directory = self.directory
         with ExitStack() as stack:
-            known = ChunkIndex(self.index_path, self.heartbeat)
-            stack.callback(known.close)
-            protects = self.lease is not None and self.lease.purpose is not LeasePurpose.SCRUB
-            pieces = ChunkStore(directory, known, self.lease if protects else None)
-            stack.callback(pieces.close)
+            chunk_index = ChunkIndex(self.index_path, self.heartbeat)
+            stack.callback(chunk_index.close)
+            protects_packs = self.lease is not None and self.lease.purpose is not LeasePurpose.SCRUB
+            chunks = ChunkStore(directory, chunk_index, self.lease if protects_packs else None)
+            stack.callback(chunks.close)
             self._stack.push(stack.pop_all())
-        return pieces
+        return chunks
 
 
 class StoreHandle:
-    """Runs calls on a `OpenStore` sequentially in a thread, until `close`."""
+    """Runs calls on an `OpenStore` sequentially in a thread, until `close`."""
 
     def __init__(self, store: OpenStore) -> None:
         self.name, self._store = store.name, store
@@ -153,7 +157,7 @@ class StoreHandle:
         return self._busy and time.monotonic() - self._store.last_heartbeat >= self._store.timeout
 
     async def run(self, call: Callable[[OpenStore], T]) -> T:
-        """Run a call in the thread. On cancellation the caller leaves, but the call may continue.
+        """Run a call in the thread. If the caller is cancelled, the call may keep running.
 
         :raises BlixardError: on a file system error, or if the store hangs.
         """
@@ -193,7 +197,9 @@ class StoreHandle:
                     self._deliver_result(future, call(store), None)
                 except Exception as error:
                     self._deliver_result(future, None, self._translate_error(error))
-            del item, call, future  # they may hold megabytes
+            # Drop these references before waiting for the next call, because they may hold
+            # megabytes of disk data.
+            del item, call, future
         store.close()
         self._busy = False
         self._deliver_result(self.ended, None, None)
@@ -220,19 +226,19 @@ class StoreHandle:
     def _translate_error(self, error: Exception) -> Exception:
         store = self._store
         if isinstance(error, OSError):
-            found = _file_system_error(store.name, store.path, error)
+            translated = _file_system_error(store.name, store.path, error)
         elif isinstance(error, sqlite3.Error):
-            again = store.discard_index(error)
-            found = BlixardError(
-                Code.UNAVAILABLE if again else Code.RESOURCE_EXHAUSTED,
+            was_discarded = store.discard_index(error)
+            translated = BlixardError(
+                Code.UNAVAILABLE if was_discarded else Code.RESOURCE_EXHAUSTED,
                 f"cannot maintain the index of backup store {store.name} in "
                 f"{store.index_path or 'a temporary file'}: {error}"
-                + (": try again to rebuild the index" if again else ""),
+                + (": try again to rebuild the index" if was_discarded else ""),
             )
         else:
             return error
-        found.__cause__ = error
-        return found
+        translated.__cause__ = error
+        return translated
 
 
 def unresponsive_error(name: str, path: Path | StorePath) -> BlixardError:

@@ -23,9 +23,12 @@ from blixard.model.validate import shown
 from blixard.model.vm_backup import VmBackupStore
 
 HANDLES_MAX = 64
-"""Concurrent visits per store. Each has a thread here and a thread in the store's IO process."""
+"""Concurrent jobs per store. Each has a thread here and a thread in the store's IO process."""
 CONCURRENT_BACKUPS_MAX = 4
-"""Concurrent backups per node and store. The limit is per store so a hung one delays no other."""
+"""Concurrent backups per node and store.
+
+Each store has its own limit, so that a hung store does not delay backups to other stores.
+"""
 PRUNE_TRIES = 20
 
 
@@ -49,19 +52,22 @@ class BackupStores:
     ) -> None:
         self.paths, self.old_keys = paths, old_keys
         self._indexes, self._owner = indexes, owner
-        # For each visit, the mounts that its store was on when it began.
+        # For each running job, the IDs of the mounts that contained its store when the job began.
         self._handles: dict[str, dict[StoreHandle, list[str]]] = {name: {} for name in paths}
         self._held_leases: set[str] = set()
         self._prune_locks = {name: asyncio.Lock() for name in paths}
         self._processes = {name: IoProcess(name, on_failure) for name in paths}
         self.backup_slots = {name: asyncio.Semaphore(CONCURRENT_BACKUPS_MAX) for name in paths}
         self.images: dict[str, StoredContent] = {}
-        """Cache of the block lists of images, by the image's SHA-256."""
+        """Caches the chunk digests of backed-up base images, by the image's SHA-256."""
         self.health: dict[str, StoreHealth] = {}
         """The last known health of each store, for callers that must not wait for a store."""
 
     def resolve_name(self, name: str) -> str:
-        """Resolve a store name; '' means the only store. :raises BlixardError:"""
+        """Resolve a store name; '' means the only store.
+
+        :raises BlixardError: if there is no such store, or the name is '' and there are several.
+        """
         known = ", ".join(sorted(self.paths))
         if not self.paths:
             raise BlixardError(
@@ -83,52 +89,56 @@ class BackupStores:
 
         :param indexed: whether to use the node's cached index instead of reading every pack's
             table.
-        :raises BlixardError: as `resolve_name`; immediately if the store is known to hang.
+        :raises BlixardError: if the name is unknown, or the store is too busy or known to hang.
         """
         name = self.resolve_name(name)
-        visits = self._handles[name]
+        handles = self._handles[name]
         mounts = _mounts_above(self.paths[name])
-        # A job that is stuck in a detached mount does not mean that the new mount hangs.
-        if any(visit.is_hung and began_on == mounts for visit, began_on in visits.items()):
+        # Count a hung job only if it began on the same mounts. If the store has been unmounted and
+        # mounted again, the job is stuck in the old mount and the new mount may work.
+        if any(handle.is_hung and job_mounts == mounts for handle, job_mounts in handles.items()):
             raise unresponsive_error(name, self.paths[name])
-        if len(visits) >= HANDLES_MAX:
+        if len(handles) >= HANDLES_MAX:
             message = f"backup store {name} is already serving {HANDLES_MAX} requests: try again"
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=1.0)
         index = self._indexes / f"{hashlib.sha256(name.encode()).hexdigest()[:16]}.db"
         owner = hashlib.sha256(self._owner().encode()).hexdigest()[:8]
         local_end, process_end = socket.socketpair()
         root = StorePath(self.paths[name], Connection(local_end))
-        visit = StoreHandle(
+        handle = StoreHandle(
             OpenStore(name, root, index if indexed else None, owner, self._held_leases)
         )
-        visits[visit] = mounts
-        visit.ended.add_done_callback(lambda _: visits.pop(visit))
+        handles[handle] = mounts
+        handle.ended.add_done_callback(lambda _: handles.pop(handle))
         try:
             with process_end:
                 await self._processes[name].attach(process_end)
-            yield visit
+            yield handle
         finally:
-            await visit.close()
+            await handle.close()
 
     async def close(self) -> None:
         """End the IO processes. A hung store does not delay this."""
         await asyncio.gather(*(process.close() for process in self._processes.values()))
 
     async def initialise(self, name: str) -> bool:
-        """Make the directory a store; return False if it already is one. :raises BlixardError:"""
-        async with self.open_store(name) as visit:
-            return await visit.run(lambda store: files.initialise(store.path))
+        """Make the directory a store; return False if it already is one.
+
+        :raises BlixardError: if the store is unknown, or cannot be read or written.
+        """
+        async with self.open_store(name) as handle:
+            return await handle.run(lambda store: files.initialise(store.path))
 
     async def describe(self, name: str) -> VmBackupStore:
         """Return a store's status. Write access is tested by taking a lease."""
         id_, free, problem, health = "", 0, "", StoreHealth()
         try:
-            async with self.open_store(name) as visit:
-                id_ = await visit.run(lambda store: store.directory.id)
-                free = await visit.run(lambda store: store.directory.free_bytes() or 0)
-                health = await visit.run(lambda store: read_health(store.directory))
+            async with self.open_store(name) as handle:
+                id_ = await handle.run(lambda store: store.directory.id)
+                free = await handle.run(lambda store: store.directory.free_bytes() or 0)
+                health = await handle.run(lambda store: read_health(store.directory))
                 self.health[name] = health
-                await visit.run(lambda store: store.take_lease(LeasePurpose.WRITE))
+                await handle.run(lambda store: store.take_lease(LeasePurpose.WRITE))
         except BlixardError as error:
             problem = error.message
         return VmBackupStore(
@@ -145,17 +155,26 @@ class BackupStores:
     async def refresh_health(self, name: str) -> None:
         """Update `health`. A store that cannot be read keeps its last known value."""
         with suppress(BlixardError):
-            async with self.open_store(name) as visit:
-                self.health[visit.name] = await visit.run(lambda at: read_health(at.directory))
+            async with self.open_store(name) as handle:
+                self.health[handle.name] = await handle.run(
+                    lambda store: read_health(store.directory)
+                )
 
     async def prune(self, name: str, *, tries: int = PRUNE_TRIES) -> PruneResult:
-        """Free the chunks that no backup needs. :raises BlixardError:"""
-        async with self._prune_locks[self.resolve_name(name)], self.open_store(name) as visit:
-            for left in reversed(range(tries)):
-                if (freed := await visit.run(_try_prune)) is not None:
-                    self.health[visit.name] = await visit.run(lambda at: read_health(at.directory))
+        """Free the chunks that no backup needs.
+
+        :raises BlixardError: if the store is unknown, or cannot be read or written.
+        """
+        async with self._prune_locks[self.resolve_name(name)], self.open_store(name) as handle:
+            for tries_left in reversed(range(tries)):
+                if (freed := await handle.run(_try_prune)) is not None:
+                    self.health[handle.name] = await handle.run(
+                        lambda store: read_health(store.directory)
+                    )
                     return freed
-                if left:  # two nodes that tried at the same moment have both backed off
+                # If two nodes tried at the same moment, both have given up. Wait for a random time
+                # so that they do not collide again.
+                if tries_left:
                     await asyncio.sleep(random.uniform(0.1, 1.0))  # noqa: S311 - only jitter
         return PruneResult(blocker="another node is pruning the store: prune it again later")
 

@@ -21,7 +21,11 @@ class Verifier:
         self._intact_lists: dict[str, bool] = {}
 
     def check(self, label: BackupLabel) -> str | None:
-        """Like `problem`, and update the backup's mark. Return None if it was deleted meanwhile."""
+        """Check a backup, and record the result in the store.
+
+        :returns: a description of the damage; '' if the backup is intact; None if it was deleted
+            meanwhile.
+        """
         directory = self._chunks.directory
         try:
             problem = self.find_damage(directory.read_manifest(label).body)
@@ -50,24 +54,25 @@ class Verifier:
     def _is_list_intact(self, name: str) -> bool:
         if name not in self._intact_lists:
             try:
-                needs = manifest.referenced_chunks(self._chunks.get(bytes.fromhex(name)))
+                referenced = manifest.referenced_chunks(self._chunks.get(bytes.fromhex(name)))
             except CorruptDataError:
                 self._intact_lists[name] = False
                 return False
-            wanted = self._chunks_to_read(needs)
-            new = wanted - self._chunks.index.filter_needed(list(wanted))
-            found = self._chunks.read(list(new))
-            self._chunks.index.mark_needed(found)
-            self._on_read(sum(map(len, found.values())))
-            self._intact_lists[name] = len(found) == len(new)
+            wanted = self._chunks_to_read(referenced)
+            unverified = wanted - self._chunks.index.filter_needed(list(wanted))
+            readable = self._chunks.read(list(unverified))
+            self._chunks.index.mark_needed(readable)
+            self._on_read(sum(map(len, readable.values())))
+            self._intact_lists[name] = len(readable) == len(unverified)
         return self._intact_lists[name]
 
 
 class DamageAssessor(Verifier):
     """Works out which backups the known damage affects.
 
-    Unmarked packs are trusted. So only the block lists are read, and the chunks that no unmarked
-    pack has.
+    Packs (the store's data files) are trusted unless they are marked as damaged or as about to be
+    removed. So this class reads only each backup's lists of chunk digests, and the chunks that no
+    trusted pack has.
     """
 
     def __init__(self, chunks: ChunkStore) -> None:

@@ -9,11 +9,11 @@ A start proceeds as follows:
 1. `blixard.daemon.main` loads the settings, installs signal handlers and calls `Daemon.start`.
 2. The Unix sockets open first, so that callers can see what the node is waiting for.
 3. `blixard.daemon.joining` completes a pending cluster change, or joins a cluster if configured.
-4. `Node.open` starts the consensus engine, whose log contains the node's identity.
+4. `Node.open` starts the consensus engine, and reads the node's identity from the engine's log.
 5. `PeerConnections` connects to the other nodes, and the TLS listeners open.
 6. When the node has the state, `NodeRuntime` builds the pipeline and starts the cluster loops.
 7. When the hypervisor is available, `NodeRuntime` registers the node and starts the VM loops.
 
-Stopping the daemon leaves guests running. The exception is a host shutdown, during which replicated
-guests are shut down.
+Stopping the daemon leaves guests running. The exception is a host shutdown, during which the daemon
+shuts down the guests whose disks are replicated to other nodes.
 """

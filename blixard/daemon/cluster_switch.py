@@ -1,4 +1,9 @@
-"""Changes a running node's cluster or role: stage the files, stop, commit, restart."""
+"""Changes the cluster or the role of a running node.
+
+The files for the new cluster are staged first. The node then stops, commits the change and
+restarts. A change of role needs this restart only if the node becomes or stops being an agent (a
+node that copies the log without being a Raft member).
+"""
 
 from __future__ import annotations
 
@@ -34,23 +39,26 @@ class ClusterSwitcher:
         self.staged = asyncio.Event()
 
     async def join(self, addresses: Sequence[str], token: str) -> NodeIdentity:
-        """As Moves.enter."""
+        """Request admission to the cluster at `addresses`, and stage the new member's files."""
         from blixard.daemon.joining.joiner import Joiner  # noqa: PLC0415 - rarely needed
 
-        # Use the log's identity: a host that was admitted but never served has no state.
-        left, before = self._node.identity.cluster_id, self._node.reason
+        # Take the cluster ID from the log and not from the cluster state, because a host that was
+        # admitted but never served has no state.
+        old_cluster_id, previous_reason = self._node.identity.cluster_id, self._node.reason
         self._node.reason = "joining another cluster"
         try:
-            identity = await Joiner(self._settings, old_cluster_id=left).stage(addresses, token)
+            identity = await Joiner(self._settings, old_cluster_id=old_cluster_id).stage(
+                addresses, token
+            )
         except BaseException:
-            self._node.reason = before
+            self._node.reason = previous_reason
             raise
         self._target_cluster = identity.cluster_id
         self.staged.set()
         return identity
 
     async def leave(self) -> None:
-        """As Moves.leave."""
+        """Stage a switch to a new single-node cluster."""
         try:
             await in_thread(
                 partial(
@@ -69,7 +77,8 @@ class ClusterSwitcher:
         async for _ in self._node.consensus.watch():
             while self._has_role_changed():
                 try:
-                    # The local state may be stale, and a voter must not leave by mistake.
+                    # Catch up with the leader first. With a stale state, a voter could restart as
+                    # an agent by mistake.
                     await self._node.consensus.read_index()
                 except BlixardError:
                     await asyncio.sleep(RETRY_SECONDS)
@@ -82,15 +91,18 @@ class ClusterSwitcher:
 
     def _has_role_changed(self) -> bool:
         engine = self._node.engine
-        number, agent = engine.identity.node_id, engine.identity.agent
-        member = self._node.state.member_by_id(number)
+        member_id, agent = engine.identity.node_id, engine.identity.agent
+        member = self._node.state.member_by_id(member_id)
         if member is None or (member.role is MemberRole.AGENT) is agent:
             return False
         configuration = engine.status().configuration
-        return agent or number not in (*configuration.voters, *configuration.voters_outgoing)
+        return agent or member_id not in (*configuration.voters, *configuration.voters_outgoing)
 
     def commit(self) -> None:
-        """Commit the staged change after the node has stopped, unless it came into use meanwhile.
+        """Commit the staged change after the node has stopped.
+
+        Joining another cluster is refused if the old cluster has gained data or other nodes since
+        the change was staged.
 
         :raises BlixardError: if the change is not made.
         """
@@ -98,9 +110,9 @@ class ClusterSwitcher:
             change_role(self._data_dir / "raft", agent=self._agent)
             return
         state = self._node.state
-        another = self._target_cluster not in ("", state.cluster_id)
-        if another and (why := join_blocker(state, self._settings.node.name)):
-            raise BlixardError(Code.FAILED_PRECONDITION, why)
+        is_other_cluster = self._target_cluster not in ("", state.cluster_id)
+        if is_other_cluster and (blocker := join_blocker(state, self._settings.node.name)):
+            raise BlixardError(Code.FAILED_PRECONDITION, blocker)
         try:
             staging.commit(self._data_dir)
         except OSError as error:

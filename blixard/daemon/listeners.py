@@ -50,7 +50,10 @@ class Listeners:
         self.addresses: dict[str, str] = {}
 
     async def open_local(self) -> None:
-        """Listen on the Unix sockets. :raises BlixardError: FAILED_PRECONDITION with the path."""
+        """Listen on the Unix sockets.
+
+        :raises BlixardError: FAILED_PRECONDITION with the path.
+        """
         http, grpc = self._settings.transport.http, self._settings.transport.grpc
         group = self._socket_group()
         await self._http.listen_unix(http.unix_socket, group=group)
@@ -65,7 +68,7 @@ class Listeners:
         """Listen for other hosts.
 
         :param admission: authenticates the members that call over QUIC.
-        :param answer: handles the Raft streams of those members.
+        :param answer: handles the Raft streams of members that call over QUIC.
         :raises BlixardError: FAILED_PRECONDITION naming the address.
         """
         context = self._context = server_ssl_context(credentials)

@@ -27,7 +27,11 @@ if TYPE_CHECKING:
 EXIT_FAILED = 1
 RESTART = -1
 READY_DEADLINE_SECONDS = 10.0
-"""Maximum delay before READY. After a faster start, the started unit is already serving."""
+"""How long a slow start may delay the READY notification to systemd.
+
+If the start takes less time, the daemon is already serving when systemd reports the unit as
+started.
+"""
 EXIT_CONFIG = 78  # EX_CONFIG of sysexits(3): systemd units can refuse to restart on it
 
 
@@ -99,8 +103,8 @@ def build_parser() -> argparse.ArgumentParser:
     parser.add_argument("--data-dir", help="short for --set node.data_dir=...")
     parser.add_argument("--run-dir", help="short for --set node.run_dir=...")
     parser.add_argument("--check", action="store_true", help="validate the settings and exit")
-    anew = parser.add_mutually_exclusive_group()
-    anew.add_argument(
+    recovery_options = parser.add_mutually_exclusive_group()
+    recovery_options.add_argument(
         "--recover",
         action="store_true",
         help=(
@@ -108,7 +112,7 @@ def build_parser() -> argparse.ArgumentParser:
             "exit; the daemon must be stopped on every node"
         ),
     )
-    anew.add_argument(
+    recovery_options.add_argument(
         "--restore",
         type=Path,
         metavar="FILE",
@@ -148,7 +152,7 @@ async def _notify_ready_while_waiting(daemon: Daemon) -> None:
     """Report READY to the service manager although startup is still waiting.
 
     libvirt or the other members may take hours to appear. Without READY the manager would kill the
-    daemon and start another that has to wait again.
+    daemon and start a new daemon, which would have to wait again.
     """
     await daemon.listening.wait()
     await asyncio.sleep(READY_DEADLINE_SECONDS)
@@ -156,18 +160,19 @@ async def _notify_ready_while_waiting(daemon: Daemon) -> None:
 
 
 async def _run(loaded: LoadedSettings) -> int:
-    # Install the handlers before the imports below, which take most of the startup time.
+    # Install the signal handlers before the imports below, which take most of the startup time.
     stop = asyncio.Event()
     loop = asyncio.get_running_loop()
-    for number in (signal.SIGTERM, signal.SIGINT):
-        loop.add_signal_handler(number, stop.set)
+    for signal_number in (signal.SIGTERM, signal.SIGINT):
+        loop.add_signal_handler(signal_number, stop.set)
 
     gc.disable()  # imports allocate many objects but leave no garbage
     import structlog  # noqa: PLC0415 - after the configuration, which decides how it logs
 
     from blixard.daemon.wiring import Daemon  # noqa: PLC0415 - --help and --version stay quick
 
-    gc.freeze()  # later collections need not scan those objects either
+    # Exempt the imported objects from later garbage collections as well.
+    gc.freeze()
     gc.enable()
     log = structlog.get_logger("blixard.daemon")
     for warning in loaded.warnings:
@@ -175,15 +180,15 @@ async def _run(loaded: LoadedSettings) -> int:
     daemon = Daemon(loaded.settings)
     starting = loop.create_task(daemon.start())
     stopping = loop.create_task(stop.wait())
-    moving = loop.create_task(daemon.cluster_switch.staged.wait())
-    patience = loop.create_task(_notify_ready_while_waiting(daemon))
+    switching = loop.create_task(daemon.cluster_switch.staged.wait())
+    ready_notifier = loop.create_task(_notify_ready_while_waiting(daemon))
     try:
-        await asyncio.wait({starting, stopping, moving}, return_when=asyncio.FIRST_COMPLETED)
-        patience.cancel()
+        await asyncio.wait({starting, stopping, switching}, return_when=asyncio.FIRST_COMPLETED)
+        ready_notifier.cancel()
         if starting.done():
             starting.result()
             notify(READY, "STATUS=serving")
-            await asyncio.wait({stopping, moving}, return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait({stopping, switching}, return_when=asyncio.FIRST_COMPLETED)
         else:
             starting.cancel()
             with suppress(asyncio.CancelledError):
@@ -192,7 +197,7 @@ async def _run(loaded: LoadedSettings) -> int:
         log.error("failed to start", error=str(error), code=error.code.value)
         return EXIT_FAILED
     finally:
-        for task in (stopping, moving, patience):
+        for task in (stopping, switching, ready_notifier):
             task.cancel()
         notify(
             "STOPPING=1"

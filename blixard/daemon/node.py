@@ -49,7 +49,8 @@ def exit_on_crash(error: BaseException) -> None:
 class Node:
     """The components that need only the settings. Call `open`, then `wait_for_state`.
 
-    `reason` is why the node does not serve yet, or ''; /ready and the service manager show it.
+    `reason` says why the node does not serve yet, and is '' once it does. The /ready endpoint and
+    systemd show this text.
 
     :param network: carries the engine's messages to the other nodes.
     :param now_ms: Unix time in milliseconds.
@@ -100,9 +101,11 @@ class Node:
     @property
     def identity(self) -> NodeIdentity:
         """This node's identity, available after `open`."""
-        log = self.engine.identity
+        log_identity = self.engine.identity
         return NodeIdentity(
-            cluster_id=log.cluster_id, name=self.settings.node.name, number=log.node_id
+            cluster_id=log_identity.cluster_id,
+            name=self.settings.node.name,
+            number=log_identity.node_id,
         )
 
     @property
@@ -140,7 +143,8 @@ class Node:
     async def wait_for_membership(self) -> None:
         """Wait until the bootstrapping node is in the members table, so that hosts can join.
 
-        The wait is limited because a node with a full disk must still serve requests.
+        The wait has a timeout, because a node with a full disk cannot write that entry but must
+        still serve requests.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(ADMISSION_SECONDS):

@@ -58,12 +58,12 @@ from blixard.state.cluster import ClusterState
 
 
 async def open_secrets(node: Node) -> SecretBox:
-    """Load the key for the state's secrets, and encrypt secrets that older versions stored.
+    """Load the key for the state's secrets, and encrypt any that are still in plaintext.
 
     :raises BlixardError: if the key is missing.
     """
-    needed = await in_thread(node.state.secret_keys)  # scans all VMs
-    secrets = await in_thread(partial(open_box, node.data_dir / "pki", required_key_ids=needed))
+    key_ids = await in_thread(node.state.secret_keys)  # scans all VMs
+    secrets = await in_thread(partial(open_box, node.data_dir / "pki", required_key_ids=key_ids))
     await encrypt_plaintext_user_data(
         node.state.vms_on(node.settings.node.name),
         secrets,
@@ -111,7 +111,7 @@ class NodeRuntime:
             return node.state
 
         images = make_store(settings, lambda: node.state.level)
-        copy_ports = ImageReplicaPorts(
+        replica_ports = ImageReplicaPorts(
             node=name,
             images=images,
             transfers=peers.image_transfers,
@@ -119,7 +119,7 @@ class NodeRuntime:
             propose=node.propose,
             confirm=partial(nodes_with_intact_replica, peers.call_peer),
         )
-        copies = ImageReplicas(copy_ports)
+        image_replicas = ImageReplicas(replica_ports)
         backups = make_backup_stores(settings, lambda: node.state.cluster_id, on_failure)
         self._cleanup.push_async_callback(backups.close)
         self.node_ctx = NodeContext(
@@ -150,7 +150,7 @@ class NodeRuntime:
                 import_dirs=tuple(Path(path) for path in settings.images.import_dirs),
                 fetcher=make_fetcher(settings, images),
                 image_transfers=peers.image_transfers,
-                image_replicas=copies,
+                image_replicas=image_replicas,
                 health=ImageHealthReporter(name, images, state, node.propose),
             ),
             backup_ports=BackupPorts(
@@ -161,7 +161,7 @@ class NodeRuntime:
                 propose=node.propose,
                 now_ms=node.clocks.now_ms,
                 stores=backups,
-                images=copies,
+                images=image_replicas,
                 hypervisor=lambda: self._guest_ports().hypervisor,
             ),
             guest_ports=self._guest_ports,
@@ -176,8 +176,8 @@ class NodeRuntime:
             rates=RateLimiter(settings.limits.calls_per_second, settings.limits.calls_at_once),
         )
         self._image_loop = ImageLoop(
-            copy_ports,
-            copies,
+            replica_ports,
+            image_replicas,
             node.consensus.watch,
             sweep=self.pipeline.import_tracker.sweep,
             on_failure=on_failure,
@@ -188,7 +188,7 @@ class NodeRuntime:
             at_once=settings.backup.scheduled_at_once,
             on_failure=on_failure,
         )
-        members = MemberPorts(
+        member_ports = MemberPorts(
             node=name,
             address=peers.address,
             state=state,
@@ -199,7 +199,7 @@ class NodeRuntime:
             changed_addresses=peers.changed_addresses,
         )
         self.cluster_loops = LeaderLoops(
-            members, peers.call_peer, node.clocks, settings, on_failure=on_failure
+            member_ports, peers.call_peer, node.clocks, settings, on_failure=on_failure
         )
 
     async def open(self) -> None:
@@ -223,7 +223,8 @@ class NodeRuntime:
         self._cleanup.push_async_callback(cancel_tasks, scrubs)
         self._cleanup.push_async_callback(backend.close)
         await node.presence.register(await build_node_record(node.settings, backend, address))
-        self._update_gauges()  # count only migrations that end from now on
+        # Take a baseline, so that the metrics count only migrations that end from now on.
+        self._update_gauges()
         self.vm_loops = VmLoops(
             node,
             backend,

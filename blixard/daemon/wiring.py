@@ -42,8 +42,9 @@ HYPERVISOR_RETRY_SECONDS = 2.0
 class Daemon:
     """A running node. `start` returns when the node serves; `stop` leaves the guests running.
 
-    `listening` is set once calls get a response, even if that only reports what startup waits for.
-    `runtime` is None until the node has the cluster state.
+    The `listening` event is set once the Unix sockets are open. Until the node serves, most calls
+    get an error that says what startup is waiting for. `runtime` is None until the node has the
+    cluster state.
     """
 
     def __init__(self, settings: Settings) -> None:
@@ -94,9 +95,9 @@ class Daemon:
         await join_at_startup(self.settings, node.report_waiting)
         await node.open()
         credentials = await in_thread(self._load_credentials)
-        members = await self._open_network_listeners(credentials)
+        peers = await self._open_network_listeners(credentials)
         await node.wait_for_state()
-        runtime = await self._serve(members, credentials)
+        runtime = await self._serve(peers, credentials)
         await runtime.start_local_loops(await self._open_backend(), self._listeners.address)
         await node.wait_for_membership()
         node.reason = ""
@@ -119,20 +120,20 @@ class Daemon:
         _log.info("stopped", node=self.settings.node.name)
 
     async def _open_network_listeners(self, credentials: NodeCredentials) -> PeerConnections:
-        """Open the network listeners, peers first. Early callers learn what startup waits for."""
-        known = await in_thread(partial(initial_members, self._data_dir))
-        members = PeerConnections(self._node, credentials, known)
-        self._stop_last.push_async_callback(members.close)
-        await members.open(self._network)
-        members.on_removal.append(self._listeners.disconnect_member)
-        await self._listeners.open(credentials, members.admission(), members.wire.serve_stream)
+        """Open the listener for other nodes, and then the listeners for remote clients."""
+        first_members = await in_thread(partial(initial_members, self._data_dir))
+        peers = PeerConnections(self._node, credentials, first_members)
+        self._stop_last.push_async_callback(peers.close)
+        await peers.open(self._network)
+        peers.on_removal.append(self._listeners.disconnect_member)
+        await self._listeners.open(credentials, peers.admission(), peers.wire.serve_stream)
         self._connected = True
-        return members
+        return peers
 
     async def _serve(self, members: PeerConnections, credentials: NodeCredentials) -> NodeRuntime:
         """Build the runtime, route calls to it, and start what needs no hypervisor."""
         node = self._node
-        renewal = CertificateRenewer(
+        renewer = CertificateRenewer(
             credentials,
             self._load_credentials,
             partial(self._update_credentials, members),
@@ -141,14 +142,14 @@ class Daemon:
             now_ms=node.clocks.now_ms,
             on_failure=node.on_failure,
         )
-        self._stop_first.push_async_callback(renewal.close)
-        members.on_address_change.append(lambda address: renewal.wake())
+        self._stop_first.push_async_callback(renewer.close)
+        members.on_address_change.append(lambda address: renewer.wake())
         runtime = self.runtime = NodeRuntime(
             node,
             members,
             membership=node.engine,
             secrets=await open_secrets(node),
-            certificates=renewal,
+            certificates=renewer,
             ca_sha256=credentials.ca_fingerprint,
             moves=self._moves,
         )
@@ -157,7 +158,7 @@ class Daemon:
         members.wire.addresses.on_unregistered = runtime.cluster_loops.members.wake
         await runtime.open()
         self._startup_gate.serve(members.build_router(runtime.pipeline))
-        renewal.start()
+        renewer.start()
         runtime.start_cluster_loops()
         return runtime
 
@@ -186,9 +187,9 @@ class Daemon:
         """Return the names by which members and clients reach this node, without duplicates."""
         cluster = self.settings.cluster
         addresses = filter(None, (cluster.advertise_address, cluster.bind_address))
-        own = (parse_bind_address(address)[0] for address in addresses)
+        own_hosts = (parse_bind_address(address)[0] for address in addresses)
         configured = (
-            *(name for name in own if not is_unspecified(name)),
+            *(name for name in own_hosts if not is_unspecified(name)),
             *self.settings.tls.extra_names,
         )
         return tuple(dict.fromkeys((*host.host_names(), *configured)))

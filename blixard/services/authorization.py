@@ -1,4 +1,8 @@
-"""Authorizes a call at each stage: at admission, on the newest state, and for its command."""
+"""Authorizes a call at each stage of the request pipeline.
+
+A call is authorized when it arrives, again once the local state has caught up with the leader, and
+finally on the command that its handler proposes.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +47,10 @@ class CallAuthorizer:
         self._authorizer = authorizer
 
     def admit(self, node_ctx: NodeContext, call: Call) -> None:
-        """Authorize a call by its method and request. :raises BlixardError: PERMISSION_DENIED."""
+        """Authorize a call by its method and request.
+
+        :raises BlixardError: PERMISSION_DENIED.
+        """
         principal = effective_principal(call.principal, call.method.key)
         permission = policy.Permission(call.method.permission)
         state, check = node_ctx.state, self._authorizer.check
@@ -51,37 +58,41 @@ class CallAuthorizer:
             state, principal, call.method.key
         ):
             return  # the handler resolves the backups and then authorizes again
-        judged = principal.tenants or (state.policies and principal.kind not in POLICY_EXEMPT_KINDS)
-        about = call_resources(call, state) if judged else _CLUSTER
+        needs_resources = principal.tenants or (
+            state.policies and principal.kind not in POLICY_EXEMPT_KINDS
+        )
+        resources = call_resources(call, state) if needs_resources else _CLUSTER
         if principal.tenants and leaves_shared_image_unchanged(call.request, state):
             # The call leaves a shared image unchanged. Require the method's permission in the
             # caller's own tenant, and only read permission on the shared image.
-            own = tuple(replace(resource, tenant=principal.tenants[0]) for resource in about)
-            check(state, principal, permission, own, call.method.key)
+            in_own_tenant = tuple(
+                replace(resource, tenant=principal.tenants[0]) for resource in resources
+            )
+            check(state, principal, permission, in_own_tenant, call.method.key)
             permission = policy.Permission.READ
-        check(state, principal, permission, about, call.method.key)
-        if judged and (images := images_used(call, state)):
+        check(state, principal, permission, resources, call.method.key)
+        if needs_resources and (images := images_used(call, state)):
             check(state, principal, policy.Permission.READ, images, GET_IMAGE)
-        if judged and state.policies:
-            given = [Action(GET_IMAGE, image) for image in exported_images(state, call.request)]
-            given += backup_actions(state, call)
-            self._authorizer.check_actions(state, principal, call.method.key, (), given)
+        if needs_resources and state.policies:
+            actions = [Action(GET_IMAGE, image) for image in exported_images(state, call.request)]
+            actions += backup_actions(state, call)
+            self._authorizer.check_actions(state, principal, call.method.key, (), actions)
         if isinstance(call.request, RestoreVmRequest) and call.request.host_is_off:
             try:  # this can cause a split brain, so it requires the permission for failover
-                check(state, principal, policy.Permission.MEMBER_WRITE, about, _FAILOVER_METHOD)
+                check(state, principal, policy.Permission.MEMBER_WRITE, resources, _FAILOVER_METHOD)
             except BlixardError as error:
-                why = (
+                message = (
                     "host_is_off fences a node, so it requires permission for failover: "
                     f"{error.message}"
                 )
-                raise BlixardError(error.code, why, field="host_is_off") from error
+                raise BlixardError(error.code, message, field="host_is_off") from error
         if uses_node_ssh_key(call.request):
-            right = policy.Permission.IMAGE_IMPORT_PATH
+            import_permission = policy.Permission.IMAGE_IMPORT_PATH
             try:
-                check(state, principal, right, about, call.method.key)
+                check(state, principal, import_permission, resources, call.method.key)
             except BlixardError as error:
-                why = f"an sftp URL is read with this node's own SSH key: {error.message}"
-                raise BlixardError(error.code, why, field="url") from error
+                message = f"an sftp URL is read with this node's own SSH key: {error.message}"
+                raise BlixardError(error.code, message, field="url") from error
 
     def reauthorize(self, node_ctx: NodeContext, call: Call) -> None:
         """Authorize the call again on the newest state, and record a denial in the audit log."""

@@ -13,7 +13,10 @@ from blixard.services.base.context import CallContext
 
 
 def with_capacity_warnings(method_key: str, handle: Callable[..., Any]) -> Callable[..., Any]:
-    """Wrap a handler to add capacity warnings, if it makes changes and its reply has warnings."""
+    """Wrap a handler so that its reply includes the capacity warnings.
+
+    The handler is returned unchanged if it only reads or its reply has no `warnings` field.
+    """
     method = BY_KEY[method_key]
     if method.effect is Effect.READ or "warnings" not in method.reply.__struct_fields__:
         return handle
@@ -39,7 +42,11 @@ def _wrap_stream(handle: Callable[[CallContext, Any], AsyncIterator[Any]]) -> Ca
 
 
 def _add_warnings(reply: Any, ctx: CallContext) -> Any:
-    """Add the call's warnings to a reply, dropping duplicates from `CallContext.dry_run`."""
+    """Add the call's warnings to a reply, without duplicates.
+
+    A handler that tries a command with `CallContext.dry_run` before committing it collects each
+    warning twice.
+    """
     if not ctx.warnings:
         return reply
     return replace(reply, warnings=tuple(dict.fromkeys((*reply.warnings, *ctx.warnings))))

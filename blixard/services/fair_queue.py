@@ -12,8 +12,8 @@ from blixard.services.base.call import Call
 CONCURRENCY_PER_CALLER = {Effect.READ: 8, Effect.REPLICATED: 32}
 """Maximum number of concurrent calls per caller.
 
-Concurrent changes share log writes, so they gain throughput. Concurrent reads gain nothing and
-delay other callers.
+The limit for changes is higher because concurrent changes are written to the consensus log
+together, which raises throughput. Concurrent reads gain nothing and delay other callers.
 """
 
 _LIMITED_PRINCIPAL_KINDS = frozenset({"token", "certificate"})
@@ -32,8 +32,8 @@ class FairQueue:
     def _is_limited(self, call: Call) -> bool:
         """Return whether a call is subject to the limit.
 
-        Calls of unbounded duration are exempt. So are forwarded calls, because two nodes with full
-        queues could otherwise deadlock.
+        Calls of unbounded duration are exempt. So are forwarded calls, which already hold a slot on
+        the forwarding node. Otherwise two nodes with full queues could wait for each other forever.
         """
         method, principal = call.method, call.principal
         return (

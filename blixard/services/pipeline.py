@@ -60,7 +60,7 @@ HEALTH_METHOD = "ClusterService/HealthCheck"
 """The only method that clients can call before the daemon is ready. It reports the reason."""
 
 SCOPES_MAX = 256
-"""Maximum number of tenant sets whose scoped view of the state is cached."""
+"""Maximum number of cached views of the state, each filtered for one set of tenants."""
 
 _CLUSTER = (policy.CLUSTER,)
 _read_caller_certificate = lru_cache(maxsize=1024)(caller_certificate.read)
@@ -68,8 +68,9 @@ _encoder = msgspec.json.Encoder(order="deterministic")
 
 
 class Pipeline:
-    """The dispatcher that runs calls on this node; implements
-    `blixard.services.base.call.Dispatcher`.
+    """The dispatcher that runs calls on this node.
+
+    Implements `blixard.services.base.call.Dispatcher`.
 
     :param readiness: returns the reason why the daemon is not ready, or ''.
     :param can_lead: returns whether the node can act as leader although it is not ready, for
@@ -148,7 +149,8 @@ class Pipeline:
             call.on_accepted()
         async with aclosing(items):
             while True:
-                # The limits cover only the wait, so an item that is being sent is not cut off.
+                # Interrupt only the wait for the next item, so that an item that is being sent is
+                # not cut off.
                 async with self.sessions.guard(call.principal, vm), self._shutdown_scope(call):
                     item = await anext(items, None)
                 if item is None:
@@ -183,9 +185,9 @@ class Pipeline:
         if (request := normalize_request(call.request)) is not call.request:
             call = replace(call, request=request)
         node_ctx = self.context_for(call.principal)
-        if not self.authorizer.needs_compile(
-            node_ctx.state
-        ):  # otherwise authorized after the policies compile
+        # If the policies still have to be compiled, skip this check. The call is authorized once
+        # they are compiled, before its handler runs.
+        if not self.authorizer.needs_compile(node_ctx.state):
             self._call_authorizer.admit(node_ctx, call)
         validate.caller(call.caller)
         if (reason := self._readiness()) and not self._can_serve_before_ready(call):
@@ -198,19 +200,25 @@ class Pipeline:
             return CallContext(
                 node_ctx=node_ctx, call=call, digest=lambda: "", authorizer=self._call_authorizer
             )
-        if trouble := self._node_ctx.clocks.skew_error:
-            raise BlixardError(Code.UNAVAILABLE, trouble)
+        if skew_error := self._node_ctx.clocks.skew_error:
+            raise BlixardError(Code.UNAVAILABLE, skew_error)
         if (request_id := self._validate_request_id(call.request_id)) != call.request_id:
             call = replace(call, request_id=request_id)
-        binding = partial(request_digest, call, self._node_ctx.secrets)
+        digest = partial(request_digest, call, self._node_ctx.secrets)
         return CallContext(
-            node_ctx=node_ctx, call=call, digest=binding, authorizer=self._call_authorizer
+            node_ctx=node_ctx, call=call, digest=digest, authorizer=self._call_authorizer
         )
 
     def _can_serve_before_ready(self, call: Call) -> bool:
-        """Return whether to serve a call before the node is ready, which a leader may have to."""
-        for_others = call.entry_node and call.method.where is Routing.LEADER
-        return call.method.key == HEALTH_METHOD or (bool(for_others) and self._can_lead())
+        """Return whether to serve a call although the node is not ready.
+
+        A node can become leader before it is ready, and the other nodes depend on it to run the
+        calls that they forward.
+        """
+        is_forwarded_to_leader = call.entry_node and call.method.where is Routing.LEADER
+        return call.method.key == HEALTH_METHOD or (
+            bool(is_forwarded_to_leader) and self._can_lead()
+        )
 
     def context_for(self, principal: Principal) -> NodeContext:
         """Return the node context with the state restricted to the principal's tenants."""
@@ -221,15 +229,18 @@ class Pipeline:
     def _validate_request_id(self, given: str) -> str:
         """Return the given request ID, or a new ID if none was given.
 
-        An ID outside the window for which results are stored is rejected. A generated ID is dated
-        inside that window, even if the newest change was made with a clock that ran ahead.
+        A request ID contains a timestamp, and results are stored only for a limited time window. An
+        ID outside that window is rejected, because a retry could no longer be recognized. A
+        generated ID is dated inside the window, even if the newest change was made with a clock
+        that ran ahead.
         """
         now_ms, window_ms = self._node_ctx.now_ms(), self._node_ctx.state.result_window_ms
         from_ms = earliest_accepted_ms(self._node_ctx.state, now_ms)
         if not given:
             return ids.new(max(now_ms, from_ms), self._node_ctx.random(ids.RANDOM_BYTES))
         issued_ms = ids.issued_at_ms(given)
-        # The ID may be dated by any of the clocks that could be correct.
+        # The nodes' clocks may disagree, so accept a timestamp that fits any clock that could be
+        # correct.
         ago_ms = [time_ms - issued_ms for time_ms in self._node_ctx.clocks.acceptable_times_ms()]
         if issued_ms >= from_ms and any(-FUTURE_SLACK_MS <= ago <= window_ms for ago in ago_ms):
             return given
@@ -257,7 +268,8 @@ class Pipeline:
                 "will be accepted",
                 field="request_id",
             )
-        # Another node may have generated the ID and dated it `from_ms`, as above.
+        # Compare with `from_ms` too, because another node may have generated the ID with that
+        # timestamp, as this method does.
         if issued_ms - max(now_ms, from_ms) > FUTURE_SLACK_MS:
             ahead_ms = issued_ms - now_ms
             raise invalid(
@@ -300,7 +312,10 @@ class Pipeline:
         return principal
 
     def issue_ticket(self, principal: Principal, method_key: str, name: str) -> str:
-        """Issue a ticket for the caller's token. Authorization happens when the ticket is used."""
+        """Issue a ticket, a short-lived substitute for the caller's token.
+
+        Authorization happens when the ticket is used.
+        """
         if not principal.token:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
@@ -313,7 +328,10 @@ class Pipeline:
         )
 
     def redeem_ticket(self, ticket: str, method_key: str, name: str) -> Principal:
-        """Return the principal of a ticket's token. The rate limit was applied at issue."""
+        """Return the principal of a ticket's token.
+
+        The call does not count against the rate limit, because issuing the ticket already did.
+        """
         now_ms = self._node_ctx.now_ms()
         token = self._tickets.redeem(ticket, method_key, name, now_ms=now_ms)
         return identity.from_ticket(self._node_ctx.state.tokens.get(token), now_ms=now_ms)
@@ -321,8 +339,10 @@ class Pipeline:
     def _bearer_principal(self, bearer: str) -> Principal:
         if bearer.startswith(enrolment.PREFIX):
             claimed = enrolment.parse(bearer)
-            known = self._node_ctx.state.enrolments.get(claimed.id)
-            return identity.from_enrolment(claimed, known, ca_sha256=self._node_ctx.ca_sha256)
+            enrolment_record = self._node_ctx.state.enrolments.get(claimed.id)
+            return identity.from_enrolment(
+                claimed, enrolment_record, ca_sha256=self._node_ctx.ca_sha256
+            )
         presented = tokens.parse(bearer)
         record = self._node_ctx.state.tokens.get(presented.id)
         return identity.from_token(presented, record, now_ms=self._node_ctx.now_ms())
@@ -332,13 +352,18 @@ class Pipeline:
         record_unauthenticated(self._node_ctx, transport, method_key, code)
 
     def readiness(self) -> str:
-        """Return why the daemon is not ready, or ''. A wrong clock does not prevent reads."""
+        """Return why the daemon is not ready, or ''.
+
+        A wrong clock is reported here too, although the node still serves reads in that case.
+        """
         return self._readiness() or self._node_ctx.clocks.skew_error
 
     async def metrics_text(self, principal: Principal) -> bytes:
         """Return the metrics in Prometheus text format."""
-        right = policy.Permission.METRICS
-        self.authorizer.check(self._node_ctx.state, principal, right, _CLUSTER, right.value)
+        permission = policy.Permission.METRICS
+        self.authorizer.check(
+            self._node_ctx.state, principal, permission, _CLUSTER, permission.value
+        )
         await self._before_metrics()
         return self._metrics.render()
 
@@ -354,9 +379,11 @@ def request_digest(call: Call, secrets: SecretBox) -> str:
         # These fields may differ between retries of the same request.
         request = replace(request, now_ms=0, shows="")
     if isinstance(request, FetchVmImageRequest):
-        hidden = {name: secrets.fingerprint(value) for name, value in request.headers.items()}
+        header_fingerprints = {
+            name: secrets.fingerprint(value) for name, value in request.headers.items()
+        }
         password = secrets.fingerprint(request.password)
-        request = replace(request, password=password, headers=hidden)
+        request = replace(request, password=password, headers=header_fingerprints)
     spec = getattr(request, "spec", None)
     if isinstance(spec, VmSpec) and spec.user_data:
         spec = replace(spec, user_data=secrets.fingerprint(spec.user_data))

@@ -1,4 +1,4 @@
-"""Collects the RPC declarations of all subjects, and looks up a call's handler and validation."""
+"""Collects the RPC declarations of all subpackages, and finds a call's handler and validation."""
 
 from __future__ import annotations
 
@@ -35,7 +35,10 @@ from blixard.state.cluster import ClusterState
 
 
 def index(rpcs: Iterable[Rpc[Any]]) -> Mapping[type, Rpc[Any]]:
-    """Index declarations by request type. :raises ValueError: unless each method has just one."""
+    """Index declarations by request type.
+
+    :raises ValueError: unless each method has exactly one declaration.
+    """
     rpcs = tuple(rpcs)
     declared = Counter(rpc.request for rpc in rpcs)
     expected = Counter(method.request for method in METHODS)
@@ -63,19 +66,22 @@ def build_handlers(
         VolumeRestoreService: VolumeRestoreService(import_tracker),
         ClusterService: ClusterService(readiness),
     }
-    found = {}
+    handlers = {}
     for method in METHODS:
         handler = RPCS[method.request].handler
         if isinstance(handler, BoundHandler):
             handler = handler.select(services[handler.service])
-        found[method.key] = with_capacity_warnings(
+        handlers[method.key] = with_capacity_warnings(
             method.key, with_tenant_warnings(method.key, handler)
         )
-    return found
+    return handlers
 
 
 def validate_request(request: Value) -> None:
-    """Validate a request's syntax, without the state. :raises BlixardError: INVALID_ARGUMENT."""
+    """Validate a request's syntax, without the state.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
     if (rpc := RPCS.get(type(request))) is not None:
         check_fields(request, rpc.fields)
         if rpc.check is not None:

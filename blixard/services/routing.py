@@ -1,7 +1,8 @@
 """Routes each call to the node that must run it, as a dispatcher that wraps the pipeline.
 
-Any node accepts any call. If the method table assigns the call to another node, the call is
-admitted locally and then forwarded with its request ID. A call is forwarded at most once.
+Any node accepts any call. If the method table (`blixard.schema.methods`) assigns the call to
+another node, the call is authorized and validated locally, and then forwarded with its request ID.
+A call is forwarded at most once.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ _RETRY_SECONDS = 0.5
 
 
 class Peers(Protocol):
-    """Forwards calls to other nodes, which are identified by number.
+    """Forwards calls to other nodes, which are identified by member ID.
 
     The deadline, request ID, caller, principal and cancellation are propagated. Errors are those
     of the other node, or UNAVAILABLE if that node is unreachable.
@@ -52,7 +53,7 @@ class Peers(Protocol):
 class Router:
     """The dispatcher of a node that may have peers.
 
-    :param member_id_of: returns the number of a node by name, or 0 if it is not in the cluster.
+    :param member_id_of: returns the member ID of a node by name, or 0 if it is not in the cluster.
     """
 
     def __init__(
@@ -88,28 +89,28 @@ class Router:
                 return await self._route_unary(call)
 
     async def _route_unary(self, call: Call) -> Value:
-        where = _call_destination(call)
-        if where is Routing.HERE or self._is_single_node():
+        routing = _call_destination(call)
+        if routing is Routing.HERE or self._is_single_node():
             return await self._pipeline.unary(call)
-        if where is Routing.LEADER and not call.method.needs_quorum:
+        if routing is Routing.LEADER and not call.method.needs_quorum:
             return await self._run_on_leader_or_locally(call)
-        if where is Routing.LEADER:
+        if routing is Routing.LEADER:
             return await self._run_on_leader(call)
-        if where is Routing.MEMBER:
+        if routing is Routing.MEMBER:
             to = self._member_id_from_name(call)
-        elif where is Routing.NODE:
+        elif routing is Routing.NODE:
             to = 0 if call.entry_node else self._member_id_from_node(call)
         else:
-            to = await self._owner_member_id(call, where)
+            to = await self._owner_member_id(call, routing)
         if not to:
             return await self._pipeline.unary(call)
         return await self._peers.unary(to, self._pipeline.admit(call).call)
 
     def stream(self, call: Call) -> AsyncIterator[Value]:
         """Run a streaming call on the responsible node."""
-        if (
-            is_console_stream(call) and not call.entry_node
-        ):  # even with one node: others may join later
+        # Follow migrations even in a single-node cluster, because other nodes may join while the
+        # console is open.
+        if is_console_stream(call) and not call.entry_node:
             return stream_across_migrations(call, self._route_stream, lambda: self._node_ctx.state)
         if isinstance(call.request, r.BackupVmRequest) and not call.entry_node:
             return self._stream_backup(call)
@@ -136,14 +137,16 @@ class Router:
         nodes = [node for node in sorted(state.nodes) if node != self._node_ctx.node]
         if call.request.from_index:
             nodes = []  # only changes are requested, and every node records those
-        silent = {node for node in nodes if unreachable_reason(state, node)}
-        others = {
-            node: self._peers.stream(number, call)
+        unreachable = {node for node in nodes if unreachable_reason(state, node)}
+        remote_streams = {
+            node: self._peers.stream(member_id, call)
             for node in nodes
-            if node not in silent and (number := self._member_id_of(node))
+            if node not in unreachable and (member_id := self._member_id_of(node))
         }
-        own = self._pipeline.stream(call)
-        items = merge_events(call.request, own, others, silent, self._node_ctx.now_ms())
+        local_stream = self._pipeline.stream(call)
+        items = merge_events(
+            call.request, local_stream, remote_streams, unreachable, self._node_ctx.now_ms()
+        )
         async with aclosing(items):
             async for item in items:
                 yield item
@@ -152,9 +155,8 @@ class Router:
         to = 0 if self._is_single_node() else await self._owner_member_id(call, call.method.where)
         if to:
             admitted = self._pipeline.admit(call).call
-            check_feature_levels(
-                self._node_ctx.state, call
-            )  # an older node would ignore newer fields
+            # Check before forwarding, because a node of an older version would ignore newer fields.
+            check_feature_levels(self._node_ctx.state, call)
             items = self._pipeline.guard_stream(call, self._peers.stream(to, admitted))
         else:
             items = self._pipeline.stream(call)
@@ -164,34 +166,37 @@ class Router:
 
     def _is_single_node(self) -> bool:
         """Return whether this is the only node of the cluster."""
-        standing = self._membership.status()
-        configuration = standing.configuration
-        log = configuration.voters == (standing.node,) and not configuration.learners
-        return log and len(self._node_ctx.state.members) <= 1
+        status = self._membership.status()
+        configuration = status.configuration
+        is_only_raft_member = configuration.voters == (status.node,) and not configuration.learners
+        return is_only_raft_member and len(self._node_ctx.state.members) <= 1
 
     async def _run_on_leader_or_locally(self, call: Call) -> Value:
-        """Run the call on the leader, which knows most, or locally if that is not possible."""
-        standing = self._membership.status()
-        if standing.leader and not standing.is_leader and not call.entry_node:
+        """Run the call on the leader, which has the newest information, or else locally."""
+        status = self._membership.status()
+        if status.leader and not status.is_leader and not call.entry_node:
             with suppress(BlixardError):
-                return await self._peers.unary(standing.leader, self._pipeline.admit(call).call)
+                return await self._peers.unary(status.leader, self._pipeline.admit(call).call)
         return await self._pipeline.unary(call)
 
     async def _run_on_leader(self, call: Call) -> Value:
-        """Run the call on the leader; retry after a leader failure unless it could run twice."""
+        """Run the call on the leader.
+
+        If the leader fails, the call is retried, unless a retry could carry out the call twice.
+        """
         if call.entry_node:
             return await self._run_as_leader(call)
         call = self._pipeline.admit(call).call
         now = asyncio.get_running_loop().time
-        until = now() + LEADER_TIMEOUT_SECONDS if call.deadline is None else call.deadline
+        deadline = now() + LEADER_TIMEOUT_SECONDS if call.deadline is None else call.deadline
         while True:
-            standing = self._membership.status()
+            status = self._membership.status()
             try:
-                if standing.is_leader:
+                if status.is_leader:
                     return await self._pipeline.unary(call)
-                if standing.leader:
+                if status.leader:
                     check_feature_levels(self._node_ctx.state, call)
-                    return await self._peers.unary(standing.leader, call)
+                    return await self._peers.unary(status.leader, call)
                 raise BlixardError(
                     Code.UNAVAILABLE,
                     f"{self._node_ctx.node} has no leader: the node is partitioned from the "
@@ -199,12 +204,12 @@ class Router:
                     retry_after=1.0,
                 )
             except BlixardError as error:
-                left = until - now()
-                tried_once = call.method.effect is Effect.LOCAL and standing.leader
-                if error.code is not Code.UNAVAILABLE or left <= 0 or tried_once:
+                seconds_left = deadline - now()
+                may_have_run = call.method.effect is Effect.LOCAL and status.leader
+                if error.code is not Code.UNAVAILABLE or seconds_left <= 0 or may_have_run:
                     raise
                 await self._wait_for_new_leader(
-                    standing, min(left, error.retry_after or _RETRY_SECONDS)
+                    status, min(seconds_left, error.retry_after or _RETRY_SECONDS)
                 )
 
     async def _run_as_leader(self, call: Call) -> Value:
@@ -217,15 +222,15 @@ class Router:
         """Wait until a different node is the leader, for at most `seconds`."""
         with suppress(TimeoutError):
             async with asyncio.timeout(seconds):
-                async for standing in self._membership.watch_status():
-                    if standing.leader not in {0, previous.leader}:
+                async for status in self._membership.watch_status():
+                    if status.leader not in {0, previous.leader}:
                         return
                 await asyncio.sleep(seconds)
 
     def _member_id_from_name(self, call: Call) -> int:
-        """Return the number of the node in `request.name`; 0 for this node or an unknown node.
+        """Return the member ID for `request.name`; 0 for this node or an unknown node.
 
-        This uses the local state without a read barrier, because it must work without quorum.
+        The lookup does not first catch up with the leader, because it must work without quorum.
         """
         request: Any = call.request
         if call.entry_node or request.name in ("", self._node_ctx.node):
@@ -233,20 +238,20 @@ class Router:
         return self._member_id_of(request.name)
 
     def _member_id_from_node(self, call: Call) -> int:
-        """Return the number of the node in `request.node`; 0 for this node or an unknown node."""
+        """Return the member ID for `request.node`; 0 for this node or an unknown node."""
         request: Any = call.request
         return 0 if request.node in ("", self._node_ctx.node) else self._member_id_of(request.node)
 
     async def _owner_member_id(self, call: Call, where: Routing) -> int:
-        """Return the number of the node with the call's VM, image or store; 0 to run locally.
+        """Return the member ID of the node with the call's VM, image or store; 0 to run here.
 
         :raises BlixardError: UNAVAILABLE if that node is unreachable or has left the cluster, or
             if the resource has moved since the call was forwarded.
         """
         await self._node_ctx.consensus.read_index()
         find = {Routing.VM_NODE: _vm_node, Routing.STORE_NODE: store_node}.get(where, _image_node)
-        seen = self._pipeline.context_for(call.principal).state
-        node = find(seen, self._node_ctx.node, call.request)
+        visible_state = self._pipeline.context_for(call.principal).state
+        node = find(visible_state, self._node_ctx.node, call.request)
         if node == self._node_ctx.node:
             return 0
         if where is Routing.STORE_NODE and await should_open_store_locally(
@@ -255,16 +260,17 @@ class Router:
             return 0
         if call.entry_node:
             raise _misrouted_error(f"the resource is on {node}, not on {self._node_ctx.node}")
-        if not (number := self._member_id_of(node)):
+        if not (member_id := self._member_id_of(node)):
             raise BlixardError(
                 Code.UNAVAILABLE,
                 f"the resource is on node {node}, which is no longer a member of the cluster",
             )
-        if why := unreachable_reason(seen, node):  # fail immediately instead of after a timeout
+        # Fail immediately instead of after a timeout.
+        if reason := unreachable_reason(visible_state, node):
             raise BlixardError(
-                Code.UNAVAILABLE, f"the resource is on another node: {why}", field="node"
+                Code.UNAVAILABLE, f"the resource is on another node: {reason}", field="node"
             )
-        return number
+        return member_id
 
 
 def _call_destination(call: Call) -> Routing:
@@ -282,10 +288,10 @@ def _vm_node(state: ClusterState, local_node: str, request: Any) -> str:
 def _image_node(state: ClusterState, local_node: str, request: Any) -> str:
     """Return this node if it has the image or no node does; else prefer an undamaged replica."""
     image = state.images.get(f"{request.name}:{request.version}")
-    holders = () if image is None else image.holders
-    if image is None or local_node in holders or not holders:
+    replica_nodes = () if image is None else image.holders
+    if image is None or local_node in replica_nodes or not replica_nodes:
         return local_node
-    return min(holders, key=lambda node: (node in image.damaged_on, node))
+    return min(replica_nodes, key=lambda node: (node in image.damaged_on, node))
 
 
 def _misrouted_error(message: str) -> BlixardError:

@@ -44,33 +44,33 @@ class Sessions:
             yield
             return
         session = Session(principal, vm)
-        end = self._deadline(session)
-        if end is not None and end <= asyncio.get_running_loop().time():
-            raise self._session_ended_error(
-                session
-            )  # a timeout would interrupt only work that suspends
-        limit = asyncio.timeout_at(end)
+        deadline = self._deadline(session)
+        if deadline is not None and deadline <= asyncio.get_running_loop().time():
+            # Raise now if the session has already ended. The timeout below would interrupt only
+            # work that awaits something.
+            raise self._session_ended_error(session)
+        timeout = asyncio.timeout_at(deadline)
         try:
-            async with limit:
-                self._active[limit] = session
+            async with timeout:
+                self._active[timeout] = session
                 yield
         except TimeoutError as error:
-            if not limit.expired():
+            if not timeout.expired():
                 raise
             raise self._session_ended_error(session) from error
         finally:
-            self._active.pop(limit, None)
+            self._active.pop(timeout, None)
 
     async def watch_revocations(self, watch: Watch) -> None:
         """Watch the state, and end sessions whose token is revoked or whose VM changes tenant."""
         tokens = self._state().tokens
         async for _ in watch(self._watched):
             before, tokens = tokens, self._state().tokens
-            for limit, session in self._active.items():
+            for timeout, session in self._active.items():
                 if (
                     tokens is not before or self._has_lost_vm_access(session)
-                ) and not limit.expired():
-                    limit.reschedule(self._deadline(session))
+                ) and not timeout.expired():
+                    timeout.reschedule(self._deadline(session))
 
     def _watched(self) -> tuple[object, ...]:
         state = self._state()

@@ -20,24 +20,27 @@ class ShutdownSignal:
         """End all current and future waits with UNAVAILABLE."""
         self._stopped = True
         now = asyncio.get_running_loop().time()
-        for limit in self._waits:
-            if limit.when() is None:
-                limit.reschedule(now)
+        for timeout in self._waits:
+            if timeout.when() is None:
+                timeout.reschedule(now)
 
     @asynccontextmanager
     async def interruptible(self) -> AsyncIterator[None]:
-        """Enclose an open-ended wait. :raises BlixardError: UNAVAILABLE once the node stops."""
+        """Enclose an open-ended wait.
+
+        :raises BlixardError: UNAVAILABLE once the node stops.
+        """
         now = asyncio.get_running_loop().time()
-        limit = asyncio.timeout_at(now if self._stopped else None)
+        timeout = asyncio.timeout_at(now if self._stopped else None)
         try:
-            async with limit:
-                self._waits.add(limit)
+            async with timeout:
+                self._waits.add(timeout)
                 yield
         except TimeoutError as error:
-            if not limit.expired():
+            if not timeout.expired():
                 raise
             raise BlixardError(
                 Code.UNAVAILABLE, "this node is stopping", retry_after=1.0
             ) from error
         finally:
-            self._waits.discard(limit)
+            self._waits.discard(timeout)

@@ -52,7 +52,7 @@ class StartupGate:
         self._delegate = dispatcher
 
     async def unary(self, call: Call) -> Value:
-        """As Dispatcher.unary."""
+        """Run a call with one reply. During startup, only health, join and leave calls work."""
         if self._delegate is not None:
             return await self._delegate.unary(call)
         if call.method.key == HEALTH_METHOD:
@@ -67,19 +67,19 @@ class StartupGate:
         return r.LeaveClusterReply()
 
     def stream(self, call: Call) -> AsyncIterator[Value]:
-        """As Dispatcher.stream."""
+        """Run a streaming call. Fails during startup."""
         if self._delegate is None:
             raise self._not_ready_error()
         return self._delegate.stream(call)
 
     def unix_principal(self, uid: int | None) -> Principal:
-        """As Dispatcher.unix_principal."""
+        """Return the principal of a caller on the Unix socket."""
         if self._delegate is not None:
             return self._delegate.unix_principal(uid)
         return identity.from_unix_peer(uid, "" if uid is None else self._user_name(uid))
 
     def authenticate(self, bearer: str, *, rate_limited: bool = True) -> Principal:
-        """As Dispatcher.authenticate. Fails during startup, because tokens are in the state."""
+        """Return a token's principal. Fails during startup, because tokens are in the state."""
         if self._delegate is None:
             raise self._not_ready_error()
         return self._delegate.authenticate(bearer, rate_limited=rate_limited)
@@ -87,34 +87,34 @@ class StartupGate:
     def authenticate_certificate(
         self, certificate: bytes, *, rate_limited: bool = True
     ) -> Principal:
-        """As Dispatcher.certified."""
+        """Return the principal of a client certificate. Fails during startup."""
         if self._delegate is None:
             raise self._not_ready_error()
         return self._delegate.authenticate_certificate(certificate, rate_limited=rate_limited)
 
     def issue_ticket(self, principal: Principal, method_key: str, name: str) -> str:
-        """As Dispatcher.ticket."""
+        """Issue a short-lived substitute for the caller's token. Fails during startup."""
         if self._delegate is None:
             raise self._not_ready_error()
         return self._delegate.issue_ticket(principal, method_key, name)
 
     def redeem_ticket(self, ticket: str, method_key: str, name: str) -> Principal:
-        """As Dispatcher.redeem."""
+        """Return the principal of a ticket from `issue_ticket`. Fails during startup."""
         if self._delegate is None:
             raise self._not_ready_error()
         return self._delegate.redeem_ticket(ticket, method_key, name)
 
     def observe(self, transport: str, method_key: str, code: str) -> None:
-        """As Dispatcher.observe."""
+        """Pass on a finished call's result code for auditing. Does nothing during startup."""
         if self._delegate is not None:
             self._delegate.observe(transport, method_key, code)
 
     def readiness(self) -> str:
-        """As Dispatcher.readiness."""
+        """Return why the node is not ready, or ''."""
         return self._reason() if self._delegate is None else self._delegate.readiness()
 
     async def metrics_text(self, principal: Principal) -> bytes:
-        """As Dispatcher.metrics_text."""
+        """Return the metrics in Prometheus text format. Fails during startup."""
         if self._delegate is None:
             raise self._not_ready_error()
         return await self._delegate.metrics_text(principal)

@@ -32,17 +32,21 @@ def with_tenant_warnings(method_key: str, handle: Callable[..., Any]) -> Callabl
 
 
 def new_tenant_warnings(ctx: CallContext) -> tuple[str, ...]:
-    """Return a warning for each new tenant. Scoped callers can name only their own, so get none."""
+    """Return a warning for each tenant in the request that does not exist yet.
+
+    A caller that is limited to certain tenants gets no warning, because it can name only those
+    tenants.
+    """
     request: Any = ctx.call.request
-    asked = {getattr(request, name, "") for name in ("tenant", "new_tenant")}
-    asked |= set(getattr(request, "tenants", ()))
-    asked -= {"", DEFAULT, SHARED, quotas.DEFAULT_QUOTA_TENANT}
-    if not asked or ctx.call.principal.tenants:
+    requested = {getattr(request, name, "") for name in ("tenant", "new_tenant")}
+    requested |= set(getattr(request, "tenants", ()))
+    requested -= {"", DEFAULT, SHARED, quotas.DEFAULT_QUOTA_TENANT}
+    if not requested or ctx.call.principal.tenants:
         return ()
-    state, limits = ctx.node_ctx.state, isinstance(request, SetTenantQuotaRequest)
-    new = sorted(asked - quotas.known_tenants(state))
+    state, sets_quota = ctx.node_ctx.state, isinstance(request, SetTenantQuotaRequest)
+    new = sorted(requested - quotas.known_tenants(state))
     return tuple(
-        _new_tenant_warning(state, name, "" if limits else _quota_note(state)) for name in new
+        _new_tenant_warning(state, name, "" if sets_quota else _quota_note(state)) for name in new
     )
 
 
@@ -62,26 +66,28 @@ def _new_tenant_warning(state: ClusterState, name: str, quota_note: str) -> str:
 
 def _wrap_unary(handle: Callable[[CallContext, Any], Awaitable[Any]]) -> Callable[..., Any]:
     async def wrapper(ctx: CallContext, request: Any) -> Any:
-        found = new_tenant_warnings(ctx)
+        warnings = new_tenant_warnings(ctx)
         reply = await handle(ctx, request)
-        return _add_warnings(reply, found)
+        return _add_warnings(reply, warnings)
 
     return wrapper
 
 
 def _wrap_stream(handle: Callable[[CallContext, Any], AsyncIterator[Any]]) -> Callable[..., Any]:
     async def wrapper(ctx: CallContext, request: Any) -> AsyncGenerator[Any, None]:
-        found, items = new_tenant_warnings(ctx), handle(ctx, request)
+        warnings, items = new_tenant_warnings(ctx), handle(ctx, request)
         assert isinstance(items, AsyncGenerator)
         async with aclosing(items):
             async for item in items:
-                made = getattr(item, "vm", None) or getattr(item, "image", None)
-                yield _add_warnings(item, found) if made else item
+                resource = getattr(item, "vm", None) or getattr(item, "image", None)
+                yield _add_warnings(item, warnings) if resource else item
 
     return wrapper
 
 
 def _add_warnings(reply: Any, messages: tuple[str, ...]) -> Any:
     """Add the warnings to a reply, but only if the call changed something."""
-    made = getattr(reply, "changed", True) and not getattr(reply, "needs_content", False)
-    return replace(reply, warnings=(*messages, *reply.warnings)) if messages and made else reply
+    has_changed = getattr(reply, "changed", True) and not getattr(reply, "needs_content", False)
+    return (
+        replace(reply, warnings=(*messages, *reply.warnings)) if messages and has_changed else reply
+    )

@@ -1,10 +1,13 @@
 """Performs the file operations on a backup store in a separate process.
 
-A store is usually a network or FUSE mount, which can hang. A thread is not enough to contain that:
-every child process inherits the daemon's descriptors and closes them before its program starts,
-closing a file waits for its file system, and the event loop waits for the child. So the daemon
-never opens or examines a file of a store. Each store has a sidecar process that does.
+A store is usually a network or FUSE mount, which can hang. Doing the IO in a thread would not
+protect the daemon. Every child process that the daemon starts inherits the daemon's descriptors,
+and closes them before its program starts. Closing a file on a hung mount blocks the child, and the
+event loop blocks too, because it waits for the child's program to start.
+
+The daemon therefore never opens or examines a file of a store. Each store has a helper process, the
+IO process, for that.
 
 Start with `path.StorePath`, which the rest of the package uses. It sends the requests of `protocol`
-over a socket to `server`, which runs in the sidecar. `process` starts and stops the sidecar.
+over a socket to `server`, which runs in the IO process. `process` starts and stops the IO process.
 """

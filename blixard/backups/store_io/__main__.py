@@ -1,8 +1,12 @@
-"""`python -m blixard.backups.store_io FD`, where FD is the control socket to the daemon.
+"""Runs the process that does the file IO of one backup store on behalf of blixardd (the daemon).
+
+The command is `python -m blixard.backups.store_io FD`, where FD is the control socket to the
+daemon.
 
 Each connection gets a thread, so the main thread never touches the store and always notices that
 the daemon has ended. The process keeps the daemon's user and capabilities, because the store's
-directory may belong to any user. It parses nothing that it reads from the store.
+directory may belong to any user. To limit the risk of these privileges, the process parses nothing
+that it reads from the store.
 """
 
 from __future__ import annotations
@@ -26,10 +30,10 @@ IDLE_SECONDS = 30.0
 
 def main() -> None:
     """Serve connections until the daemon closes the control socket."""
-    # The service manager or a terminal signals all processes, but the daemon still has leases to
-    # release when it stops.
-    for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
-        signal.signal(number, signal.SIG_IGN)
+    # Ignore stop signals, which systemd or a terminal sends to this process as well as to the
+    # daemon. The stopping daemon still needs this process to release its leases in the store.
+    for signal_number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
+        signal.signal(signal_number, signal.SIG_IGN)
     control = socket.socket(fileno=int(sys.argv[1]))
     decode = msgspec.msgpack.Decoder(Connect).decode
     poller = select.poll()

@@ -1,7 +1,8 @@
-"""Paths and open files of a store, as the daemon uses them. Every operation blocks.
+"""Paths and open files of a backup store, as blixardd uses them. Every operation blocks.
 
-The operations wait on a socket and never on the store's mount. They raise the OSError that the
-system call raised in the IO process, or `DisconnectedError` if that process has ended.
+A separate IO process makes the system calls, so the operations wait on a socket and never on the
+store's mount. The operations raise the OSError that the system call raised in the IO process, or
+`DisconnectedError` if that process has ended.
 """
 
 from __future__ import annotations
@@ -55,7 +56,8 @@ class Stat(NamedTuple):
 class StorePath:
     """A path in a store, with methods like those of `pathlib.Path`.
 
-    It is deliberately no `os.PathLike`, so it cannot reach a system call in the daemon.
+    The class deliberately does not implement `os.PathLike`. A path therefore cannot be passed by
+    mistake to a system call in blixardd, where a hung mount would block the daemon.
     """
 
     location: PurePath
@@ -106,14 +108,20 @@ class StorePath:
         return next(iter(self._call(Operation.FREE_BYTES).numbers), None)
 
     def open(self) -> StoreFile:
-        """Open a regular file for reading. :raises Damaged: if it is something else."""
+        """Open a regular file for reading.
+
+        :raises CorruptDataError: if the path is not a regular file.
+        """
         numbers = self._call(Operation.OPEN).numbers
         if not numbers:
             raise CorruptDataError("is not a regular file")
         return StoreFile(self, *numbers)
 
     def read(self, limit: int) -> bytes:
-        """Return the first `limit` bytes of a regular file. :raises Damaged: as `open`."""
+        """Return the first `limit` bytes of a regular file.
+
+        :raises CorruptDataError: if the path is not a regular file.
+        """
         with self.open() as file:
             return file.read(0, min(limit, file.size))
 

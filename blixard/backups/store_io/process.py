@@ -1,4 +1,4 @@
-"""Starts and stops the IO process of one store."""
+"""Starts and stops the helper (sidecar) process that does the file IO of one backup store."""
 
 from __future__ import annotations
 
@@ -28,7 +28,8 @@ class IoProcess:
             msgspec.msgpack.Decoder(Idle),
             may_hang=True,
         )
-        # The process sends nothing but Idle, and the connections notice its end.
+        # The callbacks have nothing to do. The only message from the process is Idle, which the
+        # supervisor handles, and each connection notices by itself when the process exits.
         self._supervisor = Supervisor(
             self._kind,
             self._start,
@@ -38,7 +39,10 @@ class IoProcess:
         )
 
     async def attach(self, connection: socket.socket) -> None:
-        """Pass a socket to the process, which then serves it. :raises BlixardError:"""
+        """Pass a socket to the process, which then serves it.
+
+        :raises BlixardError: if the process cannot be started or has exited.
+        """
         sidecar = await self._supervisor.ensure_running()
         try:
             await sidecar.send(Connect(), [connection])

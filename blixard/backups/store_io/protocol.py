@@ -1,8 +1,8 @@
-"""The messages between the daemon and a store's IO process.
+"""The messages between blixardd and the process that does a backup store's file IO.
 
-A connection is a stream socket with one request in flight. A frame is the lengths of its two
-parts, a MessagePack message, and a raw payload. Paths are bytes because file names need not be
-valid UTF-8.
+A connection is a stream socket with one request in flight. A frame has three parts: a header with
+the lengths of the other two, a MessagePack message, and a raw payload. Paths are bytes because file
+names need not be valid UTF-8.
 """
 
 from __future__ import annotations
@@ -23,11 +23,14 @@ _LENGTHS = struct.Struct("<IQ")
 
 
 class Connect(Message, frozen=True):
-    """On the control socket: serve the attached connection. The first message has none."""
+    """Asks the IO process to serve the socket that is attached to this control message.
+
+    The first message after the process starts has no socket attached.
+    """
 
 
 class Operation(IntEnum):
-    """See the methods of `StorePath` and `StoreFile`."""
+    """A file operation. The methods of `StorePath` and `StoreFile` describe each operation."""
 
     LIST = auto()
     LSTAT = auto()
@@ -70,7 +73,10 @@ class DisconnectedError(OSError):
 def send(
     connection: socket.socket, message: Request | Reply, payload: Sequence[bytes | bytearray] = ()
 ) -> None:
-    """Send one frame. :raises Disconnected:"""
+    """Send one frame.
+
+    :raises DisconnectedError: if the other process has closed the connection.
+    """
     encoded = msgspec.msgpack.encode(message)
     try:
         connection.sendall(_LENGTHS.pack(len(encoded), sum(map(len, payload))) + encoded)
@@ -81,14 +87,20 @@ def send(
 
 
 def receive(connection: socket.socket, kind: type[T]) -> tuple[T, int]:
-    """Return the next message and the length of the payload after it. :raises Disconnected:"""
+    """Return the next message and the length of the payload after it.
+
+    :raises DisconnectedError: if the other process has closed the connection.
+    """
     message_bytes, payload_bytes = _LENGTHS.unpack(receive_bytes(connection, _LENGTHS.size))
     message = msgspec.msgpack.decode(receive_bytes(connection, message_bytes), type=kind)
     return message, payload_bytes
 
 
 def receive_bytes(connection: socket.socket, count: int) -> bytes:
-    """Read exactly `count` bytes. :raises Disconnected:"""
+    """Read exactly `count` bytes.
+
+    :raises DisconnectedError: if the other process has closed the connection.
+    """
     data = b""
     while len(data) < count:  # only a signal or the end of the stream makes a read short
         try:

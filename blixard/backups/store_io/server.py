@@ -1,4 +1,7 @@
-"""Carries out the requests of one connection. It runs in a store's IO process, and blocks."""
+"""Runs the file operations that blixardd requests over one connection. Every function blocks.
+
+This code runs in the IO process of a backup store, not in blixardd (the daemon).
+"""
 
 from __future__ import annotations
 
@@ -31,7 +34,9 @@ def serve(connection: socket.socket) -> None:
                 raise
             except OSError as error:
                 reply, data = Reply(errno=error.errno or errno.EIO), []
-            for _ in payload:  # the next frame begins after what a failed write has left unread
+            # Discard any payload that a failed write has left unread. Otherwise those bytes would
+            # be parsed as the next request.
+            for _ in payload:
                 pass
             protocol.send(connection, reply, data)
     for fd in open_files:
@@ -73,8 +78,8 @@ def _execute_query(request: Request, path: Path) -> Reply:
         case Operation.SIZES:
             return Reply([_size(path / os.fsdecode(name)) for name in request.names])
         case Operation.LSTAT:
-            facts = path.lstat()
-            return Reply([facts.st_size, int(facts.st_mtime), facts.st_mode])
+            status = path.lstat()
+            return Reply([status.st_size, int(status.st_mtime), status.st_mode])
         case _:
             space = os.statvfs(path)
             return Reply([space.f_bavail * space.f_frsize] if space.f_blocks else [])
@@ -104,7 +109,8 @@ def _size(path: Path) -> int:
 
 
 def _open(path: Path, open_files: set[int]) -> Sequence[int]:
-    # A symbolic link could lead to any file of the host, and a pipe might never answer.
+    # Open only regular files. A symbolic link could lead to any file of the host, and reading a
+    # named pipe could block forever.
     if not stat.S_ISREG(path.lstat().st_mode):
         return []
     fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK)

@@ -1,1 +1,1 @@
-"""Builds the backup stores and the schedule loop."""
+"""Builds the node's backup stores and starts their periodic verification."""

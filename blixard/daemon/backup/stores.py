@@ -1,4 +1,4 @@
-"""Sets up the configured VM backup stores, their scrub tasks and their gauges."""
+"""Sets up the VM backup stores, their scrubs (periodic verification) and their gauges."""
 
 from __future__ import annotations
 
@@ -33,7 +33,10 @@ def start_scrubs(
     now_ms: Callable[[], int],
     on_failure: Callable[[BaseException], None],
 ) -> list[asyncio.Task[None]]:
-    """Start one task per store, so a hung store delays no other. The caller cancels the tasks."""
+    """Start one task per store, so that a hung store does not delay the other scrubs.
+
+    The caller cancels the tasks.
+    """
     return [
         spawn(
             Scrubber(
@@ -51,7 +54,7 @@ def start_scrubs(
 
 
 def update_backup_store_gauges(metrics: Metrics, stores: BackupStores) -> None:
-    """Set the gauges from what is already known: a scrape must not wait for a store."""
+    """Set the gauges from cached health, because a scrape must not wait for a hung store."""
     gauges = metrics.backup_stores
     for name, health in stores.health.items():
         gauges.damaged_backups.labels(name).set(len(health.damaged_backups))

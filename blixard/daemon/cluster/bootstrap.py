@@ -36,8 +36,8 @@ _log = structlog.get_logger(__name__)
 def open_log(data_dir: Path) -> RaftStore:
     """Open the log in a node's data directory, creating it on the first start. Blocking.
 
-    :raises BlixardError: as `RaftStore.open`; also FAILED_PRECONDITION if the node has a cluster's
-        certificates but no log.
+    :raises BlixardError: if the log cannot be opened; FAILED_PRECONDITION if the node has a
+        cluster's certificates but no log.
     """
     directory = data_dir / "raft"
     match state_of(directory):
@@ -69,7 +69,7 @@ def new_identity(cluster_id: str = "") -> Identity:
 
 
 def _read_cluster_id(directory: Path) -> str:
-    """Return the cluster ID in the single-node engine's log, or '' if none was written yet."""
+    """Return the cluster ID from the log of an older, single-node version; '' if it has none."""
     lock = DirectoryLock.acquire(directory)
     try:
         remove_guard(directory)
@@ -79,8 +79,8 @@ def _read_cluster_id(directory: Path) -> str:
         log = Log.open(directory / OLD_LOG)
         try:
             commands = (c.decode(record.payload).body for record in log.entries(0))
-            named = (body.cluster_id for body in commands if isinstance(body, c.Initialise))
-            return next(named, "")
+            cluster_ids = (body.cluster_id for body in commands if isinstance(body, c.Initialise))
+            return next(cluster_ids, "")
         finally:
             log.close()
     finally:

@@ -39,17 +39,21 @@ def make_engine(
 
     :param network: the peer network; only the Raft engine uses it.
     :param name_of: maps a member ID to the member's name.
-    :param before_snapshot: passed to the engine unchanged.
+    :param before_snapshot: makes the audit records up to a log index durable, before a snapshot
+        removes those entries from the log.
     """
-    data, every = Path(settings.node.data_dir), settings.consensus.snapshot_every_entries
+    data_dir, snapshot_entries = (
+        Path(settings.node.data_dir),
+        settings.consensus.snapshot_every_entries,
+    )
     if settings.consensus.engine != "etcd":
         return RaftEngine(
             machine,
             network,
-            open_store=partial(open_log, data),
+            open_store=partial(open_log, data_dir),
             random=secrets.randbelow,
             name_of=name_of,
-            options=raft_options.Options(snapshot_entries=every),
+            options=raft_options.Options(snapshot_entries=snapshot_entries),
             before_snapshot=before_snapshot,
         )
     # Imported late: the etcd modules are slow to import and the Raft engine does not need them.
@@ -59,7 +63,7 @@ def make_engine(
 
     etcd = settings.consensus.etcd
     return EtcdEngine(
-        data / "etcd",
+        data_dir / "etcd",
         machine,
         member=settings.node.name,
         client_config=ClientConfig(
@@ -74,14 +78,15 @@ def make_engine(
         bootstrap_identity=partial(_bootstrap_etcd_identity, settings),
         configuration=partial(_configuration, machine),
         name_of=name_of,
-        options=etcd_options.Options(snapshot_entries=every),
+        options=etcd_options.Options(snapshot_entries=snapshot_entries),
         before_snapshot=before_snapshot,
     )
 
 
 class EtcdClusterSwitch:
-    """`blixard.services.base.ports.ClusterSwitch` for an etcd node, which cannot change cluster
-    while running.
+    """Rejects joining and leaving, because an etcd node cannot change clusters while it runs.
+
+    Implements `blixard.services.base.ports.ClusterSwitch`.
     """
 
     async def join(self, addresses: Sequence[str], token: str) -> NodeIdentity:
@@ -106,20 +111,27 @@ def _optional_path(text: str) -> Path | None:
 
 
 def _bootstrap_etcd_identity(settings: Settings) -> Identity:
-    """Return the identity for a new log. :raises BlixardError: if this node already had a log."""
-    data, etcd = Path(settings.node.data_dir), settings.consensus.etcd
-    if (data / "pki").exists():
+    """Return the identity for a new log.
+
+    :raises BlixardError: if this node already had a log.
+    """
+    data_dir, etcd = Path(settings.node.data_dir), settings.consensus.etcd
+    if (data_dir / "pki").exists():
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{data} has a cluster's certificates, but there is no log at {etcd.prefix} in etcd: "
-            "restore etcd from a backup, correct consensus.etcd, or move the directory away to "
-            "start a new cluster. A log from another consensus engine is not migrated to etcd",
+            f"{data_dir} has a cluster's certificates, but there is no log at {etcd.prefix} in "
+            "etcd: restore etcd from a backup, correct consensus.etcd, or move the directory "
+            "away to start a new cluster. A log from another consensus engine is not migrated to "
+            "etcd",
         )
     return new_identity()
 
 
 def _configuration(machine: StateMachine, local_id: int) -> ConfState:
-    """Derive the configuration from the members table; if it is empty, only this node votes."""
+    """Derive the voters and learners from the members table in the cluster state.
+
+    If the table is empty, this node is the only voter.
+    """
     members = machine.state.members_sorted()
     if not members:
         return ConfState(voters=(local_id,))

@@ -1,8 +1,9 @@
 """Implements ``blixardd --recover`` and ``--restore``, which force a new single-node cluster.
 
-Both prepare first and replace the log only in `PreparedRecovery.replace_log`. The log continues in
-a new incarnation with this node as the only voter. The other nodes are no longer members and must
-join again.
+Both options first prepare the new state, and replace the Raft log only in
+`PreparedRecovery.replace_log`. The new log has this node as the only voter. It also has a higher
+incarnation (a number that all members must share), so nodes with the old log are refused. The other
+nodes are no longer members and must join again.
 """
 
 from __future__ import annotations
@@ -63,9 +64,9 @@ class PreparedRecovery:
 
         :raises BlixardError: on failure; the old log is then still in place.
         """
-        raft, fresh = self.data_dir / "raft", self.data_dir / "raft.new"
+        raft, new_log = self.data_dir / "raft", self.data_dir / "raft.new"
         create_sole_voter(
-            fresh, self.identity, after=self.last_entry, state=codec.encode_parts(self.state)
+            new_log, self.identity, after=self.last_entry, state=codec.encode_parts(self.state)
         )
         self.audit_log.record_change(
             self.last_entry.index + 1,
@@ -80,18 +81,18 @@ class PreparedRecovery:
             ),
         )
         self.audit_log.flush()
-        kept = self.data_dir / f"raft.before-{self.identity.incarnation}"
+        old_log = self.data_dir / f"raft.before-{self.identity.incarnation}"
         had_log = raft.exists()
-        replace_directory(fresh, raft, kept)
-        return kept if had_log else None
+        replace_directory(new_log, raft, old_log)
+        return old_log if had_log else None
 
 
 def finish_interrupted_recovery(data_dir: Path) -> bool:
-    """Complete an earlier attempt that was interrupted in its last step; return whether it was."""
-    raft, fresh = data_dir / "raft", data_dir / "raft.new"
-    if raft.exists() or state_of(fresh) is not DirectoryState.MEMBER:
+    """Complete an earlier attempt that stopped in its last step; return whether there was one."""
+    raft, new_log = data_dir / "raft", data_dir / "raft.new"
+    if raft.exists() or state_of(new_log) is not DirectoryState.MEMBER:
         return False
-    replace_directory(fresh, raft, raft)
+    replace_directory(new_log, raft, raft)
     return True
 
 
@@ -100,27 +101,33 @@ def prepare_from_log(settings: Settings, now_ms: int) -> PreparedRecovery:
 
     :raises BlixardError: FAILED_PRECONDITION if the daemon is running or the log holds no state.
     """
-    data, name = Path(settings.node.data_dir), settings.node.name
-    if state_of(data / "raft") is DirectoryState.SINGLE_NODE:
+    data_dir, name = Path(settings.node.data_dir), settings.node.name
+    if state_of(data_dir / "raft") is DirectoryState.SINGLE_NODE:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{data / 'raft'} was written by a single-node version, so there is no lost quorum to "
-            "recover from: start the daemon",
+            f"{data_dir / 'raft'} was written by a single-node version, so there is no lost "
+            "quorum to recover from: start the daemon",
         )
-    store = RaftStore.open(data / "raft")
+    store = RaftStore.open(data_dir / "raft")
     try:
-        trail = _open_audit_log(settings)
-        state = _replay_log(store, trail)
+        audit_log = _open_audit_log(settings)
+        state = _replay_log(store, audit_log)
         last = SnapshotMeta(store.last_index(), store.term(store.last_index()))
-        own = state.members.get(name)
-        if own is None or own.id != store.identity.node_id:
+        local_member = state.members.get(name)
+        if local_member is None or local_member.id != store.identity.node_id:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"the log of {name} does not list the node as a member yet: run the recovery on "
                 "another node",
             )
         return _prepare(
-            settings, trail, "recover", store.identity, now_ms=now_ms, last_entry=last, state=state
+            settings,
+            audit_log,
+            "recover",
+            store.identity,
+            now_ms=now_ms,
+            last_entry=last,
+            state=state,
         )
     finally:
         store.close()
@@ -143,26 +150,32 @@ def prepare_from_backup(settings: Settings, file: Path, now_ms: int) -> Prepared
             "more memory"
         )
         raise invalid("--restore", f"{file} cannot be restored: {why}") from None
-    data, name = Path(settings.node.data_dir), settings.node.name
-    found = read_identity(data / "raft")
-    after, identity = SnapshotMeta(), None if found is None else found[0]
+    data_dir, name = Path(settings.node.data_dir), settings.node.name
+    stored_identity = read_identity(data_dir / "raft")
+    last_entry, identity = SnapshotMeta(), None if stored_identity is None else stored_identity[0]
     if identity is not None:
-        store = RaftStore.open(data / "raft")  # also proves that no daemon runs
-        after = SnapshotMeta(store.last_index(), store.term(store.last_index()))
+        # Opening the log takes its lock, which also proves that no daemon is running.
+        store = RaftStore.open(data_dir / "raft")
+        last_entry = SnapshotMeta(store.last_index(), store.term(store.last_index()))
         store.close()
     if identity is None or identity.cluster_id != state.cluster_id:
-        own = state.members.get(name)
-        number = secrets.randbelow(MEMBER_ID_MAX) + 1 if own is None else own.id
-        identity = Identity(cluster_id=state.cluster_id, node_id=number, incarnation=0)
-    trail = _open_audit_log(settings)
+        local_member = state.members.get(name)
+        member_id = (
+            secrets.randbelow(MEMBER_ID_MAX) + 1 if local_member is None else local_member.id
+        )
+        identity = Identity(cluster_id=state.cluster_id, node_id=member_id, incarnation=0)
+    audit_log = _open_audit_log(settings)
     state = force_new_cluster.revoke_all_tokens(state)
     return _prepare(
-        settings, trail, "restore", identity, now_ms=now_ms, last_entry=after, state=state
+        settings, audit_log, "restore", identity, now_ms=now_ms, last_entry=last_entry, state=state
     )
 
 
 def backup_bytes_max() -> int:
-    """Return half of the usable memory: a larger backup and its decoded state do not both fit."""
+    """Return the size limit for a state backup, which is half of the usable memory.
+
+    The backup and its decoded state must fit into memory at the same time.
+    """
     limits = [resource.getrlimit(kind)[0] for kind in (resource.RLIMIT_AS, resource.RLIMIT_DATA)]
     host = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     return min([host, *(limit for limit in limits if limit != resource.RLIM_INFINITY)]) // 2
@@ -177,7 +190,9 @@ def _read_backup(file: Path) -> bytes:
     with file.open("rb") as opened:
         if (head := opened.read(len(HEADER))) != HEADER:
             return head
-        content = io.BytesIO()  # returns its bytes without the copy that a join would make
+        # BytesIO returns its content without copying it. Joining a list of parts would need twice
+        # the memory.
+        content = io.BytesIO()
         content.write(head)
         file_size = os.fstat(opened.fileno()).st_size
         while max(file_size, content.tell()) <= limit:
@@ -199,7 +214,8 @@ def _prepare(
     last_entry: SnapshotMeta,
     state: ClusterState,
 ) -> PreparedRecovery:
-    # Time-based, so that two nodes that are both recovered by mistake do not accept each other.
+    # Derive the incarnation from the time. If two nodes are both recovered by mistake, they get
+    # different incarnations and so refuse each other's connections.
     incarnation = max(identity.incarnation + 1, now_ms // 1000)
     return PreparedRecovery(
         data_dir=Path(settings.node.data_dir),
@@ -220,16 +236,18 @@ def _prepare(
 
 def _open_audit_log(settings: Settings) -> AuditTrail:
     keep_bytes = settings.audit.keep_mb * MIB or None
-    trail = AuditTrail(Path(settings.node.data_dir) / "audit", keep_bytes=keep_bytes)
-    open_audit_log(trail)
-    return trail
+    audit_log = AuditTrail(Path(settings.node.data_dir) / "audit", keep_bytes=keep_bytes)
+    open_audit_log(audit_log)
+    return audit_log
 
 
 def _replay_log(store: RaftStore, audit_log: AuditTrail) -> ClusterState:
     """Replay the complete log and return the state. Missing audit records are added."""
     machine = audited_state_machine(audit_log)
-    if store.newest_snapshot is not None and (data := b"".join(store.newest_snapshot.read_data())):
-        machine.restore(machine.decode(data), store.newest_snapshot.meta.index)
+    if store.newest_snapshot is not None and (
+        data_dir := b"".join(store.newest_snapshot.read_data())
+    ):
+        machine.restore(machine.decode(data_dir), store.newest_snapshot.meta.index)
     try:
         for entry in all_entries(store):
             if entry.kind is EntryKind.NORMAL and entry.data:

@@ -1,4 +1,7 @@
-"""Runs the cluster-wide loops, which act mainly on the leader and need no hypervisor."""
+"""Runs the cluster-wide control loops, which need no hypervisor.
+
+Every node runs these loops, but most of them act only while this node is the leader.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +23,7 @@ from blixard.services.base.node_context import PeerCaller
 
 
 class LeaderLoops:
-    """The loops for membership, liveness, clock skew and multi-VM operations. Run until closed.
+    """The loops for membership, liveness, clock skew and multi-VM operations such as a drain.
 
     :param call_peer: calls another node.
     :param on_failure: called on an unexpected exception in a loop.
@@ -42,14 +45,14 @@ class LeaderLoops:
                 return False
             return True
 
-        silence = LivenessPorts(
+        liveness_ports = LivenessPorts(
             node=ports.node,
             state=ports.state,
             membership=ports.membership,
             probe=is_reachable,
             propose=ports.propose,
         )
-        times = make_clock_loop(
+        clock_loop = make_clock_loop(
             ports.node,
             clocks,
             state=ports.state,
@@ -57,7 +60,7 @@ class LeaderLoops:
             membership=ports.membership,
             on_failure=on_failure,
         )
-        plans = BatchPorts(
+        batch_ports = BatchPorts(
             state=ports.state,
             watch=ports.watch,
             propose=ports.propose,
@@ -72,13 +75,13 @@ class LeaderLoops:
         self.members = MemberLoop(ports, on_failure=on_failure)
         self._loops = (
             self.members,
-            LivenessLoop(silence, on_failure=on_failure),
-            times,
+            LivenessLoop(liveness_ports, on_failure=on_failure),
+            clock_loop,
             ClockReportLoop(
                 ports.node, clocks, state=ports.state, propose=ports.propose, on_failure=on_failure
             ),
-            BatchLoop(plans, on_failure=on_failure),
-            DeadlineLoop(plans, on_failure=on_failure),
+            BatchLoop(batch_ports, on_failure=on_failure),
+            DeadlineLoop(batch_ports, on_failure=on_failure),
         )
 
     def start(self) -> None:

@@ -35,30 +35,32 @@ def run_recovery(settings: Settings, backup: Path | None, *, yes: bool) -> int:
             "blixardd: error: the log is stored in etcd: restore etcd with etcdctl snapshot restore"
         )
         return 1
-    data, now_ms = Path(settings.node.data_dir), time.time_ns() // 1_000_000
+    data_dir, now_ms = Path(settings.node.data_dir), time.time_ns() // 1_000_000
     try:
-        if finish_interrupted_recovery(data):
+        if finish_interrupted_recovery(data_dir):
             _print_stderr("completed an interrupted recovery: start the daemon")
             return 0
         if backup is None:
-            fresh = prepare_from_log(settings, now_ms)
+            recovery = prepare_from_log(settings, now_ms)
         else:
-            fresh = prepare_from_backup(settings, backup, now_ms)
-        _print_stderr(recovery_warning(fresh) + ("" if backup is None else _TOKENS_WARNING))
+            recovery = prepare_from_backup(settings, backup, now_ms)
+        _print_stderr(recovery_warning(recovery) + ("" if backup is None else _TOKENS_WARNING))
         if not yes and not _confirm():
             _print_stderr("nothing was changed")
             return 1
-        kept = fresh.replace_log(now_ms)
+        old_log = recovery.replace_log(now_ms)
     except (BlixardError, OSError) as error:
         _print_stderr(f"blixardd: error: {error}")
         return 1
-    _print_stderr("done: start the daemon" + (f". The old log is kept in {kept}" if kept else ""))
+    _print_stderr(
+        "done: start the daemon" + (f". The old log is kept in {old_log}" if old_log else "")
+    )
     return 0
 
 
 def recovery_warning(recovery: PreparedRecovery) -> str:
     """Return the warning that the operator reads before confirming."""
-    lost = ", ".join(recovery.dropped_members)
+    dropped = ", ".join(recovery.dropped_members)
     newest = datetime.fromtimestamp(recovery.state.clock_ms / 1000, UTC)
     return _WARNING.format(
         name=recovery.node,
@@ -66,7 +68,7 @@ def recovery_warning(recovery: PreparedRecovery) -> str:
         index=recovery.last_entry.index,
         term=recovery.last_entry.term,
         newest=newest.strftime("%Y-%m-%d %H:%M:%S UTC"),
-        others=f"These nodes will no longer be members: {lost}.\n" if lost else "",
+        others=f"These nodes will no longer be members: {dropped}.\n" if dropped else "",
     )
 
 

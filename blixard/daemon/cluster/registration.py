@@ -23,8 +23,10 @@ _log = structlog.get_logger(__name__)
 
 
 class NodeRegistration:
-    """Node registration. Call `obtain_state` after the log opens and `register` after the
-    hypervisor.
+    """Registers this node in the cluster state.
+
+    Call `obtain_state` once the consensus log is open, and `register` once the hypervisor is
+    available.
     """
 
     def __init__(
@@ -46,8 +48,9 @@ class NodeRegistration:
         self._tasks: list[asyncio.Task[None]] = []
 
     async def obtain_state(self, on_status: Callable[[str], None]) -> None:
-        """Wait for the cluster state, or initialize it. :param on_status: receives status
-        messages.
+        """Wait for the cluster state, or initialize it.
+
+        :param on_status: receives status messages.
         """
         identity = self._engine.identity
         if not self._state().cluster_id:
@@ -106,12 +109,12 @@ class NodeRegistration:
 
     async def _put_record(self, record: NodeRecord) -> None:
         state = self._state()
-        known = record_for_level(record, state.level)
-        if state.nodes.get(record.name) != known:
-            await self._propose(c.PutNode(node=known))
+        compatible = record_for_level(record, state.level)
+        if state.nodes.get(record.name) != compatible:
+            await self._propose(c.PutNode(node=compatible))
 
     async def _put_complete_record(self, record: NodeRecord) -> None:
-        """Store the complete record once the feature level lets all members read it."""
+        """Store the complete record once all members run a version that can read every field."""
         async for _ in self._consensus.watch():
             if record_for_level(record, self._state().level) == record:
                 return await retry_until_committed(partial(self._put_record, record))

@@ -36,8 +36,8 @@ def make_clocks(
     name = settings.node.name
 
     def local_id() -> int:
-        own = state().members.get(name)
-        return 0 if own is None else own.id
+        local_member = state().members.get(name)
+        return 0 if local_member is None else local_member.id
 
     return Clocks(
         name,

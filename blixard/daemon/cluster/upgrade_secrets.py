@@ -1,6 +1,7 @@
-"""Encrypts the plaintext user-data in logs of version 0.1.0, then takes a snapshot.
+"""Encrypts the cloud-init user-data that version 0.1.0 stored as plaintext.
 
-Log segments still contain the plaintext until later snapshots have replaced them.
+A snapshot of the cluster state is taken afterwards. Segments of the consensus log still contain the
+plaintext until later snapshots have replaced them.
 """
 
 from __future__ import annotations
@@ -25,12 +26,13 @@ async def encrypt_plaintext_user_data(
     snapshot: Callable[[], Awaitable[None]],
 ) -> None:
     """Encrypt any plaintext user-data of `vms`, which are this node's VMs."""
-    clear = [vm for vm in vms if vm.spec.user_data]
-    for vm in clear:
+    plaintext_vms = [vm for vm in vms if vm.spec.user_data]
+    for vm in plaintext_vms:
         sealed = secrets.seal(vm.spec.user_data, user_data_of(vm.uuid))
         await propose(c.SealVm(uuid=vm.uuid, user_data=sealed))
-    if clear:
+    if plaintext_vms:
         await snapshot()
         _log.warning(
-            "encrypted user-data that an earlier version stored as plaintext", vms=len(clear)
+            "encrypted user-data that an earlier version stored as plaintext",
+            vms=len(plaintext_vms),
         )

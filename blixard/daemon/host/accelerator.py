@@ -26,21 +26,21 @@ async def find_accelerator(settings: Settings) -> Accelerator:
         return Accelerator(settings.vm.accelerator)
     if not await in_thread(_can_open_kvm):
         return Accelerator.TCG
-    kept = Path(settings.node.data_dir) / "accelerator"
-    mark = f"{host.boot_id()} {shutil.which('qemu-system-x86_64')}"
-    known = await in_thread(lambda: _read_cached(kept, mark))
-    if known is not None:
-        return known
+    cache_path = Path(settings.node.data_dir) / "accelerator"
+    cache_key = f"{host.boot_id()} {shutil.which('qemu-system-x86_64')}"
+    cached = await in_thread(lambda: _read_cached(cache_path, cache_key))
+    if cached is not None:
+        return cached
     from blixard.hypervisor.libvirt.host.accelerator import probe  # noqa: PLC0415 - rarely needed
 
-    found = await probe()
-    if found is Accelerator.TCG:
+    accelerator = await probe()
+    if accelerator is Accelerator.TCG:
         _log.warning(
             "KVM is present but failed to run a probe guest; guests are emulated and slow. Set "
             "vm.accelerator = 'kvm' to use KVM anyway"
         )
-    await in_thread(lambda: _write_cache(kept, f"{mark} {found.value}\n"))
-    return found
+    await in_thread(lambda: _write_cache(cache_path, f"{cache_key} {accelerator.value}\n"))
+    return accelerator
 
 
 def _can_open_kvm() -> bool:
@@ -70,8 +70,8 @@ def _can_open_kvm() -> bool:
 
 def _read_cached(cache_path: Path, cache_key: str) -> Accelerator | None:
     try:
-        cached_mark, _, value = cache_path.read_text().strip().rpartition(" ")
-        return Accelerator(value) if cached_mark == cache_key else None
+        stored_key, _, value = cache_path.read_text().strip().rpartition(" ")
+        return Accelerator(value) if stored_key == cache_key else None
     except (OSError, ValueError):
         return None
 

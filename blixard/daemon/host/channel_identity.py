@@ -1,4 +1,8 @@
-"""Provides identities, credentials and addresses to the processes that run data channels."""
+"""Provides identities, credentials and addresses for data channels.
+
+A data channel is a TLS connection between two nodes for bulk data, such as an image or a migration.
+Helper processes of the daemon run these channels.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +31,10 @@ def channel_credentials(credentials: NodeCredentials) -> Credentials:
 
 
 def listen(address: str) -> socket.socket:
-    """Listen for data channels. :raises OSError: if the address cannot be bound."""
+    """Listen for data channels.
+
+    :raises OSError: if the address cannot be bound.
+    """
     host, port = parse_bind_address(address)
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     return socket.create_server(
@@ -42,14 +49,16 @@ def advertised_host(address: str) -> str:
 
 
 async def resolve_host(advertised: str, member: MemberRecord) -> str:
-    """Resolve a host that a member advertised (`advertised_host`), for processes that do not use
-    DNS.
+    """Resolve the host that a member advertised, because the helper processes do not use DNS.
 
+    :param advertised: the member's result of `advertised_host`; '' means the member's own address.
     :raises BlixardError: UNAVAILABLE if the host cannot be resolved.
     """
     host = advertised or member.address.rpartition(":")[0].strip("[]")
     try:
-        found = await asyncio.get_running_loop().getaddrinfo(host, 0, type=socket.SOCK_STREAM)
+        address_infos = await asyncio.get_running_loop().getaddrinfo(
+            host, 0, type=socket.SOCK_STREAM
+        )
     except (OSError, UnicodeError) as error:  # UnicodeError: not a valid host name
         raise BlixardError(Code.UNAVAILABLE, f"cannot resolve {host}: {error}") from error
-    return str(found[0][4][0])
+    return str(address_infos[0][4][0])

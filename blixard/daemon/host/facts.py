@@ -20,8 +20,8 @@ _SCOPE_GLOBAL = "00"
 
 def host_names() -> tuple[str, ...]:
     """Return the names and addresses by which clients reach this host, sorted and unique."""
-    found = {"localhost", "127.0.0.1", "::1", socket.gethostname().lower().rstrip(".")}
-    return tuple(sorted(found | _ipv4_addresses() | _ipv6_addresses()))
+    names = {"localhost", "127.0.0.1", "::1", socket.gethostname().lower().rstrip(".")}
+    return tuple(sorted(names | _ipv4_addresses() | _ipv6_addresses()))
 
 
 def _ipv4_addresses() -> set[str]:
@@ -50,16 +50,18 @@ def _ipv6_addresses() -> set[str]:
 
 
 def lan_address() -> str:
-    """Return the likeliest reachable address of a host without a default route, or ''.
+    """Return the address at which other hosts can most likely reach this host, or ''.
+
+    This is the fallback for a host without a default route.
 
     A physical NIC, or a bridge that contains one, is preferred to internal networks.
     """
-    found = []
+    candidates = []
     for index, name in socket.if_nameindex():
         address = _ipv4_address(name)
         if address and not address.startswith("127.") and _is_up(name):
-            found.append((_interface_rank(name), index, address))
-    return min(found)[2] if found else next(iter(sorted(_ipv6_addresses())), "")
+            candidates.append((_interface_rank(name), index, address))
+    return min(candidates)[2] if candidates else next(iter(sorted(_ipv6_addresses())), "")
 
 
 def _interface_rank(name: str) -> int:
@@ -84,8 +86,9 @@ def _is_up(name: str) -> bool:
 def boot_id() -> str:
     """Return the boot ID as other programs on the host see it.
 
-    The systemd unit passes the ID in BOOT_ID. The unit's sandbox has its own /proc, which shows the
-    outer machine's boot ID if the host is a container.
+    The systemd unit passes the ID in BOOT_ID. That value is preferred because the unit's sandbox
+    mounts its own /proc. If the host is a container, that /proc shows the boot ID of the outer
+    machine instead of the container's.
     """
     try:
         return str(UUID(os.environ["BOOT_ID"]))

@@ -28,7 +28,8 @@ async def make_backend(
             Path(settings.node.data_dir) / "fake", networks=configured_networks(settings)
         )
     try:
-        # libvirt's bindings belong to the host and are not needed for the other backend.
+        # Imported late: the libvirt bindings come from the host's packages, and the fake backend
+        # must work without them.
         from blixard.hypervisor.libvirt.backend import LibvirtBackend  # noqa: PLC0415
     except ImportError as error:
         raise BlixardError(

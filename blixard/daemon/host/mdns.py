@@ -16,14 +16,16 @@ from blixard.security.node_identity import NodeIdentity
 
 _log = structlog.get_logger(__name__)
 
-_DEFAULT_ROUTE_PROBE = "192.0.2.1"  # in an example network (RFC 5737), so the default route applies
+# This address is reserved for documentation (RFC 5737), so only the default route leads to it.
+_DEFAULT_ROUTE_PROBE = "192.0.2.1"
 
 
 async def announce(identity: NodeIdentity, listener: str) -> None:
     """Announce the listener until cancelled, then withdraw the announcement.
 
-    Only one address is announced, and only on its own network: other addresses are useless there,
-    and VM networks do not need the announcement.
+    Only one address of this host is announced, because clients on that address's network cannot use
+    the host's other addresses. The announcement is sent only on that network, so that it does not
+    reach the VM networks.
 
     :param listener: the listener's address, as ``HOST:PORT``.
     :raises Exception: on any failure; `log_failure` logs the error.
@@ -50,7 +52,10 @@ def log_failure(error: BaseException) -> None:
 
 
 def _instance_name(identity: NodeIdentity) -> str:
-    """Return the instance label, with a cluster ID prefix because node names can repeat."""
+    """Return the service instance name: the node's name and the start of the cluster ID.
+
+    The cluster ID is included because nodes of different clusters can have the same name.
+    """
     cluster = identity.cluster_id[:8]
     return f"{identity.name[: 62 - len(cluster)]}-{cluster}"
 

@@ -1,4 +1,4 @@
-"""Determines this host's peer address and detects changes while the daemon runs."""
+"""Determines the address at which other nodes reach this host, and detects when it changes."""
 
 from __future__ import annotations
 
@@ -13,7 +13,8 @@ from blixard.config.formats import is_unspecified, parse_bind_address
 from blixard.config.settings import Cluster
 from blixard.daemon.host import facts as host
 
-_DEFAULT_ROUTE_PROBE = "192.0.2.1"  # in an example network (RFC 5737), so the default route applies
+# This address is reserved for documentation (RFC 5737), so only the default route leads to it.
+_DEFAULT_ROUTE_PROBE = "192.0.2.1"
 POLL_SECONDS = 5.0
 
 
@@ -24,14 +25,15 @@ def member_address(settings: Cluster, peer_host: str = _DEFAULT_ROUTE_PROBE) -> 
     """
     if settings.advertise_address:
         return settings.advertise_address
-    own, port = parse_bind_address(settings.bind_address)
-    if is_unspecified(own):
+    own_host, port = parse_bind_address(settings.bind_address)
+    if is_unspecified(own_host):
         try:
-            own = host.source_address_for(peer_host)
-        # No route; prefer an address, as peers may resolve the host name wrongly or not at all.
+            own_host = host.source_address_for(peer_host)
+        # There is no route. Prefer an IP address to the host name, because peers may resolve the
+        # name wrongly or not at all.
         except OSError:
-            own = host.lan_address() or socket.gethostname()
-    return _format_address(own, port)
+            own_host = host.lan_address() or socket.gethostname()
+    return _format_address(own_host, port)
 
 
 async def watch_address_changes(
@@ -50,11 +52,11 @@ async def watch_address_changes(
     while True:
         await asyncio.sleep(POLL_SECONDS)
         with suppress(OSError):
-            now = await in_thread(
+            source_address = await in_thread(
                 partial(host.source_address_for, peer_host() or _DEFAULT_ROUTE_PROBE)
             )
-            if _format_address(now, port) != address:
-                address = _format_address(now, port)
+            if _format_address(source_address, port) != address:
+                address = _format_address(source_address, port)
                 yield address
 
 

@@ -48,7 +48,10 @@ async def build_node_record(settings: Settings, backend: Backend, address: str) 
 
 
 async def _host_facts(backend: Backend) -> HostFacts:
-    """Retry until libvirt responds: its first probe of a new QEMU can exceed the call timeout."""
+    """Return the host's capabilities, retrying until libvirt responds.
+
+    libvirt's first probe of a new QEMU binary can take longer than the call timeout.
+    """
     while True:
         try:
             return await backend.facts()
@@ -62,7 +65,10 @@ async def _host_facts(backend: Backend) -> HostFacts:
 
 
 def record_for_level(record: NodeRecord, level: int) -> NodeRecord:
-    """Return the record without the fields that nodes at this feature level cannot read."""
+    """Return the record without the fields that older nodes cannot read.
+
+    :param level: the cluster's feature level, which is the set of features that all nodes support.
+    """
     if level < PLATFORM_LEVEL:
         record = replace(record, offer=msgspec.UNSET)
     if level < ADDRESSES_LEVEL:

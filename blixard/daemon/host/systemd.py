@@ -14,7 +14,8 @@ READY_SECONDS = 5.0
 def notify(*lines: str) -> None:
     """Send ``READY=1``, ``STOPPING=1`` or ``STATUS=...`` to the service manager, if any.
 
-    Only READY may block, because the manager kills a daemon that never sends it.
+    If the manager is busy, most messages are dropped instead of blocking the daemon. READY waits,
+    because the manager kills a daemon that never sends READY.
     """
     address = os.environ.get("NOTIFY_SOCKET", "")
     if not address:

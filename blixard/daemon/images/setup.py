@@ -49,8 +49,9 @@ def make_fetcher(settings: Settings, store: ImageStore) -> Downloader:
 def make_scrubber(
     settings: Settings, store: ImageStore, metrics: Metrics, report: Callable[[], Awaitable[None]]
 ) -> ImageScrubber:
-    """Create the scrubber that periodically verifies images. `report` is passed to
-    `ImageScrubber`.
+    """Create the scrubber that periodically verifies images.
+
+    :param report: reports the health of this node's images to the cluster.
     """
     return ImageScrubber(
         store,

@@ -1,4 +1,9 @@
-"""Connects this node's image transfer process (the mover) to the daemon."""
+"""Connects this node's image transfer process (the mover) to the daemon.
+
+The mover transfers images over data channels, which are direct TLS connections to the movers of
+other nodes. If that is not possible, the daemons relay the data over a peer stream, which is a
+stream on their own gRPC or QUIC connection.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +36,9 @@ class DisabledMover:
 
     async def fetch(self, order: FetchOrder) -> AsyncGenerator[Transfer, None]:
         """Raise FAILED_PRECONDITION."""
-        for transfer in self.transfers():  # a generator raises when iterated, as callers expect
+        # This loop yields nothing. It makes the method a generator, so that the error is raised on
+        # iteration, as callers expect.
+        for transfer in self.transfers():
             yield transfer
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -47,10 +54,10 @@ class DisabledMover:
 
 
 class ImageSharing:
-    """Image transfers between nodes: `transfers` fetches images, `serve_request` serves peers'
-    requests.
+    """Transfers images between this node and other nodes.
 
-    `serve_request` implements `blixard.transport.peer_streams.StreamHandler`.
+    `transfers` fetches images. `serve_request` serves the requests of other nodes, and implements
+    `blixard.transport.peer_streams.StreamHandler`.
 
     :param streams: the peer streams of each transport, in order of preference.
     :param state: returns the latest applied state.
@@ -126,7 +133,7 @@ class ImageSharing:
                 listening.close()
 
     def _listen(self) -> socket.socket | None:
-        """Listen for nodes that fetch images. On failure return None: peer streams are used."""
+        """Listen for nodes that fetch images. On failure, return None to use peer streams."""
         address = self._settings.bind_address
         try:
             return listen(address)

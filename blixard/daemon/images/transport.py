@@ -1,8 +1,10 @@
-"""Negotiates image transfers between two daemons over a peer stream.
+"""Negotiates image transfers between two daemons.
 
-The fetching node sends a `_ImageRequest`. If that message requests a data channel, the reply is an
-`_ChannelOffer`. Otherwise the peer stream carries the transfer: both daemons relay the bytes of
-their transfer processes (movers).
+On each node, a separate transfer process (the mover) reads and writes the image data. The fetching
+daemon opens a peer stream, which is a stream on the daemons' gRPC or QUIC connection, and sends an
+`_ImageRequest`. If that message requests a data channel (a direct TLS connection between the two
+movers), the reply is a `_ChannelOffer`. Otherwise the peer stream itself carries the transfer, and
+each daemon relays the bytes to and from its mover.
 """
 
 from __future__ import annotations
@@ -34,14 +36,22 @@ RELAY_BYTES = 256 * 1024
 
 
 class _ImageRequest(msgspec.Struct, frozen=True, array_like=True):
-    """An image request. `carrier` is LANE for a data channel, else the stream's own transport."""
+    """A request for an image.
+
+    `carrier` is `Carrier.LANE` to ask for a data channel. Otherwise it names the transport of the
+    peer stream that will carry the image.
+    """
 
     sha256: str
     carrier: Carrier
 
 
 class _ChannelOffer(msgspec.Struct, frozen=True, array_like=True):
-    """A data channel offer. Empty `host`: use the member's address. `port` 0: no listener."""
+    """An offer of a data channel.
+
+    An empty `host` stands for the member's own address. `port` is 0 if the node does not listen for
+    data channels.
+    """
 
     host: Annotated[str, msgspec.Meta(max_length=253)]
     port: Annotated[int, msgspec.Meta(ge=0, le=65535)]
@@ -72,12 +82,12 @@ class PeerImageTransport:
         self._member = member
 
     async def request_channel(self, peer: str, sha256: str) -> ChannelOffer | None:
-        """As Ways.ask."""
+        """Ask a peer for a data channel for an image; return None if the peer offers none."""
         member = self._require_member(peer)
-        line, _ = await self._open_stream(member, sha256, Carrier.LANE)
+        stream, _ = await self._open_stream(member, sha256, Carrier.LANE)
         try:
             async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
-                offered = _offer_decoder.decode(await line.read())
+                offer = _offer_decoder.decode(await stream.read())
         except TimeoutError as error:
             raise _unreachable_error(peer) from error
         except msgspec.MsgspecError as error:
@@ -85,18 +95,18 @@ class PeerImageTransport:
                 Code.UNAVAILABLE, f"{peer} sent an invalid reply: {error}"
             ) from error
         finally:
-            line.close()
-        if not offered.port:
+            stream.close()
+        if not offer.port:
             return None
-        host = await resolve_host(offered.host, member)
+        host = await resolve_host(offer.host, member)
         identity = peer_identity(self._cluster_id, member)
-        return ChannelOffer(peer=identity, host=host, port=offered.port, ticket=offered.ticket)
+        return ChannelOffer(peer=identity, host=host, port=offer.port, ticket=offer.ticket)
 
     async def open_relay(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
-        """As Ways.carry."""
-        line, carrier = await self._open_stream(self._require_member(peer), sha256, None)
+        """Relay an image over a peer stream; return the mover's socket and the transport used."""
+        stream, carrier = await self._open_stream(self._require_member(peer), sha256, None)
         daemon_end, mover_end = _socket_pair()
-        spawn(_relay(line, daemon_end), name=f"image from {peer}", on_failure=_log_relay_failure)
+        spawn(_relay(stream, daemon_end), name=f"image from {peer}", on_failure=_log_relay_failure)
         return mover_end, carrier
 
     def _require_member(self, peer: str) -> MemberRecord:
@@ -109,25 +119,25 @@ class PeerImageTransport:
         self, member: MemberRecord, sha256: str, requested: Carrier | None
     ) -> tuple[PeerStream, Carrier]:
         """Open a peer stream, send the request, and return the stream and its transport."""
-        problem = _unreachable_error(member.name)
-        for carrier, lines in self._streams:
-            line = lines.open(member.id, IMAGE)
+        last_error = _unreachable_error(member.name)
+        for carrier, streams in self._streams:
+            stream = streams.open(member.id, IMAGE)
             try:
                 async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
-                    await line.wait_accepted()
-                    await line.write(_encode(_ImageRequest(sha256, requested or carrier)))
+                    await stream.wait_accepted()
+                    await stream.write(_encode(_ImageRequest(sha256, requested or carrier)))
             except BlixardError as error:
-                line.close()
-                lines.reset_backoff(member.id, IMAGE)
-                problem = error
+                stream.close()
+                streams.reset_backoff(member.id, IMAGE)
+                last_error = error
             except TimeoutError:
-                line.close()
+                stream.close()
             except BaseException:
-                line.close()
+                stream.close()
                 raise
             else:
-                return line, carrier
-        raise problem
+                return stream, carrier
+        raise last_error
 
 
 class ImageRequestHandler:
@@ -161,32 +171,37 @@ class ImageRequestHandler:
         if member is None:
             raise BlixardError(Code.PERMISSION_DENIED, "only nodes of the cluster can fetch images")
         try:
-            wanted = _request_decoder.decode(first)
+            request = _request_decoder.decode(first)
         except msgspec.MsgspecError as error:
             raise invalid("image", f"{member.name} sent an invalid request: {error}") from error
-        check_sha256(wanted.sha256)
-        if wanted.carrier is Carrier.LANE:
+        check_sha256(request.sha256)
+        if request.carrier is Carrier.LANE:
             peer = peer_identity(self._cluster_id, member)
-            port, ticket = await self._supervisor.admit(peer, wanted.sha256)
+            port, ticket = await self._supervisor.admit(peer, request.sha256)
             yield _encode(_ChannelOffer(self._host, port, ticket))
             return
         daemon_end, mover_end = _socket_pair()
         with daemon_end:
             with mover_end:
-                await self._supervisor.serve(member.name, wanted.sha256, wanted.carrier, mover_end)
-            inward = spawn(
+                await self._supervisor.serve(
+                    member.name, request.sha256, request.carrier, mover_end
+                )
+            inbound_task = spawn(
                 _write_all(frames, daemon_end), name="image stream", on_failure=_log_relay_failure
             )
             try:
-                while piece := await _read(daemon_end):
-                    yield piece
+                while data := await _read(daemon_end):
+                    yield data
             finally:
-                inward.cancel()
-                await asyncio.wait([inward])
+                inbound_task.cancel()
+                await asyncio.wait([inbound_task])
 
 
 def refuse_image_request(number: int, frames: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
-    """Refuse a peer's image request because sharing is disabled. :raises BlixardError:"""
+    """Refuse a peer's image request because sharing is disabled.
+
+    :raises BlixardError: FAILED_PRECONDITION, always.
+    """
     raise BlixardError(
         Code.FAILED_PRECONDITION,
         "the node does not share images: p2p.enable_image_sharing is false on that node",
@@ -202,19 +217,19 @@ async def _relay(stream: PeerStream, local_socket: socket.socket) -> None:
                 yield await stream.read()
 
     with local_socket:
-        inward = spawn(
+        inbound_task = spawn(
             _write_all(frames(), local_socket), name="image stream", on_failure=_log_relay_failure
         )
         try:
             with suppress(BlixardError):
-                while piece := await _read(local_socket):
-                    await stream.write(piece)
+                while data := await _read(local_socket):
+                    await stream.write(data)
                 # Let the mover's last bytes arrive; the peer then closes the stream.
-                await asyncio.wait([inward], timeout=CLOSE_TIMEOUT_SECONDS)
+                await asyncio.wait([inbound_task], timeout=CLOSE_TIMEOUT_SECONDS)
         finally:
             stream.close()
-            inward.cancel()
-            await asyncio.wait([inward])
+            inbound_task.cancel()
+            await asyncio.wait([inbound_task])
 
 
 async def _write_all(frames: AsyncIterator[bytes], local_socket: socket.socket) -> None:

@@ -1,7 +1,8 @@
 """Persists a join attempt until it has finished.
 
 The key, the request and the request ID are written to disk before use. After a crash the same
-request is repeated and gets the same reply, so a join takes one member ID and one use of the token.
+request is repeated and gets the same reply, so a repeated join does not consume a second member ID
+or a second use of the enrolment token.
 """
 
 from __future__ import annotations
@@ -59,13 +60,17 @@ def load_or_create(
     """
     directory = data_dir / DIRECTORY
     if directory.exists():
-        found = _read(directory / _FILE)
-        if found is not None and (found.token_id, found.request.name, found.request.address) == (
+        stored = _read(directory / _FILE)
+        if stored is not None and (
+            stored.token_id,
+            stored.request.name,
+            stored.request.address,
+        ) == (
             token_id,
             name,
             address,
         ):
-            return found
+            return stored
         shutil.rmtree(directory)
     key, peer_key = new_key(), new_peer_key()
     signing_request = new_request(key, name=name, names=names, peer_key=peer_key)
@@ -88,13 +93,19 @@ def load_or_create(
 
 
 def discard(data_dir: Path) -> None:
-    """Delete the stored attempt. Blocking. :raises OSError:"""
+    """Delete the stored attempt. Blocking.
+
+    :raises OSError: if a file operation fails.
+    """
     if (data_dir / DIRECTORY).exists():
         shutil.rmtree(data_dir / DIRECTORY)
 
 
 def remove_leftovers(data_dir: Path) -> None:
-    """Remove the leftovers of a finished attempt. Blocking. :raises OSError:"""
+    """Remove the leftovers of a finished attempt. Blocking.
+
+    :raises OSError: if a file operation fails.
+    """
     if not (data_dir / DIRECTORY / _FILE).exists():
         discard(data_dir)
 

@@ -1,8 +1,9 @@
 """Checks connectivity in both directions between a joining host and the members.
 
-An admitted but unreachable node never receives the log, and an address that only works on its own
-host would go unnoticed until then. So the members check that this host responds at its advertised
-address, and this host checks that at least one member responds.
+A node that is admitted but unreachable never receives the Raft log. Without a check, an advertised
+address that works only on its own host would be noticed only after the admission. So the members
+check that this host responds at its advertised address, and this host checks that at least one
+member responds.
 """
 
 from __future__ import annotations
@@ -33,7 +34,7 @@ async def ensure_peer_listener(bind_address: str) -> AsyncIterator[str]:
     """Make sure that a TLS listener responds on this host's peer port.
 
     Yields the SHA-256 (hex) of the listener's certificate, or '' if the port is not known in
-    advance. If a running daemon has the port, its listener is used.
+    advance. If a running blixardd already listens on the port, that listener is used.
     """
     host, port = parse_bind_address(bind_address)
     if not port:
@@ -84,12 +85,14 @@ async def members_reachability_error(members: Iterable[MemberAddress], ca_pem: s
         return is_signed_by(x509.load_der_x509_certificate(chain[0]), ca)
 
     candidates = [member for member in members if not member.address.endswith(":0")]
-    found = await asyncio.gather(
+    errors = await asyncio.gather(
         *(_probe_error(member.address, is_signed_by_ca) for member in candidates)
     )
-    if not all(found):
+    if not all(errors):
         return ""
-    return "; ".join(f"{member.name}: {why}" for member, why in zip(candidates, found, strict=True))
+    return "; ".join(
+        f"{member.name}: {error}" for member, error in zip(candidates, errors, strict=True)
+    )
 
 
 async def _probe_error(address: str, is_expected: Callable[[list[bytes]], bool]) -> str:

@@ -83,31 +83,32 @@ class Joiner:
         self, address: str, token: str, presented: PresentedEnrolment
     ) -> NodeIdentity:
         member_host, port = parse_bind_address(address)
-        wire = await open_pinned(member_host, port, pins=presented.pins, token=token)
-        caller = Caller(wire, RetryPolicy(attempts=3))
+        transport = await open_pinned(member_host, port, pins=presented.pins, token=token)
+        caller = Caller(transport, RetryPolicy(attempts=3))
         try:
-            made = await in_thread(partial(self._begin_attempt, presented, member_host))
-            async with ensure_peer_listener(self._settings.cluster.bind_address) as shows:
-                reply = await self._request_admission(caller, made, shows)
+            join_attempt = await in_thread(partial(self._begin_attempt, presented, member_host))
+            async with ensure_peer_listener(self._settings.cluster.bind_address) as fingerprint:
+                reply = await self._request_admission(caller, join_attempt, fingerprint)
         finally:
             await caller.close()
-        if why := await members_reachability_error(reply.members, reply.ca_certificate):
+        if problem := await members_reachability_error(reply.members, reply.ca_certificate):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"the cluster admitted {made.request.name}, but this host cannot reach any of its "
-                f"nodes: {why}. Set cluster.advertise_address on those nodes to an address that "
-                "other hosts can connect to, open that port, and join again with the same token",
+                f"the cluster admitted {join_attempt.request.name}, but this host cannot reach "
+                f"any of its nodes: {problem}. Set cluster.advertise_address on those nodes to an "
+                "address that other hosts can connect to, open that port, and join again with "
+                "the same token",
             )
         on_etcd = self._settings.consensus.engine == "etcd"
-        staged = partial(
+        stage_files = partial(
             staging.stage,
             self._data_dir,
-            made,
+            join_attempt,
             reply,
             old_cluster_id=self._old_cluster_id,
             on_etcd=on_etcd,
         )
-        identity = await in_thread(staged)
+        identity = await in_thread(stage_files)
         _log.info(
             "admitted to the cluster", cluster=identity.cluster_id, id=identity.number, by=address
         )
@@ -129,9 +130,9 @@ class Joiner:
                 and error.field == "shows"
                 and certificate_sha256
             ):
-                return await self._request_admission(
-                    caller, join_attempt, ""
-                )  # the member is older than 0.6.0
+                # A member older than 0.6.0 rejects the `shows` field (the fingerprint of this
+                # host's certificate), so retry without it.
+                return await self._request_admission(caller, join_attempt, "")
             if error.code not in _INCONCLUSIVE_CODES:
                 await in_thread(partial(attempt.discard, self._data_dir))
             raise

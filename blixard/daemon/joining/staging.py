@@ -1,9 +1,9 @@
 """Switches the data directory from one cluster to another atomically.
 
 The new member's files are written to ``joining/member``. Renaming that directory to ``entering`` is
-the commit point. After the rename, `complete`, which runs at every start, moves the files into
-place one by one, so an interrupted switch resumes at the next start. Of the old cluster only the
-audit log is kept, in ``left/CLUSTER``.
+the commit point. After the rename, `complete` moves the files into place one by one. The daemon
+calls `complete` at every start, so an interrupted switch resumes. Of the old cluster only the audit
+log is kept, in ``left/CLUSTER``.
 """
 
 from __future__ import annotations
@@ -56,8 +56,8 @@ def stage(
 
     :param old_cluster_id: the ID of the cluster that the host leaves, or ''.
     :param on_etcd: whether the log is in etcd instead of on this host.
-    :raises BlixardError: INTERNAL if the reply does not match the request; else as
-        `create_for_join`.
+    :raises BlixardError: INTERNAL if the reply does not match the request; also if the new Raft log
+        cannot be created.
     :raises OSError: if files cannot be written.
     """
     identity = NodeIdentity(
@@ -69,24 +69,27 @@ def stage(
     staged.mkdir(mode=0o700)
     keyfiles.create_directory(staged / "pki", _pki_files(join_attempt, reply, identity))
     (staged / _AUDIT_DIR).mkdir(mode=0o700)
-    log = Identity(
+    log_identity = Identity(
         cluster_id=identity.cluster_id,
         node_id=identity.number,
         incarnation=reply.incarnation,
         agent=reply.agent,
     )
     if on_etcd:
-        create_on_etcd(staged / "etcd", log)
+        create_on_etcd(staged / "etcd", log_identity)
     else:
-        known = [member.id for member in reply.members] if reply.agent else ()
-        create_for_join(staged / "raft", log, known)
+        member_ids = [member.id for member in reply.members] if reply.agent else ()
+        create_for_join(staged / "raft", log_identity, member_ids)
     keyfiles.write(staged / MEMBERS_FILE, msgspec.json.encode(reply.members))
     keyfiles.write(staged / _OLD_CLUSTER_FILE, old_cluster_id.encode())
     return identity
 
 
 def stage_single_node(data_dir: Path, *, old_cluster_id: str) -> None:
-    """Stage a switch to a new single-node cluster. Blocking. :raises OSError:"""
+    """Stage a switch to a new single-node cluster. Blocking.
+
+    :raises OSError: if a file operation fails.
+    """
     attempt.discard(data_dir)
     keyfiles.create_directory(data_dir / attempt.DIRECTORY, {})
     staged = {_OLD_CLUSTER_FILE: old_cluster_id.encode(), _SINGLE_NODE_MARKER: b""}
@@ -110,21 +113,23 @@ def complete(data_dir: Path) -> bool:
     """
     entering = data_dir / _COMMITTED_DIR
     if (data_dir / attempt.DIRECTORY / _STAGED_DIR / _SINGLE_NODE_MARKER).exists():
-        commit(
-            data_dir
-        )  # the request to leave was acknowledged, and the daemon died while stopping
+        # A request to leave the cluster was acknowledged, but the daemon died before it committed
+        # the switch. Commit it now.
+        commit(data_dir)
     if not entering.exists():
         attempt.remove_leftovers(data_dir)
         return False
-    alone = (entering / _SINGLE_NODE_MARKER).exists()
+    is_single_node = (entering / _SINGLE_NODE_MARKER).exists()
     for part in _CLUSTER_PATHS:
-        _replace(data_dir / part, None if alone else entering / part, entering / f"old-{part}")
+        _replace(
+            data_dir / part, None if is_single_node else entering / part, entering / f"old-{part}"
+        )
     cluster = (entering / _OLD_CLUSTER_FILE).read_text()
     if cluster and (entering / f"old-{_AUDIT_DIR}").exists():
-        kept = _unused_directory(data_dir / _OLD_CLUSTERS_DIR, cluster)
-        kept.mkdir(mode=0o700, parents=True, exist_ok=True)
-        (entering / f"old-{_AUDIT_DIR}").rename(kept / _AUDIT_DIR)
-        for directory in (kept, kept.parent, data_dir):
+        archive_dir = _unused_directory(data_dir / _OLD_CLUSTERS_DIR, cluster)
+        archive_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
+        (entering / f"old-{_AUDIT_DIR}").rename(archive_dir / _AUDIT_DIR)
+        for directory in (archive_dir, archive_dir.parent, data_dir):
             sync_directory(directory)
     # Rename before deleting: a half-deleted ``entering`` would look like a switch to resume.
     attempt.discard(data_dir)
@@ -150,10 +155,18 @@ def _pki_files(
     key = join_attempt.key
     certificate = x509.load_pem_x509_certificate(reply.certificate.encode())
     ca = x509.load_pem_x509_certificate(reply.ca_certificate.encode())
-    fits = matches_key(certificate, key) and is_signed_by(certificate, ca)
-    # A voter older than 0.4.0 certifies no peer ID; the node renews the certificate at startup.
-    ids = ("", id_of(read_peer_key(join_attempt.peer_key_pem)) if join_attempt.peer_key_pem else "")
-    if not fits or identity_of(certificate) != identity or certified_id(certificate) not in ids:
+    is_valid = matches_key(certificate, key) and is_signed_by(certificate, ca)
+    # Accept a certificate without a peer ID, because a voter older than 0.4.0 does not include one.
+    # The node then renews the certificate at startup.
+    accepted_peer_ids = (
+        "",
+        id_of(read_peer_key(join_attempt.peer_key_pem)) if join_attempt.peer_key_pem else "",
+    )
+    if (
+        not is_valid
+        or identity_of(certificate) != identity
+        or certified_id(certificate) not in accepted_peer_ids
+    ):
         raise BlixardError(Code.INTERNAL, "the received certificate does not match the request")
     secrets = decrypt_secrets(reply.secrets, key, identity)
     files = authority.file_contents(reply.ca_certificate.encode(), secrets.ca_key or None) | {
@@ -164,13 +177,19 @@ def _pki_files(
 
 
 def _unused_directory(parent: Path, cluster: str) -> Path:
-    """Return an unused directory for a cluster's files; a host can leave a cluster repeatedly."""
+    """Return an unused directory for the audit log of a cluster that this host has left.
+
+    The name gets a numeric suffix if the host has left the same cluster before.
+    """
     names = (cluster if number == 1 else f"{cluster}.{number}" for number in count(1))
     return next(parent / name for name in names if not (parent / name / _AUDIT_DIR).exists())
 
 
 def _replace(path: Path, new: Path | None, old: Path) -> None:
-    """Move `path` to `old` and `new`, if given, to `path`. Resumable after an interruption."""
+    """Move `path` to `old`, and then move `new` (if given) to `path`.
+
+    The call can be repeated after an interruption.
+    """
     if new is not None and not new.exists():
         return  # already moved into place
     if path.exists():

@@ -29,17 +29,17 @@ async def join_at_startup(settings: Settings, on_status: Callable[[str], None]) 
     :param on_status: receives a status message while waiting.
     :raises BlixardError: if the host cannot join or its files cannot be changed.
     """
-    data = Path(settings.node.data_dir)
+    data_dir = Path(settings.node.data_dir)
     try:
-        if await in_thread(lambda: staging.complete(data)):
+        if await in_thread(lambda: staging.complete(data_dir)):
             _log.info("installed the staged files for the new cluster")
-        if await in_thread(lambda: _is_first_start(data)) and settings.cluster.join:
+        if await in_thread(lambda: _is_first_start(data_dir)) and settings.cluster.join:
             token = await in_thread(lambda: _read_token(Path(settings.cluster.join_token_file)))
             await _join(settings, token, on_status)
-            await in_thread(lambda: staging.commit(data))
-            await in_thread(lambda: staging.complete(data))
+            await in_thread(lambda: staging.commit(data_dir))
+            await in_thread(lambda: staging.complete(data_dir))
     except OSError as error:
-        raise BlixardError(Code.UNAVAILABLE, f"cannot write to {data}: {error}") from error
+        raise BlixardError(Code.UNAVAILABLE, f"cannot write to {data_dir}: {error}") from error
 
 
 async def _join(settings: Settings, token: str, on_status: Callable[[str], None]) -> None:

@@ -1,1 +1,1 @@
-"""Connects migrations to the tunnel process."""
+"""Connects migrations to the helper process that tunnels their streams between nodes."""

@@ -22,10 +22,10 @@ _BACKLOG = 8
 
 
 def listen(sockets: MigrationSockets) -> list[socket.socket]:
-    """Listen on all sockets, for root only, in the order of
-    `blixard.dataplane.tunnel.subjects.STREAMS`.
+    """Listen on the sockets, in the order of `blixard.dataplane.tunnel.subjects.STREAMS`.
 
-    The hypervisor's user may traverse the directory: it receives a socket from root and connects.
+    Only root has permission on the socket files. QEMU's user must still be able to traverse the
+    directory, because QEMU receives a socket from root and then connects.
 
     :raises OSError: if a socket cannot be created.
     """
@@ -64,7 +64,7 @@ async def connect(path: str) -> socket.socket:
     :raises BlixardError: UNAVAILABLE if nothing listens in time.
     """
     loop = asyncio.get_running_loop()
-    until = loop.time() + CONNECT_TIMEOUT_SECONDS
+    deadline = loop.time() + CONNECT_TIMEOUT_SECONDS
     while True:
         connection = socket.socket(socket.AF_UNIX)
         connection.setblocking(False)
@@ -72,7 +72,7 @@ async def connect(path: str) -> socket.socket:
             connection.connect(path)
         except OSError as error:
             connection.close()
-            if error.errno not in _RETRY_ERRNOS or loop.time() >= until:
+            if error.errno not in _RETRY_ERRNOS or loop.time() >= deadline:
                 raise BlixardError(
                     Code.UNAVAILABLE, f"cannot connect to {path}: {error.strerror}"
                 ) from error

@@ -1,4 +1,8 @@
-"""Sets up this node's migration tunnels: the peer's identity and each stream's endpoint."""
+"""Sets up this node's migration tunnels: the peer's identity and each stream's endpoint.
+
+A tunnel carries the streams of one migration between local Unix sockets and another node. A helper
+process runs the tunnels over data channels (TLS connections between nodes).
+"""
 
 from __future__ import annotations
 
@@ -33,14 +37,17 @@ from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
 
 PEER_TIMEOUT_SECONDS = 6.0
-"""A peer that is silent for this long is considered down. libvirt would wait 30 seconds or more,
-during which the guest may be paused.
+"""A peer that sends nothing for this long is considered down.
+
+Without this timeout, libvirt would wait 30 seconds or more, and the guest may be paused all that
+time.
 """
 
 
 class MigrationTunnels:
-    """Implements `blixard.hypervisor.contract.tunnels.Tunnels` with a process that starts on first
-    use.
+    """Implements `blixard.hypervisor.contract.tunnels.Tunnels` for this node.
+
+    The tunnel process starts on first use.
 
     :param member: looks up a member by name; returns None if unknown.
     :param on_failure: called on an unexpected exception.
@@ -65,11 +72,11 @@ class MigrationTunnels:
         self.manager = TunnelManager(self._start_process, observer=observer, on_failure=on_failure)
 
     async def prestart(self) -> None:
-        """As Tunnels.make_ready."""
+        """Start the tunnel process now, so that a migration does not have to wait for it."""
         await self.manager.supervisor.ensure_running()
 
     async def admit(self, peer: str, operation: str, sockets: MigrationSockets) -> TunnelOffer:
-        """As Tunnels.admit."""
+        """On the target, allow `peer` to open a tunnel to `sockets`; return how to connect."""
 
         async def connect_stream(stream: str) -> socket.socket:
             path = self._libvirt_socket_path() if stream == "control" else getattr(sockets, stream)
@@ -92,7 +99,7 @@ class MigrationTunnels:
         )
 
     async def open(self, offer: TunnelOffer, sockets: MigrationSockets) -> TunnelEnd:
-        """As Tunnels.open."""
+        """On the source, listen on `sockets` and tunnel their connections to the offering node."""
         offer.check()
         member = self._require_member(offer.node)
         host = await resolve_host(offer.host, member)

@@ -29,7 +29,10 @@ if TYPE_CHECKING:
 
 
 class PeerCalls:
-    """Outgoing peer calls: `peers` serves `blixard.services.routing.Router`, `streams` serves Raft.
+    """This node's outgoing calls to other members.
+
+    `peers` forwards API calls for `blixard.services.routing.Router`. `streams` carries Raft
+    messages.
 
     :param grpc: the gRPC peer transport, present in every mode because Raft needs it to start.
     :param address: this node's peer address, ``HOST:PORT``.
@@ -57,24 +60,24 @@ class PeerCalls:
         self.streams: PeerStreams = grpc.streams
         self._grpc_streams = grpc.streams
         rules = transport_rules(settings)
-        wires: dict[TransportKind, PeerTransport] = {TransportKind.GRPC: grpc.forwarder}
+        transports: dict[TransportKind, PeerTransport] = {TransportKind.GRPC: grpc.forwarder}
         if settings.serves_quic:
             from blixard.transport.quic.members import QuicPeers  # noqa: PLC0415 - slow import
 
-            self._quic = wires[TransportKind.IROH] = QuicPeers(
+            self._quic = transports[TransportKind.IROH] = QuicPeers(
                 identity,
                 credentials,
                 incarnation=incarnation,
                 address=address,
                 find_address=address_of,
             )
-        self.peers = PeerRouter(rules, wires, name_of=name, metrics=metrics)
+        self.peers = PeerRouter(rules, transports, name_of=name, metrics=metrics)
         if self._quic is not None and rules.raft_transport is not RaftTransport.ALWAYS_GRPC:
-            both: dict[TransportKind, PeerStreams] = {
+            streams_by_kind: dict[TransportKind, PeerStreams] = {
                 TransportKind.GRPC: grpc.streams,
                 TransportKind.IROH: self._quic,
             }
-            self.streams = self._raft = RaftStreams(rules, both, self.peers.links_to)
+            self.streams = self._raft = RaftStreams(rules, streams_by_kind, self.peers.links_to)
 
     async def run_probes(self) -> None:
         """Run the measurements by which Raft's transport is chosen, until cancelled."""
@@ -95,14 +98,17 @@ class PeerCalls:
         )
 
     def image_streams(self) -> tuple[tuple[Carrier, PeerStreams], ...]:
-        """Return the fallback transports for images without a data channel, preferred first."""
-        over: dict[TransportKind, tuple[Carrier, PeerStreams]] = {
+        """Return the transports that can carry an image, in order of preference.
+
+        They are used if the nodes' image transfer processes cannot connect directly.
+        """
+        streams_by_kind: dict[TransportKind, tuple[Carrier, PeerStreams]] = {
             TransportKind.GRPC: (Carrier.GRPC, self._grpc_streams)
         }
         if self._quic is not None:
-            over[TransportKind.IROH] = Carrier.QUIC, self._quic
-        preferred = transports_for(self.peers.rules, ServiceGroup.VM_IMAGES, over)
-        return tuple(over[kind] for kind in preferred)
+            streams_by_kind[TransportKind.IROH] = Carrier.QUIC, self._quic
+        preferred = transports_for(self.peers.rules, ServiceGroup.VM_IMAGES, streams_by_kind)
+        return tuple(streams_by_kind[kind] for kind in preferred)
 
     def update_credentials(self, credentials: NodeCredentials) -> None:
         """Authenticate with this certificate from now on."""
@@ -123,7 +129,7 @@ class PeerCalls:
             self._quic.forget(member)
 
     async def close(self) -> None:
-        """End all calls except those over gRPC."""
+        """End all calls except those over gRPC, whose transport the caller closes."""
         await self.peers.close()
         if self._quic is not None:
             await self._quic.close()
@@ -144,18 +150,18 @@ def transport_usage(
     samples: Mapping[tuple[str, str], Mapping[str, float]],
 ) -> tuple[TransportUse, ...]:
     """Return the usage of each transport, computed from the metrics."""
-    found = []
-    for (transport, group), figure in sorted(samples.items()):
-        timed = figure.get("answer_seconds_count", 0.0)
-        seconds = figure.get("answer_seconds_sum", 0.0)
-        found.append(
+    usage = []
+    for (transport, group), values in sorted(samples.items()):
+        timed_calls = values.get("answer_seconds_count", 0.0)
+        seconds = values.get("answer_seconds_sum", 0.0)
+        usage.append(
             TransportUse(
                 transport=TransportKind(transport),
                 group=ServiceGroup(group),
-                calls=int(figure.get("calls_total", 0)),
-                fallbacks=int(figure.get("fallbacks_total", 0)),
-                errors=int(figure.get("errors_total", 0)),
-                answer_us=round(seconds / timed * 1e6) if timed else 0,
+                calls=int(values.get("calls_total", 0)),
+                fallbacks=int(values.get("fallbacks_total", 0)),
+                errors=int(values.get("errors_total", 0)),
+                answer_us=round(seconds / timed_calls * 1e6) if timed_calls else 0,
             )
         )
-    return tuple(found)
+    return tuple(usage)

@@ -1,4 +1,4 @@
-"""Renews the certificate of a node that lacks the CA key by calling a voter."""
+"""Renews the certificate of a node that lacks the CA key, by asking a voter to issue it."""
 
 from __future__ import annotations
 
@@ -26,10 +26,12 @@ its current, still valid certificate.
 async def renew_via_voter(
     directory: Path, *, identity: NodeIdentity, names: Sequence[str], call_voter: RenewCall
 ) -> NodeCredentials:
-    """Obtain a new key and certificate, and the CA key for a new voter; then replace the old.
+    """Replace this node's key and certificate with a new key and a certificate from a voter.
+
+    If this node has become a voter, the reply also contains the CA key, which is stored too.
 
     :param directory: the node's certificate directory.
-    :raises BlixardError: the voter's error, or as `pki.install_certificate`.
+    :raises BlixardError: the voter's error, or if the new certificate cannot be installed.
     """
     key, peer_key = new_key(), await in_thread(partial(ensure_peer_key, directory))
     request = new_request(key, name=identity.name, names=names, peer_key=peer_key)

@@ -19,7 +19,10 @@ from blixard.security.pki import NodeCredentials
 _log = structlog.get_logger(__name__)
 
 CHECK_SECONDS = 6 * 3600.0
-"""Check interval. Ample, because a one-year certificate is renewed with a third left."""
+"""The interval between checks.
+
+A certificate is valid for a year and is due when a third of that is left, so this is ample.
+"""
 CLOCK_STEP_SECONDS = 60.0
 """A wall clock jump larger than this means that the clock was set."""
 VOTER_CHECK_SECONDS = 5.0
@@ -29,7 +32,7 @@ CertificateRequester = Callable[[], Awaitable[NodeCredentials]]
 
 
 class CredentialsLoader(Protocol):
-    """Loads the credentials and issues any that are due; `fresh_nics` forces a new certificate."""
+    """Loads the credentials and issues any that are due; `force_new` forces a new certificate."""
 
     def __call__(self, *, force_new: bool = False) -> NodeCredentials: ...
 
@@ -39,13 +42,14 @@ class CertificateRenewer:
 
     `current` is the credentials in use.
 
-    :param load_credentials: blocking.
+    :param load_credentials: loads the credentials from disk. It blocks, so it runs in a thread.
     :param on_renewed: installs a new certificate for new connections.
     :param request_from_voter: requests a certificate from another member if this node cannot issue
         it.
     :param is_voter: whether this node is a voter, which must have the CA key.
-    :param now_ms: Unix time. A clock jump triggers a check, because a certificate issued while the
-        clock was ahead is not valid yet.
+    :param now_ms: returns Unix time in milliseconds. A clock jump triggers a check, because a
+        certificate issued while the clock was ahead is not valid yet once the clock has been
+        corrected.
     """
 
     def __init__(
@@ -96,15 +100,24 @@ class CertificateRenewer:
         if check_now:
             await self.check()
         loop = asyncio.get_running_loop()
-        due, clock = loop.time() + self._interval_seconds, self._now_ms() / 1000 - loop.time()
+        due, clock_offset = (
+            loop.time() + self._interval_seconds,
+            self._now_ms() / 1000 - loop.time(),
+        )
         while True:
             with suppress(TimeoutError):
                 async with asyncio.timeout(min(self._interval_seconds, VOTER_CHECK_SECONDS)):
                     await self._wakeup.wait()
-            before, clock = clock, self._now_ms() / 1000 - loop.time()
-            rung = self._wakeup.is_set() or abs(clock - before) > CLOCK_STEP_SECONDS
+            previous_offset, clock_offset = clock_offset, self._now_ms() / 1000 - loop.time()
+            is_triggered = (
+                self._wakeup.is_set() or abs(clock_offset - previous_offset) > CLOCK_STEP_SECONDS
+            )
             self._wakeup.clear()
-            if rung or loop.time() >= due or (self._is_voter() and not self.current.has_ca_key):
+            if (
+                is_triggered
+                or loop.time() >= due
+                or (self._is_voter() and not self.current.has_ca_key)
+            ):
                 await self.check()
                 due = loop.time() + self._interval_seconds
 
@@ -118,8 +131,8 @@ class CertificateRenewer:
     async def renew(self) -> NodeCredentials:
         """Renew the certificate now. Concurrent callers share one renewal.
 
-        Cancelling the caller does not cancel the renewal: a certificate that was written to disk
-        must also be put to use.
+        Cancelling the caller does not cancel the renewal. Otherwise a new certificate could be
+        written to disk while the listeners keep presenting the old certificate.
 
         :raises BlixardError: on failure; the old certificate stays in use.
         """
@@ -142,12 +155,12 @@ class CertificateRenewer:
 
     async def _refresh(self, *, force_new: bool = False) -> NodeCredentials:
         async with self._lock:
-            found = self._install(
+            credentials = self._install(
                 await in_thread(partial(self._load_credentials, force_new=force_new))
             )
-            if found.renewal_reason or (self._is_voter() and not found.has_ca_key):
-                found = self._install(await self._request_from_voter())
-            return found
+            if credentials.renewal_reason or (self._is_voter() and not credentials.has_ca_key):
+                credentials = self._install(await self._request_from_voter())
+            return credentials
 
     def _install(self, credentials: NodeCredentials) -> NodeCredentials:
         before, self.current = self.current, credentials

@@ -1,4 +1,8 @@
-"""Manages this node's connections to the other members, once its identity is known."""
+"""Manages this node's connections to the other members, once its identity is known.
+
+A member is a Raft voter, a Raft learner, or an agent (a node that copies the log without taking
+part in Raft).
+"""
 
 from __future__ import annotations
 
@@ -57,33 +61,33 @@ ISSUE_TIMEOUT_SECONDS = 20.0
 
 
 class DeferredNetwork:
-    """The engine's `Network`, which has no peers until `PeerConnections.open` connects it.
+    """The consensus engine's `Network`, which has no peers until `PeerConnections.open`.
 
-    The engine needs a network to open the log, and the peer connections need the node's identity,
-    which is stored in that log.
+    This class breaks a circular dependency. The engine needs a network before it can open the log,
+    but the peer connections need the node's identity, which is stored in that log.
     """
 
     def __init__(self) -> None:
         self.delegate: Network = NoNetwork()
 
     def send(self, to: int, messages: Sequence[Message]) -> None:
-        """As Network.send."""
+        """Send Raft messages to a member."""
         self.delegate.send(to, messages)
 
     async def send_snapshot(self, to: int, message: Message, snapshot: SnapshotFile) -> None:
-        """As Network.send_snapshot."""
+        """Send a snapshot to a member."""
         await self.delegate.send_snapshot(to, message, snapshot)
 
     async def propose(self, to: int, payloads: Sequence[bytes]) -> LogPosition:
-        """As Network.propose."""
+        """Forward proposals to the leader, and return their position in the log."""
         return await self.delegate.propose(to, payloads)
 
     def follow(self, to: int, after: int) -> AsyncGenerator[bytes, None]:
-        """As Network.follow."""
+        """Stream a member's log after the given index, for an agent that copies the log."""
         return self.delegate.follow(to, after)
 
     async def read_index(self, to: int) -> int:
-        """As Network.read_index."""
+        """Ask a member for the log index that a linearizable read must wait for."""
         return await self.delegate.read_index(to)
 
 
@@ -103,8 +107,9 @@ class PeerConnections:
         self._node = node
         settings = self._settings = node.settings
         self._initial_addresses = {member.id: member.address for member in first_members}
-        # Both are read once. The engine does not provide them after it has stopped, and this
-        # listener outlives the engine: a leader needs its connections to transfer leadership.
+        # Read the identity and the incarnation now, because a stopped engine no longer provides
+        # them. These connections close after the engine, since a leader that stops needs them to
+        # transfer leadership.
         self._identity, self._incarnation = node.identity, node.engine.identity.incarnation
         self._tasks: list[asyncio.Task[None]] = []
         self.on_removal: list[Callable[[int], None]] = []
@@ -198,7 +203,7 @@ class PeerConnections:
         """
         now = asyncio.get_running_loop().time
         call = Call(method=_RENEW_METHOD, request=request, principal=local(), transport="peer")
-        refusals = []
+        failures = []
         for voter in self._node.state.voters():
             if voter.id == self._identity.number:
                 continue
@@ -207,16 +212,16 @@ class PeerConnections:
                     voter.id, replace(call, deadline=now() + ISSUE_TIMEOUT_SECONDS)
                 )
             except BlixardError as error:
-                refusals.append(f"{voter.name}: {error.message}")
+                failures.append(f"{voter.name}: {error.message}")
             else:
                 assert isinstance(reply, RenewCertificateReply)
                 return reply
-        reasons = "; ".join(refusals) or "there is no other voter"
+        reasons = "; ".join(failures) or "there is no other voter"
         raise BlixardError(Code.FAILED_PRECONDITION, f"no voter issued a certificate: {reasons}")
 
     async def call_peer(self, node: str, request: Value) -> Value:
-        """Implement `blixard.services.base.node_context.PeerCaller`."""
-        if not (number := self._member_id_of(node)):
+        """Send a request to another node, as this node, and return the reply."""
+        if not (member_id := self._member_id_of(node)):
             raise BlixardError(Code.UNAVAILABLE, f"node {node} is not a member of the cluster")
         call = Call(
             method=_METHOD_BY_REQUEST[type(request)],
@@ -225,7 +230,7 @@ class PeerConnections:
             transport="peer",
             deadline=asyncio.get_running_loop().time() + CALL_TIMEOUT_SECONDS,
         )
-        return await self._calls.peers.unary(number, call)
+        return await self._calls.peers.unary(member_id, call)
 
     def set_peer_address(self, member: int, address: str) -> None:
         """Use this address for the member from now on."""
@@ -235,7 +240,7 @@ class PeerConnections:
         self.wire.record_address(member, address)
 
     def changed_addresses(self) -> Mapping[int, str]:
-        """As PeerPorts.strays."""
+        """Return the peer addresses that differ from the members table, by member ID."""
         return self.wire.addresses.unregistered_addresses()
 
     def admission(self) -> Admission:
@@ -271,7 +276,8 @@ class PeerConnections:
         for task in self._tasks:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
-        await self._tunnels.close()  # first, because a migrating guest may be paused
+        # Close the tunnels first, because a migrating guest may be paused until its tunnel ends.
+        await self._tunnels.close()
         if self._images is not None:
             await self._images.transfers.close()
         await self._calls.close()
@@ -304,26 +310,37 @@ class PeerConnections:
 
     def _any_peer_host(self) -> str | None:
         """Return the host of another member, or None."""
-        known = {
+        addresses = {
             member.id: member.address for member in self._node.state.members.values()
         } or self._initial_addresses
-        others = (at for number, at in sorted(known.items()) if number != self._identity.number)
-        return next((parse_bind_address(at)[0] for at in others if at), None)
+        others = (
+            address
+            for member_id, address in sorted(addresses.items())
+            if member_id != self._identity.number
+        )
+        return next((parse_bind_address(address)[0] for address in others if address), None)
 
     async def _announce_to_peers(self) -> None:
         """Contact the other members periodically unless this node is a voter with a known leader.
 
-        A learner only replies to the leader, which may have an outdated address for it. A voter
-        contacts the others when it starts an election, but only after a delay.
+        The contact tells the others this node's current address. A learner otherwise only replies
+        to the leader, so a leader with an outdated address would never reach it. A voter does
+        contact the others when it starts an election, but only after a delay.
         """
-        own = self._identity.number
+        local_id = self._identity.number
         with suppress(BlixardError):  # the log is closed: this node is stopping
             while True:
                 if not (self._node.engine.status().leader and self.is_voter()):
                     members = self._node.state.members.values()
-                    log = [member.id for member in members if member.role is not MemberRole.AGENT]
+                    raft_members = [
+                        member.id for member in members if member.role is not MemberRole.AGENT
+                    ]
                     self.wire.connect_to(
-                        [number for number in log or self._initial_addresses if number != own]
+                        [
+                            member_id
+                            for member_id in raft_members or self._initial_addresses
+                            if member_id != local_id
+                        ]
                     )
                 await asyncio.sleep(ANNOUNCE_SECONDS)
 
@@ -344,12 +361,12 @@ class PeerConnections:
         before = self._node.state.removed_members
         async for _ in self._node.consensus.watch(lambda: (self._node.state.removed_members,)):
             after = self._node.state.removed_members
-            for number in set(after) - set(before):
-                await self.wire.forget(number)
-                await self._calls.disconnect_member(number)
+            for member_id in set(after) - set(before):
+                await self.wire.forget(member_id)
+                await self._calls.disconnect_member(member_id)
                 if self._images is not None:
-                    await self._images.disconnect_member(number)
-                await self._tunnels.disconnect_member(number)
+                    await self._images.disconnect_member(member_id)
+                await self._tunnels.disconnect_member(member_id)
                 for callback in self.on_removal:
-                    callback(number)
+                    callback(member_id)
             before = after

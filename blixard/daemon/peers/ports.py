@@ -13,7 +13,7 @@ from blixard.services.base.ports import PeerConnections
 
 
 class PeerPorts(PeerConnections, Protocol):
-    """Calls and data channels to other nodes. `address` is this node's peer address."""
+    """Calls and bulk data transfers to other nodes. They reach this node at `address`."""
 
     address: str
     image_transfers: ImageMover
@@ -21,7 +21,7 @@ class PeerPorts(PeerConnections, Protocol):
     replication_transport: ReplicationTransport
 
     async def call_peer(self, node: str, request: Value) -> Value:
-        """As `blixard.services.base.node_context.PeerCaller`."""
+        """Send a request to another node, as this node, and return the reply."""
         ...
 
     def changed_addresses(self) -> Mapping[int, str]:

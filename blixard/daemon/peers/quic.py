@@ -54,7 +54,10 @@ class QuicListener:
         self._engine: QuicEngine | None = None
 
     async def open(self, credentials: NodeCredentials) -> str:
-        """Listen and return the address. :raises BlixardError: FAILED_PRECONDITION on failure."""
+        """Listen and return the address.
+
+        :raises BlixardError: FAILED_PRECONDITION on failure.
+        """
         from blixard.transport.quic.engine import QuicEngine  # noqa: PLC0415 - rarely needed
 
         address = self._settings.cluster.bind_address
@@ -71,7 +74,7 @@ class QuicListener:
         return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
 
     def _accept(self, connection: Connection) -> Callable[[Stream], Reader]:
-        """As ports.Accept."""
+        """Return the handler for a new connection's streams, chosen by its ALPN protocol."""
         server = self._stream_server if connection.alpn in peer_streams.ALPNS else self._server
         return server.accept(connection)
 

@@ -1,1 +1,1 @@
-"""Connects replication to the tunnel process."""
+"""Connects the replication of VM disks to the helper process that tunnels data between nodes."""

@@ -1,4 +1,9 @@
-"""Connects a VM's node to a replica node: a request on a peer stream, then data in a tunnel."""
+"""Connects a VM's node to a node that stores a replica of the VM's disks.
+
+The VM's node sends a request on a peer stream, which is a stream on the connection between the two
+daemons. The replica node replies with an offer for a tunnel, a separate TLS connection that carries
+the disk data.
+"""
 
 from __future__ import annotations
 
@@ -38,14 +43,14 @@ class TunnelReplicationTransport:
         self._admit: AdmitCallback | None = None
 
     def serve(self, admit: AdmitCallback) -> None:
-        """As ReplicationTransport.serve."""
+        """Accept replication requests from now on. `admit` checks each request."""
         self._admit = admit
 
     @asynccontextmanager
     async def connect(
         self, replica_node: str, uuid: str, epoch: int
     ) -> AsyncIterator[socket.socket]:
-        """As ReplicationTransport.connect."""
+        """Provide a socket that is connected to the replica node through a tunnel."""
         offer = await self._request_tunnel(replica_node, _ReplicationRequest(uuid, epoch))
         local_end, tunnel_end = _socket_pair()
         with local_end:
@@ -59,8 +64,9 @@ class TunnelReplicationTransport:
     async def serve_request(
         self, number: int, frames: AsyncIterator[bytes]
     ) -> AsyncGenerator[bytes, None]:
-        """Reply to a peer's replication request; implements
-        `blixard.transport.peer_streams.StreamHandler`.
+        """Reply to a peer's replication request with an offer for a tunnel.
+
+        Implements `blixard.transport.peer_streams.StreamHandler`.
         """
         first, member = await anext(frames, None), self._state().member_by_id(number)
         if first is None:
@@ -74,10 +80,10 @@ class TunnelReplicationTransport:
                 Code.UNAVAILABLE, "the replica node is not ready yet", retry_after=1.0
             )
         try:
-            wanted = msgspec.msgpack.decode(first, type=_ReplicationRequest)
+            request = msgspec.msgpack.decode(first, type=_ReplicationRequest)
         except (msgspec.DecodeError, UnicodeError) as error:
             raise invalid("vm", f"{member.name} sent an invalid request: {error}") from error
-        serve = await self._admit(member.name, wanted.uuid, wanted.epoch)
+        serve = await self._admit(member.name, request.uuid, request.epoch)
 
         async def connect_stream(stream: str) -> socket.socket:
             local_end, tunnel_end = _socket_pair()
@@ -85,29 +91,29 @@ class TunnelReplicationTransport:
             return tunnel_end
 
         offer = await self._tunnels.admit_with_connector(
-            member.name, REPLICATION_PREFIX + wanted.uuid, connect_stream
+            member.name, REPLICATION_PREFIX + request.uuid, connect_stream
         )
         yield msgspec.msgpack.encode(offer)
 
     async def _request_tunnel(self, replica_node: str, request: _ReplicationRequest) -> TunnelOffer:
         if (member := self._state().members.get(replica_node)) is None:
             raise BlixardError(Code.UNAVAILABLE, f"{replica_node} is not a member of the cluster")
-        line = self._streams.open(member.id, REPLICATION)
+        stream = self._streams.open(member.id, REPLICATION)
         try:
             async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
-                await line.wait_accepted()
-                await line.write(msgspec.msgpack.encode(request))
-                offer = msgspec.msgpack.decode(await line.read(), type=TunnelOffer)
+                await stream.wait_accepted()
+                await stream.write(msgspec.msgpack.encode(request))
+                offer = msgspec.msgpack.decode(await stream.read(), type=TunnelOffer)
         except TimeoutError as error:
             raise BlixardError(Code.UNAVAILABLE, f"{replica_node} is unreachable") from error
         except (msgspec.DecodeError, UnicodeError) as error:
-            why = f"{replica_node} sent an invalid reply: {error}"
-            raise BlixardError(Code.UNAVAILABLE, why) from error
+            message = f"{replica_node} sent an invalid reply: {error}"
+            raise BlixardError(Code.UNAVAILABLE, message) from error
         except Unreachable as error:
             self._streams.reset_backoff(member.id, REPLICATION)
             raise BlixardError(Code.UNAVAILABLE, f"{replica_node} is unreachable") from error
         finally:
-            line.close()
+            stream.close()
         return msgspec.structs.replace(offer, node=replica_node)
 
 

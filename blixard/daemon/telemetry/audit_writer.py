@@ -14,17 +14,23 @@ from blixard.consensus.storage.files import is_disk_full
 from blixard.security.audit.trail import AuditTrail
 
 FLUSH_INTERVAL_SECONDS = 0.2
-"""Minimum time between flushes. The delay is safe: the consensus log has every change."""
+"""Minimum time between flushes.
+
+A crash loses no audited change, because replaying the consensus log writes its record again.
+"""
 DISK_FULL_RETRY_SECONDS = 5.0
 """Delay before a retry when the disk is full."""
 DENIAL_SUMMARY_SECONDS = 3600.0
-"""Period in which denied reads are only counted; see `blixard.security.audit.denied_reads`."""
+"""Interval at which the counts of repeated denied reads are written to the audit log.
+
+See `blixard.security.audit.denied_reads`.
+"""
 
 _log = structlog.get_logger(__name__)
 
 
 class AuditWriter:
-    """Background flusher. Start it once, after the trail is open; `close` flushes the rest."""
+    """Flushes the audit log. Start it once, after the log is open; `close` flushes the rest."""
 
     def __init__(
         self, audit_log: AuditTrail, *, on_failure: Callable[[BaseException], None]

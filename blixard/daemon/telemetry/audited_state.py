@@ -16,7 +16,10 @@ _log = structlog.get_logger(__name__)
 
 
 def open_audit_log(audit_log: AuditTrail) -> None:
-    """Open the audit log. Blocking. :raises BlixardError: if the log cannot be opened."""
+    """Open the audit log. Blocking.
+
+    :raises BlixardError: if the log cannot be opened.
+    """
     try:
         audit_log.open()
     except OSError as error:
@@ -35,7 +38,10 @@ def audited_state_machine(audit_log: AuditTrail) -> StateMachine:
             audit_log.record_change(index, audit.describe(before, command, after, outcome))
 
     def on_restored(index: int) -> None:
-        """Record a gap if the snapshot is ahead of the audit log, which is newer or was moved."""
+        """Record a gap if a restored snapshot is ahead of the audit log.
+
+        That happens if the audit log was started later than the cluster, or was moved away.
+        """
         if index > audit_log.index:
             gap = audit.gap_event(machine.state, audit_log.index + 1, index)
             _log.warning(

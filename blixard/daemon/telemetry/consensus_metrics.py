@@ -1,4 +1,4 @@
-"""Wraps the consensus port to count and time proposals."""
+"""Wraps the consensus engine to count and time proposals."""
 
 from __future__ import annotations
 
@@ -20,15 +20,15 @@ class MeteredConsensus:
         self._metrics = metrics
 
     async def start(self) -> None:
-        """See the port."""
+        """Start the engine."""
         await self._engine.start()
 
     async def stop(self) -> None:
-        """See the port."""
+        """Stop the engine."""
         await self._engine.stop()
 
     async def propose(self, payload: bytes) -> object:
-        """See the port. Proposals are counted by result code."""
+        """Commit a command and return its result. Proposals are counted by result code."""
         started = time.perf_counter()
         try:
             result = await self._engine.propose(payload)
@@ -41,26 +41,26 @@ class MeteredConsensus:
         return result
 
     async def read_index(self) -> int:
-        """See the port."""
+        """Wait until the local state includes every acknowledged change; return the index."""
         return await self._engine.read_index()
 
     @property
     def applied_index(self) -> int:
-        """See the port."""
+        """The index of the last applied log entry."""
         return self._engine.applied_index
 
     async def wait_applied(self, index: int) -> None:
-        """See the port."""
+        """Wait until the log entry at `index` has been applied."""
         await self._engine.wait_applied(index)
 
     def watch(self, watched: WatchedValues | None = None) -> AsyncIterator[int]:
-        """See the port."""
+        """Yield the applied index now and whenever the watched values change."""
         return self._engine.watch(watched)
 
     async def snapshot(self) -> None:
-        """See the port."""
+        """Take a snapshot of the state."""
         await self._engine.snapshot()
 
     def members(self) -> tuple[str, ...]:
-        """See the port."""
+        """Return the names of the members."""
         return self._engine.members()

@@ -32,7 +32,10 @@ _DISK_TIMEOUT_SECONDS = 3.0
 def update_state_gauges(
     metrics: Metrics, state: ClusterState, *, applied_index: int, local_node: str
 ) -> None:
-    """Update the gauges of the cluster state. :param local_node: the name of this node."""
+    """Update the gauges of the cluster state.
+
+    :param local_node: the name of this node.
+    """
     metrics.applied_index.set(applied_index)
     metrics.set_vms(Counter(vm.state.value for vm in state.vms.values()))
     metrics.node.set_vms(Counter(vm.state.value for vm in state.vms_on(local_node)))
@@ -59,23 +62,26 @@ def update_state_gauges(
 def update_replication_gauges(
     metrics: Metrics, state: ClusterState, local_node: str, now_ms: int
 ) -> None:
-    """Update the replication gauges. Every node reports all VMs, as a VM's node may be down."""
-    protected = [vm for vm in state.vms.values() if vm.spec.protect.copies]
+    """Update the gauges for the replication of VM disks.
+
+    Every node reports all VMs, so that the lag stays visible when a VM's own node is down.
+    """
+    replicated_vms = [vm for vm in state.vms.values() if vm.spec.protect.copies]
     metrics.replication.set_vms(
-        [is_lagging(vm, state, now_ms) for vm in protected],
-        [replication_lag_seconds(vm, state, now_ms) for vm in protected],
+        [is_lagging(vm, state, now_ms) for vm in replicated_vms],
+        [replication_lag_seconds(vm, state, now_ms) for vm in replicated_vms],
     )
     vms = state.vms.values()
     metrics.replication.damaged.labels("disk").set(sum(bool(known_damage(vm)) for vm in vms))
     metrics.replication.damaged.labels("replica").set(
-        sum(any(replica.is_damaged for replica in vm.kept_standbys) for vm in protected)
+        sum(any(replica.is_damaged for replica in vm.kept_standbys) for vm in replicated_vms)
     )
-    held = (
+    local_replicas = (
         state.vms[uuid].standby_on(local_node)
         for uuid in state.replicas_by_node.get(local_node, ())
     )
     metrics.replication.stored_bytes.set(
-        sum(replica.size_bytes for replica in held if replica and replica.is_whole)
+        sum(replica.size_bytes for replica in local_replicas if replica and replica.is_whole)
     )
 
 
@@ -96,8 +102,8 @@ async def update_host_gauges(
 ) -> None:
     """Update certificate expiry and image store usage. A failing disk affects no other gauge."""
     with suppress(BlixardError):  # a node without listeners has no certificate
-        held = certificate_reply(certificates.current)
-        for name, certificate in (("node", held.certificate), ("ca", held.ca)):
+        reply = certificate_reply(certificates.current)
+        for name, certificate in (("node", reply.certificate), ("ca", reply.ca)):
             metrics.node.certificate_expiry.labels(name).set(certificate.not_after_ms / 1000)
     used = free = math.nan
     with suppress(BlixardError, TimeoutError):

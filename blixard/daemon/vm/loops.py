@@ -55,8 +55,8 @@ class VmLoops:
         copies: ImageReplicas,
         secrets: SecretBox,
     ) -> None:
-        settings, data, on_failure = node.settings, node.data_dir, node.on_failure
-        layout, limits = Layout(data), settings.migration
+        settings, data_dir, on_failure = node.settings, node.data_dir, node.on_failure
+        layout, limits = Layout(data_dir), settings.migration
         self._permits = _permit_files(node)
         ports = ReconcilePorts(
             node=settings.node.name,
@@ -72,7 +72,7 @@ class VmLoops:
             permits=self._permits,
             replicas=ReplicaStore(layout, backend, images.path),
         )
-        standbys = ReplicationPorts(
+        replication_ports = ReplicationPorts(
             vms=ports,
             transport=peers.replication_transport,
             now_ms=node.clocks.now_ms,
@@ -99,12 +99,12 @@ class VmLoops:
             on_failure=on_failure,
         )
         self._vms.on_change = self._migrations.on_domain_event
-        self._replication_source = ReplicationSourceLoop(standbys, on_failure=on_failure)
-        self._replication_target = ReplicationTargetLoop(standbys, on_failure=on_failure)
+        self._replication_source = ReplicationSourceLoop(replication_ports, on_failure=on_failure)
+        self._replication_target = ReplicationTargetLoop(replication_ports, on_failure=on_failure)
         self._autostart = AutostartLoop(
             ports,
             boot_id=host.boot_id(),
-            record_path=data / "boot.json",
+            record_path=data_dir / "boot.json",
             start_reconciling=self._start_reconciling,
             wake_vm=self._vms.wake,
             on_failure=on_failure,
@@ -117,7 +117,9 @@ class VmLoops:
             on_failure=on_failure,
         )
         self._old_disks = OldDiskLoop(ports, layout, on_failure=on_failure)
-        self._no_quorum_starter = NoQuorumStarter(ports, data / "alone.json", on_failure=on_failure)
+        self._no_quorum_starter = NoQuorumStarter(
+            ports, data_dir / "alone.json", on_failure=on_failure
+        )
         self._disk_space = DiskSpaceLoop(
             DiskSpacePorts(
                 node=ports.node,
@@ -125,7 +127,7 @@ class VmLoops:
                 watch=ports.watch,
                 propose=ports.propose,
                 images=images,
-                data_dir=data,
+                data_dir=data_dir,
             ),
             on_failure=on_failure,
         )
@@ -155,44 +157,49 @@ class VmLoops:
     async def close(self) -> None:
         """Stop all loops between steps, even if one fails.
 
-        Guests keep running, except that replicated guests are shut down if the host is stopping.
+        Guests keep running, with one exception. If the host is shutting down, the guests whose
+        disks are replicated to other nodes are shut down.
         """
         async with AsyncExitStack() as stack:
-            vms = (
+            vm_loops = (
                 self._vms,
                 self._migrations,
                 self._autostart,
                 self._no_quorum_starter,
                 self._old_disks,
             )
-            for part in (
+            for loop in (
                 self._volumes,
                 self._disk_space,
                 self._nat,
-                *vms,
+                *vm_loops,
                 self._replication_target,
                 self._replication_source,
             ):
-                stack.push_async_callback(part.close)
+                stack.push_async_callback(loop.close)
             has_guests = bool(self._replication_source.guests_to_shut_down())
             if has_guests and await asyncio.to_thread(host.is_shutting_down):
-                # Stop reporting first: a guest reported as off would stay off after the reboot.
+                # Stop the VM loop first. Otherwise it would report the guests as shut down, and
+                # they would stay off after the host's reboot.
                 await self._vms.close()
                 await self._replication_source.shut_guests_down()
 
 
 def _permit_files(node: Node) -> PermitFiles:
-    log = node.engine.identity
+    log_identity = node.engine.identity
     return PermitFiles(
         Path(node.settings.node.run_dir),
         node.data_dir,
         boot=host.boot_id(),
-        issuer=f"{log.cluster_id}.{log.incarnation} {node.settings.node.name}",
+        issuer=f"{log_identity.cluster_id}.{log_identity.incarnation} {node.settings.node.name}",
     )
 
 
 def _user_data(secrets: SecretBox, record: VmRecord) -> str:
-    """Return a VM's decrypted user-data. :raises BlixardError: FAILED_PRECONDITION."""
+    """Return a VM's decrypted user-data.
+
+    :raises BlixardError: FAILED_PRECONDITION.
+    """
     if record.sealed_user_data is UNSET:
         return record.spec.user_data
     return secrets.open(record.sealed_user_data, user_data_of(record.uuid))

@@ -1,6 +1,8 @@
-"""Restricts how a delegated token manages its tenants' tokens, to prevent privilege escalation.
+"""Restricts how a delegated token manages other tokens, to prevent privilege escalation.
 
-Callers that are not scoped to tenants are not restricted. This module does no I/O.
+A delegated token is scoped (limited) to certain tenants, and may manage the tokens and read the
+audit events of those tenants. Callers that are not scoped to tenants are not restricted. This
+module does no I/O.
 """
 
 from __future__ import annotations
@@ -24,7 +26,10 @@ DELEGATED_METHODS = frozenset(
         "AuditService/ListAuditEvents",
     }
 )
-"""The delegated methods. Others with the same permissions, such as ListEnrolments, are not."""
+"""The methods for which a token's delegation counts.
+
+Other methods that need the same permissions, such as ListEnrolments, are deliberately left out.
+"""
 
 
 def effective_principal(principal: Principal, method: str) -> Principal:
@@ -66,11 +71,11 @@ def scope_new_token(
     tenants = creator.tenants if new_token.tenants is UNSET else new_token.tenants
     if new_token.tenants is UNSET and len(tenants) > 1:
         raise invalid("tenants", f"missing: one or more of {', '.join(tenants)}")
-    if others := sorted(set(tenants) - set(creator.tenants)):
+    if foreign_tenants := sorted(set(tenants) - set(creator.tenants)):
         raise BlixardError(
             Code.PERMISSION_DENIED,
             f"{creator.describe()} may act only for {', '.join(creator.tenants)}, not for "
-            f"{', '.join(others)}",
+            f"{', '.join(foreign_tenants)}",
             field="tenants",
         )
     if new_token.delegated is True:
@@ -86,30 +91,34 @@ def scope_new_token(
             f"the cluster's policies refer to {new_token.name}: choose another name",
             field="name",
         )
-    end_ms = _creator_expiry_ms(state, creator, now_ms)
-    if end_ms and new_token.expires_at_ms > end_ms:
-        end = datetime.fromtimestamp(end_ms / 1000, UTC)
+    creator_expiry_ms = _creator_expiry_ms(state, creator, now_ms)
+    if creator_expiry_ms and new_token.expires_at_ms > creator_expiry_ms:
+        end = datetime.fromtimestamp(creator_expiry_ms / 1000, UTC)
         raise BlixardError(
             Code.PERMISSION_DENIED,
             f"{creator.describe()} expires on {end:%Y-%m-%d %H:%M} UTC, and cannot create a token "
             "that expires later",
             field="ttl_seconds",
         )
-    return replace(new_token, tenants=tenants, expires_at_ms=new_token.expires_at_ms or end_ms)
+    return replace(
+        new_token, tenants=tenants, expires_at_ms=new_token.expires_at_ms or creator_expiry_ms
+    )
 
 
 def name_conflict_outcome(
     state: ClusterState, creator: Principal, new_token: TokenRecord, refusal: Outcome
 ) -> Outcome:
     """Return the error for a name in use, hiding the existing token if the caller cannot see it."""
-    seen = (token for token in state.tokens.values() if is_visible(token, creator.tenants))
-    if any(token.name == new_token.name for token in seen):
+    visible_tokens = (
+        token for token in state.tokens.values() if is_visible(token, creator.tenants)
+    )
+    if any(token.name == new_token.name for token in visible_tokens):
         return refusal
-    why = (
+    message = (
         f"the name {new_token.name} is already in use: token names are unique across the cluster, "
         "so choose another name"
     )
-    return replace(refusal, message=why)
+    return replace(refusal, message=message)
 
 
 def _is_named_in_policies(state: ClusterState, name: str) -> bool:
@@ -120,8 +129,8 @@ def _is_named_in_policies(state: ClusterState, name: str) -> bool:
 def _creator_expiry_ms(state: ClusterState, creator: Principal, now_ms: int) -> int:
     """Return when the creator's own token expires, or 0 if it never does.
 
-    The token is found by name, which is unique among valid tokens, because forwarded calls do not
-    carry the token's ID.
+    Forwarded calls do not carry the token's ID, so the token is found by its name. The name is
+    unique among valid tokens.
     """
     for token in state.tokens.values():
         valid = not token.revoked and (not token.expires_at_ms or now_ms < token.expires_at_ms)

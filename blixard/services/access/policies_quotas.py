@@ -32,8 +32,10 @@ class PolicyService:
         built_in = (
             Policy(name=name, text=text, built_in=True) for name, text in cedar.DEFAULT_SET.items()
         )
-        own = sorted(ctx.node_ctx.state.policies.values(), key=lambda record: record.name)
-        return r.ListPoliciesReply(policies=(*built_in, *map(_policy_view, own)))
+        operator_policies = sorted(
+            ctx.node_ctx.state.policies.values(), key=lambda record: record.name
+        )
+        return r.ListPoliciesReply(policies=(*built_in, *map(_policy_view, operator_policies)))
 
     async def set_policy(self, ctx: CallContext, request: r.SetPolicyRequest) -> r.PolicyReply:
         """Validate and store a policy. Storing the same text again changes nothing."""
@@ -49,11 +51,11 @@ class PolicyService:
             return Decision(body=None if same else c.PutPolicy(policy=record))
 
         outcome = await ctx.commit(decide)
-        kept = ctx.node_ctx.state.policies.get(request.name)
-        shown = None if kept is None else _policy_view(kept)
+        stored = ctx.node_ctx.state.policies.get(request.name)
+        view = None if stored is None else _policy_view(stored)
         return r.PolicyReply(
             changed=outcome is not None,
-            policy=shown,
+            policy=view,
             warnings=await _policy_warnings(ctx, request.text),
         )
 
@@ -94,15 +96,15 @@ class QuotaService:
             return Decision(body=None if same else c.PutQuota(quota=quota))
 
         outcome = await ctx.commit(decide)
-        shown = _quota_view(ctx.node_ctx.state, request.tenant)
-        return r.TenantQuotaReply(changed=outcome is not None, quota=shown)
+        view = _quota_view(ctx.node_ctx.state, request.tenant)
+        return r.TenantQuotaReply(changed=outcome is not None, quota=view)
 
     async def get_tenant_quota(
         self, ctx: CallContext, request: r.GetTenantQuotaRequest
     ) -> r.TenantQuotaReply:
-        """Return a tenant's limits and usage. Fails with NOT_FOUND outside the caller's scope."""
-        own = ctx.call.principal.tenants
-        if own and request.tenant not in own:
+        """Return a tenant's limits and usage; NOT_FOUND if the caller may not act for it."""
+        caller_tenants = ctx.call.principal.tenants
+        if caller_tenants and request.tenant not in caller_tenants:
             raise BlixardError(
                 Code.NOT_FOUND, f"there is no tenant {request.tenant}", field="tenant"
             )
@@ -113,9 +115,9 @@ class QuotaService:
         self, ctx: CallContext, request: r.ListTenantQuotasRequest
     ) -> r.ListTenantQuotasReply:
         """List the quotas of the caller's tenants, or of all tenants with a quota or a resource."""
-        state, own = ctx.node_ctx.state, ctx.call.principal.tenants
-        every = {quotas.DEFAULT_QUOTA_TENANT} & set(state.quotas)
-        names = own or quotas.known_tenants(state) | every
+        state, caller_tenants = ctx.node_ctx.state, ctx.call.principal.tenants
+        default_quota = {quotas.DEFAULT_QUOTA_TENANT} & set(state.quotas)
+        names = caller_tenants or quotas.known_tenants(state) | default_quota
         return r.ListTenantQuotasReply(quotas=await _quotas_with_backup_usage(ctx, sorted(names)))
 
     async def remove_tenant_quota(

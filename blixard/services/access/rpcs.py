@@ -53,9 +53,11 @@ def _check_create_token(request: r.CreateTokenRequest) -> None:
             "applies only to a token with tenants: a token without tenants already covers the "
             "entire cluster",
         )
-    may = [role for role in Role if any(has_permission(role, right) for right in DELEGABLE)]
-    if request.role not in may:
-        names = " or ".join(role.value for role in may)
+    allowed_roles = [
+        role for role in Role if any(has_permission(role, permission) for permission in DELEGABLE)
+    ]
+    if request.role not in allowed_roles:
+        names = " or ".join(role.value for role in allowed_roles)
         raise invalid(
             "role",
             "a delegated token manages tokens and reads the audit log, which requires role "

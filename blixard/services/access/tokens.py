@@ -26,15 +26,19 @@ from blixard.state.outcome import Refused
 
 
 class TokenService:
-    """The token handlers. `blixard.services.access.delegation` restricts tenant-scoped callers."""
+    """The token handlers.
+
+    Callers that are limited to certain tenants are restricted by
+    `blixard.services.access.delegation`.
+    """
 
     async def create_token(self, ctx: CallContext, request: r.CreateTokenRequest) -> r.TokenReply:
         """Create a token, and issue a client certificate if the request includes a CSR."""
         now_ms = ctx.node_ctx.now_ms()
-        requested = None
+        csr = None
         if request.certificate_request:
-            requested = read_request(request.certificate_request.encode())
-            if key_sha256(requested.key) != request.secret_sha256:
+            csr = read_request(request.certificate_request.encode())
+            if key_sha256(csr.key) != request.secret_sha256:
                 raise invalid("secret_sha256", "does not match the key in the certificate request")
             if ctx.node_ctx.state.level < c.TENANTS_LEVEL:
                 raise BlixardError(
@@ -57,7 +61,9 @@ class TokenService:
 
         def decide(state: ClusterState) -> Decision:
             new = delegation.scope_new_token(state, ctx.call.principal, record, now_ms)
-            try:  # checked here too, because `apply` does not check at older feature levels
+            # Check the name here too. While the cluster still has nodes of older versions, the
+            # state machine does not check it.
+            try:
                 check_name(state.tokens.values(), new.name, now_ms)
             except Refused as refused:
                 raise_if_refused(
@@ -69,13 +75,13 @@ class TokenService:
 
         await ctx.commit(decide)
         reply = _token_reply(ctx, request.id)
-        if requested is None:
+        if csr is None:
             return reply
-        node_ctx, kept = ctx.node_ctx, ctx.node_ctx.state.tokens[request.id]
+        node_ctx, stored = ctx.node_ctx, ctx.node_ctx.state.tokens[request.id]
         issue = partial(
             node_ctx.cluster_ports.issuer.issue_to_caller,
-            requested,
-            kept,
+            csr,
+            stored,
             cluster_id=node_ctx.state.cluster_id,
             now=datetime.fromtimestamp(node_ctx.now_ms() / 1000, UTC),
         )

@@ -1,4 +1,7 @@
-"""Merges the audit logs of all nodes, because each node records only its own denials."""
+"""Merges the audit logs of all nodes, into one stream.
+
+Every node records all changes, but a denied call is recorded only by the node that denied it.
+"""
 
 from __future__ import annotations
 
@@ -47,7 +50,8 @@ async def merge_events(
             while True:
                 async with asyncio.timeout(EVENT_TIMEOUT_SECONDS):
                     event = await _next_event(items)
-                # Older versions apply only two filters and also send changes, so filter here.
+                # Filter again here. A node of an older version applies only two of the filters, and
+                # sends changes as well as denials.
                 if event is None or (event.chain == DENIED and matches(event, request)):
                     return event
         except (BlixardError, TimeoutError) as error:
@@ -58,17 +62,17 @@ async def merge_events(
     async with AsyncExitStack() as stack:
         for items in (local, *remote.values()):
             await stack.enter_async_context(aclosing(items))
-        steps: list[Callable[[], Awaitable[AuditEvent | None]]] = [partial(_next_event, local)]
-        steps += [partial(next_remote_event, node, items) for node, items in remote.items()]
+        readers: list[Callable[[], Awaitable[AuditEvent | None]]] = [partial(_next_event, local)]
+        readers += [partial(next_remote_event, node, items) for node, items in remote.items()]
         # Read the local log first, so that no remote read is left running if that fails.
-        first = [await steps[0](), *await asyncio.gather(*(step() for step in steps[1:]))]
-        heap = [(event.at_ms, number, event) for number, event in enumerate(first) if event]
+        first = [await readers[0](), *await asyncio.gather(*(read() for read in readers[1:]))]
+        heap = [(event.at_ms, source, event) for source, event in enumerate(first) if event]
         heapify(heap)
         while heap:
-            _, number, event = heappop(heap)
+            _, source, event = heappop(heap)
             yield r.ListAuditEventsReply(event=event)
-            if (following := await steps[number]()) is not None:
-                heappush(heap, (following.at_ms, number, following))
+            if (next_event := await readers[source]()) is not None:
+                heappush(heap, (next_event.at_ms, source, next_event))
     for event in unread:
         yield r.ListAuditEventsReply(event=event)
 

@@ -15,14 +15,18 @@ from blixard.services.validation.fields import IMAGE_OWNER, SIZE
 
 
 def _one_of(known: frozenset[str]) -> Rule:
-    """Return a rule that accepts '' or a known value; a typo would silently match no events."""
+    """Return a rule that accepts only '' or a known value.
+
+    Without this rule, a typo in a filter would silently match no events.
+    """
 
     def check(value: str, field: str) -> None:
         if value and value not in known:
-            near = get_close_matches(value, known, n=1) or sorted(known)[:1]
+            suggestions = get_close_matches(value, known, n=1) or sorted(known)[:1]
             raise invalid(
                 field,
-                f"{v.shown(value)} never occurs in the audit log: a valid example is {near[0]}",
+                f"{v.shown(value)} never occurs in the audit log: a valid example is "
+                f"{suggestions[0]}",
             )
 
     return Rule(check, {"enum": ["", *sorted(known)]})

@@ -23,7 +23,10 @@ KNOWN_METHODS = frozenset(
         *("lost", "unread"),
     }
 )
-"""The valid values of the method filter. Events caused by daemons use the command's name."""
+"""The valid values of the method filter.
+
+An event that blixardd caused without an API call has the name of its command as the method.
+"""
 RESULTS = frozenset({"ok", REFUSED, "unknown", *(code.value for code in Code)})
 
 _VM_PREFIX = "vm/"
@@ -49,32 +52,37 @@ def matches(event: AuditEvent, request: r.ListAuditEventsRequest) -> bool:
 
 
 def scope_event(event: AuditEvent, tenants: Collection[str]) -> AuditEvent | None:
-    """Return an event as a caller scoped to `tenants` (empty: all) sees it, or None if hidden.
+    """Return an event as a caller that is limited to `tenants` sees it, or None if hidden.
 
-    An event is visible if it concerns a resource of these tenants, a token limited to them, or a VM
-    that is transferred to them. The other tenant of a transfer is redacted.
+    If `tenants` is empty, the caller sees everything. Otherwise an event is visible if it concerns
+    a resource of these tenants, a token limited to them, or a VM that is transferred to them. The
+    other tenant of a transfer is redacted.
     """
     if not tenants:
         return event
-    named = {
+    event_tenants = {
         field.removeprefix(_TENANT_PREFIX)
         for field in event.fields
         if field.startswith(_TENANT_PREFIX)
     }
-    if event.tenant not in tenants and not (named and named <= set(tenants)):
+    if event.tenant not in tenants and not (event_tenants and event_tenants <= set(tenants)):
         return None
-    known = {_TENANT_PREFIX + name for name in tenants}
+    visible_fields = {_TENANT_PREFIX + name for name in tenants}
     fields = (
-        f if f in known or not f.startswith(_TENANT_PREFIX) else "tenant" for f in event.fields
+        f if f in visible_fields or not f.startswith(_TENANT_PREFIX) else "tenant"
+        for f in event.fields
     )
     tenant = event.tenant if event.tenant in tenants else ""
     return replace(event, tenant=tenant, fields=tuple(fields))
 
 
 def _principal_names(principal: str) -> set[str]:
-    """Return the names that match a principal: ``token:ci (operator)``, ``token:ci``, ``ci``."""
-    known = principal.rpartition(" (")[0] or principal
-    return {principal, known, known.partition(":")[2]}
+    """Return the filter values that match a principal.
+
+    For example, ``token:ci (operator)`` is also matched by ``token:ci`` and by ``ci``.
+    """
+    without_role = principal.rpartition(" (")[0] or principal
+    return {principal, without_role, without_role.partition(":")[2]}
 
 
 def find_renames(events: Iterable[AuditEvent]) -> list[tuple[str, str]]:
@@ -113,7 +121,7 @@ def _new_name(event: AuditEvent) -> str:
     """Return the new name if the event renamed a VM, otherwise ''."""
     if event.code != "ok" or not event.resource.startswith(_VM_PREFIX):
         return ""
-    named = (
+    new_names = (
         field.removeprefix(_NAME_PREFIX) for field in event.fields if field.startswith(_NAME_PREFIX)
     )
-    return next(named, "")
+    return next(new_names, "")

@@ -60,19 +60,20 @@ class AuditService:
     ) -> AsyncIterator[r.ListAuditEventsReply]:
         """Stream the audit events that match every filter, in time order.
 
-        For a forwarded call, send only this node's denials: every node records the changes itself.
+        If another node forwarded the call, send only this node's denials. The forwarding node
+        already has the changes in its own log.
         """
         audit, tenants = ctx.node_ctx.audit, ctx.call.principal.tenants
         await in_thread(lambda: _read_audit_log(audit.flush_all))
-        seen = partial(_visible_events, audit, tenants, request.from_index)
-        vm = None
+        read_events = partial(_visible_events, audit, tenants, request.from_index)
+        vm_filter = None
         if request.vm:
-            known = await in_thread(lambda: _read_audit_log(lambda: find_renames(seen())))
-            vm = VmEventFilter(request.vm, known)
-        events = seen()
+            renames = await in_thread(lambda: _read_audit_log(lambda: find_renames(read_events())))
+            vm_filter = VmEventFilter(request.vm, renames)
+        events = read_events()
         while batch := await in_thread(lambda: _read_audit_log(lambda: _next_batch(events))):
             for event in batch:
-                if vm is not None and not vm.matches(event):
+                if vm_filter is not None and not vm_filter.matches(event):
                     continue
                 if matches(event, request) and (not ctx.call.entry_node or event.chain == DENIED):
                     yield r.ListAuditEventsReply(event=event)
@@ -116,23 +117,23 @@ def record_denied(node_ctx: NodeContext, call: Call, error: BlixardError) -> Non
     A denied change is always recorded. A denied read is recorded if it names another tenant, if it
     concerns backups, or if it concerns an existing resource in a cluster with policies.
     """
-    found = audit_resource(call, node_ctx.state)
-    resource = _resource_name(call) if found is None else f"{found.kind}/{found.name}"
-    tenant = "" if found is None else found.tenant
+    existing = audit_resource(call, node_ctx.state)
+    resource = _resource_name(call) if existing is None else f"{existing.kind}/{existing.name}"
+    tenant = "" if existing is None else existing.tenant
     if call.method.effect is not Effect.READ:
         node_ctx.audit.record_denial(_denial_event(node_ctx, call, resource, tenant, error.code))
-    elif wanted := _out_of_scope_tenant(call):
+    elif foreign_tenant := _out_of_scope_tenant(call):
         node_ctx.audit.record_denied_read(
-            _denial_event(node_ctx, call, _resource_name(call), wanted, error.code)
+            _denial_event(node_ctx, call, _resource_name(call), foreign_tenant, error.code)
         )
-    elif call.backups or (found is not None and node_ctx.state.policies):
+    elif call.backups or (existing is not None and node_ctx.state.policies):
         node_ctx.audit.record_denied_read(
             _denial_event(node_ctx, call, resource, tenant, error.code)
         )
 
 
 def record_start_without_quorum(node_ctx: NodeContext, call: Call, vm: VmRecord) -> None:
-    """Record locally that a VM starts without quorum. The replicated log is updated later."""
+    """Record locally that a VM starts without quorum. The consensus log is updated later."""
     event = _denial_event(node_ctx, call, f"vm/{vm.name}", vm.owner, Code.UNAVAILABLE)
     node_ctx.audit.record_denial(replace(event, fields=("started alone",), code="ok"))
 
@@ -140,36 +141,51 @@ def record_start_without_quorum(node_ctx: NodeContext, call: Call, vm: VmRecord)
 def record_cross_tenant_access(
     node_ctx: NodeContext, call: Call, visible_state: ClusterState
 ) -> None:
-    """Record attempts to access other tenants' resources, which the caller sees as not found.
+    """Record attempts to access other tenants' resources.
+
+    The caller gets NOT_FOUND for such a resource, so the attempt is not recorded as a denial
+    elsewhere.
 
     :param visible_state: the state, scoped to the caller's tenants.
     """
     if not call.principal.tenants or (call.entry_node and call.method.where is Routing.EVERY):
         return
-    reads = call.method.effect is Effect.READ
-    note = node_ctx.audit.record_denied_read if reads else node_ctx.audit.record_denial
-    if reads and (wanted := _out_of_scope_tenant(call)):
-        note(_denial_event(node_ctx, call, _resource_name(call), wanted, Code.PERMISSION_DENIED))
-    if reads and SUBJECT_FIELD in named_records(call, visible_state):
+    is_read = call.method.effect is Effect.READ
+    record_event = node_ctx.audit.record_denied_read if is_read else node_ctx.audit.record_denial
+    if is_read and (foreign_tenant := _out_of_scope_tenant(call)):
+        record_event(
+            _denial_event(
+                node_ctx, call, _resource_name(call), foreign_tenant, Code.PERMISSION_DENIED
+            )
+        )
+    if is_read and SUBJECT_FIELD in named_records(call, visible_state):
         return
     visible = {*call.principal.tenants, SHARED}
     others = {
-        where: found
-        for where, found in named_records(call, node_ctx.state).items()
-        if found.owner not in visible
+        field: candidate
+        for field, candidate in named_records(call, node_ctx.state).items()
+        if candidate.owner not in visible
     }
     # An image name without a version may also resolve to an image that the caller can see.
-    known = named_records(call, visible_state) if others else {}
+    visible_records = named_records(call, visible_state) if others else {}
     for part, record in others.items():
-        if part not in known:
-            about = f"{_RECORD_RESOURCE_KINDS[type(record)]}/{record_name(record)}"
-            note(_denial_event(node_ctx, call, about, record.owner, Code.PERMISSION_DENIED))
+        if part not in visible_records:
+            resource = f"{_RECORD_RESOURCE_KINDS[type(record)]}/{record_name(record)}"
+            record_event(
+                _denial_event(node_ctx, call, resource, record.owner, Code.PERMISSION_DENIED)
+            )
 
 
 def _out_of_scope_tenant(call: Call) -> str:
     """Return the tenant that a call names if it is outside the caller's scope, otherwise ''."""
-    asked, own = str(getattr(call.request, "tenant", "")), call.principal.tenants
-    return asked if own and asked not in {"", SHARED, *own} and _SAFE_NAME.fullmatch(asked) else ""
+    requested, caller_tenants = str(getattr(call.request, "tenant", "")), call.principal.tenants
+    return (
+        requested
+        if caller_tenants
+        and requested not in {"", SHARED, *caller_tenants}
+        and _SAFE_NAME.fullmatch(requested)
+        else ""
+    )
 
 
 def _denial_event(
@@ -191,7 +207,7 @@ def _denial_event(
 def record_unauthenticated(node_ctx: NodeContext, transport: str, key: str, code: str) -> None:
     """Record a finished call if it failed authentication and its method would change something.
 
-    No data from such a caller is written to the log.
+    Nothing that the unauthenticated caller sent is written to the log.
     """
     method = BY_KEY.get(key)
     if code != Code.UNAUTHENTICATED.value or method is None or method.effect is Effect.READ:
@@ -208,7 +224,10 @@ def record_unauthenticated(node_ctx: NodeContext, transport: str, key: str, code
 
 
 def _resource_name(call: Call) -> str:
-    """Return the call's resource, including its unvalidated name only if that is safe to log."""
+    """Return the call's resource as ``KIND/NAME``.
+
+    The request has not been validated yet, so the name is omitted unless it is safe to log.
+    """
     kind = _SERVICE_RESOURCE_KINDS.get(call.method.service, "")
     spec = getattr(call.request, "spec", call.request)
     fields = ("tenant",) if kind == "quota" else ("name", "vm_name", "id")

@@ -1,8 +1,9 @@
 """Translates a command into the API methods that have the same effect, for authorization.
 
 Policies refer to methods, but ApplyVm can delete a VM just as DeleteVm does. A change is therefore
-authorized by the content of its command, whichever method was called. Every command that more than
-one method can produce needs an entry in `_ACTION_BUILDERS`. This module does no I/O.
+authorized by the content of its command (the entry that is proposed to the consensus log),
+whichever method was called. Every command that more than one method can produce needs an entry in
+`_ACTION_BUILDERS`. This module does no I/O.
 """
 
 from __future__ import annotations
@@ -43,15 +44,17 @@ CREATE_VM = "VmService/CreateVm"
 """Forbidding this method also forbids creating a VM by cloning, importing or adopting."""
 
 EQUIVALENT_METHODS = {method.key: method.equivalents for method in METHODS if method.equivalents}
-"""Maps each declarative method to its imperative equivalents."""
+"""Maps each declarative method, such as ApplyVm, to the imperative methods that it can replace."""
 
 
 class Action(NamedTuple):
     """One effect of a command, expressed as a method on a resource.
 
-    An `implied` action accompanies another permitted action, as starting a VM accompanies creating
-    it, and is denied only if a policy forbids it. A `required` action requires its own permit, even
-    if the called method is permitted.
+    An `implied` action is a side effect of another permitted action. For example, creating a VM can
+    also start the VM. An implied action is denied only if a policy forbids it.
+
+    A `required` action must itself be permitted by a policy or by the caller's role, even if the
+    called method is permitted.
     """
 
     method: str
@@ -65,8 +68,8 @@ def command_actions(state: ClusterState, body: c.Body, called_method: str) -> tu
 
     :param state: the state before the command, scoped to the caller's tenants.
     """
-    row = _ACTION_BUILDERS.get(type(body))
-    return () if row is None else tuple(row(state, body, called_method))
+    builder = _ACTION_BUILDERS.get(type(body))
+    return () if builder is None else tuple(builder(state, body, called_method))
 
 
 def image_resource(state: ClusterState, key: str, tenant: str) -> Resource:
@@ -76,14 +79,14 @@ def image_resource(state: ClusterState, key: str, tenant: str) -> Resource:
 
 
 def _create_vm_actions(state: ClusterState, body: c.CreateVm, called: str) -> Iterator[Action]:
-    way = CREATE_VM
+    create_method = CREATE_VM
     if body.vm.clone_of is not UNSET:
-        way = "VmService/CloneVm"
-        yield Action(way, resource_of(state.vms[body.vm.clone_of]))
+        create_method = "VmService/CloneVm"
+        yield Action(create_method, resource_of(state.vms[body.vm.clone_of]))
         for name in () if body.vm.cloning is UNSET else body.vm.cloning.volumes.values():
-            yield Action(way, resource_of(state.volumes[name]))
+            yield Action(create_method, resource_of(state.volumes[name]))
     yield Action(called, resource_of(body.vm), implied=True)
-    yield from _new_vm_actions(state, body.vm, way)
+    yield from _new_vm_actions(state, body.vm, create_method)
 
 
 def _import_vm_actions(state: ClusterState, body: c.ImportVm, called: str) -> Iterator[Action]:
@@ -96,14 +99,14 @@ def _import_vm_actions(state: ClusterState, body: c.ImportVm, called: str) -> It
                 for vm in (old, body.vm)
             )
         yield from (
-            Action(f"VmService/{way}Vm", resource_of(old), implied=True)
-            for way in ("Update", "Delete")
+            Action(f"VmService/{method}Vm", resource_of(old), implied=True)
+            for method in ("Update", "Delete")
         )
         for volume in filter(None, (state.volumes.get(restored.name) for restored in body.volumes)):
             yield Action("VolumeService/DeleteVolume", resource_of(volume), implied=True)
     if body.image.key not in state.images:
-        ways = {"VmService/AdoptVm": "VmImageService/ShareVmImage"}
-        yield Action(ways.get(called, UPLOAD_IMAGE), resource_of(body.image), implied=True)
+        image_methods = {"VmService/AdoptVm": "VmImageService/ShareVmImage"}
+        yield Action(image_methods.get(called, UPLOAD_IMAGE), resource_of(body.image), implied=True)
 
 
 def _new_vm_actions(state: ClusterState, vm: VmRecord, method: str) -> Iterator[Action]:
@@ -120,8 +123,8 @@ def _new_vm_actions(state: ClusterState, vm: VmRecord, method: str) -> Iterator[
 def _change_vm_actions(state: ClusterState, body: c.ChangeVm, called: str) -> Iterator[Action]:
     record = state.vms[body.uuid]
     vm, update = resource_of(record), "VmService/UpdateVm"
-    other = body.user_data is not UNSET or body.platform is not UNSET
-    if other or differing(record.spec, body.spec):
+    has_other_changes = body.user_data is not UNSET or body.platform is not UNSET
+    if has_other_changes or differing(record.spec, body.spec):
         yield Action(update, vm)
     for disc in (body.spec.cdrom, body.spec.drivers):
         if disc not in {"", record.spec.cdrom, record.spec.drivers}:
@@ -132,12 +135,13 @@ def _change_vm_actions(state: ClusterState, body: c.ChangeVm, called: str) -> It
         if body.home:  # the VM will be migrated to its new home node
             on_target = replace(vm, node=body.home)
             yield from (
-                Action(way, on_target, implied=True) for way in ("VmService/MigrateVm", CREATE_VM)
+                Action(method, on_target, implied=True)
+                for method in ("VmService/MigrateVm", CREATE_VM)
             )
     if body.new_name:
-        named = replace(vm, name=body.new_name)
-        yield from (Action("VmService/RenameVm", resource) for resource in (vm, named))
-        yield Action(called, named, implied=True)
+        renamed = replace(vm, name=body.new_name)
+        yield from (Action("VmService/RenameVm", resource) for resource in (vm, renamed))
+        yield Action(called, renamed, implied=True)
     if body.power is not None:
         yield from _power_actions(record, body.power, body.action)
     if body.tenant not in {UNSET, record.owner}:
@@ -167,13 +171,13 @@ def _tenant_transfer_actions(state: ClusterState, old: VmRecord, new: VmRecord) 
 
 
 def _power_actions(record: VmRecord, power: Power, action: PowerAction | None) -> Iterator[Action]:
-    vm, seen = resource_of(record), effective_power(record)
+    vm, current_power = resource_of(record), effective_power(record)
     if action is not None:
         yield Action(f"VmService/{action.value.capitalize()}Vm", vm)
     else:
         verb = {Power.RUNNING: "Start", Power.STOPPED: "Stop", Power.PAUSED: "Pause"}[power]
         yield Action(f"VmService/{verb}Vm", vm)
-    yield from _power_change_actions(vm, seen, power)
+    yield from _power_change_actions(vm, current_power, power)
 
 
 def _power_change_actions(vm: Resource, current: Power, power: Power) -> Iterator[Action]:
@@ -195,47 +199,47 @@ def _disk_actions(
     state: ClusterState, old: VmSpec, new: VmSpec, vm: Resource, method: str
 ) -> Iterator[Action]:
     """Yield the actions on a VM's volumes: create, attach, resize and detach."""
-    had = {disk.volume for disk in old.disks}
+    old_volumes = {disk.volume for disk in old.disks}
     for disk in new.disks:
         volume = state.volumes.get(disk.volume)
         if volume is None:
-            about = Resource(kind="volume", name=disk.volume, tenant=vm.tenant, node=vm.node)
-            yield Action("VolumeService/CreateVolume", about, implied=True)
+            resource = Resource(kind="volume", name=disk.volume, tenant=vm.tenant, node=vm.node)
+            yield Action("VolumeService/CreateVolume", resource, implied=True)
             continue
-        about = resource_of(volume)
-        if disk.volume not in had:
-            yield Action(method, about)
+        resource = resource_of(volume)
+        if disk.volume not in old_volumes:
+            yield Action(method, resource)
         if disk.size_mib > volume.size_mib:
-            yield Action("VolumeService/ResizeVolume", about, implied=True)
-    for name in sorted(had - {disk.volume for disk in new.disks}):
+            yield Action("VolumeService/ResizeVolume", resource, implied=True)
+    for name in sorted(old_volumes - {disk.volume for disk in new.disks}):
         if (volume := state.volumes.get(name)) is not None:
             yield Action(method, resource_of(volume), implied=True)
 
 
 def _put_image_actions(state: ClusterState, body: c.PutImage, called: str) -> Iterator[Action]:
-    image, about = body.image, resource_of(body.image)
+    image, resource = body.image, resource_of(body.image)
     if image.key in state.images:
-        yield Action(called, about)
+        yield Action(called, resource)
         return
-    yield Action(UPLOAD_IMAGE if called in EQUIVALENT_METHODS else called, about)
-    yield from _image_placement_actions(about, Placing(), image.placed)
+    yield Action(UPLOAD_IMAGE if called in EQUIVALENT_METHODS else called, resource)
+    yield from _image_placement_actions(resource, Placing(), image.placed)
 
 
 def _place_image_actions(state: ClusterState, body: c.PlaceImage, called: str) -> Iterator[Action]:
-    about = image_resource(state, f"{body.name}:{body.version}", "")
-    yield from _image_placement_actions(about, body.before, body.after)
+    resource = image_resource(state, f"{body.name}:{body.version}", "")
+    yield from _image_placement_actions(resource, body.before, body.after)
 
 
 def _image_placement_actions(image: Resource, old: Placing, new: Placing) -> Iterator[Action]:
-    ways = {"pins": "Pin", "prefetch": "Prefetch", "replicas": "Replicate"}
-    for field, verb in ways.items():
+    verbs = {"pins": "Pin", "prefetch": "Prefetch", "replicas": "Replicate"}
+    for field, verb in verbs.items():
         if getattr(old, field) != getattr(new, field):
             yield Action(f"VmImageService/{verb}VmImage", image)
 
 
 def _drop_image_actions(state: ClusterState, body: c.DropImage, called: str) -> Iterator[Action]:
-    about = image_resource(state, f"{body.name}:{body.version}", "")
-    yield Action("VmImageService/DeleteVmImage", about)
+    resource = image_resource(state, f"{body.name}:{body.version}", "")
+    yield Action("VmImageService/DeleteVmImage", resource)
 
 
 def _put_quota_actions(state: ClusterState, body: c.PutQuota, called: str) -> Iterator[Action]:
@@ -244,19 +248,22 @@ def _put_quota_actions(state: ClusterState, body: c.PutQuota, called: str) -> It
 
 
 def _put_schedule_actions(state: ClusterState, body: PutSchedule, called: str) -> Iterator[Action]:
-    """Yield a schedule's actions on the VMs it covers now. Each backup is authorized again."""
+    """Yield a schedule's actions on the VMs that it covers now.
+
+    Each backup that the schedule takes later is authorized again at that time.
+    """
     yield Action(called, replace(CLUSTER, name=body.spec.name, tenant=body.tenant))
-    ways = (TAKE_BACKUP,) if body.spec.keep == Retention() else (TAKE_BACKUP, DELETE_BACKUPS)
+    methods = (TAKE_BACKUP,) if body.spec.keep == Retention() else (TAKE_BACKUP, DELETE_BACKUPS)
     for vm in covered_vms(state, ScheduleRecord(spec=body.spec, tenant=body.tenant)):
-        yield from (Action(way, resource_of(vm), implied=True) for way in ways)
+        yield from (Action(method, resource_of(vm), implied=True) for method in methods)
 
 
 def _begin_migration_actions(
     state: ClusterState, body: c.BeginMigration, called: str
 ) -> Iterator[Action]:
-    move = body.operation
-    restarts = move.way is MigrationWay.RESTART
-    yield from _migration_actions(state.vms[move.vm], move.target, restarts=restarts)
+    migration = body.operation
+    restarts = migration.way is MigrationWay.RESTART
+    yield from _migration_actions(state.vms[migration.vm], migration.target, restarts=restarts)
 
 
 def _migration_actions(vm: VmRecord, target: str, *, restarts: bool) -> Iterator[Action]:
@@ -284,7 +291,10 @@ def _failover_actions(state: ClusterState, body: RecoverVm, called: str) -> Iter
 def _delete_old_disk_actions(
     state: ClusterState, body: DeleteOldDisk, called: str
 ) -> Iterator[Action]:
-    """Yield the deletion as an action on the VM, so that a forbid also protects its old disks."""
+    """Yield the deletion of an old disk (left behind by a failover) as an action on its VM.
+
+    A policy that protects the VM then also protects the VM's old disks.
+    """
     if (disk := state.old_disks.get(body.id)) is None:
         return
     vm = current_vm(state, disk.vm)
@@ -293,7 +303,7 @@ def _delete_old_disk_actions(
 
 
 def _begin_plan_actions(state: ClusterState, body: c.BeginPlan, called: str) -> Iterator[Action]:
-    """Yield the actions of each step, as if each migration had been requested separately."""
+    """Yield the actions of a multi-VM operation, as if each step had been requested separately."""
     for step in () if body.operation.plan is UNSET else body.operation.plan.steps:
         vm = state.vms[step.vm]
         if step.target:
@@ -324,7 +334,7 @@ def _volume_action_builder(method: str) -> Callable[[ClusterState, Any, str], It
 def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
     """Yield the actions that no policy may forbid for a call on backups.
 
-    The permit is checked separately, on the backups' VMs.
+    Whether the call is permitted at all is checked separately, on the VMs of the backups.
     """
     request = call.request
     for backup in call.backups or ():
@@ -332,10 +342,13 @@ def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
         yield Action(call.method.key, recorded, implied=True)
         if isinstance(request, r.RestoreVmRequest):
             labels = relabelled(backup.labels, request.new_labels, request.drop_labels)
-            if labels != backup.labels:  # otherwise a restore would remove a protecting label
+            # Changing labels counts as an update. Otherwise a caller could use a restore to remove
+            # a label by which a policy protects the VM.
+            if labels != backup.labels:
                 yield Action("VmService/UpdateVm", recorded, implied=True)
         if isinstance(request, r.RestoreVmDiskRequest):
-            # The volume has the VM's data without its name and labels, as an export has.
+            # The new volume holds the VM's data but not the VM's name and labels, so policies no
+            # longer protect that data. The call therefore also counts as an export.
             vm = current_vm(state, backup.uuid)
             for resource in (recorded, *(() if vm is None else (resource_of(vm),))):
                 yield Action("VmService/RestoreVm", resource, implied=True)

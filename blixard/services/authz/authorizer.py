@@ -1,4 +1,4 @@
-"""Authorizes calls by role and tenant, or with Cedar if the operator has defined policies."""
+"""Authorizes calls by role and tenant, or with the operator's Cedar policies if there are any."""
 
 from __future__ import annotations
 
@@ -21,7 +21,8 @@ from blixard.state.cluster import ClusterState
 POLICY_EXEMPT_KINDS = frozenset({"unix", "local", "node"})
 """Principal kinds that policies never restrict.
 
-Access to a host already implies control of the cluster, and a bad policy must remain repairable.
+These principals have access to a node's host, which already implies control of the cluster.
+Exempting them also lets an operator remove a policy that locks everyone else out.
 """
 
 HOUR_MS = 3_600_000
@@ -60,9 +61,12 @@ class Authorizer:
     ) -> None:
         """Check that the principal has the permission on all resources.
 
-        Two cases pass provisionally, and `check_actions` later authorizes the actual change: a
-        caller of a declarative method who may call one of its imperative equivalents, and a caller
-        who may create the resource on at least one node.
+        Two cases pass provisionally, and `check_actions` later authorizes the actual change:
+
+        - The method is declarative, such as ApplyVm, and the caller may use one of its imperative
+          equivalents, such as CreateVm.
+
+        - The resource is new, and the caller may create it on at least one node.
 
         :param action: the method's key, or the permission's name if no method is involved.
         :raises BlixardError: PERMISSION_DENIED, naming the requirement or the forbidding policy.
@@ -72,14 +76,15 @@ class Authorizer:
                 policy.check(principal, permission, resource)
             return
         for resource in resources:
-            why = self._evaluate(state, principal, action, permission.value, resource)
-            if why is None or (
-                why == "" and self._is_any_equivalent_allowed(state, principal, action, resource)
+            policy_name = self._evaluate(state, principal, action, permission.value, resource)
+            if policy_name is None or (
+                policy_name == ""
+                and self._is_any_equivalent_allowed(state, principal, action, resource)
             ):
                 continue
             if self._is_allowed_on_any_node(state, principal, action, resource):
                 continue
-            raise self._denial_error(state, principal, resource, why, action, permission)
+            raise self._denial_error(state, principal, resource, policy_name, action, permission)
 
     def has_policies_for(self, state: ClusterState, principal: Principal) -> bool:
         """Return whether any policies apply to the principal."""
@@ -93,8 +98,8 @@ class Authorizer:
     def can_defer(self, state: ClusterState, principal: Principal, action: str) -> bool:
         """Return whether authorization can wait until the call's resource is known.
 
-        This is the case if policies apply to the principal, and its role or a permit covers the
-        method.
+        This is the case if policies apply to the principal, and either its role or a Cedar `permit`
+        policy could allow the method.
         """
         if principal.role is None or not self.has_policies_for(state, principal):
             return False
@@ -105,7 +110,10 @@ class Authorizer:
     def denying_policy(
         self, state: ClusterState, principal: Principal, action: str, resource: Resource
     ) -> str | None:
-        """Return None if the method is allowed on the resource; else as `PolicySet.decide`."""
+        """Return the name of the policy that forbids the method on the resource.
+
+        Return None if the method is allowed, and '' if it is denied without a named policy.
+        """
         if not self.has_policies_for(state, principal):
             return None
         return self._evaluate(state, principal, action, BY_KEY[action].permission, resource)
@@ -120,23 +128,26 @@ class Authorizer:
     ) -> None:
         """Check that the principal may perform the actions of a call.
 
-        No action may be forbidden. Either the called method must be permitted, or every action that
-        is not `implied`. An action marked `needed` always requires its own permit.
+        No policy may forbid any of the actions. If the called method is not permitted itself, every
+        action that is not `implied` must be permitted. A `required` action must always be
+        permitted.
 
         :param resources: the resources on which the call was authorized at admission.
-        :raises BlixardError: as `check`.
+        :raises BlixardError: PERMISSION_DENIED, naming the requirement or the forbidding policy.
         """
-        lacks = [
+        unpermitted = [
             subject
             for subject in resources
             if self.denying_policy(state, principal, called_method, subject) is not None
         ]
-        if lacks and not actions:
-            actions = [Action(called_method, subject) for subject in lacks]
-        for action, resource, implied, needed in actions:
-            why = self.denying_policy(state, principal, action, resource)
-            if why or (why is not None and (needed or (lacks and not implied))):
-                raise self._denial_error(state, principal, resource, why, action)
+        if unpermitted and not actions:
+            actions = [Action(called_method, subject) for subject in unpermitted]
+        for action, resource, implied, required in actions:
+            policy_name = self.denying_policy(state, principal, action, resource)
+            if policy_name or (
+                policy_name is not None and (required or (unpermitted and not implied))
+            ):
+                raise self._denial_error(state, principal, resource, policy_name, action)
 
     def _is_allowed_on_any_node(
         self, state: ClusterState, principal: Principal, action: str, resource: Resource
@@ -153,8 +164,11 @@ class Authorizer:
     def _is_any_equivalent_allowed(
         self, state: ClusterState, principal: Principal, action: str, resource: Resource
     ) -> bool:
-        parts = EQUIVALENT_METHODS.get(action, ())
-        return any(self.denying_policy(state, principal, part, resource) is None for part in parts)
+        equivalents = EQUIVALENT_METHODS.get(action, ())
+        return any(
+            self.denying_policy(state, principal, equivalent, resource) is None
+            for equivalent in equivalents
+        )
 
     def _evaluate(
         self,
@@ -183,19 +197,21 @@ class Authorizer:
         action: str,
         permission: Permission | None = None,
     ) -> BlixardError:
-        """Build the denial, naming the operator's policy `policy_name` or the default rule that
-        applies.
-        """
-        right = permission or Permission(BY_KEY[action].permission)
+        """Build the error for a denial. It names `policy_name`, or else the built-in rule."""
+        needed_permission = permission or Permission(BY_KEY[action].permission)
         if not policy_name:
             try:
-                policy.check(principal, right, resource)
+                policy.check(principal, needed_permission, resource)
             except BlixardError as error:
                 return error
         method = BY_KEY.get(action)
-        done = right.value if method is None else f"{right.value} ({method.name})"
+        denied = (
+            needed_permission.value
+            if method is None
+            else f"{needed_permission.value} ({method.name})"
+        )
         subject = " ".join(filter(None, (resource.kind, resource.name)))
-        message = f"{principal.describe()} is denied {done} on {subject} by "
+        message = f"{principal.describe()} is denied {denied} on {subject} by "
         message += f"policy {policy_name}" if policy_name else "the cluster's policies"
         if policy_name and principal.role is Role.ADMIN and self._is_locked_out(state, principal):
             message += (

@@ -18,5 +18,7 @@ def forbidden_nodes_for_new_vm(ctx: CallContext, spec: VmSpec) -> frozenset[str]
     vm = Resource(
         kind="vm", name=spec.name, tenant=ctx.new_vm_owner(), labels=policy_labels(spec.labels)
     )
-    way = "VmService/CreateVm"
-    return frozenset(name for name in state.nodes if ctx.is_forbidden(way, replace(vm, node=name)))
+    method = "VmService/CreateVm"
+    return frozenset(
+        name for name in state.nodes if ctx.is_forbidden(method, replace(vm, node=name))
+    )

@@ -33,35 +33,39 @@ async def resolve_backups(
     """
     check_local_node(ctx)
     vm = ctx.node_ctx.state.vm(name) if name else None
-    uuid, wanted = "" if vm is None else vm.uuid, set(ids)
+    uuid, wanted_ids = "" if vm is None else vm.uuid, set(ids)
 
     def matches(label: BackupLabel) -> bool:
         of_vm = name in {"", label.name} or label.uuid == uuid
-        return of_vm and (not wanted or label.id in wanted)
+        return of_vm and (not wanted_ids or label.id in wanted_ids)
 
-    found = await find_backups(ctx.node_ctx.backups, store, matches)
+    listing = await find_backups(ctx.node_ctx.backups, store, matches)
     tenants = ctx.call.principal.tenants
     if not tenants:
-        return found
-    own = tuple(backup for backup in found.backups if backup.tenant in tenants)
-    if wanted or (name and not own):
-        hidden = {backup.uuid: backup for backup in found.backups if backup.tenant not in tenants}
+        return listing
+    visible = tuple(backup for backup in listing.backups if backup.tenant in tenants)
+    if wanted_ids or (name and not visible):
+        hidden = {backup.uuid: backup for backup in listing.backups if backup.tenant not in tenants}
         denial = BlixardError(Code.PERMISSION_DENIED, "the backup belongs to another tenant")
         for backup in hidden.values():
             record_denied(ctx.node_ctx, replace(ctx.call, backups=(backup,)), denial)
-    # The tenant of an unreadable backup is unknown, so only callers without tenants see it.
-    return found._replace(backups=own, unreadable={})
+    # The tenant of an unreadable backup is unknown, so it is hidden from every caller that is
+    # limited to certain tenants.
+    return listing._replace(backups=visible, unreadable={})
 
 
 def with_backups(ctx: CallContext, backups: Sequence[VmBackup]) -> CallContext:
-    """Return the call's context with its backups set. Each commit is authorized on them again."""
+    """Return a context whose call refers to `backups`, without authorizing the call.
+
+    Each later commit through that context is authorized on these backups.
+    """
     return replace(ctx, call=replace(ctx.call, backups=tuple(backups)))
 
 
 def authorize_backups(ctx: CallContext, backups: Sequence[VmBackup]) -> CallContext:
-    """As `with_backups`, once the caller is authorized for all the backups.
+    """Authorize the call on all the backups, and return a context that has them set.
 
-    Without backups the call is authorized on the name in its request.
+    If `backups` is empty, the call is authorized on the VM name in its request.
 
     :raises BlixardError: PERMISSION_DENIED, which is recorded in the audit log.
     """
@@ -111,8 +115,10 @@ def check_local_node(ctx: CallContext) -> None:
     if node in ctx.node_ctx.state.nodes and getattr(ctx.call.request, "replace", False):
         message = f"the VM to replace is on {ctx.node_ctx.node}, and must be restored on that node"
         raise BlixardError(Code.FAILED_PRECONDITION, message, field="node")
-    known = ", ".join(sorted(ctx.node_ctx.state.nodes))
-    raise BlixardError(Code.NOT_FOUND, f"there is no node {node} (nodes: {known})", field="node")
+    node_names = ", ".join(sorted(ctx.node_ctx.state.nodes))
+    raise BlixardError(
+        Code.NOT_FOUND, f"there is no node {node} (nodes: {node_names})", field="node"
+    )
 
 
 def backup_not_found_error(
@@ -134,10 +140,10 @@ def ambiguous_name_error(
     problem = f"the name {name} does not identify a single VM of this cluster"
     if vm is not None:
         problem = f"this cluster has no backup of VM {name} ({vm.uuid})"
-    listed = backup_choice.describe_backups(others, ctx.node_ctx.state.cluster_id)
+    description = backup_choice.describe_backups(others, ctx.node_ctx.state.cluster_id)
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"{problem} in store {others[0].store}. These backups match the name: {listed}. "
+        f"{problem} in store {others[0].store}. These backups match the name: {description}. "
         "To use one of them, give its ID",
         field=field,
     )

@@ -1,4 +1,8 @@
-"""Checks an operator's statement that a host is off against what the cluster observes."""
+"""Checks an operator's statement that a host is off against what the cluster observes.
+
+The statement is the request's `host_is_off` field. It fences the host: the cluster then assumes
+that no guest runs there, and lets the host's VMs start on other nodes.
+"""
 
 from __future__ import annotations
 
@@ -20,13 +24,16 @@ UNREACHABLE_WAIT_SECONDS = 45.0
 
 
 class Fence(NamedTuple):
-    """The outage that an operator's `host_is_off` refers to. It does not cover a later one."""
+    """The outage of a node that an operator's `host_is_off` refers to.
+
+    If the node comes back and fails again, the statement does not cover the second outage.
+    """
 
     node: str
     unreachable_since_ms: int
 
     def check(self, state: ClusterState, vm: VmRecord) -> None:
-        """Raise if the VM is on another node now, or its node has been reachable since."""
+        """Raise if the VM is on another node now, or the node's outage has ended meanwhile."""
         if (vm.node, unreachable_since(state, vm.node)) != self:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
@@ -52,19 +59,19 @@ async def fence_for_restore(ctx: CallContext, request: r.RestoreVmRequest) -> Fe
     if vm is None:
         return None
     if not request.host_is_off:
-        if vm.node != node_ctx.node and (silent := unreachable_reason(node_ctx.state, vm.node)):
-            raise fencing_required_error(silent, vm.name)
+        if vm.node != node_ctx.node and (outage := unreachable_reason(node_ctx.state, vm.node)):
+            raise fencing_required_error(outage, vm.name)
         return None
     ctx.check_level(INTEGRITY_LEVEL)
     if request.from_node not in {"", vm.node}:
-        why = f"VM {vm.name} is on node {vm.node}, not on {request.from_node}"
-        raise BlixardError(Code.FAILED_PRECONDITION, why, field="from_node")
+        message = f"VM {vm.name} is on node {vm.node}, not on {request.from_node}"
+        raise BlixardError(Code.FAILED_PRECONDITION, message, field="from_node")
     if await is_reachable(node_ctx, vm.node):
-        why = (
+        message = (
             f"node {vm.node} is reachable, so its host is not off: replace VM {vm.name} on that "
             "node"
         )
-        raise BlixardError(Code.FAILED_PRECONDITION, why, field="host_is_off")
+        raise BlixardError(Code.FAILED_PRECONDITION, message, field="host_is_off")
     await wait_until_unreachable(
         node_ctx, vm.node, f"node {vm.node} is unreachable from {node_ctx.node}"
     )
@@ -72,7 +79,10 @@ async def fence_for_restore(ctx: CallContext, request: r.RestoreVmRequest) -> Fe
 
 
 async def is_reachable(node_ctx: NodeContext, node: str) -> bool:
-    """Return whether a node is reachable now. The state records an outage only after a delay."""
+    """Return whether a node is reachable now.
+
+    The node is called, because the cluster state records an outage only after a delay.
+    """
     if node == node_ctx.node:
         return True
     if unreachable_reason(node_ctx.state, node):
@@ -85,7 +95,10 @@ async def is_reachable(node_ctx: NodeContext, node: str) -> bool:
 
 
 def fencing_required_error(observation: str, vm_name: str) -> BlixardError:
-    """Return the error for a missing `host_is_off`. :param observation: what was observed."""
+    """Return the error for a missing `host_is_off`.
+
+    :param observation: what was observed.
+    """
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"{observation}, and VM {vm_name} may still be running there: make sure that the host is "
@@ -106,5 +119,5 @@ async def wait_until_unreachable(node_ctx: NodeContext, node: str, observation: 
             async for _ in node_ctx.consensus.watch():
                 if unreachable_reason(node_ctx.state, node):
                     return
-    why = f"{observation}, but the cluster can still reach the node: its host is not off"
-    raise BlixardError(Code.FAILED_PRECONDITION, why, field="host_is_off")
+    message = f"{observation}, but the cluster can still reach the node: its host is not off"
+    raise BlixardError(Code.FAILED_PRECONDITION, message, field="host_is_off")

@@ -1,8 +1,8 @@
 """Implements RestoreVm, which restores a backup as a new VM or in place of an existing VM.
 
 All files are complete on this node before a single command records the restore. Until then, no file
-of an existing VM is touched. Afterwards the VM's worker swaps the files (see
-`blixard.reconcile.vm.restore`).
+of an existing VM is touched. Afterwards the control loop for the VM replaces the old files with the
+restored files (see `blixard.reconcile.vm.restore`).
 """
 
 from __future__ import annotations
@@ -41,7 +41,11 @@ from blixard.services.views import records as views
 
 
 class RestoreService:
-    """The RestoreVm handler. `import_tracker` protects the restored image until it has a record."""
+    """The RestoreVm handler.
+
+    :param import_tracker: keeps the restored image from being removed as an orphan until the image
+        has a record.
+    """
 
     def __init__(self, import_tracker: ImportTracker) -> None:
         self._import_tracker = import_tracker
@@ -50,9 +54,9 @@ class RestoreService:
         self, ctx: CallContext, request: r.RestoreVmRequest
     ) -> AsyncIterator[r.RestoreVmProgress]:
         """Restore a VM, and stream the progress followed by the VM."""
-        if (known := ctx.stored_outcome()) is not None:
-            vm = created_vm(ctx.node_ctx, known, request.new_name or request.name)
-            yield r.RestoreVmProgress(vm=vm, backup=known.memo.decode())
+        if (stored_outcome := ctx.stored_outcome()) is not None:
+            vm = created_vm(ctx.node_ctx, stored_outcome, request.new_name or request.name)
+            yield r.RestoreVmProgress(vm=vm, backup=stored_outcome.memo.decode())
             return
         ctx.check_level(BACKUPS_LEVEL)
         target = (
@@ -85,28 +89,30 @@ class RestoreService:
         progress: ProgressListener,
     ) -> r.RestoreVmProgress:
         node_ctx = ctx.node_ctx
-        async with node_ctx.backups.open_store(backup.store) as visit:
-            found = await read_manifest(visit, backup)
+        async with node_ctx.backups.open_store(backup.store) as handle:
+            manifest = await read_manifest(handle, backup)
             spec = replace(
-                _decode_spec(found), user_data=await _decrypt_user_data(node_ctx, request, found)
+                _decode_spec(manifest),
+                user_data=await _decrypt_user_data(node_ctx, request, manifest),
             )
             labels = relabelled(spec.labels, request.new_labels, request.drop_labels)
             spec = replace(spec, labels=labels)
             _check_same_target(node_ctx, request, target)
-            back = RestorePlan(ctx, request, Manifest(backup, found.body), spec, fence)
-            foreseen = ctx.dry_run(back.decide(node_ctx.state)).vms[back.uuid]
-            await _check_no_orphaned_files(node_ctx, back)
-            unpacking = RestoreWriter(node_ctx, visit, found.body, progress)
-            await unpacking.check()
+            restore_plan = RestorePlan(ctx, request, Manifest(backup, manifest.body), spec, fence)
+            planned_vm = ctx.dry_run(restore_plan.decide(node_ctx.state)).vms[restore_plan.uuid]
+            await _check_no_orphaned_files(node_ctx, restore_plan)
+            writer = RestoreWriter(node_ctx, handle, manifest.body, progress)
+            await writer.check()
             if request.dry_run:
                 vm = replace(
-                    views.vm(foreseen, node_ctx.state), uuid="" if back.is_new else back.uuid
+                    views.vm(planned_vm, node_ctx.state),
+                    uuid="" if restore_plan.is_new else restore_plan.uuid,
                 )
-                return r.RestoreVmProgress(vm=vm, backup=backup.id, warnings=back.warnings)
+                return r.RestoreVmProgress(vm=vm, backup=backup.id, warnings=restore_plan.warnings)
             async with self._import_tracker.track_import():
-                outcome = await _write_and_commit(ctx, back, unpacking)
-        vm = created_vm(node_ctx, outcome, foreseen.name)
-        return r.RestoreVmProgress(vm=vm, backup=backup.id, warnings=back.warnings)
+                outcome = await _write_and_commit(ctx, restore_plan, writer)
+        vm = created_vm(node_ctx, outcome, planned_vm.name)
+        return r.RestoreVmProgress(vm=vm, backup=backup.id, warnings=restore_plan.warnings)
 
 
 async def _write_and_commit(
@@ -133,13 +139,16 @@ async def _write_and_commit(
 def _label_warnings(
     node_ctx: NodeContext, request: r.RestoreVmRequest, backup: VmBackup, target: VmRecord | None
 ) -> tuple[str, ...]:
-    """Warn if a VM other than the original inherits labels: selectors then match that VM too."""
+    """Warn if a VM other than the original inherits the backup's labels.
+
+    Anything that selects the original VM by these labels will then select the new VM too.
+    """
     name = request.new_name or request.name
     if target is not None:
         is_original = target.uuid == backup.uuid
     else:
-        succeeds_it = name == backup.name and current_vm(node_ctx.state, backup.uuid) is None
-        is_original = request.keep_identity or succeeds_it
+        is_successor = name == backup.name and current_vm(node_ctx.state, backup.uuid) is None
+        is_original = request.keep_identity or is_successor
     inherited = relabelled(backup.labels, {}, (*request.drop_labels, *request.new_labels))
     if is_original or not inherited:
         return ()
@@ -183,20 +192,23 @@ async def _decrypt_user_data(
     if sealed is None or request.without_user_data:
         return ""
     box: secretbox.SecretBox | None = node_ctx.secrets
-    why_not = ""
+    key_error = ""
     if sealed.key_id != node_ctx.secrets.key_id:
         try:
             box = await in_thread(
                 partial(secretbox.find_box, node_ctx.backups.old_keys, sealed.key_id)
             )
         except BlixardError as error:
-            box, why_not = None, f" (the keys configured there could not be used: {error.message})"
+            box, key_error = (
+                None,
+                f" (the keys configured there could not be used: {error.message})",
+            )
     if box is None:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"the user-data in backup {manifest.backup.id} was encrypted by another cluster, with "
             f"key {shown(sealed.key_id)}: copy that cluster's file pki/{secretbox.KEY_FILE} to "
-            f"{node_ctx.node}, and list it in that node's setting backup.old_keys{why_not}; or "
+            f"{node_ctx.node}, and list it in that node's setting backup.old_keys{key_error}; or "
             "restore the VM without its user-data, which a guest that keeps its identity does "
             "not read again",
             field="without_user_data",
@@ -207,8 +219,10 @@ async def _decrypt_user_data(
 async def _check_no_orphaned_files(node_ctx: NodeContext, restore_plan: RestorePlan) -> None:
     """Reject the restore if files of an orphaned VM with the same UUID are still on this node."""
     directory = node_ctx.files.vm(restore_plan.uuid).directory
-    known = node_ctx.state_machine.state.vms.get(restore_plan.uuid)
-    if (known is None or known.node != node_ctx.node) and await in_thread(directory.exists):
+    stored_outcome = node_ctx.state_machine.state.vms.get(restore_plan.uuid)
+    if (stored_outcome is None or stored_outcome.node != node_ctx.node) and await in_thread(
+        directory.exists
+    ):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"{node_ctx.node} still has files of this VM in {directory}: restore the VM on another "

@@ -1,4 +1,7 @@
-"""Reads a restored VM's files from a backup store, and stages them until they are committed."""
+"""Reads a restored VM's files from a backup store, and stages them on this node.
+
+The files stay in a staging directory until the command that records the restore is committed.
+"""
 
 from __future__ import annotations
 
@@ -43,8 +46,9 @@ _restores_in_progress: set[str] = set()
 
 
 class RestoreWriter:
-    """Writes the content of a backup to this node's disk. Methods may also raise
-    `CorruptDataError`.
+    """Writes the content of a backup to this node's disk.
+
+    Methods raise `CorruptDataError` if the backup is damaged.
     """
 
     def __init__(
@@ -67,13 +71,14 @@ class RestoreWriter:
         self._total_bytes = await self._handle.run(
             lambda store: sum(contents.data_bytes(store.chunks, content) for content in disks)
         )
-        rest = [body.variables, body.tpm]
+        other_contents = [body.variables, body.tpm]
         if await self._node_ctx.images.get(body.image.sha256) is None:
-            rest.append(body.image.content)
-        for content in rest:
+            other_contents.append(body.image.content)
+        for content in other_contents:
             await self._handle.run(partial(_check_known_damage, content=content))
         free = await _run_file_io(partial(free_bytes, self._node_ctx.files.vms))
-        if self._total_bytes > free:  # running guests would pause on a full disk
+        # Refuse now, because filling the disk would pause the guests that run on this node.
+        if self._total_bytes > free:
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
                 f"the backup's disks need {format_mib(-(-self._total_bytes // MIB))}, and "
@@ -91,9 +96,9 @@ class RestoreWriter:
             size=None, declared_format=image.format.value, expected_sha256=image.sha256
         )
         async with upload:
-            for place in range(-(-image.content.size_bytes // LIST_SPAN_BYTES)):
+            for list_index in range(-(-image.content.size_bytes // LIST_SPAN_BYTES)):
                 data = await self._handle.run(
-                    partial(_read_span, content=image.content, index=place)
+                    partial(_read_span, content=image.content, index=list_index)
                 )
                 await upload.write(data)
                 self._add_progress(len(data))
@@ -143,13 +148,19 @@ class RestoreWriter:
     async def _write_disk(
         self, path: Path, content: StoredContent, base: Overlay | None, *, prefilled: bool = False
     ) -> None:
-        """Write a disk. If `prefilled`, the file holds image data, so zeros are written too."""
-        disks = self._node_ctx.hypervisor()
-        async with disks.write_disk(str(path), content.size_bytes, base=base) as writer:
+        """Write a disk.
 
-            async def write_span(place: int) -> None:
+        :param prefilled: the file already holds the image's data. The backup's runs of zeros must
+            then be written too, to overwrite that data.
+        """
+        hypervisor = self._node_ctx.hypervisor()
+        async with hypervisor.write_disk(str(path), content.size_bytes, base=base) as writer:
+
+            async def write_span(list_index: int) -> None:
                 runs = await self._handle.run(
-                    lambda store: contents.read_runs(store.chunks, content, place, READ_BYTES_MAX)
+                    lambda store: contents.read_runs(
+                        store.chunks, content, list_index, READ_BYTES_MAX
+                    )
                 )
                 for offset, run in runs:
                     if isinstance(run, bytes):
@@ -174,7 +185,10 @@ class StagedRestore:
         self.may_be_committed = False
 
     async def commit(self, propose: Callable[[], Awaitable[T]]) -> T:
-        """Finish the staged files and propose their command. :raises BlixardError: if it fails."""
+        """Finish the staged files and propose their command.
+
+        :raises BlixardError: if it fails.
+        """
         await _run_file_io(self.staging.finish)
         self.may_be_committed = True
         try:
@@ -191,7 +205,10 @@ class StagedRestore:
 
 @asynccontextmanager
 async def stage_restore(node_ctx: NodeContext, staging_id: str) -> AsyncIterator[StagedRestore]:
-    """Provide an empty staging directory, removed on exit unless a command may refer to it."""
+    """Provide an empty staging directory.
+
+    The directory is removed on exit, unless the restore's command may have been committed.
+    """
     stage = StagedRestore(node_ctx, staging_id)
     _restores_in_progress.add(staging_id)
     try:
@@ -205,16 +222,16 @@ async def stage_restore(node_ctx: NodeContext, staging_id: str) -> AsyncIterator
 
 async def remove_leftovers(node_ctx: NodeContext) -> None:
     """Remove the files of restores that were interrupted by a crash or whose command was lost."""
-    found = await _run_file_io(partial(find_stale, node_ctx.files.vms))
-    found = [staging for staging in found if staging.id not in _restores_in_progress]
-    if not found:
+    stale = await _run_file_io(partial(find_stale, node_ctx.files.vms))
+    stale = [staging for staging in stale if staging.id not in _restores_in_progress]
+    if not stale:
         return
     await node_ctx.consensus.read_index()
     state = node_ctx.state_machine.state
-    named = {vm.restoring.id for vm in state.vms.values() if vm.restoring is not UNSET}
+    referenced_ids = {vm.restoring.id for vm in state.vms.values() if vm.restoring is not UNSET}
     volumes = {volume.uuid for volume in state.volumes.values()}
-    for staging in found:
-        if staging.id not in named:
+    for staging in stale:
+        if staging.id not in referenced_ids:
             await _run_file_io(partial(staging.discard, volumes))
             _log.info("removed the files of an interrupted restore", id=staging.id)
 

@@ -58,11 +58,13 @@ class RestorePlan:
         validate.stored_vm_spec(self.spec, given_fields(self.spec, ()))
         self._original_vm = ctx.node_ctx.state.vm(self._name) if request.replace else None
         self._tenant = self._resolve_tenant()
-        draw = ctx.node_ctx.random
+        random = ctx.node_ctx.random
         self.is_new = self._original_vm is None and not request.keep_identity
-        self.uuid = generate_uuid(draw) if self.is_new else (self._original_vm or self.backup).uuid
-        self.staging_id = generate_uuid(draw)
-        self.volume_uuids = [generate_uuid(draw) for _ in spec.disks]
+        self.uuid = (
+            generate_uuid(random) if self.is_new else (self._original_vm or self.backup).uuid
+        )
+        self.staging_id = generate_uuid(random)
+        self.volume_uuids = [generate_uuid(random) for _ in spec.disks]
         self.warnings: tuple[str, ...] = ()
 
     def decide(self, state: ClusterState, stored: StoredImage | None = None) -> c.ImportVm:
@@ -72,31 +74,33 @@ class RestorePlan:
         :raises BlixardError: if the VM cannot be restored.
         """
         node_ctx, old = self._ctx.node_ctx, self._vm_to_replace(state)
-        lost = old if self._fence else None
-        fit = restores.adapt_spec(
+        fenced_vm = old if self._fence else None
+        adapted = restores.adapt_spec(
             state,
             self.spec,
             self._name,
             # On another node, the VM keeps only the addresses that are valid there.
             replaced_vm=old
-            if lost is None
-            else addresses.drop_unusable_addresses(state, replace(lost, node=node_ctx.node)),
+            if fenced_vm is None
+            else addresses.drop_unusable_addresses(state, replace(fenced_vm, node=node_ctx.node)),
             keep_identity=self.uuid == self.backup.uuid,
             discs=self._body.discs,
             used_volume_names=frozenset(node_ctx.state_machine.state.volumes),
-            lost_node="" if lost is None else lost.node,
+            lost_node="" if fenced_vm is None else fenced_vm.node,
         )
-        names = {disk.volume for disk in fit.spec.disks}
-        had = () if old is None else [disk.volume for disk in old.spec.disks]
-        going = tuple(state.volumes[name].uuid for name in had if name in names)
+        names = {disk.volume for disk in adapted.spec.disks}
+        old_volumes = () if old is None else [disk.volume for disk in old.spec.disks]
+        replaced_volumes = tuple(state.volumes[name].uuid for name in old_volumes if name in names)
         image = self._image_record(state, stored)
-        supposed = state if old is None else rules.without_vm(state, old, going)
-        supposed = replace(supposed, images=supposed.images.insert(image.key, image))
-        made = plan_vm(supposed, self._desired_vm(fit.spec, image)).body
-        assert isinstance(made, c.CreateVm)
-        spec = made.vm.spec
+        planning_state = state if old is None else rules.without_vm(state, old, replaced_volumes)
+        planning_state = replace(
+            planning_state, images=planning_state.images.insert(image.key, image)
+        )
+        create_command = plan_vm(planning_state, self._desired_vm(adapted.spec, image)).body
+        assert isinstance(create_command, c.CreateVm)
+        spec = create_command.vm.spec
         vm = replace(
-            made.vm,
+            create_command.vm,
             uuid=self.uuid,
             disk_bytes=self._body.root.size_bytes,
             spec=replace(
@@ -109,37 +113,37 @@ class RestorePlan:
                 store=self.backup.store,
                 backup=self.backup.id,
                 revision=0 if old is None else old.revision,
-                volumes=going,
-                host_is_off=UNSET if lost is None else True,
+                volumes=replaced_volumes,
+                host_is_off=UNSET if fenced_vm is None else True,
             ),
         )
-        volumes = zip(made.volumes, self.volume_uuids, strict=True)
-        self.warnings = fit.warnings
-        if lost is not None:
-            self.warnings += tuple(restores.takeover_warnings(state, lost))
+        volumes = zip(create_command.volumes, self.volume_uuids, strict=True)
+        self.warnings = adapted.warnings
+        if fenced_vm is not None:
+            self.warnings += tuple(restores.takeover_warnings(state, fenced_vm))
         return c.ImportVm(
             image=image,
             vm=vm,
             volumes=tuple(replace(volume, uuid=uuid) for volume, uuid in volumes),
-            platform=made.platform,
+            platform=create_command.platform,
         )
 
     def _resolve_tenant(self) -> str:
-        asked, tenants, old = (
+        requested, tenants, old = (
             self._request.tenant,
             self._ctx.call.principal.tenants,
             self._original_vm,
         )
-        if asked and tenants and asked not in tenants:
+        if requested and tenants and requested not in tenants:
             message = f"{self._ctx.call.principal.describe()} may act only for {', '.join(tenants)}"
             denial = BlixardError(Code.PERMISSION_DENIED, message, field="tenant")
             record_denied(self._ctx.node_ctx, self._ctx.call, denial)
             raise denial
         if old is None:
-            validate.tenant(asked or self.backup.tenant)
-            return asked or self.backup.tenant
+            validate.tenant(requested or self.backup.tenant)
+            return requested or self.backup.tenant
         if (
-            asked or (old.owner if old.uuid == self.backup.uuid else self.backup.tenant)
+            requested or (old.owner if old.uuid == self.backup.uuid else self.backup.tenant)
         ) != old.owner:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
@@ -159,24 +163,29 @@ class RestorePlan:
         return old.owner
 
     def _vm_to_replace(self, state: ClusterState) -> VmRecord | None:
-        """Return the VM to replace, if any. :raises BlixardError: if a conflict prevents that."""
+        """Return the VM to replace, if any.
+
+        :raises BlixardError: if a conflict prevents that.
+        """
         current, original = state.vm(self._name), self._original_vm
         if original is None:
             if current is not None:
-                being = "is being deleted" if current.deleting else "exists"
+                status = "is being deleted" if current.deleting else "exists"
                 message = (
-                    f"VM {self._name} {being}: restore the backup under a new name, or replace "
+                    f"VM {self._name} {status}: restore the backup under a new name, or replace "
                     "the VM"
                 )
                 message += _dead_host_hint(state, current)
                 raise BlixardError(Code.ALREADY_EXISTS, message, field="new_name")
-            if (twin := state.vms.get(self.uuid)) is not None:
-                owner = f"VM {twin.name}" if state.vm(twin.name) else "another VM"
+            if (same_uuid_vm := state.vms.get(self.uuid)) is not None:
+                owner = f"VM {same_uuid_vm.name}" if state.vm(same_uuid_vm.name) else "another VM"
                 message = (
                     f"{owner} already has the backup's identity, which must be unique: replace "
                     "that VM, or restore a copy"
                 )
-                message += _dead_host_hint(state, twin) if state.vm(twin.name) else ""
+                message += (
+                    _dead_host_hint(state, same_uuid_vm) if state.vm(same_uuid_vm.name) else ""
+                )
                 raise BlixardError(Code.ALREADY_EXISTS, message, field="keep_identity")
             return None
         if current is None or (current.uuid, current.owner) != (original.uuid, original.owner):
@@ -225,9 +234,13 @@ class RestorePlan:
         )
 
     def _image_record(self, state: ClusterState, stored: StoredImage | None) -> ImageRecord:
-        """Return the existing image record, or a new record under the original name if free."""
+        """Return the record for the backup's base image.
+
+        An existing record with the same content is reused. A new record gets the image's original
+        name if that is free, and otherwise a name derived from the VM's name.
+        """
         original, node_ctx = self._body.image, self._ctx.node_ctx
-        own = ImageRecord(
+        record = ImageRecord(
             name=original.name,
             version=original.version,
             sha256=original.sha256,
@@ -238,30 +251,33 @@ class RestorePlan:
             holders=(node_ctx.node,),
             tenant=stored_tenant(self._tenant),
         )
-        validate.image_name(own.name, "backup")
-        validate.image_version(own.version, "backup")
-        image_checks.check_metadata(own.metadata)
-        existing = state.images.get(own.key)
-        if existing is None or existing.sha256 != own.sha256:
-            existing = state.image_by_content(own.sha256)
+        validate.image_name(record.name, "backup")
+        validate.image_version(record.version, "backup")
+        image_checks.check_metadata(record.metadata)
+        existing = state.images.get(record.key)
+        if existing is None or existing.sha256 != record.sha256:
+            existing = state.image_by_content(record.sha256)
         if existing is not None:
-            named = replace(own, name=existing.name, version=existing.version)
+            named = replace(record, name=existing.name, version=existing.version)
             return replace(named, metadata=existing.metadata, tenant=UNSET)
-        for candidate in (own, replace(own, name=self._name, version=f"vm-{own.sha256[:12]}")):
+        for candidate in (
+            record,
+            replace(record, name=self._name, version=f"vm-{record.sha256[:12]}"),
+        ):
             if candidate.key not in node_ctx.state_machine.state.images:
                 return candidate
         raise invalid(
             "new_name",
-            f"the backup's image cannot be stored as {own.key} or {candidate.key}, because both "
+            f"the backup's image cannot be stored as {record.key} or {candidate.key}, because both "
             "names are in use: choose another name",
         )
 
 
 def _dead_host_hint(state: ClusterState, vm: VmRecord) -> str:
     """Return a hint on restoring a VM with its identity if its node is unreachable, else ''."""
-    if not (silent := unreachable_reason(state, vm.node)):
+    if not (outage := unreachable_reason(state, vm.node)):
         return ""
     return (
-        f" ({silent}; if its host is off, 'blixard vm backup restore {vm.name} --replace "
+        f" ({outage}; if its host is off, 'blixard vm backup restore {vm.name} --replace "
         "--host-is-off' restores the VM with its identity on another node)"
     )

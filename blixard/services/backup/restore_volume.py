@@ -35,8 +35,10 @@ from blixard.services.views import records as views
 
 
 class VolumeRestoreService:
-    """The handler. A root disk needs its image, which `import_tracker` protects while it is
-    read.
+    """The RestoreVmDisk handler.
+
+    :param import_tracker: keeps the base image of a root disk from being removed as an orphan while
+        the restore reads the image.
     """
 
     def __init__(self, import_tracker: ImportTracker) -> None:
@@ -46,9 +48,10 @@ class VolumeRestoreService:
         self, ctx: CallContext, request: r.RestoreVmDiskRequest
     ) -> AsyncIterator[r.RestoreVmDiskProgress]:
         """Yield the progress, and then the volume."""
-        if (known := ctx.stored_outcome()) is not None:
+        if (stored_outcome := ctx.stored_outcome()) is not None:
             yield r.RestoreVmDiskProgress(
-                volume=_volume_view(ctx.node_ctx, request.volume), backup=known.memo.decode()
+                volume=_volume_view(ctx.node_ctx, request.volume),
+                backup=stored_outcome.memo.decode(),
             )
             return
         ctx.check_level(c.INTEGRITY_LEVEL)
@@ -77,8 +80,8 @@ class VolumeRestoreService:
         progress: ProgressListener,
     ) -> Volume:
         node_ctx = ctx.node_ctx
-        async with node_ctx.backups.open_store(backup.store) as visit:
-            body = (await read_manifest(visit, backup)).body
+        async with node_ctx.backups.open_store(backup.store) as handle:
+            body = (await read_manifest(handle, backup)).body
             content = _disk_content(body, backup, request.disk)
             record = VolumeRecord(
                 name=request.volume,
@@ -89,27 +92,31 @@ class VolumeRestoreService:
             if record.name in node_ctx.state_machine.state.volumes:
                 message = f"the volume name {record.name} is already in use: choose another name"
                 raise BlixardError(Code.ALREADY_EXISTS, message, field="volume")
-            foreseen = ctx.dry_run(c.CreateVolume(volume=record)).volumes[record.name]
-            unpacking = RestoreWriter(node_ctx, visit, body, progress)
-            await unpacking.check([content] if request.disk else [content, body.image.content])
+            planned_volume = ctx.dry_run(c.CreateVolume(volume=record)).volumes[record.name]
+            writer = RestoreWriter(node_ctx, handle, body, progress)
+            await writer.check([content] if request.disk else [content, body.image.content])
             if request.dry_run:
-                return replace(views.volume(foreseen, None), uuid="")
+                return replace(views.volume(planned_volume, None), uuid="")
             async with stage_restore(node_ctx, generate_uuid(node_ctx.random)) as stage:
                 if request.disk:
-                    await unpacking.write_volume(stage.staging, record.uuid, content)
+                    await writer.write_volume(stage.staging, record.uuid, content)
                 else:
                     async with self._import_tracker.track_import():
-                        await unpacking.write_root_as_volume(stage.staging, record.uuid)
-                    await (
-                        self._import_tracker.on_record_deleted()
-                    )  # the volume does not depend on the image
+                        await writer.write_root_as_volume(stage.staging, record.uuid)
+                    # The volume now has its own copy of the image's data. Let the image be removed
+                    # again if no record refers to it.
+                    await self._import_tracker.on_record_deleted()
                 await stage.commit(partial(_commit, ctx, record, backup))
                 await stage.keep_only_volumes()
         return _volume_view(node_ctx, record.name)
 
 
 async def _commit(ctx: CallContext, record: VolumeRecord, backup: VmBackup) -> Outcome | None:
-    """Record the volume. A note comes first, because the command does not name the backup."""
+    """Record the volume in the cluster state.
+
+    The CreateVolume command does not name the backup, so a separate command first adds the backup's
+    ID to the audit log.
+    """
     await ctx.commit_preliminary(
         NoteVmBackups(
             action="read",

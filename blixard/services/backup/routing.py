@@ -22,7 +22,10 @@ ATTEMPTS_MAX = 25
 
 
 def store_node(state: ClusterState, local_node: str, request: Any) -> str:
-    """Return the node that opens the store; by default the VM's, as a store may not be shared."""
+    """Return the node that opens the backup store for a request.
+
+    The default is the VM's node, because other nodes may not have access to the same store.
+    """
     if isinstance(request, r.RestoreVmRequest) and request.replace:
         old = state.vm(request.new_name or request.name)
         if old is not None and request.host_is_off:
@@ -30,19 +33,21 @@ def store_node(state: ClusterState, local_node: str, request: Any) -> str:
             return request.node if usable else local_node
         if old is not None and not unreachable_reason(state, old.node):
             return old.node
-        # If the VM's node is unreachable, the node chosen below fails with a hint at host_is_off.
+        # If the VM's node is unreachable, the call runs on the node chosen below. That node returns
+        # an error that suggests host_is_off.
     if request.node:
-        named: str = request.node
-        return named if named in state.nodes else local_node
+        requested_node: str = request.node
+        return requested_node if requested_node in state.nodes else local_node
     vm = state.vm(request.name)
     return local_node if vm is None or unreachable_reason(state, vm.node) else vm.node
 
 
 async def should_open_store_locally(node_ctx: NodeContext, call: Call, node: str) -> bool:
-    """Return whether to open the store here because the `node` from `store_node` has just failed.
+    """Return whether to open the store on this node because `node` has just failed.
 
-    `store_node` falls back in the same way once the state records the node as unreachable. There is
-    no fallback if the caller named the node, or if a VM is replaced in place.
+    `node` is the result of `store_node`. That function falls back to the local node too, but only
+    once the state records the node as unreachable. There is no fallback if the caller named the
+    node, or if a VM is replaced in place.
     """
     request: Any = call.request
     if call.entry_node or request.node or getattr(request, "replace", False):
@@ -57,21 +62,21 @@ async def follow_migrations(
 
     :param call: must have its request ID, from which every node derives the same backup ID.
     """
-    tries = 0
+    retries_left = 0
     while True:
-        moved = False
+        has_migrated = False
         try:
             async with aclosing(run_call(call)) as items:
                 async for item in items:
-                    moved = isinstance(item, r.BackupVmProgress) and bool(item.moved_to)
+                    has_migrated = isinstance(item, r.BackupVmProgress) and bool(item.moved_to)
                     yield item
         except BlixardError as error:
             # After a migration, the source may be rebooting and the target may not be ready yet.
-            if error.code is not Code.UNAVAILABLE or not tries:
+            if error.code is not Code.UNAVAILABLE or not retries_left:
                 raise
-            tries -= 1
+            retries_left -= 1
             await asyncio.sleep(RETRY_SECONDS)
             continue
-        if not moved:
+        if not has_migrated:
             return
-        tries = ATTEMPTS_MAX
+        retries_left = ATTEMPTS_MAX

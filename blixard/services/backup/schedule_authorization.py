@@ -26,17 +26,21 @@ class SchedulePolicies:
         self._node_ctx, self._judge = node_ctx, judge
 
     async def check_backup(self, schedule: ScheduleRecord, vm: VmRecord) -> None:
-        """As ScheduleAuthorizer.check_backup."""
+        """Raise PERMISSION_DENIED if a policy forbids the schedule's author to back up the VM."""
         if denial := await self._denial(schedule, TAKE_BACKUP, resource_of(vm)):
             raise denial
 
     async def deletable(
         self, schedule: ScheduleRecord, vm: VmRecord, backups: Sequence[VmBackup]
     ) -> tuple[list[VmBackup], BlixardError | None]:
-        """As ScheduleAuthorizer.deletable."""
+        """Return the backups that the schedule's author may delete, and a denial for the rest.
+
+        :raises BlixardError: PERMISSION_DENIED if a policy protects all backups of the VM.
+        """
         if denial := await self._denial(schedule, DELETE_BACKUPS, resource_of(vm)):
             raise denial
-        # One backup that a policy protects by its recorded labels must not keep all the others.
+        # Check each backup separately. A policy may protect one backup because of the labels
+        # recorded in it, and that must not prevent deleting the other backups.
         denials = {
             resource: denial
             for resource in set(map(backup_resource, backups))

@@ -60,8 +60,8 @@ async def set_backup_schedule(
     ctx.check_level(SCHEDULES_LEVEL)
     name, mask = request.spec.name, request.update_mask
     given = await in_thread(lambda: normalize_spec(request.spec))
-    known = ctx.node_ctx.state.schedules.get(name)
-    same_store = known is not None and given.store in {"", known.spec.store}
+    existing = ctx.node_ctx.state.schedules.get(name)
+    same_store = existing is not None and given.store in {"", existing.spec.store}
     stores = {} if same_store else await _query_stores(ctx.node_ctx)
 
     def decide(state: ClusterState) -> Decision:
@@ -85,11 +85,12 @@ async def set_backup_schedule(
         changed, state = body is not None, ctx.dry_run(body)
     else:
         changed, state = await ctx.commit(decide) is not None, ctx.node_ctx.state
-    if (record := state.schedules.get(name)) is None:  # a retry, and the schedule is deleted by now
+    # The schedule is missing if this call is a retry and the schedule was deleted since.
+    if (record := state.schedules.get(name)) is None:
         return r.BackupScheduleReply(changed=changed)
-    shown = _schedule_view(state, record, ctx.node_ctx.now_ms())
-    warnings = tuple(_schedule_warnings(shown, stores)) if changed else ()
-    return r.BackupScheduleReply(changed=changed, schedule=shown, warnings=warnings)
+    view = _schedule_view(state, record, ctx.node_ctx.now_ms())
+    warnings = tuple(_schedule_warnings(view, stores)) if changed else ()
+    return r.BackupScheduleReply(changed=changed, schedule=view, warnings=warnings)
 
 
 async def get_backup_schedule(
@@ -97,8 +98,8 @@ async def get_backup_schedule(
 ) -> r.BackupScheduleReply:
     """Return a schedule with its status for each VM."""
     state = ctx.node_ctx.state
-    shown = _schedule_view(state, _require_schedule(state, request.name), ctx.node_ctx.now_ms())
-    return r.BackupScheduleReply(schedule=shown)
+    view = _schedule_view(state, _require_schedule(state, request.name), ctx.node_ctx.now_ms())
+    return r.BackupScheduleReply(schedule=view)
 
 
 async def list_backup_schedules(
@@ -107,13 +108,13 @@ async def list_backup_schedules(
     """List the schedules that the caller can see, sorted by name."""
     state, now_ms = ctx.node_ctx.state, ctx.node_ctx.now_ms()
     records = sorted(state.schedules.values(), key=lambda record: record.name)
-    wanted = (record for record in records if request.tenant in {"", record.tenant})
-    found, token = paginate(wanted, request, lambda record: (record.name, 0, ""))
+    matching = (record for record in records if request.tenant in {"", record.tenant})
+    page, token = paginate(matching, request, lambda record: (record.name, 0, ""))
     # Run in a thread, because each schedule may have to scan all VMs.
-    shown = await asyncio.to_thread(
-        lambda: tuple(_schedule_view(state, record, now_ms) for record in found)
+    view = await asyncio.to_thread(
+        lambda: tuple(_schedule_view(state, record, now_ms) for record in page)
     )
-    return r.ListBackupSchedulesReply(schedules=shown, next_page_token=token)
+    return r.ListBackupSchedulesReply(schedules=view, next_page_token=token)
 
 
 async def delete_backup_schedule(
@@ -132,25 +133,30 @@ async def delete_backup_schedule(
 async def prune_backup_schedule(
     ctx: CallContext, request: r.PruneBackupScheduleRequest
 ) -> r.PruneBackupScheduleReply:
-    """Apply a schedule's retention rules to its VMs' backups, in this node's view of the store."""
+    """Delete the backups that a schedule's retention rules do not keep.
+
+    Only the store as this node has it mounted is pruned.
+    """
     check_local_node(ctx)
     node_ctx, schedule = ctx.node_ctx, _require_schedule(ctx.node_ctx.state, request.name)
-    store, of_vm = schedule.spec.store, dict[str, list[VmBackup]]()
+    store, backups_by_vm = schedule.spec.store, dict[str, list[VmBackup]]()
     for backup in await list_backups(node_ctx.backups, store=store):
-        of_vm.setdefault(backup.uuid, []).append(backup)
-    verdicts, going = [], []
+        backups_by_vm.setdefault(backup.uuid, []).append(backup)
+    verdicts, to_delete = [], []
     for vm in sorted(covered_vms(node_ctx.state, schedule), key=lambda vm: vm.name):
-        found = await apply_retention(node_ctx.backup_ports, schedule, of_vm.get(vm.uuid, ()))
-        verdicts += found
-        if backups := [verdict.backup for verdict in found if not verdict.kept_by]:
+        vm_verdicts = await apply_retention(
+            node_ctx.backup_ports, schedule, backups_by_vm.get(vm.uuid, ())
+        )
+        verdicts += vm_verdicts
+        if backups := [verdict.backup for verdict in vm_verdicts if not verdict.kept_by]:
             _check_may_delete(ctx, vm, backups)
-            going.append((vm, backups))
-    if request.dry_run or not going:
+            to_delete.append((vm, backups))
+    if request.dry_run or not to_delete:
         return r.PruneBackupScheduleReply(backups=tuple(verdicts))
-    for vm, backups in going:
+    for vm, backups in to_delete:
         await ctx.commit_preliminary(deletion_audit_command(vm, store, backups))
     freed = await delete_backups(
-        node_ctx.backups, [backup for _, expired in going for backup in expired], store=store
+        node_ctx.backups, [backup for _, expired in to_delete for backup in expired], store=store
     )
     return r.PruneBackupScheduleReply(
         backups=tuple(verdicts),
@@ -161,65 +167,72 @@ async def prune_backup_schedule(
 
 def _check_may_delete(ctx: CallContext, vm: VmRecord, backups: Sequence[VmBackup]) -> None:
     if any(
-        ctx.is_forbidden(DELETE_BACKUPS, found)
-        for found in {resource_of(vm), *map(backup_resource, backups)}
+        ctx.is_forbidden(DELETE_BACKUPS, resource)
+        for resource in {resource_of(vm), *map(backup_resource, backups)}
     ):
-        why = f"a policy denies DeleteVmBackups on VM {vm.name} to {ctx.call.principal.describe()}"
-        error = BlixardError(Code.PERMISSION_DENIED, why)
+        message = (
+            f"a policy denies DeleteVmBackups on VM {vm.name} to {ctx.call.principal.describe()}"
+        )
+        error = BlixardError(Code.PERMISSION_DENIED, message)
         record_denied(ctx.node_ctx, ctx.call, error)
         raise error
 
 
 def _require_schedule(state: ClusterState, name: str) -> ScheduleRecord:
-    if (found := state.schedules.get(name)) is None:
+    if (schedule := state.schedules.get(name)) is None:
         raise BlixardError(
             Code.NOT_FOUND,
             f"there is no schedule {name}",
             field="name",
             reason=Reason.SCHEDULE_NOT_FOUND,
         )
-    return found
+    return schedule
 
 
 def _schedule_tenant(
     ctx: CallContext, request: r.SetBackupScheduleRequest, old: ScheduleRecord | None
 ) -> str:
     """Return the tenant whose VMs the schedule covers; '' for all tenants."""
-    name, asked, principal = request.spec.name, request.tenant, ctx.call.principal
+    name, requested, principal = request.spec.name, request.tenant, ctx.call.principal
     if old is None and name in ctx.node_ctx.state_machine.state.schedules:
-        why = (
+        message = (
             f"the name {name} is already in use: names are unique across the cluster, so choose "
             "another name"
         )
         raise BlixardError(
-            Code.ALREADY_EXISTS, why, field="spec.name", reason=Reason.NAME_UNAVAILABLE
+            Code.ALREADY_EXISTS, message, field="spec.name", reason=Reason.NAME_UNAVAILABLE
         )
     if old is None:
-        return new_owner(principal, asked) if principal.tenants else asked
-    if asked not in {"", old.tenant}:
+        return new_owner(principal, requested) if principal.tenants else requested
+    if requested not in {"", old.tenant}:
         scope = f"tenant {old.tenant}" if old.tenant else "all tenants"
-        why = (
+        message = (
             f"schedule {name} covers the VMs of {scope}, and that cannot be changed: create "
             "another schedule"
         )
-        raise BlixardError(Code.FAILED_PRECONDITION, why, field="tenant")
+        raise BlixardError(Code.FAILED_PRECONDITION, message, field="tenant")
     return old.tenant
 
 
 async def _query_stores(node_ctx: NodeContext) -> StoresByNode:
-    """Return the stores of each responding node. Hung local stores are listed by name only."""
-    found = {node_ctx.node: tuple(VmBackupStore(name=name) for name in node_ctx.backups.paths)}
+    """Return the backup stores of each node that responds.
+
+    If a store of this node hangs, this node's stores are listed without their status.
+    """
+    stores_by_node = {
+        node_ctx.node: tuple(VmBackupStore(name=name) for name in node_ctx.backups.paths)
+    }
 
     async def query_node(node: str) -> None:
         with suppress(BlixardError, TimeoutError):
             async with asyncio.timeout(STORE_QUERY_SECONDS):
                 if node == node_ctx.node:
                     queries = map(node_ctx.backups.describe, node_ctx.backups.paths)
-                    found[node] = tuple(await asyncio.gather(*queries))
+                    stores_by_node[node] = tuple(await asyncio.gather(*queries))
                 else:
                     reply = await node_ctx.call_peer(node, r.ListVmBackupStoresRequest(node=node))
                     assert isinstance(reply, r.ListVmBackupStoresReply)
-                    found[node] = reply.stores
+                    stores_by_node[node] = reply.stores
 
     await asyncio.gather(
         *(
@@ -228,12 +241,16 @@ async def _query_stores(node_ctx: NodeContext) -> StoresByNode:
             if not unreachable_reason(node_ctx.state, node)
         )
     )
-    return found
+    return stores_by_node
 
 
 def _resolve_store(requested: str, stores: StoresByNode) -> str:
-    """Resolve the store's name. A default is saved by name, because stores may be added later."""
-    names = sorted({store.name for of_node in stores.values() for store in of_node})
+    """Return the name of the requested store, or of the only store if none is requested.
+
+    The schedule saves this name, so that adding a second store later does not make the schedule
+    ambiguous.
+    """
+    names = sorted({store.name for node_stores in stores.values() for store in node_stores})
     if not names:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -243,8 +260,8 @@ def _resolve_store(requested: str, stores: StoresByNode) -> str:
     if not requested and len(names) > 1:
         raise invalid("spec.store", f"missing: one of {', '.join(names)}")
     if requested and requested not in names:
-        why = f"no node has a backup store {requested} (stores: {', '.join(names)})"
-        raise BlixardError(Code.NOT_FOUND, why, field="spec.store")
+        message = f"no node has a backup store {requested} (stores: {', '.join(names)})"
+        raise BlixardError(Code.NOT_FOUND, message, field="spec.store")
     return requested or names[0]
 
 
@@ -269,7 +286,7 @@ def _schedule_warnings(schedule: BackupSchedule, stores: StoresByNode) -> Iterat
         yield "no VM has these labels yet"
     if spec.keep == Retention():
         yield "the schedule keeps all backups until the store is full: set how many backups to keep"
-    for node, of_node in sorted(stores.items()):
-        store = next((candidate for candidate in of_node if candidate.name == spec.store), None)
+    for node, node_stores in sorted(stores.items()):
+        store = next((candidate for candidate in node_stores if candidate.name == spec.store), None)
         if problem := f"the node has no store {spec.store}" if store is None else store.problem:
             yield f"node {node} cannot take backups: {problem}"

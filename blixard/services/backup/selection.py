@@ -41,37 +41,41 @@ async def select_backup(
     :raises BlixardError: if there is no such backup, or the caller is not authorized for it.
     """
     source, cluster_id = ctx.node_ctx.state.vm(name), ctx.node_ctx.state.cluster_id
-    found = await resolve_backups(ctx, store, name, [backup_id] if backup_id else [])
+    listing = await resolve_backups(ctx, store, name, [backup_id] if backup_id else [])
     if overwrites is not None and not backup_id:
-        backup = backup_choice.choose_for_replacement(found.backups, cluster_id, source, overwrites)
+        backup = backup_choice.choose_for_replacement(
+            listing.backups, cluster_id, source, overwrites
+        )
     else:
-        backup = backup_choice.choose_for_copy(found.backups, cluster_id, source)
-    ctx = authorize_backups(ctx, with_unreadable(found, store) if backup is None else [backup])
-    for label, why in found.unreadable.items():
-        # Falling back to an older backup would silently restore older data than was asked for.
+        backup = backup_choice.choose_for_copy(listing.backups, cluster_id, source)
+    ctx = authorize_backups(ctx, with_unreadable(listing, store) if backup is None else [backup])
+    for label, reason in listing.unreadable.items():
+        # If a newer backup is unreadable, fail. Falling back to an older backup would silently
+        # restore older data than the caller expects.
         newer = backup is None or label.id > backup.id
         related = source is None or label.uuid in {source.uuid, backup and backup.uuid}
-        if newer and (related or not found.backups):
-            raise damaged_backup_error(label.id, label.name, why)
-    if backup is None and found.backups:
-        raise ambiguous_name_error(ctx, name, source, found.backups, field="backup")
+        if newer and (related or not listing.backups):
+            raise damaged_backup_error(label.id, label.name, reason)
+    if backup is None and listing.backups:
+        raise ambiguous_name_error(ctx, name, source, listing.backups, field="backup")
     if backup is None:
         raise backup_not_found_error(
             ctx, store, name, backup_id, field="backup" if backup_id else "name"
         )
-    warnings = _selection_warnings(backup, found.backups, cluster_id, overwrites or source)
+    warnings = _selection_warnings(backup, listing.backups, cluster_id, overwrites or source)
     return SelectedBackup(ctx, backup, tuple(warnings))
 
 
 async def read_manifest(handle: StoreHandle, backup: VmBackup) -> Manifest:
     """Read the complete manifest of a selected backup.
 
-    :raises Damaged: also if the backup has changed since the call was authorized.
+    :raises CorruptDataError: if the manifest is damaged or has changed since the call was
+        authorized.
     """
-    found = await handle.run(lambda store: store.directory.read_manifest(label_of(backup)))
-    if replace(found.backup, store=backup.store) != backup:
+    manifest = await handle.run(lambda store: store.directory.read_manifest(label_of(backup)))
+    if replace(manifest.backup, store=backup.store) != backup:
         raise CorruptDataError("was modified while it was being read")
-    return found
+    return manifest
 
 
 def damaged_backup_error(backup_id: str, name: str, reason: str) -> BlixardError:

@@ -47,10 +47,10 @@ async def backup_vm(
     ctx.check_level(BACKUPS_LEVEL)
     id_ = backup_id(request_id.issued_at_ms(call_id), f"{call_id} {ctx.digest()}")
     if ctx.stored_outcome() is not None:
-        found = await find_backups(node_ctx.backups, request.store, lambda label: label.id == id_)
-        if not found.backups:
+        listing = await find_backups(node_ctx.backups, request.store, lambda label: label.id == id_)
+        if not listing.backups:
             raise BlixardError(Code.NOT_FOUND, f"backup {id_} was taken, but no longer exists")
-        yield r.BackupVmProgress(backup=found.backups[0])
+        yield r.BackupVmProgress(backup=listing.backups[0])
         return
     vm = node_ctx.vm(request.name)
 
@@ -85,13 +85,13 @@ async def list_vm_backups(
     ctx: CallContext, request: r.ListVmBackupsRequest
 ) -> r.ListVmBackupsReply:
     """List the backups that the caller may see. A warning counts the backups that policies hide."""
-    found, state = await resolve_backups(ctx, request.store, request.name), ctx.node_ctx.state
-    matching = [backup for backup in found.backups if request.tenant in {"", backup.tenant}]
+    listing, state = await resolve_backups(ctx, request.store, request.name), ctx.node_ctx.state
+    matching = [backup for backup in listing.backups if request.tenant in {"", backup.tenant}]
     denied = backup_denials(ctx, matching)
     allowed = [backup for backup in matching if authorization_key(backup) not in denied]
     warnings = [
-        f"backup {label.id} of {label.name} cannot be restored: {why}"
-        for label, why in found.unreadable.items()
+        f"backup {label.id} of {label.name} cannot be restored: {problem}"
+        for label, problem in listing.unreadable.items()
     ]
     if denied and not allowed:
         raise next(iter(denied.values()))
@@ -122,29 +122,30 @@ async def verify_vm_backups(
     ctx: CallContext, request: r.VerifyVmBackupsRequest
 ) -> AsyncIterator[r.VerifyVmBackupsProgress]:
     """Read every chunk of each backup, and report whether the backup is intact."""
-    found = await resolve_backups(ctx, request.store, request.name, request.backups)
-    selected = with_unreadable(found, ctx.node_ctx.backups.resolve_name(request.store))
+    listing = await resolve_backups(ctx, request.store, request.name, request.backups)
+    selected = with_unreadable(listing, ctx.node_ctx.backups.resolve_name(request.store))
     if not request.backups and (vm := ctx.node_ctx.state.vm(request.name)) is not None:
-        # The backups of an earlier VM with this name must not pass for those of this VM.
+        # Ignore the backups of an earlier VM with the same name. Otherwise a successful check would
+        # suggest that the current VM has intact backups.
         selected = [backup for backup in selected if backup.uuid == vm.uuid]
-        if found.backups and not selected:
-            raise ambiguous_name_error(ctx, request.name, vm, found.backups, field="name")
+        if listing.backups and not selected:
+            raise ambiguous_name_error(ctx, request.name, vm, listing.backups, field="name")
     authorize_backups(ctx, selected)
     if missing := sorted(set(request.backups) - {backup.id for backup in selected}):
         raise backup_not_found_error(ctx, request.store, request.name, missing[0], field="backups")
     if request.name and not selected:
         raise backup_not_found_error(ctx, request.store, request.name, "", field="name")
     done = 0
-    async with ctx.node_ctx.backups.open_store(request.store, indexed=False) as visit:
+    async with ctx.node_ctx.backups.open_store(request.store, indexed=False) as handle:
 
         def add_progress(read_bytes: int) -> None:
             nonlocal done
             done += read_bytes
 
-        verifier = await visit.run(lambda store: Verifier(store.chunks, add_progress))
+        verifier = await handle.run(lambda store: Verifier(store.chunks, add_progress))
 
         async def verify(backup: VmBackup, _progress: object) -> str | None:
-            return await visit.run(lambda store: verifier.check(label_of(backup)))
+            return await handle.run(lambda store: verifier.check(label_of(backup)))
 
         for backup in selected:
             items = run_with_progress(partial(verify, backup), name="verify", total_bytes=0)
@@ -167,16 +168,20 @@ async def delete_vm_backups(
         backups = with_unreadable(
             await resolve_backups(ctx, store, request.name, request.backups), store
         )
-    # A retry finds no backups. `commit` recognizes a retry, and authorizes any other call.
+    # Do not authorize here if no backups were found. That is normal for a retry, because the first
+    # call deleted them. `commit` recognizes a retry, and authorizes any other call.
     ctx = authorize_backups(ctx, backups) if backups else with_backups(ctx, ())
     memo = " ".join(backup.id for backup in backups).encode()
-    note = Decision(body=_audit_command("deleted", store, backups) if backups else None, memo=memo)
-    outcome = await ctx.commit(lambda state: note)
+    decision = Decision(
+        body=_audit_command("deleted", store, backups) if backups else None, memo=memo
+    )
+    outcome = await ctx.commit(lambda state: decision)
     deleted = () if outcome is None else tuple(outcome.memo.decode().split())
     freed = await delete_backups(
         ctx.node_ctx.backups, [b for b in backups if b.id in deleted], store=store
     )
-    # Hide the reason from scoped callers, because it may name another tenant's backup.
+    # Hide the reason from callers that are limited to certain tenants, because it may name another
+    # tenant's backup.
     reason = freed.blocker if not ctx.call.principal.tenants else "some space could not be freed"
     return r.DeleteVmBackupsReply(
         deleted=deleted,
@@ -192,8 +197,8 @@ async def list_vm_backup_stores(
     """List the stores in this node's settings, with their status."""
     check_local_node(ctx)
     stores = ctx.node_ctx.backups
-    found = await asyncio.gather(*map(stores.describe, sorted(stores.paths)))
-    return r.ListVmBackupStoresReply(node=ctx.node_ctx.node, stores=tuple(found))
+    statuses = await asyncio.gather(*map(stores.describe, sorted(stores.paths)))
+    return r.ListVmBackupStoresReply(node=ctx.node_ctx.node, stores=tuple(statuses))
 
 
 async def init_vm_backup_store(

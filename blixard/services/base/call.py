@@ -23,7 +23,8 @@ class Call(Struct, frozen=True, kw_only=True):
       The iterator ends when the caller stops sending. None for other kinds of call.
     - `entry_node`: the node that forwarded the call; empty if the client called this node directly.
     - `address`: the client's IP address; empty on a Unix socket.
-    - `on_accepted`: called when a stream has been admitted, possibly more than once.
+    - `on_accepted`: called when a stream has passed authorization and validation, possibly more
+      than once.
     - `backups`: the backups that the request names, once the handler has resolved them (see
       `blixard.services.backup.access`).
     """
@@ -73,25 +74,27 @@ class Dispatcher(Protocol):
     def authenticate_certificate(
         self, certificate: bytes, *, rate_limited: bool = True
     ) -> Principal:
-        """Return the principal of a certificate (DER) that TLS has verified; see `authenticate`.
+        """Return the principal of a certificate (DER) that TLS has verified.
 
-        :raises BlixardError: as `authenticate`.
+        :raises BlixardError: the same errors as `authenticate`.
         """
         ...
 
     def issue_ticket(self, principal: Principal, method_key: str, name: str) -> str:
-        """Issue a ticket that replaces the caller's token for one call of a method on one VM.
+        """Issue a ticket, a short-lived substitute for the caller's token.
+
+        The ticket is valid for one call of one method on the VM `name`.
 
         :raises BlixardError: FAILED_PRECONDITION for a caller without a token.
         """
         ...
 
     def redeem_ticket(self, ticket: str, method_key: str, name: str) -> Principal:
-        """Return the principal of a ticket presented for this call. Raises as `authenticate`."""
+        """Return the principal of a ticket presented for this call. Fails like `authenticate`."""
         ...
 
     def observe(self, transport: str, method_key: str, code: str) -> None:
-        """Observe a call's result code and audit denials; a `blixard.transport.calls.Observer`."""
+        """Receive a finished call's result code, and audit a failed authentication."""
         ...
 
     def readiness(self) -> str:

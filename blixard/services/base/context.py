@@ -1,4 +1,8 @@
-"""Defines the call context, through which a handler authorizes and commits changes."""
+"""Defines the call context, through which a handler authorizes and commits changes.
+
+A handler changes the cluster state by proposing a command to the consensus log. The outcome of the
+command is stored under the call's request ID, so that a retry gets the same result.
+"""
 
 from __future__ import annotations
 
@@ -60,11 +64,11 @@ class CallAuthorizer(Protocol):
 
 
 class CallContext(Struct, frozen=True, kw_only=True):
-    """The context of one call. The state in `node_ctx` is scoped to the caller's tenants.
+    """The context of one call. The state in `node_ctx` shows only the caller's tenants.
 
-    `digest` returns the hash that binds the request ID to the request. It is computed only when
-    needed, and is empty for methods that do not change the replicated state.
-    `warnings` collects the capacity warnings caused by the call's commands.
+    `digest` returns the hash that binds the request ID to the request. The hash is computed only
+    when needed, and is empty for methods that do not change the replicated state. `warnings`
+    collects the capacity warnings caused by the call's commands.
     """
 
     node_ctx: NodeContext
@@ -110,8 +114,8 @@ class CallContext(Struct, frozen=True, kw_only=True):
         """
         for _ in range(CONFLICTS_MAX):
             # Check on every attempt: a concurrent duplicate of this call may have committed.
-            if (known := self.stored_outcome()) is not None:
-                return known
+            if (earlier_outcome := self.stored_outcome()) is not None:
+                return earlier_outcome
             self.reauthorize()
             decision = self.node_ctx.pending_placements.decide_with_pending(
                 decide, self.node_ctx.state
@@ -137,7 +141,9 @@ class CallContext(Struct, frozen=True, kw_only=True):
         for body in bodies:
             if body is not None:
                 command = self._build_command(Decision(body=body), body)
-                if state is not initial:  # `apply` would treat a reused ID as a retry
+                # Clear the request ID after the first command, because `apply` would treat a
+                # command with the same ID as a retry and skip it.
+                if state is not initial:
                     command = replace(command, request_id="", digest="")
                 before = state
                 state, outcome = apply(state, command)
@@ -146,7 +152,9 @@ class CallContext(Struct, frozen=True, kw_only=True):
         return state
 
     async def commit_preliminary(self, body: c.Body) -> None:
-        """Commit a preliminary command that is not stored as the result of the request ID.
+        """Commit a command that precedes the call's main command, such as an audit note.
+
+        The outcome is not stored under the request ID, which stays free for the main command.
 
         :raises BlixardError: if the command is rejected; the handler must then stop.
         """
@@ -156,8 +164,7 @@ class CallContext(Struct, frozen=True, kw_only=True):
         raise_if_refused(outcome)
 
     def _check_outcome(self, outcome: Outcome) -> Outcome:
-        """Check an outcome like `raise_if_refused`, but hide details about other tenants'
-        resources.
+        """Return an outcome, or raise its error without details about other tenants' resources.
 
         If another tenant uses a name, the error says only that the name is taken. Mentioning a VM
         that the caller cannot find would be confusing.
@@ -165,12 +172,15 @@ class CallContext(Struct, frozen=True, kw_only=True):
         if outcome.reason == Reason.NAME_IN_USE and self.call.principal.tenants:
             name, state = outcome.key, self.node_ctx.state
             if state.vm(name) is None and name not in state.volumes:
-                why = (
+                message = (
                     f"the name {name} is already in use: names are unique across the cluster, so "
                     "choose another name"
                 )
                 raise BlixardError(
-                    Code.ALREADY_EXISTS, why, field=outcome.field, reason=Reason.NAME_UNAVAILABLE
+                    Code.ALREADY_EXISTS,
+                    message,
+                    field=outcome.field,
+                    reason=Reason.NAME_UNAVAILABLE,
                 )
         if self.call.principal.tenants and outcome.code is Code.RESOURCE_EXHAUSTED:
             outcome = replace(outcome, message=capacity.redact_usage(outcome.message))
@@ -178,28 +188,28 @@ class CallContext(Struct, frozen=True, kw_only=True):
 
     async def _propose(self, decision: Decision) -> Outcome:
         assert decision.body is not None
-        before, made = (
+        before, command = (
             self.node_ctx.state_machine.state,
             self._build_command(decision, decision.body),
         )
         try:
-            quotas.check(self.node_ctx.state_machine.state, made.body, made.level)
+            quotas.check(self.node_ctx.state_machine.state, command.body, command.level)
         except Refused as refused:
             raise_if_refused(refused.outcome)
-        with self.node_ctx.pending_placements.track(before, made.body):
-            return await self._propose_with_retries(made, before)
+        with self.node_ctx.pending_placements.track(before, command.body):
+            return await self._propose_with_retries(command, before)
 
     async def _propose_with_retries(self, proposal: c.Command, before: ClusterState) -> Outcome:
         command = c.encode(proposal)
-        left = UNKNOWN_OUTCOMES_MAX if self.call.request_id else 1
+        attempts_left = UNKNOWN_OUTCOMES_MAX if self.call.request_id else 1
         while True:
             try:
                 outcome = await self.node_ctx.consensus.propose(command)
             except OutcomeUnknown:
                 # Retrying with the same ID is safe: if the first proposal was applied, `apply`
                 # returns its stored result.
-                left -= 1
-                if not left:
+                attempts_left -= 1
+                if not attempts_left:
                     raise
             else:
                 assert isinstance(outcome, Outcome)
@@ -212,9 +222,9 @@ class CallContext(Struct, frozen=True, kw_only=True):
     def _add_capacity_warnings(
         self, before: ClusterState, after: ClusterState, body: c.Body
     ) -> None:
-        found = capacity.warnings(before, after, body)
+        warnings = capacity.warnings(before, after, body)
         self.warnings.extend(
-            map(capacity.redact_usage, found) if self.call.principal.tenants else found
+            map(capacity.redact_usage, warnings) if self.call.principal.tenants else warnings
         )
 
     def _build_command(self, decision: Decision, body: c.Body) -> c.Command:
@@ -254,9 +264,8 @@ class CallContext(Struct, frozen=True, kw_only=True):
             and body.vm.clone_of is not UNSET
             and not self._requested_tenant
         ):
-            tenant = self.node_ctx.state.vms[
-                body.vm.clone_of
-            ].tenant  # inherited from the source VM
+            # A clone inherits the tenant of its source VM.
+            tenant = self.node_ctx.state.vms[body.vm.clone_of].tenant
         else:
             tenant = self.new_owner()
         if tenant is UNSET:
@@ -271,8 +280,8 @@ class CallContext(Struct, frozen=True, kw_only=True):
     @property
     def _requested_tenant(self) -> str:
         """The tenant named in the request, or ''."""
-        named: str = getattr(self.call.request, "tenant", "")
-        return named
+        requested: str = getattr(self.call.request, "tenant", "")
+        return requested
 
     def new_owner(self) -> str | UnsetType:
         """Return the tenant of a new resource, in the form that records store.
@@ -285,10 +294,14 @@ class CallContext(Struct, frozen=True, kw_only=True):
         return tenant
 
     def new_vm_owner(self, clone_of: str = "") -> str:
-        """Return the tenant of a new VM; '' if inherited from a clone's source or ambiguous."""
+        """Return the tenant of a new VM.
+
+        Return '' if the VM is a clone that inherits its source's tenant, or if the caller has
+        several tenants and named none.
+        """
         return self._requested_tenant or ("" if clone_of else default_tenant(self.call.principal))
 
     def check_level(self, level: int) -> None:
-        """Raise FAILED_PRECONDITION unless all nodes support the feature level."""
+        """Raise FAILED_PRECONDITION unless all nodes run a version with this feature level."""
         if reason := feature_levels.level_blocker(self.node_ctx.state, level):
             raise BlixardError(Code.FAILED_PRECONDITION, reason)

@@ -1,4 +1,7 @@
-"""Adds UUIDs and encrypted secrets to a command, so that decisions can stay deterministic."""
+"""Adds UUIDs and encrypted secrets to a command before it is proposed.
+
+Both need randomness. Adding them here keeps the functions that plan commands deterministic.
+"""
 
 from __future__ import annotations
 
@@ -38,15 +41,15 @@ def _with_volume_uuid(volume: VolumeRecord, random: RandomBytes) -> VolumeRecord
 
 
 def _with_vm_values(vm: VmRecord, secrets: SecretBox, random: RandomBytes) -> VmRecord:
-    own = vm.uuid or generate_uuid(random)
+    vm_uuid = vm.uuid or generate_uuid(random)
     text = vm.spec.user_data
     if vm.sealed_user_data is not UNSET:
         assert vm.clone_of is not UNSET, (
             "only a clone arrives with encrypted user-data, which is its source's"
         )
         text = secrets.open(vm.sealed_user_data, user_data_of(vm.clone_of))
-    sealed = secrets.seal(text, user_data_of(own)) if text else UNSET
-    return replace(vm, uuid=own, spec=replace(vm.spec, user_data=""), sealed_user_data=sealed)
+    sealed = secrets.seal(text, user_data_of(vm_uuid)) if text else UNSET
+    return replace(vm, uuid=vm_uuid, spec=replace(vm.spec, user_data=""), sealed_user_data=sealed)
 
 
 def _with_encrypted_user_data(body: c.ChangeVm, secrets: SecretBox) -> c.ChangeVm:

@@ -1,7 +1,8 @@
 """Reports the health of this node's image replicas to the replicated state.
 
-The image store's damage marks are authoritative. `report` updates the state as soon as damage is
-found or repaired, and `report_all` catches up on reports that failed.
+The local image store records which of its files are damaged, and that record is authoritative.
+`report` updates the state as soon as damage is found or repaired, and `report_all` catches up on
+reports that failed.
 """
 
 from __future__ import annotations
@@ -71,8 +72,8 @@ class ImageHealthReporter:
 
         :raises BlixardError: if the store cannot be read or a report cannot be committed.
         """
-        held = {
+        local_images = {
             image.sha256 for image in self._state().images.values() if self._node in image.holders
         }
-        for sha256 in sorted(held):
+        for sha256 in sorted(local_images):
             await self.report(sha256, damaged=not await self._images.is_intact(sha256))

@@ -30,13 +30,19 @@ class PeerCaller(Protocol):
     """Sends a request, as this node, to the node that the request concerns."""
 
     async def __call__(self, node: str, request: Value) -> Value:
-        """Return the reply. :raises BlixardError: the node's error; UNAVAILABLE if unreachable."""
+        """Return the reply.
+
+        :raises BlixardError: the node's error; UNAVAILABLE if unreachable.
+        """
         ...
 
 
 @dataclass(frozen=True, kw_only=True)
 class NodeContext:
-    """The node context: the components that several subjects share, and each subject's ports."""
+    """The components of a node that handlers use.
+
+    Each `*_ports` field groups the dependencies of one area, such as images or backups.
+    """
 
     node: str
     consensus: Consensus
@@ -60,7 +66,7 @@ class NodeContext:
     image_ports: ImagePorts
     backup_ports: BackupPorts
     guest_ports: Callable[[], GuestPorts]
-    """Raises UNAVAILABLE until the hypervisor is available. A node serves some calls before."""
+    """Raises UNAVAILABLE until the hypervisor is available; a node serves some calls earlier."""
 
     @property
     def state(self) -> ClusterState:
@@ -68,7 +74,10 @@ class NodeContext:
         return self.state_machine.state
 
     def hypervisor(self) -> Backend:
-        """Return the hypervisor backend. :raises BlixardError: as `guest_ports`."""
+        """Return the hypervisor backend.
+
+        :raises BlixardError: UNAVAILABLE until the hypervisor is available.
+        """
         return self.guest_ports().hypervisor
 
     def vm_directory(self, uuid: str) -> Path:
@@ -80,7 +89,10 @@ class NodeContext:
         return self.files.vm(uuid).console_log
 
     def vm(self, name: str) -> VmRecord:
-        """Return the VM with the given name. :raises BlixardError: NOT_FOUND."""
+        """Return the VM with the given name.
+
+        :raises BlixardError: NOT_FOUND.
+        """
         record = self.state.vm(name)
         if record is None:
             raise BlixardError(Code.NOT_FOUND, f"there is no VM {name}", field="name")

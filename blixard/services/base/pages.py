@@ -55,12 +55,10 @@ def paginate(
         )
     if not request.page_size:
         return tuple(items), ""
-    found = tuple(islice(items, request.page_size + 1))
-    if len(found) <= request.page_size:
-        return found, ""
-    return found[:-1], base64.urlsafe_b64encode(
-        msgspec.msgpack.encode(sort_key(found[-2]))
-    ).decode()
+    page = tuple(islice(items, request.page_size + 1))
+    if len(page) <= request.page_size:
+        return page, ""
+    return page[:-1], base64.urlsafe_b64encode(msgspec.msgpack.encode(sort_key(page[-2]))).decode()
 
 
 def _decode_page_token(token: str, field: str) -> SortKey:

@@ -1,7 +1,7 @@
 """Tracks VM placements that are proposed but not yet applied.
 
 Many VMs can be created concurrently, and each is placed using the newest applied state. Without
-this tracking, they would all go to the node that is least loaded at that moment.
+this tracking, concurrent VMs would all go to the node that is least loaded at that moment.
 """
 
 from __future__ import annotations
@@ -38,8 +38,9 @@ class PendingPlacements:
     def decide_with_pending(self, decide: Callable[[ClusterState], T], state: ClusterState) -> T:
         """Run `decide` on a state that includes the pending placements.
 
-        If that fails, decide again without them: the failure may be caused by a placement that is
-        already applied, and so counted twice, or that will be rejected.
+        If `decide` fails, it runs again without the pending placements, because they may overstate
+        the load. A pending placement is counted twice if it has just been applied, and it may also
+        end up rejected.
         """
         if self._loads:
             with suppress(BlixardError):
@@ -48,10 +49,10 @@ class PendingPlacements:
 
     def _with_pending(self, state: ClusterState) -> ClusterState:
         """Return the state with the load and affinity groups of pending VMs, but not the VMs."""
-        placed = state.groups
+        groups = state.groups
         for vm in self._constrained_vms.values():
-            placed = affinity_groups.update_index(placed, None, vm, state.operations)
-        return replace(vm_table.with_loads(state, {}, self._loads), groups=placed)
+            groups = affinity_groups.update_index(groups, None, vm, state.operations)
+        return replace(vm_table.with_loads(state, {}, self._loads), groups=groups)
 
     @contextmanager
     def track(self, state: ClusterState, body: c.Body) -> Iterator[None]:
@@ -73,16 +74,16 @@ class PendingPlacements:
             self._constrained_vms.pop(vm.uuid, None)
 
     def _add_load(self, node: str, load: Load, sign: int) -> None:
-        have = self._loads.get(node, ZERO_LOAD)
-        now = Load(
-            memory_mib=have.memory_mib + sign * load.memory_mib,
-            vcpus=have.vcpus + sign * load.vcpus,
-            stopped_mib=have.stopped_mib + sign * load.stopped_mib,
+        old_load = self._loads.get(node, ZERO_LOAD)
+        new_load = Load(
+            memory_mib=old_load.memory_mib + sign * load.memory_mib,
+            vcpus=old_load.vcpus + sign * load.vcpus,
+            stopped_mib=old_load.stopped_mib + sign * load.stopped_mib,
         )
-        if now == ZERO_LOAD:
+        if new_load == ZERO_LOAD:
             del self._loads[node]
         else:
-            self._loads[node] = now
+            self._loads[node] = new_load
 
 
 def _placed_vm(state: ClusterState, body: c.Body) -> VmRecord | None:

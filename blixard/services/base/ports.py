@@ -1,4 +1,4 @@
-"""Defines the dependencies that the daemon passes to the handlers of each subject."""
+"""Defines the dependencies ("ports") that the daemon passes to each group of handlers."""
 
 from __future__ import annotations
 
@@ -43,7 +43,10 @@ class Certificates(Protocol):
         ...
 
     async def renew(self) -> NodeCredentials:
-        """Obtain a new certificate and start using it. :raises BlixardError: if renewal fails."""
+        """Obtain a new certificate and start using it.
+
+        :raises BlixardError: if renewal fails.
+        """
         ...
 
 
@@ -59,7 +62,7 @@ class PeerConnections(Protocol):
     """This node's connections to the other nodes."""
 
     def set_peer_address(self, member: int, address: str) -> None:
-        """Use this address for the node with the given number from now on."""
+        """Use this address for the node with the given member ID from now on."""
         ...
 
     def transport_status(self) -> TransportStatusReply:
@@ -71,8 +74,9 @@ class PeerConnections(Protocol):
 class ClusterPorts:
     """The dependencies of the handlers for membership, joining and certificates.
 
-    `membership` is None if the consensus engine does not manage membership. `incarnation` is the
-    cluster's incarnation according to this node's log.
+    `membership` is None if the consensus engine does not manage membership. `incarnation` comes
+    from this node's log, and increases each time the cluster is recovered from lost quorum or
+    restored from a backup.
     """
 
     membership: Membership | None
@@ -108,7 +112,10 @@ class GuestPorts:
     vm_locks: VmLocks
 
     async def power_off(self, uuid: str) -> None:
-        """Power a guest off after its worker's current step. Do nothing if there is no domain."""
+        """Power a guest off, once the control loop has finished its current step for the VM.
+
+        Do nothing if the VM has no libvirt domain.
+        """
         async with self.vm_locks.lock(uuid):
             if await self.hypervisor.observe(uuid) is not None:
                 await self.hypervisor.destroy(uuid)

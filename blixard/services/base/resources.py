@@ -31,8 +31,9 @@ SUBJECT_FIELD = "name"
 def call_resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
     """Return the resources on which the caller needs permission.
 
-    These are the call's subject, a clone's source, newly attached volumes, and the subject as it
-    would be in a destination tenant.
+    These are the resource that the request names, the source VM of a clone, and newly attached
+    volumes. If the request transfers the resource to another tenant, the resource is also included
+    as it would be in that tenant.
 
     :param state: the state, scoped to the caller's tenants.
     """
@@ -48,25 +49,27 @@ def call_resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
     if find is None:
         return _CLUSTER
     kind, name, record = find(state, call.request)
-    asked = getattr(call.request, "tenant", "")
+    requested_tenant = getattr(call.request, "tenant", "")
     if record is None and (operation := _named_operation(call, state)) is not None:
-        asked = operation.owner  # the operation's VM was deleted
+        requested_tenant = operation.owner  # the operation's VM was deleted
     volumes = _newly_attached_volumes(state, call.request, record)
     if record is None and (source := _clone_source(state, call.request)) is not None:
         labels = _request_labels(call.request) or policy_labels(source.spec.labels)
-        clone = replace(resource_of(source), name=name, tenant=asked or source.owner, labels=labels)
+        clone = replace(
+            resource_of(source), name=name, tenant=requested_tenant or source.owner, labels=labels
+        )
         return resource_of(source), clone, *volumes
     if record is None:
-        new = call.method.effect is Effect.REPLICATED and not asked
-        tenant = default_tenant(call.principal) if new else asked
+        new = call.method.effect is Effect.REPLICATED and not requested_tenant
+        tenant = default_tenant(call.principal) if new else requested_tenant
         node, labels = getattr(call.request, "on_node", ""), _request_labels(call.request)
         return Resource(kind=kind, name=name, tenant=tenant, node=node, labels=labels), *volumes
-    found, moved = resource_of(record), getattr(call.request, "new_tenant", "")
-    if moved and moved != found.tenant:
-        return found, replace(found, tenant=moved), *volumes
-    if not asked or asked == found.tenant or kind != "image":
-        return found, *volumes
-    return found, Resource(kind=kind, name=name, tenant=asked)
+    resource, new_tenant = resource_of(record), getattr(call.request, "new_tenant", "")
+    if new_tenant and new_tenant != resource.tenant:
+        return resource, replace(resource, tenant=new_tenant), *volumes
+    if not requested_tenant or requested_tenant == resource.tenant or kind != "image":
+        return resource, *volumes
+    return resource, Resource(kind=kind, name=name, tenant=requested_tenant)
 
 
 def _call_node(call: Call, state: ClusterState) -> str | None:
@@ -119,11 +122,11 @@ def _backup_or_vm_resource(state: ClusterState, backup: VmBackup) -> Resource:
 
 
 def audit_resource(call: Call, state: ClusterState) -> Resource | None:
-    """Return the existing resource to record in the audit log, however the request names it."""
+    """Return the existing resource that a call refers to, for the audit log, or None."""
     if call.backups:
         backup = call.backups[0]
-        found = _backup_or_vm_resource(state, backup)
-        return found if backup.tenant in {"", found.tenant} else backup_resource(backup)
+        resource = _backup_or_vm_resource(state, backup)
+        return resource if backup.tenant in {"", resource.tenant} else backup_resource(backup)
     if call.method.resource is ResourceKind.SCHEDULE:
         schedule = _schedule_resource(call, state)
         return replace(schedule, kind="schedule") if schedule.name in state.schedules else None
@@ -135,10 +138,10 @@ def _schedule_resource(call: Call, state: ClusterState) -> Resource:
     """Return a schedule's policy resource: the cluster, with the schedule's name and tenant."""
     request: Any = call.request
     name = getattr(getattr(request, "spec", request), "name", "")
-    if (found := state.schedules.get(name)) is not None:
-        return replace(CLUSTER, name=name, tenant=found.tenant)
-    own = default_tenant(call.principal) if call.principal.tenants else ""
-    return replace(CLUSTER, name=name, tenant=getattr(request, "tenant", "") or own)
+    if (schedule := state.schedules.get(name)) is not None:
+        return replace(CLUSTER, name=name, tenant=schedule.tenant)
+    caller_tenant = default_tenant(call.principal) if call.principal.tenants else ""
+    return replace(CLUSTER, name=name, tenant=getattr(request, "tenant", "") or caller_tenant)
 
 
 def resource_of(record: Record) -> Resource:
@@ -181,28 +184,31 @@ def check_tenant_unchanged(call: Call, state: ClusterState) -> None:
 
     :raises BlixardError: FAILED_PRECONDITION.
     """
-    asked = getattr(call.request, "tenant", "")
+    requested_tenant = getattr(call.request, "tenant", "")
     if call.method.resource is ResourceKind.BACKUPS:
         return  # the current owner of the name need not be the owner of the backup
-    if not asked or call.method.resource not in {ResourceKind.VM, ResourceKind.VOLUME}:
+    if not requested_tenant or call.method.resource not in {ResourceKind.VM, ResourceKind.VOLUME}:
         return
     kind, name, record = _FINDERS[call.method.resource](state, call.request)
-    moved = getattr(call.request, "new_tenant", "")
-    if record is not None and record.owner not in {asked, moved}:
-        how = (
+    new_tenant = getattr(call.request, "new_tenant", "")
+    if record is not None and record.owner not in {requested_tenant, new_tenant}:
+        remedy = (
             "use new_tenant to transfer the VM"
             if kind == "vm"
             else "a volume can only be transferred together with its VM"
         )
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{kind} {name} belongs to tenant {record.owner}: {how}",
+            f"{kind} {name} belongs to tenant {record.owner}: {remedy}",
             field="tenant",
         )
 
 
 def new_owner(principal: Principal, requested: str) -> str:
-    """Return a new resource's tenant. :raises BlixardError: INVALID_ARGUMENT if ambiguous."""
+    """Return a new resource's tenant.
+
+    :raises BlixardError: INVALID_ARGUMENT if ambiguous.
+    """
     if tenant := requested or default_tenant(principal):
         return tenant
     raise invalid("tenant", f"missing: one of {', '.join(principal.tenants)}")
@@ -213,10 +219,10 @@ def _find_vm(state: ClusterState, request: Any) -> tuple[str, str, Record | None
     if "vm_name" in fields:
         return "vm", request.vm_name, state.vm(request.vm_name)
     name = request.spec.name if "spec" in fields else request.name if "name" in fields else ""
-    found = state.vm(name) if name else None
-    if found is None and isinstance(request, r.ApplyVmRequest) and request.new_name:
-        found = state.vm(request.new_name)  # already renamed
-    return "vm", name if found is None else found.name, found
+    vm = state.vm(name) if name else None
+    if vm is None and isinstance(request, r.ApplyVmRequest) and request.new_name:
+        vm = state.vm(request.new_name)  # already renamed
+    return "vm", name if vm is None else vm.name, vm
 
 
 def _clone_source(state: ClusterState, request: Any) -> VmRecord | None:
@@ -233,12 +239,14 @@ def _newly_attached_volumes(
     spec = getattr(request, "spec", None)
     if not isinstance(spec, VmSpec) or not spec.disks:
         return ()
-    has = {disk.volume for disk in record.spec.disks} if isinstance(record, VmRecord) else set()
+    attached = (
+        {disk.volume for disk in record.spec.disks} if isinstance(record, VmRecord) else set()
+    )
     named = {disk.volume: state.volumes.get(disk.volume) for disk in spec.disks}
     return tuple(
         resource_of(volume)
         for name, volume in named.items()
-        if volume is not None and name not in has
+        if volume is not None and name not in attached
     )
 
 
@@ -250,37 +258,42 @@ def images_used(call: Call, state: ClusterState) -> tuple[Resource, ...]:
     _, _, record = _find_vm(state, call.request)
     source = _clone_source(state, call.request)
     existing = record or source
-    asked = getattr(call.request, "tenant", "")
-    tenant = asked or (default_tenant(call.principal) if existing is None else existing.owner)
+    requested_tenant = getattr(call.request, "tenant", "")
+    tenant = requested_tenant or (
+        default_tenant(call.principal) if existing is None else existing.owner
+    )
     in_use: set[str] = set()
     if isinstance(record, VmRecord):
         in_use = {record.image, record.spec.cdrom, record.spec.drivers}
-    found = []
+    images = []
     for reference in filter(None, (spec.image, spec.cdrom, spec.drivers)):
         with suppress(BlixardError):  # the handler reports an invalid reference
             image = find_image(state, reference, "spec", tenant)
             if image.key not in in_use:
-                found.append(resource_of(image))
-    return tuple(found)
+                images.append(resource_of(image))
+    return tuple(images)
 
 
 def named_records(call: Call, state: ClusterState) -> dict[str, Record]:
-    """Return the existing records that a call names, by request field. `SUBJECT_FIELD` is the
-    subject.
+    """Return the existing records that a call names, by request field.
+
+    The key `SUBJECT_FIELD` holds the record that the call acts on.
     """
     find = _FINDERS.get(call.method.resource)
     if find is None:
         return {}
-    found: dict[str, Record | None] = {SUBJECT_FIELD: find(state, call.request)[2]}
+    records: dict[str, Record | None] = {SUBJECT_FIELD: find(state, call.request)[2]}
     if call.method.resource is ResourceKind.VM:
-        found["clone_of"] = _clone_source(state, call.request)
+        records["clone_of"] = _clone_source(state, call.request)
         spec = getattr(call.request, "spec", None)
         if isinstance(spec, VmSpec):
-            found |= {f"disk {disk.volume}": state.volumes.get(disk.volume) for disk in spec.disks}
+            records |= {
+                f"disk {disk.volume}": state.volumes.get(disk.volume) for disk in spec.disks
+            }
             for field in ("image", "cdrom", "drivers"):
                 with suppress(BlixardError):  # no such image
-                    found[field] = find_image(state, getattr(spec, field), "spec", "")
-    return {part: record for part, record in found.items() if record is not None}
+                    records[field] = find_image(state, getattr(spec, field), "spec", "")
+    return {part: record for part, record in records.items() if record is not None}
 
 
 def record_name(record: Record) -> str:
@@ -289,14 +302,21 @@ def record_name(record: Record) -> str:
 
 
 def uses_node_ssh_key(request: Any) -> bool:
-    """Return whether the fetch uses the node's SSH key, which may open more than the caller may."""
+    """Return whether the request fetches an image with the node's own SSH key.
+
+    That key may give access to files that the caller could not read otherwise.
+    """
     return isinstance(request, r.FetchVmImageRequest) and request.url.lower().startswith("sftp:")
 
 
 def _find_operation_vm(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:
     """Return the VM of an operation, which is the resource to authorize."""
-    found = state.operations.get(getattr(request, "id", ""))
-    return ("vm", "", None) if found is None else ("vm", found.name, state.vms.get(found.vm))
+    operation = state.operations.get(getattr(request, "id", ""))
+    return (
+        ("vm", "", None)
+        if operation is None
+        else ("vm", operation.name, state.vms.get(operation.vm))
+    )
 
 
 def _find_volume(state: ClusterState, request: Any) -> tuple[str, str, Record | None]:

@@ -1,4 +1,4 @@
-"""Defines `Rpc`, with which each subject declares its RPCs in its ``rpcs`` module."""
+"""Defines `Rpc`, with which each subpackage of `blixard.services` declares its RPCs."""
 
 from __future__ import annotations
 
@@ -37,7 +37,9 @@ class Rpc(Generic[RequestT]):
     - `fields`: the rule for each field, used for validation and for the OpenAPI document. A field
       that accepts any value of its type needs no rule.
     - `check`: validates the rules that span several fields, after the rules in `fields`.
-    - `level`: the feature level that every node must support before the call is forwarded.
+    - `level`: the feature level (a number that increases with new releases) that every node must
+      support. It is checked before the call is forwarded, because an older node would not
+      understand the call.
     """
 
     request: type[RequestT]

@@ -1,8 +1,8 @@
 """Writes the YAML texts for diffs, with the same output as PyYAML but about fifty times faster.
 
 Every ApplyVm call and every dry run produces such texts, and PyYAML's pure-Python emitter would
-dominate the time for a call. This module writes documents that contain only plain values, which
-nearly all do. Any other document is passed to PyYAML.
+dominate the time for a call. This module writes documents that contain only plain values. That
+covers nearly all documents, and any other document is passed to PyYAML.
 """
 
 from __future__ import annotations
@@ -14,7 +14,8 @@ from typing import Any
 
 import yaml
 
-# Matches scalars that start with no indicator, and contain nothing that could end or fold them.
+# Matches strings that YAML can hold without quotes: they start with no special character, and
+# contain nothing that could end the value or wrap it onto another line.
 _PLAIN = re.compile(r"[A-Za-z0-9/]([A-Za-z0-9/._:@+-]*[A-Za-z0-9/._@+-])?")
 # PyYAML prefixes "? " to an empty key and to a key of about 128 characters or more.
 _KEY_LENGTH_MAX = 100

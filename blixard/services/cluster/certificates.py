@@ -34,17 +34,17 @@ async def renew_member_certificate(
 
 def certificate_reply(credentials: NodeCredentials) -> r.MemberCertificateReply:
     """Return the API view of a node's certificate and its CA, without private keys."""
-    own = x509.load_pem_x509_certificate(credentials.cert_pem)
+    certificate = x509.load_pem_x509_certificate(credentials.cert_pem)
     ca = x509.load_pem_x509_certificate(credentials.ca_cert_pem)
-    identity, due = identity_of(own), renewal_time(own, ca)
+    identity, renews_at = identity_of(certificate), renewal_time(certificate, ca)
     return r.MemberCertificateReply(
         name=identity.name,
         id=identity.number,
-        certificate=_certificate_view(own),
-        renews_at_ms=0 if due is None else _unix_ms(due),
+        certificate=_certificate_view(certificate),
+        renews_at_ms=0 if renews_at is None else _unix_ms(renews_at),
         ca=_certificate_view(ca),
         has_ca_key=credentials.has_ca_key,
-        peer_id=certified_id(own),
+        peer_id=certified_id(certificate),
     )
 
 

@@ -1,4 +1,7 @@
-"""Manages enrolment tokens. Clients generate the secrets and send only a hash."""
+"""Manages enrolment tokens, with which new hosts join the cluster.
+
+The client generates a token's secret and sends only its hash.
+"""
 
 from __future__ import annotations
 

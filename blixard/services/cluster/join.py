@@ -34,8 +34,8 @@ _CALL_ERROR_CODES = (
 async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.JoinClusterReply:
     """Admit a host as a member, and return its certificate, the secrets and its peers.
 
-    A retry with the same request ID returns the same member number and a certificate for the same
-    key, and does not consume another use of the enrolment token.
+    A retry with the same request ID returns the same member ID and a certificate for the same key,
+    and does not consume another use of the enrolment token.
     """
     node_ctx = ctx.node_ctx
     try:
@@ -60,27 +60,27 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
 
     if request.shows and ctx.stored_outcome() is None:
         ctx.dry_run(decide(node_ctx.state).body)
-        if why := await node_ctx.cluster_ports.check_reachable(request.address, request.shows):
+        if problem := await node_ctx.cluster_ports.check_reachable(request.address, request.shows):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{node_ctx.node} cannot reach {request.name} at its advertised address: {why}. "
-                f"Set cluster.advertise_address on {request.name} to an address that the other "
-                "nodes can connect to, open that port, and join again",
+                f"{node_ctx.node} cannot reach {request.name} at its advertised address: "
+                f"{problem}. Set cluster.advertise_address on {request.name} to an address that "
+                "the other nodes can connect to, open that port, and join again",
                 field="address",
             )
     outcome = await ctx.commit(decide)
     assert outcome is not None, "decide always returns a command"
-    state, number = node_ctx.state, int(outcome.memo)
-    member = state.member_by_id(number)
+    state, member_id = node_ctx.state, int(outcome.memo)
+    member = state.member_by_id(member_id)
     if member is None:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{request.name} joined as member {number} but has since been removed: join again",
+            f"{request.name} joined as member {member_id} but has since been removed: join again",
         )
     issued = await _issue_certificate(node_ctx, request.certificate_request, member)
     return r.JoinClusterReply(
         cluster_id=state.cluster_id,
-        id=number,
+        id=member_id,
         incarnation=node_ctx.cluster_ports.incarnation,
         certificate=issued.certificate.decode(),
         ca_certificate=issued.ca_certificate.decode(),
@@ -88,7 +88,7 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
         members=tuple(
             r.MemberAddress(id=peer.id, name=peer.name, address=peer.address)
             for peer in state.members_sorted()
-            if peer.id != number and peer.role is not MemberRole.AGENT
+            if peer.id != member_id and peer.role is not MemberRole.AGENT
         ),
         agent=member.role is MemberRole.AGENT,
     )
@@ -110,26 +110,29 @@ async def renew_certificate(
 async def enter_cluster(ctx: CallContext, request: r.EnterClusterRequest) -> r.EnterClusterReply:
     """Make this node join another cluster. The node must be empty and its cluster's only node.
 
-    That condition does not apply to rejoining its own cluster, which removed the node or was
-    recovered without it.
+    These conditions do not apply if the node rejoins its own cluster, for example after it was
+    removed or the cluster was recovered without it.
     """
-    again = enrolment.parse(request.enrolment_token).pins(ctx.node_ctx.ca_sha256)
-    if not again and (why := join_blocker(ctx.node_ctx.state, ctx.node_ctx.node)):
-        raise BlixardError(Code.FAILED_PRECONDITION, why)
+    is_rejoining = enrolment.parse(request.enrolment_token).pins(ctx.node_ctx.ca_sha256)
+    if not is_rejoining and (blocker := join_blocker(ctx.node_ctx.state, ctx.node_ctx.node)):
+        raise BlixardError(Code.FAILED_PRECONDITION, blocker)
     return await join_unchecked(ctx.node_ctx.cluster_ports.cluster_switch, request)
 
 
 async def join_unchecked(
     cluster_switch: ClusterSwitch, request: r.EnterClusterRequest
 ) -> r.EnterClusterReply:
-    """Join a cluster without checking for data loss. :raises BlixardError: if joining fails."""
+    """Join a cluster without checking for data loss.
+
+    :raises BlixardError: if joining fails.
+    """
     try:
         identity = await cluster_switch.join(request.addresses, request.enrolment_token)
     except BlixardError as error:
         if error.code not in _CALL_ERROR_CODES:
             raise
-        # The error concerns this node's call. With its code, the client would misread it as
-        # concerning the client's own call.
+        # The error comes from this node's call to the other cluster. Change its code, because the
+        # client would otherwise think that its own call to this node was refused or timed out.
         raise BlixardError(Code.FAILED_PRECONDITION, error.message) from error
     return r.EnterClusterReply(
         cluster_id=identity.cluster_id, name=identity.name, id=identity.number
@@ -182,12 +185,12 @@ async def _issue_certificate(
     identity = NodeIdentity(
         cluster_id=node_ctx.state.cluster_id, name=member.name, number=member.id
     )
-    requested = read_request(certificate_request.encode())
+    csr = read_request(certificate_request.encode())
     voter = member.role is MemberRole.VOTER
     return await in_thread(
         partial(
             node_ctx.cluster_ports.issuer.issue,
-            requested,
+            csr,
             identity,
             voter=voter,
             now=_now(node_ctx),
@@ -196,12 +199,15 @@ async def _issue_certificate(
 
 
 def _validate_join(node_ctx: NodeContext, request: r.JoinClusterRequest) -> None:
-    """Run the checks that need no state. :raises BlixardError: for a bad name, key or clock."""
-    requested = read_request(request.certificate_request.encode())
-    if requested.name != request.name:
+    """Run the checks that need no state.
+
+    :raises BlixardError: for a bad name, key or clock.
+    """
+    csr = read_request(request.certificate_request.encode())
+    if csr.name != request.name:
         raise invalid(
             "certificate_request",
-            f"is for {requested.name!r}, but the joining node is {request.name!r}",
+            f"is for {csr.name!r}, but the joining node is {request.name!r}",
         )
     ahead_ms = request.now_ms - node_ctx.now_ms()
     if abs(ahead_ms) > FUTURE_SLACK_MS:
@@ -215,11 +221,11 @@ def _validate_join(node_ctx: NodeContext, request: r.JoinClusterRequest) -> None
 
 
 def _generate_member_id(node_ctx: NodeContext, state: ClusterState) -> int:
-    """Return a random member number that has never been used in this cluster."""
+    """Return a random member ID that has never been used in this cluster."""
     while True:
-        number = int.from_bytes(node_ctx.random(8), "big") % MEMBER_ID_MAX + 1
-        if state.member_by_id(number) is None and number not in state.removed_members:
-            return number
+        member_id = int.from_bytes(node_ctx.random(8), "big") % MEMBER_ID_MAX + 1
+        if state.member_by_id(member_id) is None and member_id not in state.removed_members:
+            return member_id
 
 
 def _now(node_ctx: NodeContext) -> datetime:

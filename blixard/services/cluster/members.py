@@ -1,6 +1,7 @@
 """Implements MemberService: cluster membership, Raft roles and leadership transfer.
 
-The handlers change the members table. The leader then updates the Raft configuration to match.
+The handlers change the members table in the cluster state. The leader then updates the Raft
+configuration to match.
 """
 
 from __future__ import annotations
@@ -27,7 +28,10 @@ POLL_SECONDS = 0.1
 
 
 def require_membership(node_ctx: NodeContext) -> Membership:
-    """Return the membership interface. :raises BlixardError: UNSUPPORTED if the engine has none."""
+    """Return the membership interface.
+
+    :raises BlixardError: UNSUPPORTED if the engine has none.
+    """
     if node_ctx.cluster_ports.membership is None:
         raise BlixardError(
             Code.UNSUPPORTED, "the consensus engine of this cluster does not manage membership"
@@ -42,9 +46,11 @@ class MemberService:
         self, ctx: CallContext, request: r.ListMembersRequest
     ) -> r.ListMembersReply:
         """List the members by name, as this node sees them. Works without a leader."""
-        state, log = ctx.node_ctx.state, require_membership(ctx.node_ctx)
-        leader = state.member_by_id(log.status().leader)
-        members = member_views(state, log.status(), log.member_progress(), ctx.node_ctx.clocks)
+        state, membership = ctx.node_ctx.state, require_membership(ctx.node_ctx)
+        leader = state.member_by_id(membership.status().leader)
+        members = member_views(
+            state, membership.status(), membership.member_progress(), ctx.node_ctx.clocks
+        )
         if leader is None:
             members = await with_probed_reachability(ctx.node_ctx, members)
         return r.ListMembersReply(
@@ -56,12 +62,16 @@ class MemberService:
     async def set_member_role(
         self, ctx: CallContext, request: r.SetMemberRoleRequest
     ) -> r.MemberReply:
-        """Set a member's role to voter, learner or agent. The change takes effect later."""
+        """Set a member's role to voter, learner or agent.
+
+        An agent copies the log without taking part in Raft. The call returns once the new role is
+        recorded, and the leader changes the Raft configuration afterwards.
+        """
         role = request.role
         assert role is not None, "validation requires a role"
-        log = require_membership(ctx.node_ctx)
+        membership = require_membership(ctx.node_ctx)
         if role is not MemberRole.VOTER and ctx.stored_outcome() is None:
-            await check_quorum_without(log, require_member(ctx.node_ctx.state, request.name))
+            await check_quorum_without(membership, require_member(ctx.node_ctx.state, request.name))
 
         def decide(state: ClusterState) -> Decision:
             member = require_member(state, request.name)
@@ -77,8 +87,8 @@ class MemberService:
     ) -> r.MemberReply:
         """Remove a member. A voter is first demoted to learner.
 
-        After the removal the other nodes ignore the member. If Raft still counted its vote at that
-        point, the cluster could lose quorum.
+        After the removal the other nodes ignore the member. If the member were still a voter in the
+        Raft configuration at that point, the cluster could lose quorum.
         """
         if ctx.stored_outcome() is None and not request.data_lost:
             await check_before_removal(ctx.node_ctx, request.name)
@@ -87,9 +97,9 @@ class MemberService:
 
         def decide(state: ClusterState) -> Decision:
             member = state.members.get(request.name)
-            number = 0 if member is None else member.id
+            member_id = 0 if member is None else member.id
             return Decision(
-                body=c.RemoveMember(name=request.name, id=number, data_lost=request.data_lost),
+                body=c.RemoveMember(name=request.name, id=member_id, data_lost=request.data_lost),
                 memo="\n".join(replica_warnings.removal_warnings(state, request.name)).encode(),
             )
 
@@ -98,7 +108,7 @@ class MemberService:
         return r.MemberReply(warnings=tuple(outcome.memo.decode().splitlines()))
 
     async def _demote_for_removal(self, ctx: CallContext, request: r.RemoveMemberRequest) -> None:
-        log, member = (
+        membership, member = (
             require_membership(ctx.node_ctx),
             require_member(ctx.node_ctx.state, request.name),
         )
@@ -113,12 +123,12 @@ class MemberService:
                 field="name",
             )
         if member.role is MemberRole.VOTER:
-            await check_quorum_without(log, member)
+            await check_quorum_without(membership, member)
             await ctx.commit_preliminary(demoted)
-        async for standing in log.watch_status():
-            if member.id not in standing.configuration.voters:
+        async for status in membership.watch_status():
+            if member.id not in status.configuration.voters:
                 break
-        if member.name == ctx.node_ctx.node and not log.status().is_leader:
+        if member.name == ctx.node_ctx.node and not membership.status().is_leader:
             raise BlixardError(
                 Code.UNAVAILABLE,
                 f"{member.name} has transferred leadership so that the next leader can remove it",
@@ -129,18 +139,18 @@ class MemberService:
         self, ctx: CallContext, request: r.TransferLeadershipRequest
     ) -> r.MemberReply:
         """Transfer leadership to a voter, and return once that voter is the leader."""
-        log, member = (
+        membership, member = (
             require_membership(ctx.node_ctx),
             require_member(ctx.node_ctx.state, request.name),
         )
-        if member.id not in log.status().configuration.voters:
+        if member.id not in membership.status().configuration.voters:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"{member.name} is not a voter and cannot become the leader: promote it first",
                 field="name",
             )
-        if log.status().leader != member.id:
-            await log.transfer_leadership(member.id)
+        if membership.status().leader != member.id:
+            await membership.transfer_leadership(member.id)
         return _reply(ctx.node_ctx, request.name)
 
     async def locate_member(
@@ -164,7 +174,10 @@ class MemberService:
 
 
 def require_member(state: ClusterState, name: str) -> MemberRecord:
-    """Return the member with the given name. :raises BlixardError: NOT_FOUND."""
+    """Return the member with the given name.
+
+    :raises BlixardError: NOT_FOUND.
+    """
     member = state.members.get(name)
     if member is None:
         raise BlixardError(Code.NOT_FOUND, f"there is no member {name}", field="name")
@@ -186,12 +199,13 @@ def check_local_node(node_ctx: NodeContext, name: str) -> None:
 async def check_quorum_without(raft: Membership, member: MemberRecord) -> None:
     """Reject demoting a voter if the remaining reachable voters would not form a quorum.
 
-    :raises BlixardError: FAILED_PRECONDITION, but only after `QUORUM_WAIT_SECONDS`, because a newly
-        elected leader has not had responses from its followers yet.
+    :raises BlixardError: FAILED_PRECONDITION, if that is still so after `QUORUM_WAIT_SECONDS`. The
+        wait is needed because a newly elected leader has had no responses from its followers yet,
+        so they all look unreachable.
     """
-    until = asyncio.get_running_loop().time() + QUORUM_WAIT_SECONDS
+    deadline = asyncio.get_running_loop().time() + QUORUM_WAIT_SECONDS
     while reason := _quorum_loss_reason(raft, member):
-        if asyncio.get_running_loop().time() > until:
+        if asyncio.get_running_loop().time() > deadline:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"the cluster would lose quorum without {member.name}: {reason}. Bring those "
@@ -202,18 +216,20 @@ async def check_quorum_without(raft: Membership, member: MemberRecord) -> None:
 
 
 def _quorum_loss_reason(raft: Membership, member: MemberRecord) -> str:
-    standing = raft.status()
-    if not standing.is_leader or member.id not in standing.configuration.voters:
+    status = raft.status()
+    if not status.is_leader or member.id not in status.configuration.voters:
         return ""
-    answering = {node for node, seen in raft.member_progress().items() if seen.active} | {
-        standing.node
+    reachable = {node for node, progress in raft.member_progress().items() if progress.active} | {
+        status.node
     }
-    left = [node for node in standing.configuration.voters if node != member.id]
-    return no_quorum_reason(left, answering) if left else ""
+    remaining_voters = [node for node in status.configuration.voters if node != member.id]
+    return no_quorum_reason(remaining_voters, reachable) if remaining_voters else ""
 
 
 def _reply(node_ctx: NodeContext, name: str) -> r.MemberReply:
-    log = require_membership(node_ctx)
-    views = member_views(node_ctx.state, log.status(), log.member_progress(), node_ctx.clocks)
-    found: dict[str, Member] = {view.name: view for view in views}
-    return r.MemberReply(member=found.get(name))
+    membership = require_membership(node_ctx)
+    views = member_views(
+        node_ctx.state, membership.status(), membership.member_progress(), node_ctx.clocks
+    )
+    by_name: dict[str, Member] = {view.name: view for view in views}
+    return r.MemberReply(member=by_name.get(name))

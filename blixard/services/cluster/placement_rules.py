@@ -28,7 +28,10 @@ async def get_placement_rules(
 async def set_placement_rules(
     ctx: CallContext, request: r.SetPlacementRulesRequest
 ) -> r.PlacementRulesReply:
-    """Change the masked rules. Setting a limit enables enforcement, unless `enforced` is given."""
+    """Change the rules that the update mask names.
+
+    Setting a limit also turns enforcement on, unless the request sets `enforced` itself.
+    """
     given = {name: getattr(request.rules, name) for name in request.update_mask}
     if LIMIT_FIELDS & given.keys():
         given.setdefault("enforced", True)
@@ -54,7 +57,7 @@ def _reply(state: ClusterState, *, changed: bool) -> r.PlacementRulesReply:
 
 def _overcommit_warnings(state: ClusterState, rules: PlacementRules) -> Iterator[str]:
     """Yield a warning for each exceeded limit. Running guests are never stopped for this."""
-    then = (
+    consequence = (
         "no more VMs can start on the node"
         if rules.enforced
         else "VMs that start on the node get a warning"
@@ -64,10 +67,10 @@ def _overcommit_warnings(state: ClusterState, rules: PlacementRules) -> Iterator
         if load.memory_mib > load.most_memory_mib:
             yield (
                 f"guests use {load.memory_mib} MiB of memory on node {name}, whose capacity is "
-                f"{load.most_memory_mib} MiB: running guests keep running, and {then}"
+                f"{load.most_memory_mib} MiB: running guests keep running, and {consequence}"
             )
         if load.vcpus > load.most_vcpus > 0:
             yield (
                 f"guests use {load.vcpus} vCPUs on node {name}, whose capacity is "
-                f"{load.most_vcpus}: running guests keep running, and {then}"
+                f"{load.most_vcpus}: running guests keep running, and {consequence}"
             )

@@ -1,4 +1,8 @@
-"""Shows and raises the CPU baseline (platform): the CPU model and machine type of new VMs."""
+"""Shows and raises the cluster's CPU baseline, which the API calls a platform.
+
+The baseline is the CPU model and machine type that new VMs get. All nodes support it, so that VMs
+can migrate between them.
+"""
 
 from __future__ import annotations
 
@@ -25,12 +29,12 @@ async def raise_platform(ctx: CallContext, request: r.RaisePlatformRequest) -> r
 
     def decide(state: ClusterState) -> Decision:
         ctx.check_level(c.PLATFORM_LEVEL)
-        found = platforms.newest_common_platform(state)
-        if found is None:
+        newest = platforms.newest_common_platform(state)
+        if newest is None:
             raise BlixardError(Code.FAILED_PRECONDITION, platforms.no_platform_reason(state))
         current = state.platform
-        same = current is not None and platforms.is_same_hardware(current, found)
-        return Decision(body=None if same else c.PutPlatform(platform=found))
+        same = current is not None and platforms.is_same_hardware(current, newest)
+        return Decision(body=None if same else c.PutPlatform(platform=newest))
 
     if request.dry_run:
         ctx.stored_outcome()  # a dry run also rejects an ID that another request has used
@@ -66,12 +70,12 @@ def _reply(state: ClusterState, *, changed: bool) -> r.PlatformReply:
 
 
 def _node_capabilities(node: NodeRecord, current: Platform | None) -> r.PlatformMember:
-    lacks = "" if current is None else platforms.platform_blocker(current, node)
+    blocker = "" if current is None else platforms.platform_blocker(current, node)
     return r.PlatformMember(
         node=node.name,
         accelerator=node.accelerator,
         vendor=node.cpu.vendor if node.cpu else "",
         cpu=node.cpu.model if node.cpu else "",
         machine=common_machine([node.machines]),
-        lacks=lacks,
+        lacks=blocker,
     )

@@ -18,7 +18,7 @@ PROBE_TIMEOUT_SECONDS = 3.0
 async def with_probed_reachability(
     node_ctx: NodeContext, members: tuple[Member, ...]
 ) -> tuple[Member, ...]:
-    """Return the members, marking each that does not respond to this node as unreachable."""
+    """Return the members, marking those that do not respond to this node as unreachable."""
 
     async def probe(member: Member) -> Member:
         if member.name == node_ctx.node or await _is_reachable(node_ctx, member.name):

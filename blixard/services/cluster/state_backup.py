@@ -18,5 +18,5 @@ async def backup_state(
 ) -> AsyncIterator[r.BackupPart]:
     """Stream a backup file of the current state."""
     content = memoryview(await in_thread(partial(pack, ctx.node_ctx.state)))
-    for at in range(0, len(content), PART_BYTES):
-        yield r.BackupPart(data=bytes(content[at : at + PART_BYTES]))
+    for offset in range(0, len(content), PART_BYTES):
+        yield r.BackupPart(data=bytes(content[offset : offset + PART_BYTES]))

@@ -1,4 +1,4 @@
-"""Implements the guest agent methods of VmService: run a program, and copy files in and out.
+"""Implements the methods that run programs and copy files through the QEMU guest agent.
 
 Each call is recorded in the audit log, with its program or path, before it runs.
 """
@@ -31,7 +31,7 @@ async def exec_in_vm(
 ) -> AsyncIterator[r.ExecInVmReply]:
     """Run a program in the guest, and stream its output followed by its exit status.
 
-    :raises BlixardError: see GuestAgentBackend.run_in_guest.
+    :raises BlixardError: if the guest agent is unavailable or cannot run the program.
     """
     record = await _begin_guest_access(ctx, request.name, f"command={request.command[0]}")
     command = GuestCommand(
@@ -40,9 +40,9 @@ async def exec_in_vm(
         environment=request.environment,
         timeout_seconds=float(request.timeout_seconds or DEFAULT_EXEC_SECONDS),
     )
-    lost = f"the result of {command.argv[0]!r} is unknown, and it may still run there"
+    consequence = f"the result of {command.argv[0]!r} is unknown, and it may still run there"
     async with (
-        migration_errors(ctx.node_ctx, record, lost, Reason.EXEC_INTERRUPTED),
+        migration_errors(ctx.node_ctx, record, consequence, Reason.EXEC_INTERRUPTED),
         aclosing(ctx.node_ctx.hypervisor().run_in_guest(record.uuid, command)) as outputs,
     ):
         async for output in outputs:
@@ -64,20 +64,24 @@ def exec_item(output: GuestOutput | GuestExit) -> r.ExecInVmReply:
 async def copy_to_vm(ctx: CallContext, request: r.CopyToVmRequest) -> r.CopyToVmReply:
     """Write the call's body to a file in the guest, or unpack it into a directory.
 
-    :raises BlixardError: see GuestAgentBackend.write_to_guest; INVALID_ARGUMENT if the body does
-        not have the declared size or hash.
+    :raises BlixardError: if the guest agent is unavailable or cannot write the file;
+        INVALID_ARGUMENT if the body does not have the declared size or hash.
     """
     body = ctx.call.body
     assert body is not None
     record = await _begin_guest_access(ctx, request.name, _audit_subject(request))
-    lost = f"{request.path or request.directory} may be incomplete in the guest; copy it again"
-    guests, body = ctx.node_ctx.hypervisor(), _verified_body(request, body)
-    async with migration_errors(ctx.node_ctx, record, lost):
+    consequence = (
+        f"{request.path or request.directory} may be incomplete in the guest; copy it again"
+    )
+    hypervisor, body = ctx.node_ctx.hypervisor(), _verified_body(request, body)
+    async with migration_errors(ctx.node_ctx, record, consequence):
         if request.directory:
-            file = await guests.write_directory(record.uuid, _normalized_directory(request), body)
+            file = await hypervisor.write_directory(
+                record.uuid, _normalized_directory(request), body
+            )
         else:
             mode = request.mode or DEFAULT_FILE_MODE
-            file = await guests.write_to_guest(record.uuid, request.path, mode, body)
+            file = await hypervisor.write_to_guest(record.uuid, request.path, mode, body)
     return r.CopyToVmReply(
         size_bytes=file.size_bytes, mode=file.mode, sha256=file.sha256, verified=file.verified
     )
@@ -88,11 +92,11 @@ async def copy_from_vm(
 ) -> AsyncIterator[r.CopyFromVmReply]:
     """Stream a guest file or directory: first its metadata, then its bytes, then its hash.
 
-    :raises BlixardError: see GuestAgentBackend.read_from_guest.
+    :raises BlixardError: if the guest agent is unavailable or cannot read the file.
     """
     record = await _begin_guest_access(ctx, request.name, _audit_subject(request))
-    guests = ctx.node_ctx.hypervisor()
-    read = guests.read_directory if request.directory else guests.read_from_guest
+    hypervisor = ctx.node_ctx.hypervisor()
+    read = hypervisor.read_directory if request.directory else hypervisor.read_from_guest
     path = request.path or _normalized_directory(request)
     async with (
         migration_errors(ctx.node_ctx, record, f"{path} was not copied completely; copy it again"),
@@ -107,7 +111,7 @@ def _audit_subject(request: r.CopyToVmRequest | r.CopyFromVmRequest) -> str:
 
 
 def _normalized_directory(request: r.CopyToVmRequest | r.CopyFromVmRequest) -> str:
-    """Return the normalized directory: ``/etc/`` and ``/etc/.`` become ``/etc``."""
+    """Return the normalized directory. For example, ``/etc/`` and ``/etc/.`` become ``/etc``."""
     return str(PurePosixPath(request.directory))
 
 
@@ -143,16 +147,16 @@ async def _verified_body(
     request: r.CopyToVmRequest, body: AsyncIterator[bytes]
 ) -> AsyncIterator[bytes]:
     """Yield the body, and raise if its size or hash differs from the request."""
-    hashed, size = hashlib.sha256(), 0
+    hasher, size = hashlib.sha256(), 0
     async for data in body:
-        hashed.update(data)
+        hasher.update(data)
         size += len(data)
         if request.size_bytes and size > request.size_bytes:
             raise invalid("size_bytes", f"received more than {request.size_bytes} bytes")
         yield data
     if request.size_bytes and size != request.size_bytes:
         raise invalid("size_bytes", f"received {size} bytes, expected {request.size_bytes}")
-    if request.sha256 and hashed.hexdigest() != request.sha256:
+    if request.sha256 and hasher.hexdigest() != request.sha256:
         raise invalid(
-            "sha256", f"does not match the received data, whose SHA-256 is {hashed.hexdigest()}"
+            "sha256", f"does not match the received data, whose SHA-256 is {hasher.hexdigest()}"
         )

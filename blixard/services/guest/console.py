@@ -22,7 +22,8 @@ class LineSearch:
     """Searches a growing log for a text, reading each byte once. Blocking.
 
     :param text: a line or part of a line; must not be empty.
-    :param offset: with `inode`, the start position; see :class:`LogReader`.
+    :param offset: the byte offset at which to start.
+    :param inode: identifies the file of the rotated log that `offset` refers to; 0 for the newest.
     """
 
     def __init__(self, log: Path, text: str, offset: int, inode: int = 0) -> None:
@@ -70,14 +71,14 @@ async def read_console(
             return
         if not await _wait_for_directory(node_ctx, uuid):
             return
-        leaving = asyncio.get_running_loop().create_task(wait_until_vm_leaves(node_ctx, uuid))
+        vm_left = asyncio.get_running_loop().create_task(wait_until_vm_leaves(node_ctx, uuid))
         try:
-            async with aclosing(follow_log(reader, log.parent, leaving)) as printed:
-                async for data in printed:
+            async with aclosing(follow_log(reader, log.parent, vm_left)) as output:
+                async for data in output:
                     yield r.ConsoleChunk(data=data)
         finally:
-            leaving.cancel()
-            await asyncio.gather(leaving, return_exceptions=True)
+            vm_left.cancel()
+            await asyncio.gather(vm_left, return_exceptions=True)
         vm = node_ctx.state.vms.get(uuid)
         if vm is not None and vm.node != node_ctx.node:
             # An offline migration continues the same log file; a live migration starts a new file.
@@ -90,7 +91,7 @@ async def read_console(
 async def follow_log(
     reader: LogReader, directory: Path, until: asyncio.Future[None]
 ) -> AsyncGenerator[bytes, None]:
-    """Follow a log until its directory is removed, or until `until` is done and output stops.
+    """Follow a log until its directory is removed, or output stops after `until` is done.
 
     :raises BlixardError: RESOURCE_EXHAUSTED if the host has no inotify watch left.
     """

@@ -21,7 +21,10 @@ _TRANSIENT_CODES = {Code.UNAVAILABLE, Code.FAILED_PRECONDITION, Code.NOT_FOUND}
 
 
 class SharedInputs:
-    """A caller's input, shared by successive readers. A cancelled read does not lose an item."""
+    """A caller's console input, which the connections to successive nodes read in turn.
+
+    If a read is cancelled, the next reader gets the item, so no input is lost in a migration.
+    """
 
     def __init__(self, items: AsyncIterator[Value]) -> None:
         self._items = items
@@ -73,15 +76,15 @@ async def stream_across_migrations(
     uuid = "" if vm is None else vm.uuid
     try:
         while True:
-            moved = None
+            handoff = None
             async with aclosing(_stream_from_node(call, run_call)) as items:
                 async for item in items:
                     yield item
                     if isinstance(item, r.ConsoleChunk) and item.moved_to:
-                        moved = item
-            if moved is None or (vm := state().vms.get(uuid)) is None:
+                        handoff = item
+            if handoff is None or (vm := state().vms.get(uuid)) is None:
                 return
-            call = replace(call, request=_continuation_request(call.request, vm.name, moved))
+            call = replace(call, request=_continuation_request(call.request, vm.name, handoff))
     finally:
         if inputs is not None:
             await inputs.close()
@@ -92,17 +95,17 @@ async def _stream_from_node(
 ) -> AsyncGenerator[Value, None]:
     """Yield the items from one node, retrying at first if the guest has only just arrived there."""
     now = asyncio.get_running_loop().time
-    until = now() + RECONNECT_TIMEOUT_SECONDS if _is_continuation(call.request) else now()
+    deadline = now() + RECONNECT_TIMEOUT_SECONDS if _is_continuation(call.request) else now()
     while True:
-        begun = False
+        has_started = False
         try:
             async with aclosing(run_call(call)) as items:
                 async for item in items:
-                    begun = True
+                    has_started = True
                     yield item
             return
         except BlixardError as error:
-            if begun or error.code not in _TRANSIENT_CODES or now() >= until:
+            if has_started or error.code not in _TRANSIENT_CODES or now() >= deadline:
                 raise
         await asyncio.sleep(RETRY_SECONDS)
 
@@ -118,7 +121,11 @@ def _is_continuation(request: Value) -> bool:
 
 
 def _continuation_request(request: Value, name: str, handoff: r.ConsoleChunk) -> Value:
-    """Return the request for the next node, which repeats no output and never forces a takeover."""
+    """Return the request that continues the stream on the VM's new node.
+
+    The request repeats no output. It omits `force`, so it never takes the console from another
+    caller.
+    """
     if isinstance(request, r.ConsoleInput):
         return r.ConsoleInput(name=name, from_byte=handoff.next_byte)
     assert isinstance(request, r.ReadVmConsoleRequest)

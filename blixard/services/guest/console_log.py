@@ -19,10 +19,11 @@ CHUNK_BYTES = 64 * 1024
 class LogReader:
     """Reads a growing log incrementally, across rotations. Call `close` when done.
 
-    A file stays open until its end is reached, so that its inode cannot be reused meanwhile. It is
-    then closed, because an open file delays the notification that its directory was removed.
+    The files of a rotated log are identified by inode, because their names change. A file stays
+    open until its end is reached, so that its inode cannot be reused meanwhile. The file is then
+    closed, because an open file delays the inotify event for the removal of its directory.
 
-    :param offset: the byte offset at which to start, in the file with the number `inode`.
+    :param offset: the byte offset at which to start, in the file with the inode number `inode`.
     :param inode: 0 means the newest file, or the start of the whole log if `offset` is also 0. If
         the file no longer exists, it was rotated out, and reading starts at the oldest file left.
     """
@@ -45,8 +46,10 @@ class LogReader:
                 inode = os.fstat(self._file.fileno()).st_ino
                 newer = self._open_next(inode)
                 if newer is None:
-                    kept = inode in log_files(self._log)
-                    self._offset, self._inode = (self._file.tell(), inode) if kept else (0, 0)
+                    still_exists = inode in log_files(self._log)
+                    self._offset, self._inode = (
+                        (self._file.tell(), inode) if still_exists else (0, 0)
+                    )
                     self._close_file()
                     return b""
                 # The file has been rotated and cannot grow any more, so one last read suffices.
@@ -88,11 +91,13 @@ class LogReader:
     def _open_next(self, inode: int) -> FileIO | None:
         """Open the file that follows the file with the given inode, if there is any."""
         while files := log_files(self._log):
-            numbers = list(files)
-            after = numbers.index(inode) + 1 if inode in files else 0
-            if after == len(numbers):
+            inodes = list(files)
+            next_index = inodes.index(inode) + 1 if inode in files else 0
+            if next_index == len(inodes):
                 return None
-            if (file := _open_if_same_inode(files[numbers[after]], numbers[after])) is not None:
+            if (
+                file := _open_if_same_inode(files[inodes[next_index]], inodes[next_index])
+            ) is not None:
                 return file
         return None
 
@@ -101,10 +106,10 @@ def log_files(log: Path) -> dict[int, Path]:
     """Return the log's files by inode, oldest first."""
     pattern = re.compile(re.escape(log.name) + r"\.([0-9]{1,4})")
     try:
-        found = [pattern.fullmatch(path.name) for path in log.parent.iterdir()]
+        matches = [pattern.fullmatch(path.name) for path in log.parent.iterdir()]
     except (FileNotFoundError, NotADirectoryError):
         return {}
-    oldest = max((int(match[1]) for match in found if match is not None), default=-1)
+    oldest = max((int(match[1]) for match in matches if match is not None), default=-1)
     files: dict[int, Path] = {}
     # Scan in the direction of rotation, so that a file renamed meanwhile is seen twice, not missed.
     for path in (log, *(log.with_name(f"{log.name}.{n}") for n in range(oldest + 2))):
@@ -119,15 +124,15 @@ def log_files(log: Path) -> dict[int, Path]:
 
 def tail_start(log: Path, tail_bytes: int) -> tuple[int, int]:
     """Return the offset and inode of the log's last `tail_bytes`; 0 selects the entire log."""
-    left = tail_bytes
+    remaining = tail_bytes
     for inode, path in reversed(log_files(log).items()) if tail_bytes else ():
         try:
             size = path.stat().st_size
         except FileNotFoundError:
             break  # the oldest file was removed meanwhile
-        if size >= left:
-            return size - left, inode
-        left -= size
+        if size >= remaining:
+            return size - remaining, inode
+        remaining -= size
     return 0, 0
 
 

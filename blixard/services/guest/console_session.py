@@ -69,53 +69,55 @@ class ConsoleSessions:
             )
         async with self._open_session(ctx, record, request.force) as (session, stream):
             # Use a plain task, because a generator must not be suspended inside a TaskGroup.
-            typing = asyncio.get_running_loop().create_task(
+            input_task = asyncio.get_running_loop().create_task(
                 _forward_input(ctx, request, session, stream)
             )
             try:
-                async with aclosing(_guest_output(ctx, record, request, stream)) as printed:
-                    async for data in printed:
+                async with aclosing(_guest_output(ctx, record, request, stream)) as output:
+                    async for data in output:
                         session.read_bytes += len(data)
                         yield r.ConsoleChunk(data=data)
             finally:
-                typing.cancel()
-                (ended,) = await asyncio.gather(typing, return_exceptions=True)
+                input_task.cancel()
+                (input_result,) = await asyncio.gather(input_task, return_exceptions=True)
         if session.successor:
             raise BlixardError(
                 Code.CONFLICT, f"{session.successor} took over the console of {record.name}"
             )
-        if isinstance(ended, BlixardError) and ended.code is Code.INVALID_ARGUMENT:
-            raise ended
+        if isinstance(input_result, BlixardError) and input_result.code is Code.INVALID_ARGUMENT:
+            raise input_result
         if node := await migrated_to(ctx.node_ctx, record.uuid):
             yield r.ConsoleChunk(moved_to=node, next_byte=1)
-        elif isinstance(ended, Exception):
-            raise ended
+        elif isinstance(input_result, Exception):
+            raise input_result
 
     @asynccontextmanager
     async def _open_session(
         self, ctx: CallContext, record: VmRecord, force: bool
     ) -> AsyncIterator[tuple[_Session, ConsoleStream]]:
         session = _Session(ctx.call.principal.describe())
-        before = self._sessions.get(record.uuid)
-        if before is not None and not force:
+        previous = self._sessions.get(record.uuid)
+        if previous is not None and not force:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{before.owner} has the console of {record.name} open: end that session, or use "
+                f"{previous.owner} has the console of {record.name} open: end that session, or use "
                 "force to take it over",
             )
         # Register before the first await, so that only one of two concurrent callers succeeds.
         self._sessions[record.uuid] = session
         log = _log.bind(vm=record.name, principal=session.owner, wire=ctx.call.transport)
         try:
-            if before is not None:
-                await before.hand_over(session.owner)
+            if previous is not None:
+                await previous.hand_over(session.owner)
             stream = session.stream = await ctx.node_ctx.hypervisor().console(
                 record.uuid, force=force
             )
             try:
                 if session.successor:  # taken over while the stream was being opened
                     await stream.close()
-                log.info("console opened", force=force, taken_from=before.owner if before else "")
+                log.info(
+                    "console opened", force=force, taken_from=previous.owner if previous else ""
+                )
                 yield session, stream
             finally:
                 await stream.close()
@@ -140,14 +142,14 @@ async def _guest_output(
         return
     log = ctx.node_ctx.console_log(record.uuid)
     reader = LogReader(log, *await asyncio.to_thread(newest_start, log, request.from_byte))
-    ending = asyncio.get_running_loop().create_task(_read_until_closed(stream))
+    stream_closed = asyncio.get_running_loop().create_task(_read_until_closed(stream))
     try:
-        async with aclosing(follow_log(reader, log.parent, ending)) as printed:
-            async for data in printed:
+        async with aclosing(follow_log(reader, log.parent, stream_closed)) as output:
+            async for data in output:
                 yield data
     finally:
-        ending.cancel()
-        await asyncio.gather(ending, return_exceptions=True)
+        stream_closed.cancel()
+        await asyncio.gather(stream_closed, return_exceptions=True)
         await asyncio.to_thread(reader.close)
 
 

@@ -45,7 +45,7 @@ async def relay_display(ctx: CallContext, request: r.DisplayInput) -> AsyncItera
         )
     async with _open_session(ctx, record) as (session, stream):
         # Use a plain task, because a generator must not be suspended inside a TaskGroup.
-        sending = asyncio.get_running_loop().create_task(
+        input_task = asyncio.get_running_loop().create_task(
             _forward_input(ctx, request, session, stream)
         )
         try:
@@ -53,15 +53,16 @@ async def relay_display(ctx: CallContext, request: r.DisplayInput) -> AsyncItera
                 session.read_bytes += len(data)
                 yield r.DisplayChunk(data=data)
         finally:
-            sending.cancel()
-            (ended,) = await asyncio.gather(sending, return_exceptions=True)
+            input_task.cancel()
+            (input_result,) = await asyncio.gather(input_task, return_exceptions=True)
     if node := await migrated_to(ctx.node_ctx, record.uuid):
-        # A viewer cannot switch servers, because compressed frames depend on earlier frames.
+        # The session cannot continue on the new node. VNC compresses each frame against earlier
+        # frames, which the new QEMU process does not have.
         raise BlixardError(
             Code.CONFLICT, f"VM {record.name} migrated to {node}: reconnect to its display"
         )
-    if isinstance(ended, Exception):
-        raise ended
+    if isinstance(input_result, Exception):
+        raise input_result
 
 
 @asynccontextmanager
@@ -89,10 +90,10 @@ def _with_display_hint(record: VmRecord, error: BlixardError) -> BlixardError:
     """Add advice to the error for a guest that runs without a display."""
     if error.field != "graphics":
         return error
-    first = "" if record.spec.graphics is Graphics.VNC else "set graphics=vnc and "
+    graphics_hint = "" if record.spec.graphics is Graphics.VNC else "set graphics=vnc and "
     return BlixardError(
         Code.FAILED_PRECONDITION,
-        f"VM {record.name} was started without a display: {first}restart the VM",
+        f"VM {record.name} was started without a display: {graphics_hint}restart the VM",
         field="graphics",
     )
 

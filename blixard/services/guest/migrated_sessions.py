@@ -17,7 +17,7 @@ STATE_WAIT_SECONDS = 10.0
 """How long to wait for the state to record that a guest has migrated."""
 
 _GUEST_ERROR_FIELDS = {"command", "path", "timeout_seconds", "size_bytes", "sha256"}
-"""Error fields which show that the guest itself responded, and so had not migrated."""
+"""An error about one of these request fields shows that the guest responded from this node."""
 
 
 async def wait_until_vm_leaves(node_ctx: NodeContext, uuid: str) -> None:
@@ -30,7 +30,8 @@ async def wait_until_vm_leaves(node_ctx: NodeContext, uuid: str) -> None:
 async def migrated_to(node_ctx: NodeContext, uuid: str) -> str:
     """Return the node to which a disconnected guest was live-migrated, or '' if it was not.
 
-    Waits while the outcome is open, because the guest leaves this node before the state changes.
+    If a live migration is in progress, wait for its result. The guest leaves this node before the
+    cluster state records the new node.
     """
     async for _ in node_ctx.consensus.watch():
         if (node := _new_node(node_ctx, uuid)) is not None:
@@ -50,7 +51,7 @@ def was_live_migration(node_ctx: NodeContext, uuid: str) -> bool:
 async def migration_errors(
     node_ctx: NodeContext, vm: VmRecord, consequence: str, reason: Reason = Reason.VM_MIGRATED
 ) -> AsyncIterator[None]:
-    """Enclose a guest operation, and report a failure caused by live migration as such.
+    """Enclose a guest operation, and replace its error if a live migration caused the failure.
 
     :param consequence: the part of the message that tells the caller the consequences and what to
         do.
@@ -59,10 +60,14 @@ async def migration_errors(
     try:
         yield
     except BlixardError as error:
-        answered = error.field in _GUEST_ERROR_FIELDS or error.code is Code.RESOURCE_EXHAUSTED
+        guest_responded = (
+            error.field in _GUEST_ERROR_FIELDS or error.code is Code.RESOURCE_EXHAUSTED
+        )
         node = ""
-        if not answered:
-            with suppress(TimeoutError):  # the failure may be unrelated to a long migration
+        if not guest_responded:
+            # Limit the wait, because a long migration may be in progress that has nothing to do
+            # with the failure.
+            with suppress(TimeoutError):
                 async with asyncio.timeout(STATE_WAIT_SECONDS):
                     node = await migrated_to(node_ctx, vm.uuid)
         if not node:

@@ -1,4 +1,8 @@
-"""Controls the distribution of images: prefetching, pinning, replica counts and cluster rules."""
+"""Controls the distribution of images: prefetching, pinning, replica counts and cluster rules.
+
+A prefetch asks nodes to fetch an image in advance, and a pin makes nodes keep an image. Both choose
+nodes with selectors: a node name, a label as KEY=VALUE, or `*` for all nodes.
+"""
 
 from __future__ import annotations
 
@@ -24,11 +28,11 @@ async def prefetch_vm_image(ctx: CallContext, request: r.PrefetchVmImageRequest)
     def change(state: ClusterState, image: ImageRecord) -> Placing:
         old = image.placed
         if request.cancel:
-            on = _check_selectors(state, request.on)
-            left = set(old.prefetch) - set(on) if on else set[str]()
-            return replace(old, prefetch=tuple(sorted(left)))
-        on = _check_can_fetch(state, image, request.on)
-        return replace(old, prefetch=prefetch_selectors(state, image, (*old.prefetch, *on)))
+            selectors = _check_selectors(state, request.on)
+            remaining = set(old.prefetch) - set(selectors) if selectors else set[str]()
+            return replace(old, prefetch=tuple(sorted(remaining)))
+        selectors = _check_can_fetch(state, image, request.on)
+        return replace(old, prefetch=prefetch_selectors(state, image, (*old.prefetch, *selectors)))
 
     return await _change_placement(ctx, request.name, request.version, change)
 
@@ -37,9 +41,9 @@ async def pin_vm_image(ctx: CallContext, request: r.PinVmImageRequest) -> r.Imag
     """Pin an image to nodes, or remove pins."""
 
     def change(state: ClusterState, image: ImageRecord) -> Placing:
-        old, on = image.placed, set(request.on)
+        old, selectors = image.placed, set(request.on)
         if request.unpin:
-            return replace(old, pins=tuple(sorted(set(old.pins) - on)) if on else ())
+            return replace(old, pins=tuple(sorted(set(old.pins) - selectors)) if selectors else ())
         return replace(
             old, pins=tuple(sorted({*old.pins, *_check_can_fetch(state, image, request.on)}))
         )
@@ -78,7 +82,7 @@ async def set_image_rules(ctx: CallContext, request: r.SetImageRulesRequest) -> 
 def merge_placement(
     state: ClusterState, image: ImageRecord, given: Placing | None, mask: Iterable[str]
 ) -> Placing:
-    """Return an image's placement with the masked fields taken from `given`.
+    """Return an image's placement with the fields named in `mask` taken from `given`.
 
     :raises BlixardError: if the placement cannot be satisfied.
     """
@@ -89,8 +93,8 @@ def merge_placement(
             sorted({*_check_can_fetch(state, image, wanted.pins, "placing.pins")})
         )
     if "prefetch" in values:
-        on = _check_can_fetch(state, image, wanted.prefetch, "placing.prefetch")
-        values["prefetch"] = prefetch_selectors(state, image, on)
+        selectors = _check_can_fetch(state, image, wanted.prefetch, "placing.prefetch")
+        values["prefetch"] = prefetch_selectors(state, image, selectors)
     if "replicas" in values:
         check_replica_count(state, wanted.replicas, "placing.replicas")
     return replace(image.placed, **values)
@@ -104,7 +108,10 @@ def prefetch_selectors(
 
 
 def check_replica_count(state: ClusterState, replicas: int, field: str = "replicas") -> int:
-    """Return `replicas` unchanged. :raises BlixardError: if the cluster has too few nodes."""
+    """Return `replicas` unchanged.
+
+    :raises BlixardError: if the cluster has too few nodes.
+    """
     if replicas > len(state.nodes):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -132,12 +139,15 @@ async def _change_placement(
 
     outcome = await ctx.commit(decide)
     record = ctx.node_ctx.state.images.get(key)
-    shown = None if record is None else views.image(record, ctx.node_ctx.state)
-    return r.ImageReply(image=shown, changed=outcome is not None)
+    view = None if record is None else views.image(record, ctx.node_ctx.state)
+    return r.ImageReply(image=view, changed=outcome is not None)
 
 
 def require_image(state: ClusterState, name: str, version: str) -> ImageRecord:
-    """Return an image by name and version. :raises BlixardError: NOT_FOUND."""
+    """Return an image by name and version.
+
+    :raises BlixardError: NOT_FOUND.
+    """
     image = state.images.get(f"{name}:{version}")
     if image is None:
         raise BlixardError(Code.NOT_FOUND, f"there is no image {name}:{version}", field="name")
@@ -149,12 +159,12 @@ def _check_selectors(
 ) -> tuple[str, ...]:
     """Return the selectors after checking that named nodes exist. A label may match no node yet."""
     for selector in on:
-        known = (
+        is_valid = (
             "=" in selector
             or selector == "*"
             or any(matching_selector((selector,), node) for node in state.nodes.values())
         )
-        if not known:
+        if not is_valid:
             names = ", ".join(sorted(state.nodes))
             raise BlixardError(
                 Code.NOT_FOUND,
@@ -168,11 +178,11 @@ def _check_can_fetch(
     state: ClusterState, image: ImageRecord, on: tuple[str, ...], field: str = "on"
 ) -> tuple[str, ...]:
     """Like `_check_selectors`, but also reject a named node that cannot fetch the image."""
-    have = source_nodes_of_record(state, image)
+    source_nodes = source_nodes_of_record(state, image)
     for selector in _check_selectors(state, on, field):
         if (
             selector in state.nodes
-            and selector not in have
+            and selector not in source_nodes
             and not state.nodes[selector].shares_images
         ):
             raise BlixardError(

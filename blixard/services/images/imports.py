@@ -52,8 +52,8 @@ class ImageImportService:
     ) -> r.ImageReply:
         """Import the call's body."""
         sums = image_sources.expected_checksums(request)
-        if (known := await self._reply_without_transfer(ctx, request, sums)) is not None:
-            return known
+        if (reply := await self._reply_without_transfer(ctx, request, sums)) is not None:
+            return reply
         body, key = ctx.call.body, _upload_key(ctx, request)
         assert body is not None
 
@@ -62,20 +62,20 @@ class ImageImportService:
                 step=step, done_bytes=done, total_bytes=total
             )
 
-        published = ImportOptions(
+        options = ImportOptions(
             progress=on_step,
             sha512=sums.sha512,
             resume_key=key if request.resumable else "",
             saved_prefix=await _partial_upload(ctx.node_ctx, key, request),
         )
-        with rename_error_fields(size="size_bytes", source=""), ExitStack() as ending:
-            ending.callback(self._upload_progress.pop, key, None)
+        with rename_error_fields(size="size_bytes", source=""), ExitStack() as cleanup:
+            cleanup.callback(self._upload_progress.pop, key, None)
             async with self._import_tracker.track_import():
                 upload = await ctx.node_ctx.images.begin(
                     size=request.size_bytes or None,
                     declared_format=_format_name(request.format),
                     expected_sha256=sums.sha256,
-                    options=published,
+                    options=options,
                 )
                 async with upload:
                     async for data in body:
@@ -88,8 +88,8 @@ class ImageImportService:
     ) -> r.GetVmImageUploadReply:
         """Return the progress of the caller's own upload, whether running or interrupted."""
         key = _upload_key(ctx, request)
-        if (kept := await ctx.node_ctx.images.saved_prefix(key)) is not None:
-            return r.GetVmImageUploadReply(kept_bytes=kept.size_bytes, kept_sha256=kept.sha256)
+        if (prefix := await ctx.node_ctx.images.saved_prefix(key)) is not None:
+            return r.GetVmImageUploadReply(kept_bytes=prefix.size_bytes, kept_sha256=prefix.sha256)
         return self._upload_progress.get(key, r.GetVmImageUploadReply())
 
     async def share_vm_image(
@@ -97,25 +97,26 @@ class ImageImportService:
     ) -> AsyncIterator[r.ImportProgress]:
         """Import a file on this node, and report progress several times per second."""
         sums = image_sources.expected_checksums(request)
-        if (known := await self._reply_without_transfer(ctx, request, sums)) is not None:
-            yield last_item(known)
+        if (reply := await self._reply_without_transfer(ctx, request, sums)) is not None:
+            yield last_item(reply)
             return
         with rename_error_fields(source="path"):
             async with (
                 self._import_tracker.track_import(),
                 open_source(ctx.node_ctx, request.path) as fd,
             ):
-                facts = await in_thread(lambda: os.fstat(fd))  # the mount may hang
+                # Use a thread, because the file may be on a mount that hangs.
+                status = await in_thread(lambda: os.fstat(fd))
                 items = stream_import(
-                    lambda progress, stepped: ctx.node_ctx.images.import_fd(
+                    lambda progress, on_step: ctx.node_ctx.images.import_fd(
                         fd,
                         declared_format=_format_name(request.format),
                         expected_sha256=sums.sha256,
                         progress=progress,
-                        options=ImportOptions(progress=stepped, sha512=sums.sha512),
+                        options=ImportOptions(progress=on_step, sha512=sums.sha512),
                     ),
                     name=f"import {request.path}",
-                    total_bytes=facts.st_size,
+                    total_bytes=status.st_size,
                 )
                 async with aclosing(self._stream_and_record(ctx, request, items)) as updates:
                     async for item in updates:
@@ -128,20 +129,21 @@ class ImageImportService:
         sums = image_sources.expected_checksums(
             request, await _fetch_checksum_list(ctx.node_ctx, request)
         )
-        if (known := await self._reply_without_transfer(ctx, request, sums)) is not None:
-            yield last_item(known)
+        if (reply := await self._reply_without_transfer(ctx, request, sums)) is not None:
+            yield last_item(reply)
             return
-        # Resume by checksum if possible, because a signed URL changes for the same file.
+        # Identify the partial download by its checksum if there is one, because a signed URL can
+        # change while the file stays the same.
         key = _resume_key(ctx, "fetch", str(sums) if sums else request.url)
         with rename_error_fields(source="url", size="url"):
             async with self._import_tracker.track_import():
                 items = stream_import(
-                    lambda progress, stepped: ctx.node_ctx.image_ports.fetcher.fetch(
+                    lambda progress, on_step: ctx.node_ctx.image_ports.fetcher.fetch(
                         request.url,
                         declared_format=_format_name(request.format),
                         expected_sha256=sums.sha256,
                         progress=progress,
-                        options=ImportOptions(progress=stepped, sha512=sums.sha512, resume_key=key),
+                        options=ImportOptions(progress=on_step, sha512=sums.sha512, resume_key=key),
                         headers=image_sources.request_headers(request),
                     ),
                     name=f"fetch {request.name}:{request.version}",
@@ -170,7 +172,8 @@ class ImageImportService:
     ) -> r.ImageReply | None:
         """Return a reply if no transfer is needed: for a retry, or if the image has this content.
 
-        For a new name or version, the source is always read and must match the checksum.
+        For a new name or version, the source is always read, even if this node has the content. The
+        source must then match the checksum.
         """
         outcome = ctx.stored_outcome()
         record = ctx.node_ctx.state.images.get(f"{request.name}:{request.version}")
@@ -206,12 +209,12 @@ class ImageImportService:
         same_as = find_same_content(ctx.node_ctx.state, record)
         async with ctx.node_ctx.image_ports.image_replicas.hold_imported(stored.sha256):
             outcome = await ctx.commit(lambda state: decide_put(state, record))
-        healed = await ctx.node_ctx.image_ports.health.report(stored.sha256, damaged=False)
+        was_repaired = await ctx.node_ctx.image_ports.health.report(stored.sha256, damaged=False)
         # The image may have been deleted again in the meantime.
         image = ctx.node_ctx.state.images.get(record.key, record)
         return r.ImageReply(
             image=views.image(image, ctx.node_ctx.state),
-            changed=outcome is not None or healed,
+            changed=outcome is not None or was_repaired,
             same_as=same_as,
             warnings=await _import_warnings(ctx.node_ctx, request, stored)
             if outcome is not None
@@ -241,8 +244,9 @@ def _reply_if_on_other_nodes(
 ) -> r.ImageReply | None:
     """Return a no-change reply if other nodes have the image and its checksum came from a URL.
 
-    Such a caller could not check with ApplyVmImage first, because only the node reads the checksum
-    list. Any other import of an existing image is a request for a replica on this node.
+    Normally a client calls ApplyVmImage to learn whether the cluster has the image, so an import of
+    an existing image is a request for a replica on this node. A client that has only the URL of a
+    checksum list cannot make that call, because only the node downloads the list.
     """
     has_intact_replica = bool({*record.holders} - {*record.damaged_on, ctx.node_ctx.node})
     same = request.metadata in ({}, record.metadata) and request.tenant in {"", record.owner}
@@ -266,16 +270,19 @@ def _upload_key(
 async def _partial_upload(
     node_ctx: NodeContext, key: str, request: r.UploadVmImageRequest
 ) -> SavedPrefix | None:
-    """Return the partial upload to resume. :raises BlixardError: if this node does not have it."""
+    """Return the partial upload to resume.
+
+    :raises BlixardError: if this node does not have it.
+    """
     if not request.offset_bytes:
         return None
-    kept = await node_ctx.images.saved_prefix(key)
-    if kept is None or (kept.size_bytes, kept.sha256) != (
+    prefix = await node_ctx.images.saved_prefix(key)
+    if prefix is None or (prefix.size_bytes, prefix.sha256) != (
         request.offset_bytes,
         request.offset_sha256,
     ):
         raise no_saved_prefix_error()
-    return kept
+    return prefix
 
 
 async def _fetch_checksum_list(node_ctx: NodeContext, request: r.FetchVmImageRequest) -> str | None:
@@ -295,19 +302,19 @@ async def _import_warnings(
     node_ctx: NodeContext, request: ImportRequest, stored: StoredImage
 ) -> tuple[str, ...]:
     """Return warnings about options that were honoured but may be unintended."""
-    found = []
+    warnings = []
     if (
         isinstance(request, r.FetchVmImageRequest)
         and image_sources.request_headers(request)
         and parse_url(request.url).scheme == "http"
     ):
-        found.append("the password and headers are sent unencrypted over http: use https")
+        warnings.append("the password and headers are sent unencrypted over http: use https")
     if request.format is ImageFormat.RAW and await node_ctx.images.is_archive(stored.sha256):
-        found.append(
+        warnings.append(
             "the archive itself was imported as a raw disk, as declared: to use the disk inside "
             "the archive, delete the image and import it without a format"
         )
-    return tuple(found)
+    return tuple(warnings)
 
 
 @contextmanager
@@ -322,7 +329,10 @@ def rename_error_fields(**names: str) -> Iterator[None]:
 
 @asynccontextmanager
 async def open_source(node_ctx: NodeContext, path: str) -> AsyncIterator[int]:
-    """Open a file on this node for import. :raises BlixardError: see `open_beneath`."""
+    """Open a file on this node for import.
+
+    :raises BlixardError: if the file cannot be opened or is outside the import directories.
+    """
     fd = await in_thread(
         lambda: open_beneath(node_ctx.image_ports.import_dirs, path), undo=os.close
     )
@@ -338,11 +348,11 @@ async def visible_stored_image(ctx: CallContext, sha256: str) -> StoredImage | N
     Knowing a hash must not grant access to the data. A caller whose tenants or policies hide all
     such images has to upload the content.
     """
-    named = ctx.node_ctx.state.images_by_content(sha256)
-    if not named and ctx.call.principal.tenants:
+    records = ctx.node_ctx.state.images_by_content(sha256)
+    if not records and ctx.call.principal.tenants:
         return None
-    about = (Resource(kind="image", name=image.key, tenant=image.owner) for image in named)
-    if named and all(ctx.is_forbidden(GET_IMAGE, resource) for resource in about):
+    resources = (Resource(kind="image", name=image.key, tenant=image.owner) for image in records)
+    if records and all(ctx.is_forbidden(GET_IMAGE, resource) for resource in resources):
         return None
     return await ctx.node_ctx.images.get(sha256)
 

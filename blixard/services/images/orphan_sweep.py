@@ -22,7 +22,7 @@ _log = structlog.get_logger(__name__)
 
 
 class ImportTracker:
-    """Tracks the imports in progress on this node, and sweeps orphans once none is running.
+    """Tracks the imports in progress on this node, and removes orphans when no import is running.
 
     :param needed: returns the images to keep although they have no record. Blocking.
     """
@@ -76,13 +76,13 @@ class ImportTracker:
             if self._active_imports:
                 return
             self._needs_sweep = False
-            nameless = [
+            orphans = [
                 stored.sha256
                 for stored in await self._images.list()
                 if self._state().image_by_content(stored.sha256) is None
             ]
-            needed = await in_thread(self._needed) if nameless else ()
-            for sha256 in nameless:
+            needed = await in_thread(self._needed) if orphans else ()
+            for sha256 in orphans:
                 if sha256 not in needed:
                     await self._remove(sha256)
 
@@ -98,7 +98,8 @@ class ImportTracker:
     async def _remove(self, sha256: str) -> None:
         try:
             async with self._images.claim(sha256) as remove:
-                # Check again: while the claim is held, no new record can rely on this file.
+                # Check again under the claim. The claim locks the file, so no new record can come
+                # to rely on it before it is removed.
                 if self._state().image_by_content(sha256) is None:
                     await remove()
         except BlixardError as error:

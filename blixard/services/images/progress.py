@@ -48,15 +48,15 @@ async def run_with_progress(
         nonlocal done
         done = (done_bytes, of_bytes or total_bytes)
 
-    work = spawn(start(on_progress), name=name, on_failure=_ignore_failure)
+    task = spawn(start(on_progress), name=name, on_failure=_ignore_failure)
     try:
-        while not (await asyncio.wait({work}, timeout=PROGRESS_SECONDS))[0]:
+        while not (await asyncio.wait({task}, timeout=PROGRESS_SECONDS))[0]:
             yield done
-        result = await work
+        result = await task
     finally:
-        if not work.done():
-            work.cancel()
-            await asyncio.wait({work})
+        if not task.done():
+            task.cancel()
+            await asyncio.wait({task})
     yield TaskResult(result)
 
 
@@ -70,9 +70,9 @@ async def stream_import(
     step = ""
 
     def run_import(progress: ProgressListener) -> Coroutine[Any, Any, StoredImage]:
-        def on_step(now: str, done_bytes: int, of_bytes: int | None) -> None:
+        def on_step(current_step: str, done_bytes: int, of_bytes: int | None) -> None:
             nonlocal step
-            step = now
+            step = current_step
             progress(done_bytes, of_bytes)
 
         return start(partial(on_step, ""), on_step)

@@ -53,7 +53,10 @@ def image_record(
 
 
 def recorded_manifest(state: ClusterState, stored: StoredImage) -> str | UnsetType:
-    """Return the manifest digest for the record; UNSET unless all nodes support manifests."""
+    """Return the digest of the image's manifest (its list of chunk hashes) for the record.
+
+    Return UNSET unless all nodes support manifests.
+    """
     digest = digest_at_level(stored.manifest_digest, state.level)
     return digest or UNSET if state.level >= c.PLACING_LEVEL else UNSET
 
@@ -72,8 +75,9 @@ def _record_tenant(
 def leaves_shared_image_unchanged(request: Value, state: ClusterState) -> bool:
     """Return whether a call exports a shared image, or declares it exactly as it already is.
 
-    Neither changes anything, so both are allowed for callers who cannot change shared images. Such
-    callers can then apply the declarations that they listed or exported earlier.
+    A shared image is visible to all tenants. Neither call changes anything, so both are allowed for
+    callers who cannot change shared images. Such callers can then apply the declarations that they
+    listed or exported earlier.
     """
     if isinstance(request, r.ExportVmImageRequest):
         existing = state.images.get(f"{request.name}:{request.version}")
@@ -115,9 +119,11 @@ def decode_memo(outcome: Outcome) -> ApplyMemo:
 
 
 def decide_put(state: ClusterState, record: ImageRecord, memo: ApplyMemo | None = None) -> Decision:
-    """Decide to create an image record, or to update its metadata, tenant, source or holders.
+    """Decide to create an image record, or to update an existing record.
 
-    :raises BlixardError: as `check_same_content`.
+    An update can change the metadata, the tenant, the source and the nodes that have the image.
+
+    :raises BlixardError: ALREADY_EXISTS if the name and version belong to different content.
     """
     old = state.images.get(record.key)
     if old is not None:
@@ -154,7 +160,8 @@ def merge_record(new: ImageRecord, old: ImageRecord | None) -> ImageRecord:
     tenant = old.tenant if new.tenant is UNSET else new.tenant
     metadata = new.metadata or old.metadata
     placing = old.placing if new.placing is UNSET else new.placing
-    # Several source files can have the same content. Keep the first, unless the new adds a SHA-512.
+    # Different source files can yield the same image content. Keep the first source, unless only
+    # the new source has a SHA-512.
     use_new_source = old.source is UNSET or (new.made_of.sha512 and not old.made_of.sha512)
     source = new.source if use_new_source else old.source
     return replace(new, metadata=metadata, tenant=tenant, placing=placing, source=source)
@@ -180,8 +187,11 @@ def check_same_content(record: ImageRecord, sha256: str) -> None:
 def matches_checksums(record: ImageRecord, sums: Checksums) -> bool:
     """Return whether the checksums are known to match an image or its source file."""
     source = record.made_of
-    known = sums.sha256 in {"", record.sha256, source.sha256} and sums.sha512 in {"", source.sha512}
-    return bool(sums) and known
+    matches = sums.sha256 in {"", record.sha256, source.sha256} and sums.sha512 in {
+        "",
+        source.sha512,
+    }
+    return bool(sums) and matches
 
 
 def check_same_source(record: ImageRecord, sums: Checksums) -> None:
@@ -190,15 +200,15 @@ def check_same_source(record: ImageRecord, sums: Checksums) -> None:
     if sums.sha256 not in {"", record.sha256, source.sha256}:
         if not source.form:
             check_same_content(record, sums.sha256)
-        had, given = f"sha256 {source.sha256}", sums.sha256
+        recorded, given = f"sha256 {source.sha256}", sums.sha256
     elif source.sha512 and sums.sha512 not in {"", source.sha512}:
-        had, given = f"sha512 {source.sha512}", sums.sha512
+        recorded, given = f"sha512 {source.sha512}", sums.sha512
     else:
         return
     raise BlixardError(
         Code.ALREADY_EXISTS,
-        f"image {record.key} already exists and was imported from a file with {had}, not {given}; "
-        "image content is immutable: choose another version",
+        f"image {record.key} already exists and was imported from a file with {recorded}, not "
+        f"{given}; image content is immutable: choose another version",
         field="version",
     )
 

@@ -29,12 +29,12 @@ async def list_vm_image_copies(
     """List this node's image replicas that the caller can see, with the reason each is kept."""
     node_ctx = ctx.node_ctx
     check_local_node(node_ctx, request.node)
-    known = records_by_sha256(node_ctx.state)
+    records = records_by_sha256(node_ctx.state)
     used, free = await node_ctx.images.usage()
     copies = [
-        await _replica_view(node_ctx, image, known[image.sha256])
+        await _replica_view(node_ctx, image, records[image.sha256])
         for image in await node_ctx.images.list()
-        if image.sha256 in known and request.sha256 in {"", image.sha256}
+        if image.sha256 in records and request.sha256 in {"", image.sha256}
     ]
     return r.ListVmImageCopiesReply(
         node=node_ctx.node, used_bytes=used, free_bytes=free, copies=tuple(copies)
@@ -66,8 +66,8 @@ async def nodes_with_intact_replica(
         assert isinstance(reply, r.ListVmImageCopiesReply)
         return any(replica.sha256 == sha256 and not replica.damaged for replica in reply.copies)
 
-    answers = await asyncio.gather(*map(confirms, nodes))
-    return tuple(node for node, intact in zip(nodes, answers, strict=True) if intact)
+    confirmations = await asyncio.gather(*map(confirms, nodes))
+    return tuple(node for node, intact in zip(nodes, confirmations, strict=True) if intact)
 
 
 def check_local_node(node_ctx: NodeContext, node: str) -> None:
@@ -94,14 +94,14 @@ async def _replica_view(
 ) -> r.ImageCopy:
     path = node_ctx.images.path(image.sha256)
     try:
-        since = await in_thread(lambda: path.stat().st_mtime_ns // 1_000_000)
+        since_ms = await in_thread(lambda: path.stat().st_mtime_ns // 1_000_000)
     except FileNotFoundError:  # removed since it was listed
-        since = 0
+        since_ms = 0
     return r.ImageCopy(
         sha256=image.sha256,
         images=tuple(record.key for record in records),
         allocated_bytes=image.allocated_bytes,
-        since_ms=since,
+        since_ms=since_ms,
         damaged=not await node_ctx.images.is_intact(image.sha256),
         reason=_retention_reason(node_ctx.state, node_ctx.node, records),
     )
@@ -112,5 +112,5 @@ def _retention_reason(state: ClusterState, node: str, records: list[ImageRecord]
     sha256 = records[0].sha256
     if (vm := image_users_on(state, node).get(sha256)) is not None:
         return f"{describe_vm(state, vm)} needs the image"
-    asked = explicit_demand(records, state.nodes[node]) if node in state.nodes else None
-    return predict_images(state, node).get(sha256, "") if asked is None else asked[1]
+    demand = explicit_demand(records, state.nodes[node]) if node in state.nodes else None
+    return predict_images(state, node).get(sha256, "") if demand is None else demand[1]

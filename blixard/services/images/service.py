@@ -68,8 +68,10 @@ class ImageService:
             async for item in items:
                 if isinstance(item, TaskResult):
                     # Query the store again, because an import may have replaced the file meanwhile.
-                    sound = await ctx.node_ctx.images.is_intact(record.sha256)
-                    await ctx.node_ctx.image_ports.health.report(record.sha256, damaged=not sound)
+                    is_intact = await ctx.node_ctx.images.is_intact(record.sha256)
+                    await ctx.node_ctx.image_ports.health.report(
+                        record.sha256, damaged=not is_intact
+                    )
                     yield r.VerifyProgress(
                         done_bytes=size, total_bytes=size, done=True, problem=item.result
                     )
@@ -81,8 +83,8 @@ class ImageService:
     ) -> r.ApplyVmImageReply:
         """Bring an image record to the declared state, or reply that the content is needed."""
         key = f"{request.name}:{request.version}"
-        if (known := ctx.stored_outcome()) is not None:
-            return _apply_reply(ctx.node_ctx, key, decode_memo(known), True)
+        if (stored_outcome := ctx.stored_outcome()) is not None:
+            return _apply_reply(ctx.node_ctx, key, decode_memo(stored_outcome), True)
         if request.absent:
             return await self._apply_absent(ctx, request)
         if ctx.call.principal.tenants and is_shared_image_unchanged(request, ctx.node_ctx.state):
@@ -104,7 +106,9 @@ class ImageService:
         elif not sums.sha512:
             stored = await visible_stored_image(ctx, sums.sha256)
             if self._is_upload_forbidden(ctx, key):
-                stored = None  # the caller must import it, and that call is authorized separately
+                # Act as if the content were missing. The caller must then import it, and that call
+                # is authorized separately.
+                stored = None
         before = "" if old is None else views.image_yaml(old)
         if stored is None:
             after = declared_image_yaml(request, sums)
@@ -128,8 +132,8 @@ class ImageService:
         decide = decide_put if place is None else decide_placement
         async with ctx.node_ctx.image_ports.image_replicas.hold_imported(stored.sha256):
             outcome = await ctx.commit(lambda state: decide(state, new, memo))
-        done = memo if outcome is None else decode_memo(outcome)
-        return _apply_reply(node_ctx, key, done, outcome is not None, same_as)
+        result_memo = memo if outcome is None else decode_memo(outcome)
+        return _apply_reply(node_ctx, key, result_memo, outcome is not None, same_as)
 
     @staticmethod
     def _is_upload_forbidden(ctx: CallContext, key: str) -> bool:
@@ -176,15 +180,15 @@ class ImageService:
     ) -> r.ListVmImagesReply:
         """List all images, or all versions of one image, sorted by name and creation time."""
         state = ctx.node_ctx.state
-        found = (
+        matching = (
             record
             for record in state.images_sorted()
             if request.name in {"", record.name} and request.tenant in {"", record.owner}
         )
-        shown, token = paginate(
-            found, request, lambda image: (image.name, image.created_at_ms, image.version)
+        page, token = paginate(
+            matching, request, lambda image: (image.name, image.created_at_ms, image.version)
         )
-        images = tuple(views.image(record, state) for record in shown)
+        images = tuple(views.image(record, state) for record in page)
         return r.ListVmImagesReply(images=images, next_page_token=token)
 
     async def delete_vm_image(

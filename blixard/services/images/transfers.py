@@ -1,6 +1,9 @@
-"""Lists, watches and cancels image transfers. Each node knows only its own incoming transfers.
+"""Lists, watches and cancels image transfers.
 
-The list also includes pending transfers with their reasons, which are derived from the state.
+Each node knows only its own incoming transfers, so a list is collected from all nodes.
+
+The list also includes pending transfers, which a node needs but has not started. Pending transfers
+and their reasons are derived from the cluster state.
 """
 
 from __future__ import annotations
@@ -45,26 +48,28 @@ async def watch_image_transfers(
     ctx: CallContext, request: r.WatchImageTransfersRequest
 ) -> AsyncGenerator[r.ImageTransfersReply, None]:
     """Stream the transfers immediately, after every change, and periodically as a keepalive."""
-    wanted = r.ListImageTransfersRequest(
+    requested = r.ListImageTransfersRequest(
         name=request.name, version=request.version, node=request.node
     )
     clock = asyncio.get_running_loop().time
-    listing, last, sent_at = _TransferQuery(ctx.node_ctx, wanted), None, 0.0
-    until = clock() + request.timeout_seconds if request.timeout_seconds else float("inf")
-    earlier: frozenset[tuple[str, int]] | None = None
+    query, last, sent_at = _TransferQuery(ctx.node_ctx, requested), None, 0.0
+    deadline = clock() + request.timeout_seconds if request.timeout_seconds else float("inf")
+    earlier_failures: frozenset[tuple[str, int]] | None = None
     while True:
-        now = await listing.poll()
-        failed = failed_transfers(now)
-        # Ignore failures from before this call, because those transfers are retried.
-        earlier = failed if earlier is None else earlier
-        due = any(transfer.reason for transfer in now.transfers)
-        over = (request.until_done and (not due or failed > earlier)) or clock() >= until
-        if now != last or over or clock() - sent_at > KEEPALIVE_SECONDS:
-            yield now
-            last, sent_at = now, clock()
-        if over:
+        reply = await query.poll()
+        failed = failed_transfers(reply)
+        # Only a new failure ends the watch. Transfers that failed before this call will be retried.
+        earlier_failures = failed if earlier_failures is None else earlier_failures
+        is_any_needed = any(transfer.reason for transfer in reply.transfers)
+        is_done = (
+            request.until_done and (not is_any_needed or failed > earlier_failures)
+        ) or clock() >= deadline
+        if reply != last or is_done or clock() - sent_at > KEEPALIVE_SECONDS:
+            yield reply
+            last, sent_at = reply, clock()
+        if is_done:
             return
-        await asyncio.sleep(min(POLL_SECONDS, max(0.0, until - clock())))
+        await asyncio.sleep(min(POLL_SECONDS, max(0.0, deadline - clock())))
 
 
 async def cancel_image_transfer(
@@ -99,8 +104,8 @@ class _TransferQuery:
         if request.name and not any(
             map(partial(_matches, request), node_ctx.state.images.values())
         ):
-            wanted = ":".join(filter(None, (request.name, request.version)))
-            raise BlixardError(Code.NOT_FOUND, f"there is no image {wanted}", field="name")
+            requested = ":".join(filter(None, (request.name, request.version)))
+            raise BlixardError(Code.NOT_FOUND, f"there is no image {requested}", field="name")
         self._node_ctx = node_ctx
         self._request = request
         self._matches = partial(_matches, request)
@@ -116,42 +121,49 @@ class _TransferQuery:
         nodes = [self._request.node] if self._request.node else sorted(state.nodes)
         await self._refresh_pending(state, nodes)
         answers = await self._query_nodes(nodes)
-        moving = {
+        started = {
             (transfer.node, transfer.sha256): transfer
             for answer in answers.values()
             for transfer in answer or ()
             if transfer.image in state.images
         }
-        known = records_by_sha256(state)
-        found = [
+        records = records_by_sha256(state)
+        views = [
             replace(transfer, reason=self._pending[key].reason if key in self._pending else "")
-            for key, transfer in moving.items()
+            for key, transfer in started.items()
         ]
-        for key, want in self._pending.items():
+        for key, wanted_image in self._pending.items():
             image = next(
-                (record for record in known.get(want.sha256, ()) if self._matches(record)), None
+                (
+                    record
+                    for record in records.get(wanted_image.sha256, ())
+                    if self._matches(record)
+                ),
+                None,
             )
-            if image is not None and key not in moving:
-                found.append(_pending_view(key[0], image, want))
-        silent = tuple(node for node, transfers in answers.items() if transfers is None)
-        return r.ImageTransfersReply(transfers=tuple(found), silent=silent)
+            if image is not None and key not in started:
+                views.append(_pending_view(key[0], image, wanted_image))
+        unreachable = tuple(node for node, transfers in answers.items() if transfers is None)
+        return r.ImageTransfersReply(transfers=tuple(views), silent=unreachable)
 
     async def _query_nodes(self, nodes: list[str]) -> dict[str, tuple[r.ImageTransfer, ...] | None]:
         """Return the transfers to each node; None for a node that does not respond."""
-        due = {node for node, _ in self._pending}
+        pending_nodes = {node for node, _ in self._pending}
         # A transfer that was pending at the last poll may have started and finished since.
-        busy = {self._node_ctx.node, *due, *self._previously_pending}
-        self._previously_pending = due
+        busy = {self._node_ctx.node, *pending_nodes, *self._previously_pending}
+        self._previously_pending = pending_nodes
         busy.update(name for name, transfers in self._transfers_by_node.items() if transfers)
-        asked = (
+        to_query = (
             nodes
             if self._poll_count % IDLE_NODE_POLL_RATIO == 0
             else [name for name in nodes if name in busy]
         )
         self._poll_count += 1
-        known = dict(zip(asked, await asyncio.gather(*map(self._query_node, asked)), strict=True))
+        replies = dict(
+            zip(to_query, await asyncio.gather(*map(self._query_node, to_query)), strict=True)
+        )
         self._transfers_by_node = {
-            name: known.get(name, self._transfers_by_node.get(name, ())) for name in nodes
+            name: replies.get(name, self._transfers_by_node.get(name, ())) for name in nodes
         }
         return self._transfers_by_node
 
@@ -163,7 +175,9 @@ class _TransferQuery:
         self._tables = tables
         self._pending = await asyncio.to_thread(
             lambda: {
-                (node, want.sha256): want for node in nodes for want in wanted_images(state, node)
+                (node, wanted_image.sha256): wanted_image
+                for node in nodes
+                for wanted_image in wanted_images(state, node)
             }
         )
 
@@ -174,9 +188,9 @@ class _TransferQuery:
         if self._node_ctx.state.nodes.get(node) is None:
             return None
         name, version = self._request.name, self._request.version
-        own = r.ListImageTransfersRequest(name=name, version=version, node=node)
+        request = r.ListImageTransfersRequest(name=name, version=version, node=node)
         try:
-            reply = await self._node_ctx.call_peer(node, own)
+            reply = await self._node_ctx.call_peer(node, request)
         except BlixardError:
             return None
         assert isinstance(reply, r.ImageTransfersReply)
@@ -187,33 +201,41 @@ class _TransferQuery:
         )
 
     def _local_transfers(self) -> Iterator[r.ImageTransfer]:
-        known = records_by_sha256(self._node_ctx.state)
+        records = records_by_sha256(self._node_ctx.state)
         for transfer in self._node_ctx.image_ports.image_transfers.transfers():
-            image = next(filter(self._matches, known.get(transfer.sha256, ())), None)
+            image = next(filter(self._matches, records.get(transfer.sha256, ())), None)
             if image is not None:
                 yield _transfer_view(self._node_ctx.node, image, transfer)
 
     async def _blocked_by_disk_space(self) -> list[r.ImageTransfer]:
         """Return the pending transfers to this node that are blocked by a lack of disk space."""
-        node_ctx, known = self._node_ctx, records_by_sha256(self._node_ctx.state)
-        moving = {
+        node_ctx, records = self._node_ctx, records_by_sha256(self._node_ctx.state)
+        running = {
             transfer.sha256
             for transfer in node_ctx.image_ports.image_transfers.transfers()
             if transfer.phase not in _ENDED
         }
-        due = [want for (node, _), want in self._pending.items() if node == node_ctx.node]
-        if not (due := [want for want in due if want.sha256 not in moving]):
+        pending = [
+            wanted_image
+            for (node, _), wanted_image in self._pending.items()
+            if node == node_ctx.node
+        ]
+        if not (
+            pending := [
+                wanted_image for wanted_image in pending if wanted_image.sha256 not in running
+            ]
+        ):
             return []
         used, free = await node_ctx.images.usage()
-        lacking = space_shortfalls(due, DiskSpace(total_bytes=used + free, free_bytes=free))
-        found = []
-        for want in due:
-            image = next(filter(self._matches, known.get(want.sha256, ())), None)
-            if image is not None and (count := lacking.get(want.sha256)):
-                waiting = _pending_view(node_ctx.node, image, want)
-                problem = no_space_message(node_ctx.node, count, want)
-                found.append(replace(waiting, problem=problem, lacking_bytes=count))
-        return found
+        shortfalls = space_shortfalls(pending, DiskSpace(total_bytes=used + free, free_bytes=free))
+        views = []
+        for wanted_image in pending:
+            image = next(filter(self._matches, records.get(wanted_image.sha256, ())), None)
+            if image is not None and (count := shortfalls.get(wanted_image.sha256)):
+                waiting = _pending_view(node_ctx.node, image, wanted_image)
+                problem = no_space_message(node_ctx.node, count, wanted_image)
+                views.append(replace(waiting, problem=problem, lacking_bytes=count))
+        return views
 
 
 def no_space_message(node: str, lacking_bytes: int, wanted: WantedImage) -> str:

@@ -72,40 +72,43 @@ async def discard_foreign_domain(
 def adopt_vm(
     import_tracker: ImportTracker,
 ) -> Callable[[CallContext, r.AdoptVmRequest], AsyncIterator[r.AdoptProgress]]:
-    """Return the AdoptVm handler. Its last item warns about differences from the domain."""
+    """Return the AdoptVm handler.
+
+    The last item of its stream warns about differences between the domain and the new VM.
+    """
 
     async def handle(ctx: CallContext, request: r.AdoptVmRequest) -> AsyncIterator[r.AdoptProgress]:
         node_ctx = ctx.node_ctx
-        if (known := ctx.stored_outcome()) is not None:
-            yield r.AdoptProgress(vm=created_vm(node_ctx, known, request.spec.name))
+        if (stored_outcome := ctx.stored_outcome()) is not None:
+            yield r.AdoptProgress(vm=created_vm(node_ctx, stored_outcome, request.spec.name))
             return
         domain, machine = await node_ctx.hypervisor().describe_foreign(
             request.domain, orphans.orphan_predicate(node_ctx)
         )
-        own = conversion.spec_for(machine, request.spec.name, node_ctx.state.macs)
+        domain_spec = conversion.spec_for(machine, request.spec.name, node_ctx.state.macs)
         spec, volumes = (
-            _spec_with_overrides(machine, own, request),
-            [disk.volume for disk in own.disks],
+            _spec_with_overrides(machine, domain_spec, request),
+            [disk.volume for disk in domain_spec.disks],
         )
-        landing = VmRegistration(ctx, spec, request.power, volumes=volumes)
+        registration = VmRegistration(ctx, spec, request.power, volumes=volumes)
         vm: Vm | None = None
-        async with import_tracker.track_import(), stage_extra_disks(node_ctx) as cargo:
-            cargo.boot_state = await _read_boot_state(node_ctx, domain, machine, spec)
+        async with import_tracker.track_import(), stage_extra_disks(node_ctx) as extra_disks:
+            extra_disks.boot_state = await _read_boot_state(node_ctx, domain, machine, spec)
             if request.dry_run:
-                vm = landing.preview(cargo, machine.disks[0].size_bytes)
+                vm = registration.preview(extra_disks, machine.disks[0].size_bytes)
             else:
-                landing.check(cargo, machine.disks[0].size_bytes)
-                copy = partial(_copy_disks, node_ctx, domain.name, volumes, cargo)
+                registration.check(extra_disks, machine.disks[0].size_bytes)
+                copy = partial(_copy_disks, node_ctx, domain.name, volumes, extra_disks)
                 work = run_with_progress(copy, name=f"adopt {domain.name}", total_bytes=0)
                 async with aclosing(work) as items:
                     async for item in items:
                         if isinstance(item, TaskResult):
-                            outcome = await landing.commit(item.result, cargo)
+                            outcome = await registration.commit(item.result, extra_disks)
                             vm = created_vm(node_ctx, outcome, spec.name)
                         else:
                             yield r.AdoptProgress(done_bytes=item[0], total_bytes=item[1])
-        made = vm.spec if vm and vm.node else spec
-        differences = conversion.differences(machine, made, cargo.boot_state)
+        final_spec = vm.spec if vm and vm.node else spec
+        differences = conversion.differences(machine, final_spec, extra_disks.boot_state)
         yield r.AdoptProgress(vm=vm, warnings=differences)
 
     return handle
@@ -130,7 +133,8 @@ async def _read_boot_state(
     node_ctx: NodeContext, domain: ForeignDomain, machine: Machine, spec: VmSpec
 ) -> BootState:
     variables = tpm = b""
-    # UEFI variables from a domain without Secure Boot have no keys, and would allow any loader.
+    # Do not copy the UEFI variables if only the new VM has Secure Boot. They contain no Secure Boot
+    # keys, so the firmware would accept any boot loader.
     if machine.variables is not None and machine.secure_boot >= spec.secure_boot:
         variables = await in_thread(partial(nvram_tpm.read, Path(machine.variables.file)))
     if machine.tpm_state is not None:
@@ -165,8 +169,9 @@ async def _copy_disks(
     async with scratch_file(node_ctx) as file:
         root = file.fileno()
         declared = (await copy_disk(0, root)).value
-        # Copy without gaps: the domain is guaranteed to stay off only while a copy is running.
-        for place, name in enumerate(volumes, 1):
+        # Copy all disks back to back, before the slow import of the root disk. The domain is kept
+        # from starting only while a copy is running.
+        for disk_index, name in enumerate(volumes, 1):
             async with extra_disks.create_volume(name) as fd:
-                await copy_disk(place, fd)
+                await copy_disk(disk_index, fd)
         return await node_ctx.images.import_fd(root, declared_format=declared, progress=progress)

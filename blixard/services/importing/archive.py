@@ -36,24 +36,24 @@ def import_vm(
     import_tracker: ImportTracker,
 ) -> Callable[[CallContext, r.ImportVmRequest], Awaitable[r.VmReply]]:
     """Return the ImportVm handler. The call's body is the archive."""
-    unpackers = asyncio.Semaphore(CONCURRENCY)
+    unpack_slots = asyncio.Semaphore(CONCURRENCY)
 
     async def handle(ctx: CallContext, request: r.ImportVmRequest) -> r.VmReply:
-        if (known := ctx.stored_outcome()) is not None:
-            return r.VmReply(vm=created_vm(ctx.node_ctx, known, request.name))
+        if (stored_outcome := ctx.stored_outcome()) is not None:
+            return r.VmReply(vm=created_vm(ctx.node_ctx, stored_outcome, request.name))
         body = ctx.call.body
         assert body is not None
         async with (
             import_tracker.track_import(),
-            stage_extra_disks(ctx.node_ctx) as cargo,
-            open_archive(ctx.node_ctx, body, unpackers) as (reader, description),
+            stage_extra_disks(ctx.node_ctx) as extra_disks,
+            open_archive(ctx.node_ctx, body, unpack_slots) as (reader, description),
         ):
             if description is None:
-                return await _import_archive(ctx, request, reader, cargo)
-            await (
-                import_tracker.on_record_deleted()
-            )  # sweep later: some disks only pass through the store
-            return await import_foreign_vm(ctx, request, description, reader, cargo)
+                return await _import_archive(ctx, request, reader, extra_disks)
+            # Request a cleanup of the image store for when this import ends. Disks other than the
+            # root disk pass through the store but get no image record.
+            await import_tracker.on_record_deleted()
+            return await import_foreign_vm(ctx, request, description, reader, extra_disks)
 
     return handle
 
@@ -71,10 +71,10 @@ async def _import_archive(
     )
     spec = replace(spec, **import_overrides(request))
     extra_disks.boot_state = manifest.boot_state or extra_disks.boot_state
-    landing = VmRegistration(ctx, spec, request.power, original_nics=manifest.spec.nics)
+    registration = VmRegistration(ctx, spec, request.power, original_nics=manifest.spec.nics)
     if request.dry_run:
-        return r.VmReply(vm=landing.preview(extra_disks))
-    outcome = await landing.commit(await _store_root_disk(ctx.node_ctx, reader), extra_disks)
+        return r.VmReply(vm=registration.preview(extra_disks))
+    outcome = await registration.commit(await _store_root_disk(ctx.node_ctx, reader), extra_disks)
     return r.VmReply(vm=created_vm(ctx.node_ctx, outcome, spec.name))
 
 

@@ -68,16 +68,16 @@ class ArchiveReader:
 
     async def peek(self, count: int) -> bytes:
         """Return the next `count` bytes without consuming them; fewer only at the body's end."""
-        while len(self._buffer) < count and (piece := await self._next_part()) is not None:
-            self._buffer += piece
+        while len(self._buffer) < count and (data := await self._next_part()) is not None:
+            self._buffer += data
         return bytes(self._buffer[:count])
 
     async def read_remaining(self) -> AsyncIterator[bytes]:
         """Yield all bytes that have not been consumed yet."""
         yield bytes(self._buffer)
         self._buffer.clear()
-        while (piece := await self._next_part()) is not None:
-            yield piece
+        while (data := await self._next_part()) is not None:
+            yield data
 
     async def next_member(self) -> tuple[str, int] | None:
         """Return the next file's name and size, or None at the end. Skips directories and links."""
@@ -97,14 +97,14 @@ class ArchiveReader:
 
     async def stream_member(self, name: str, size: int) -> AsyncIterator[bytes]:
         """Yield the bytes of the member whose header was just read."""
-        left = size
-        while left:
+        remaining = size
+        while remaining:
             if not self._buffer:
                 await self._fill_buffer(1, name)
-            piece = bytes(self._buffer[:left])
-            del self._buffer[: len(piece)]
-            left -= len(piece)
-            yield piece
+            data = bytes(self._buffer[:remaining])
+            del self._buffer[: len(data)]
+            remaining -= len(data)
+            yield data
         await self._skip_padding(size)
 
     async def read_member(self, name: str, size: int, limit: int) -> bytes:
@@ -118,8 +118,8 @@ class ArchiveReader:
     async def skip_trailer(self) -> None:
         """Consume the padding that some programs append to an archive."""
         extra = 0
-        while (piece := await self._next_part()) is not None:
-            extra += len(piece)
+        while (data := await self._next_part()) is not None:
+            extra += len(data)
             if extra > PADDING_BYTES_MAX:
                 raise refused("has trailing data after its end")
 
@@ -128,8 +128,8 @@ class ArchiveReader:
         if await self._read_exactly(len(END), "the end-of-archive marker") != END:
             raise refused(f"contains files other than {SUMS}, {MANIFEST} and {self.disk_name}")
         extra = bytes(self._buffer)
-        while (piece := await self._next_part()) is not None:
-            extra += piece
+        while (data := await self._next_part()) is not None:
+            extra += data
             if len(extra) > RECORD_BYTES:
                 break
         if extra.strip(b"\0") or len(extra) > RECORD_BYTES:
@@ -137,10 +137,10 @@ class ArchiveReader:
 
     async def _next_part(self) -> bytes | None:
         """Return the next part of the body, or None at its end. Never reads past the end."""
-        piece = None if self._at_eof else await anext(self._body, None)
-        self._at_eof = piece is None
-        self._bytes_read += len(piece or b"")
-        return piece
+        data = None if self._at_eof else await anext(self._body, None)
+        self._at_eof = data is None
+        self._bytes_read += len(data or b"")
+        return data
 
     async def _read_small_member(self, name: str, limit: int) -> bytes:
         return await self.read_member(*await self._expect_header(name), limit)
@@ -158,9 +158,9 @@ class ArchiveReader:
 
     async def _read_exactly(self, count: int, name: str) -> bytes:
         await self._fill_buffer(count, name)
-        taken = bytes(self._buffer[:count])
+        data = bytes(self._buffer[:count])
         del self._buffer[:count]
-        return taken
+        return data
 
     async def _fill_buffer(self, count: int, name: str) -> None:
         """Buffer at least `count` bytes."""

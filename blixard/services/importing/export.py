@@ -37,10 +37,11 @@ from blixard.state.vm.permits import busy_message, busy_reason
 
 
 async def export_vm(ctx: CallContext, request: r.ExportVmRequest) -> AsyncIterator[r.VmArchivePart]:
-    """Stream the progress of flattening the disk, followed by the archive.
+    """Stream the progress of flattening the root disk, followed by the archive.
 
-    The disk is flattened into an unnamed file, which disappears however the call ends. The export
-    fails if the VM is started or deleted during that step.
+    Flattening merges the disk with its base image. The result goes into an unnamed file, which
+    disappears however the call ends. The export fails if the VM is started or deleted during that
+    step.
     """
     node_ctx = ctx.node_ctx
     record = node_ctx.vm(request.name)
@@ -78,7 +79,7 @@ async def scratch_file(node_ctx: NodeContext) -> AsyncIterator[BinaryIO]:
     """Provide an empty, unnamed file in the directory that holds the VMs' disks."""
     with storage_errors(node_ctx.files.vms, "create a temporary file for the export"):
         file = await in_thread(
-            partial(_unnamed_file, node_ctx.files.vms), undo=lambda made: made.close()
+            partial(_unnamed_file, node_ctx.files.vms), undo=lambda created: created.close()
         )
     try:
         yield file
@@ -95,8 +96,8 @@ async def _flatten_disk(
 
     async def on_progress(done: int, total: int) -> bool:
         progress(done, total)
-        now = node_ctx.state.vms.get(record.uuid)
-        return not task.cancelling() and now is not None and now.state in OFF_STATES
+        current = node_ctx.state.vms.get(record.uuid)
+        return not task.cancelling() and current is not None and current.state in OFF_STATES
 
     async with node_ctx.images.hold(record.image_sha256):
         format_ = await node_ctx.hypervisor().export_disk(record.uuid, fd, on_progress)
@@ -106,11 +107,11 @@ async def _flatten_disk(
             f"VM {record.name} was started or deleted during the export",
             field="name",
         )
-    hashing = FileHasher(fd)
+    hasher = FileHasher(fd)
     with storage_errors(node_ctx.files.vms, "read the exported disk"):
-        while await in_thread(hashing.step):
+        while await in_thread(hasher.step):
             progress(record.disk_bytes, None)
-    return format_, hashing.hexdigest()
+    return format_, hasher.hexdigest()
 
 
 async def _archive_parts(
@@ -122,11 +123,11 @@ async def _archive_parts(
 ) -> AsyncGenerator[r.VmArchivePart, None]:
     """Yield the parts of the archive. The last part carries the archive's SHA-256."""
     now_ms, size = node_ctx.now_ms(), os.fstat(fd).st_size
-    name = next(name for name, of in archive.DISKS.items() if of is format_)
+    name = next(name for name, disk_format in archive.DISKS.items() if disk_format is format_)
     begin = head(now_ms, name, sha256) + archive.header(name, size, now_ms)
     end = bytes(archive.padding(size)) + archive.END
-    total, hashed = len(begin) + size + len(end), hashlib.sha256()
-    hashed.update(begin)
+    total, hasher = len(begin) + size + len(end), hashlib.sha256()
+    hasher.update(begin)
     yield r.VmArchivePart(data=begin, total_bytes=total)
     reader = ExtentReader(fd)
     while True:
@@ -134,10 +135,10 @@ async def _archive_parts(
             extent = await in_thread(reader.next)
         if extent is None:
             break
-        await in_thread(partial(_update_hash, hashed, extent.zeros, extent.data))
+        await in_thread(partial(_update_hash, hasher, extent.zeros, extent.data))
         yield r.VmArchivePart(zeros=extent.zeros, data=extent.data, total_bytes=total)
-    hashed.update(end)
-    yield r.VmArchivePart(data=end, total_bytes=total, sha256=hashed.hexdigest())
+    hasher.update(end)
+    yield r.VmArchivePart(data=end, total_bytes=total, sha256=hasher.hexdigest())
 
 
 async def _read_boot_state(node_ctx: NodeContext, record: VmRecord) -> BootState:
@@ -156,8 +157,8 @@ async def _read_boot_state(node_ctx: NodeContext, record: VmRecord) -> BootState
 def _archive_head(
     record: VmRecord, state: BootState, now_ms: int, disk_name: str, disk_sha256: str
 ) -> bytes:
-    # Addresses are specific to this cluster. The rest is written in a form that older versions can
-    # read, unless the spec uses newer features.
+    # Leave out IP addresses and port forwards, which are specific to this cluster. `stored_spec`
+    # writes the rest in a form that older versions can read, unless the spec uses newer features.
     nics = tuple(
         replace(nic, address=msgspec.UNSET, forwards=msgspec.UNSET) for nic in record.spec.nics
     )

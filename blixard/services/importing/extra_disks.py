@@ -1,7 +1,7 @@
 """Stages the extra files of an imported VM: its volumes, UEFI variables and TPM state.
 
-The files are durable on this node before the command that creates the VM is proposed. Otherwise a
-worker could find a volume without its file and create an empty file.
+The files are durable on this node before the command that creates the VM is proposed. Otherwise the
+node's control loop could see a volume that has no file yet, and would create an empty file for it.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ class ExtraDisks:
 
     @asynccontextmanager
     async def create_volume(self, name: str) -> AsyncIterator[int]:
-        """Provide an empty file, to which the block writes a volume in qcow2 format."""
+        """Provide an empty file, into which the caller writes a volume in qcow2 format."""
         path = self._node_ctx.files.volume(generate_uuid(self._node_ctx.random))
         with storage_errors(path.parent, f"create volume {name}"):
             file = await in_thread(partial(PendingFile, path), undo=PendingFile.close)
@@ -63,7 +63,7 @@ class ExtraDisks:
         self.set_size(name, header.size_bytes)
 
     def set_size(self, name: str, size_bytes: int) -> None:
-        """Record a volume's real size, which replaces the size in the description."""
+        """Record a volume's real size, which replaces the size that the source VM declared."""
         self._sizes[name] = max(1, -(-size_bytes // MIB))
 
     def with_actual_sizes(self, spec: VmSpec) -> VmSpec:
@@ -123,9 +123,9 @@ class ExtraDisks:
 
 @asynccontextmanager
 async def stage_extra_disks(node_ctx: NodeContext) -> AsyncIterator[ExtraDisks]:
-    """Provide an empty `ExtraDisks`. Files that were not delivered are discarded on exit."""
-    cargo = ExtraDisks(node_ctx)
+    """Provide an empty `ExtraDisks`. Files that were not put in place are discarded on exit."""
+    extra_disks = ExtraDisks(node_ctx)
     try:
-        yield cargo
+        yield extra_disks
     finally:
-        await in_thread(cargo.close)
+        await in_thread(extra_disks.close)

@@ -1,9 +1,9 @@
 """Imports a VM from another hypervisor, which arrives as a tar archive such as an OVA.
 
 The archive contains a description: an OVF, a Proxmox configuration or libvirt domain XML. The files
-that the description names follow in any order, each under its own name or named as described in
-`blixard.foreign_vms.upload`. Every checksum in an OVF manifest is verified, wherever the manifest
-is in the archive.
+that the description names follow in any order. Each has either its own name or, if the Blixard
+client built the archive, its index in the description (see `blixard.foreign_vms.upload`). Every
+checksum in an OVF manifest (the .mf file) is verified, wherever the manifest is in the archive.
 """
 
 from __future__ import annotations
@@ -51,7 +51,10 @@ async def import_foreign_vm(
     reader: ArchiveReader,
     extra_disks: ExtraDisks,
 ) -> r.VmReply:
-    """Import the VM and warn about differences. A dry run checks the disks but stores nothing."""
+    """Import the VM, and warn about differences between its description and the new VM.
+
+    A dry run checks the disks but stores nothing.
+    """
     node_ctx = ctx.node_ctx
     machine = await in_thread(partial(detect.read, description.data, request.root_disk))
     spec = conversion.spec_for(
@@ -60,15 +63,19 @@ async def import_foreign_vm(
     networks = conversion.connected_networks(machine, request.networks)
     spec = replace(spec, nics=conversion.assign_networks(spec.nics, networks))
     spec = conversion.with_overrides(spec, import_overrides(request))
-    landing = VmRegistration(ctx, spec, request.power, volumes=[disk.volume for disk in spec.disks])
-    landing.check(extra_disks, machine.disks[0].size_bytes)
+    registration = VmRegistration(
+        ctx, spec, request.power, volumes=[disk.volume for disk in spec.disks]
+    )
+    registration.check(extra_disks, machine.disks[0].size_bytes)
     checksums = _ChecksumVerifier(machine, description)
     files = _ArchiveFiles(node_ctx, machine, spec, reader, extra_disks, checksums)
     await files.read_all(dry_run=request.dry_run)
     if request.dry_run:
-        vm = landing.preview(extra_disks, files.root_size_bytes())
+        vm = registration.preview(extra_disks, files.root_size_bytes())
     else:
-        vm = created_vm(node_ctx, await landing.commit(files.root_disk(), extra_disks), spec.name)
+        vm = created_vm(
+            node_ctx, await registration.commit(files.root_disk(), extra_disks), spec.name
+        )
     spec = vm.spec if vm.node else spec
     differences = await in_thread(
         partial(conversion.differences, machine, spec, extra_disks.boot_state)
@@ -83,7 +90,8 @@ class _ChecksumVerifier:
         self._machine, self._description = machine, description
         self._manifest = Manifest()
         self._hashed: list[tuple[tuple[str, ...], Digests, str]] = []
-        # The client sends the manifest first. In an OVA it may be the last member.
+        # In an archive that the Blixard client built, the manifest comes first. In an OVA it may be
+        # the last member.
         self._manifest_may_follow = machine.is_ovf and description.name != upload.DESCRIPTION
         self._manifest_bytes = 0
 
@@ -156,7 +164,10 @@ class _ArchiveFiles:
         self._warnings: dict[MachineFile, str] = {}
 
     async def read_all(self, *, dry_run: bool) -> None:
-        """Read the archive to its end. :raises BlixardError: unless it is complete and intact."""
+        """Read the archive to its end.
+
+        :raises BlixardError: unless it is complete and intact.
+        """
         while (member := await self._reader.next_member()) is not None:
             path, size = member
             name = base_name(path)
@@ -211,17 +222,17 @@ class _ArchiveFiles:
                 )
 
     def _find_part(self, name: str) -> MachineFile | None:
-        places = [n for n, part in self._expected.items() if name in {str(n), *part.file_names}]
-        if len(places) > 1:
+        indexes = [n for n, part in self._expected.items() if name in {str(n), *part.file_names}]
+        if len(indexes) > 1:
             raise refused(
-                f"contains {sanitize(name)}, which matches {len(places)} files in the description"
+                f"contains {sanitize(name)}, which matches {len(indexes)} files in the description"
             )
-        if not places:
+        if not indexes:
             if name in self._received:
                 raise refused(f"contains several files named {sanitize(name)}: keep only one")
             return None
         self._received.add(name)
-        return self._expected.pop(places[0])
+        return self._expected.pop(indexes[0])
 
     def _verified_content(self, part: MachineFile, size: int) -> AsyncIterator[bytes]:
         content = self._reader.stream_member(sanitize(part.file_name), size)
@@ -245,9 +256,11 @@ class _ArchiveFiles:
     def _inspect(self, part: MachineFile, sample: DiskSample) -> None:
         if sample.size:
             self._record_disk_info(part, sample.head, foreign_disks.inspect_disk(part, sample))
+        # A dry run accepts an empty file, so that a user can try out a description before the disks
+        # have been copied.
         elif part.backing_file:
             raise _backing_file_error(part)
-        else:  # a placeholder lets a user try a description before the disks have been copied
+        else:
             self._sizes[part] = 0
             self._warnings[part] = (
                 f"{_describe_part(part)} is an empty file, which the actual import will reject"
@@ -282,7 +295,7 @@ class _ArchiveFiles:
         if part.format == ImageFormat.RAW:
             if size > STATE_FILE_BYTES_MAX:
                 raise too_large
-            data = b"".join([piece async for piece in self._verified_content(part, size)])
+            data = b"".join([block async for block in self._verified_content(part, size)])
         else:
             content = self._verified_content(part, size)
             stored = await foreign_disks.store_disk(self._node_ctx, part, size, b"", content)

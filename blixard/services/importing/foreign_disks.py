@@ -1,4 +1,4 @@
-"""Stores the disk files of an imported foreign VM, or only inspects them in a dry run."""
+"""Stores the disk files of a VM from another hypervisor. A dry run only inspects them."""
 
 from __future__ import annotations
 
@@ -26,13 +26,15 @@ _READABLE_MODE = 0o644
 def apparent_format(part: MachineFile, head: bytes) -> str:
     """Return the format that a disk declared as raw appears to have; '' for any other disk.
 
-    A guest can write any bytes to the start of its raw disk, so this never decides how the disk
-    is read.
+    A guest can write any bytes to the start of its raw disk, so the apparent format must never
+    decide how the disk is read.
     """
     if part.format != ImageFormat.RAW:
         return ""
-    form = containers.recognise(head, declared_raw=True)
-    return formats.apparent_format(head) or ("" if form is SourceFormat.RAW else form.value)
+    source_format = containers.recognise(head, declared_raw=True)
+    return formats.apparent_format(head) or (
+        "" if source_format is SourceFormat.RAW else source_format.value
+    )
 
 
 async def store_disk(
@@ -81,19 +83,19 @@ def inspect_disk(part: MachineFile, sample: DiskSample) -> int:
     with _errors_with_file_name(part):
         if part.format == ImageFormat.RAW:
             return formats.probe(b"", sample.size).virtual_size_bytes
-        form = containers.recognise(head)
-        if form is SourceFormat.RAW and foreign.is_fixed_vhd(sample.tail, sample.size):
+        source_format = containers.recognise(head)
+        if source_format is SourceFormat.RAW and foreign.is_fixed_vhd(sample.tail, sample.size):
             return sample.size - foreign.SECTOR_BYTES
-        if form in containers.STORED:
+        if source_format in containers.STORED:
             return formats.probe(
                 head, sample.size, declared=_declared_format(part)
             ).virtual_size_bytes
-        if form in containers.CONVERTED:
+        if source_format in containers.CONVERTED:
             with suppress(_NotSampled):
                 foreign.check_standalone(
-                    form, lambda *where: _read_sample(sample, *where), sample.size
+                    source_format, lambda *where: _read_sample(sample, *where), sample.size
                 )
-                return foreign.vmdk_capacity(head) if form is SourceFormat.VMDK else 0
+                return foreign.vmdk_capacity(head) if source_format is SourceFormat.VMDK else 0
     return 0
 
 
@@ -113,12 +115,17 @@ def _read_sample(sample: DiskSample, offset: int, count: int) -> bytes:
 async def _store_as_qcow2(
     node_ctx: NodeContext, size: int, content: AsyncIterator[bytes]
 ) -> StoredImage:
-    """Store a raw disk as qcow2, because the store rejects raw files resembling other formats."""
+    """Convert a raw disk to qcow2 and store it.
+
+    The image store would reject the raw file, because its first bytes resemble another format.
+    """
     async with open_spool(node_ctx) as wrapped:
         async with open_spool(node_ctx) as raw:
             await raw.fill(content)
             with raw.translate_errors():
-                os.fchmod(raw.fd, _READABLE_MODE)  # for the sandbox; the file has no name
+                # The sandboxed qemu-img must be able to read the file. Other users cannot reach it,
+                # because it has no name.
+                os.fchmod(raw.fd, _READABLE_MODE)
             source = Path(f"/proc/self/fd/{raw.fd}")
             await flatten(
                 source,
@@ -132,7 +139,8 @@ async def _store_as_qcow2(
 
 
 async def _always_continue(done: int, total: int) -> bool:
-    return True  # the end of the call cancels the copy
+    # There is no need to stop here, because the copy is cancelled when the call ends.
+    return True
 
 
 def _declared_format(part: MachineFile) -> str:

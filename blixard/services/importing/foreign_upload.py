@@ -1,8 +1,9 @@
 """Detects the format of an ImportVm body, and presents the body as a plain tar stream.
 
-An archive that begins with its description is read as it arrives. A compressed archive, a zip
-archive or an archive with its description further down is first written to a temporary file.
-Decompression runs in the sandbox, because a small input can make a decoder allocate gigabytes.
+An archive from another hypervisor has a description of the VM, such as an OVF file. An archive that
+begins with this description is read as it arrives. A compressed archive, a zip archive or an
+archive with its description further down is first written to a temporary file. Decompression runs
+in a sandboxed process, because a small input can make a decoder allocate gigabytes.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ from blixard.services.importing.archive_reader import ArchiveReader
 from blixard.services.importing.spool import Spool, open_spool
 
 _PREFIX_BYTES = 64 << 10
-"""How many bytes are searched for the first file, which directories and metadata may precede."""
+"""How many bytes to search for the first file. Directories and metadata may come before it."""
 _PACKED_FORMATS = containers.COMPRESSED | {SourceFormat.ZIP}
 
 
@@ -77,7 +78,9 @@ def _detect_format(start: bytes) -> SourceFormat:
 
 
 def _is_export(start: bytes) -> bool:
-    """Return whether to read the body as an ExportVm archive. That reader reports unknown content.
+    """Return whether to read the body as an ExportVm archive.
+
+    Unrecognized content also counts as such an archive, so that `ArchiveReader` reports the error.
 
     :raises BlixardError: INVALID_ARGUMENT for a disk or a description outside an archive.
     """

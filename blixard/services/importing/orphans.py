@@ -16,22 +16,22 @@ from blixard.model.foreign import ForeignDomain
 from blixard.services.base.node_context import NodeContext
 
 VOLUME_PREFIX = "volume-"
-"""The prefix of an orphaned volume's UUID in lists of domains."""
+"""Orphaned volumes are listed among libvirt domains, under this prefix and their UUID."""
 
 
 def orphan_predicate(node_ctx: NodeContext) -> OrphanPredicate:
     """Return a predicate for domains in this node's data directory that have no VM record."""
-    known, root = node_ctx.state_machine.state.vms, node_ctx.files.vms
+    recorded, root = node_ctx.state_machine.state.vms, node_ctx.files.vms
 
     def is_orphan(uuid: str, directory: str) -> bool:
-        return uuid not in known and Path(directory).parent == root
+        return uuid not in recorded and Path(directory).parent == root
 
     return is_orphan
 
 
 def orphaned_volumes(node_ctx: NodeContext) -> tuple[ForeignDomain, ...]:
     """Return the volume files that have no record, each presented as a domain. Blocking."""
-    known = {volume.uuid for volume in node_ctx.state_machine.state.volumes.values()}
+    recorded = {volume.uuid for volume in node_ctx.state_machine.state.volumes.values()}
     files = sorted(node_ctx.files.volumes.glob("*.qcow2"))
     return tuple(
         ForeignDomain(
@@ -41,13 +41,13 @@ def orphaned_volumes(node_ctx: NodeContext) -> tuple[ForeignDomain, ...]:
             left_over=True,
         )
         for file in files
-        if file.stem not in known
+        if file.stem not in recorded
     )
 
 
 def orphan_backing_images(vm_root: Path, known: Collection[str]) -> frozenset[str]:
     """Return the SHA-256 of each backing image of an orphaned VM's disks. Blocking."""
-    found = set()
+    hashes = set()
     for disk in vm_root.glob("*/*.qcow2"):
         if disk.parent.name not in known:
             try:
@@ -55,5 +55,5 @@ def orphan_backing_images(vm_root: Path, known: Collection[str]) -> frozenset[st
             except (BlixardError, OSError):
                 continue  # a damaged disk no longer needs its backing image
             if header is not None and header.backing_path:
-                found.add(Path(header.backing_path).name)
-    return frozenset(found)
+                hashes.add(Path(header.backing_path).name)
+    return frozenset(hashes)

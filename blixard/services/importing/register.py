@@ -38,7 +38,7 @@ class VmRegistration:
 
     :param spec: the complete spec, except for the image.
     :param volumes: the names of the imported volumes, which must not exist yet.
-    :param original_nics: the NICs for which the VM's network-config was written.
+    :param original_nics: the NICs for which the VM's cloud-init network-config was written.
     :raises BlixardError: if the spec is invalid, a name is taken, or a policy forbids the VM.
     """
 
@@ -71,7 +71,10 @@ class VmRegistration:
         self._decide(self._ctx.node_ctx.state, _placeholder_image(disk_bytes), extra_disks)
 
     def preview(self, extra_disks: ExtraDisks, disk_bytes: int = 0) -> Vm:
-        """Preview the VM, without details that need its disk. :raises BlixardError: if rejected."""
+        """Preview the VM, without details that need its disk.
+
+        :raises BlixardError: if rejected.
+        """
         state = self._ctx.dry_run(
             self._decide(self._ctx.node_ctx.state, _placeholder_image(disk_bytes), extra_disks)
         )
@@ -83,7 +86,10 @@ class VmRegistration:
         return replace(vm, uuid="", image="", image_sha256="", spec=spec)
 
     async def commit(self, stored: StoredImage, extra_disks: ExtraDisks) -> Outcome:
-        """Create the VM on a newly stored image. :raises BlixardError: if that is rejected."""
+        """Create the VM on a newly stored image.
+
+        :raises BlixardError: if that is rejected.
+        """
         ctx = self._ctx
 
         async def propose() -> Outcome:
@@ -99,8 +105,8 @@ class VmRegistration:
     def _check_names_free(self, state: ClusterState) -> None:
         name = self._desired.spec.name
         if (old := state.vm(name)) is not None:
-            being = "is being deleted" if old.deleting else "already exists"
-            message = f"VM {name} {being}: choose another name"
+            status = "is being deleted" if old.deleting else "already exists"
+            message = f"VM {name} {status}: choose another name"
             raise BlixardError(Code.ALREADY_EXISTS, message, field="spec.name")
         for volume in self._volumes:
             if volume in state.volumes:
@@ -115,19 +121,21 @@ class VmRegistration:
             extra_disks.with_actual_sizes(self._desired.spec), image=f"sha256:{stored.sha256}"
         )
         image = _image_record(self._ctx.node_ctx, state, spec.name, stored)
-        known = replace(state, images=state.images.insert(image.key, image))
-        wish = replace(self._desired, spec=spec)
-        made = _plan_placement(
-            known, wish, must_be_local=bool(self._volumes) or not extra_disks.is_empty
+        with_image = replace(state, images=state.images.insert(image.key, image))
+        desired = replace(self._desired, spec=spec)
+        create_command = _plan_placement(
+            with_image, desired, must_be_local=bool(self._volumes) or not extra_disks.is_empty
         ).body
-        assert isinstance(made, c.CreateVm)
-        spec = made.vm.spec
+        assert isinstance(create_command, c.CreateVm)
+        spec = create_command.vm.spec
         spec = replace(
             spec,
             network_config=nics.replace_macs(spec.network_config, self._original_nics, spec.nics),
         )
-        vm = replace(made.vm, spec=spec)
-        body = c.ImportVm(image=image, vm=vm, volumes=made.volumes, platform=made.platform)
+        vm = replace(create_command.vm, spec=spec)
+        body = c.ImportVm(
+            image=image, vm=vm, volumes=create_command.volumes, platform=create_command.platform
+        )
         return extra_disks.with_uuids(body)
 
 
@@ -186,9 +194,8 @@ def _image_record(
             "spec.name",
             f"image {image.key} already exists with different content: choose another name",
         )
-    if (
-        image.key in node_ctx.state_machine.state.images
-    ):  # belongs to a tenant outside the caller's scope
+    # An image that only the unfiltered state has belongs to a tenant that the caller cannot see.
+    if image.key in node_ctx.state_machine.state.images:
         raise BlixardError(
             Code.ALREADY_EXISTS,
             f"image {image.key} already exists and belongs to another tenant: choose another name",

@@ -16,7 +16,10 @@ from blixard.services.base.node_context import NodeContext
 from blixard.services.importing.export import scratch_file
 
 FREE_BYTES_MIN = 256 << 20
-"""Spool files share a file system with the disks of running VMs, which pause when it is full."""
+"""The space that temporary files must leave free.
+
+They share a file system with the disks of running VMs, and those VMs pause when it is full.
+"""
 _READ_BYTES = 1 << 20
 
 
@@ -43,8 +46,8 @@ class Spool:
     async def fill(self, parts: AsyncIterator[bytes]) -> None:
         """Write these bytes into the empty file."""
         offset, pending = 0, bytearray()
-        async for piece in parts:
-            pending += piece
+        async for part in parts:
+            pending += part
             if len(pending) >= _READ_BYTES:
                 await in_thread(partial(self._write, bytes(pending), offset))
                 offset += len(pending)

@@ -1,4 +1,8 @@
-"""Implements cordoning and draining nodes, migrating VMs back, and rebalancing the cluster."""
+"""Implements cordoning and draining nodes, migrating VMs back, and rebalancing the cluster.
+
+Each of the last three is a batch: one operation that migrates several VMs. Before a batch is
+planned, each VM is measured: its node reports its disk usage and whether it can migrate live.
+"""
 
 from __future__ import annotations
 
@@ -36,7 +40,10 @@ MEASURE_CONCURRENCY = 16
 EXPLAINED_PAIRS_MAX = 1000
 """Maximum number of VM and node pairs for which a dry run explains every rejected target."""
 ROUNDS_MAX = 5
-"""Maximum number of rounds spent finding substitutes for VMs that cannot migrate."""
+"""Maximum number of rounds of selecting and measuring VMs.
+
+If a measured VM cannot migrate, the next round may select another VM in its place.
+"""
 BatchRequest = r.DrainNodeRequest | r.ReturnVmsRequest | r.BalanceClusterRequest
 VmSelector = Callable[[ClusterState, BatchOptions], Sequence[VmRecord]]
 
@@ -74,17 +81,17 @@ async def drain_node(ctx: CallContext, request: r.DrainNodeRequest) -> r.PlanRep
     def is_same_operation(operation: OperationRecord) -> bool:
         return operation.kind is OperationKind.DRAIN_NODE and operation.source == request.name
 
-    def plan(state: ClusterState, terms: BatchOptions) -> BatchPlan:
+    def plan(state: ClusterState, options: BatchOptions) -> BatchPlan:
         return plan_drain(
             state,
             request.name,
-            terms,
+            options,
             unmovable=request.unmovable or Unmovable.REFUSE,
             all_vms=request.all_vms,
             reason=request.reason,
         )
 
-    def select_vms(state: ClusterState, terms: BatchOptions) -> Sequence[VmRecord]:
+    def select_vms(state: ClusterState, options: BatchOptions) -> Sequence[VmRecord]:
         return vms_to_drain(state, request.name, all_vms=request.all_vms)
 
     return await _begin_batch(ctx, request, is_same_operation, select_vms, plan)
@@ -93,16 +100,16 @@ async def drain_node(ctx: CallContext, request: r.DrainNodeRequest) -> r.PlanRep
 async def return_vms(ctx: CallContext, request: r.ReturnVmsRequest) -> r.PlanReply:
     """Start migrating a node's VMs back, or return the operation that is already doing so."""
     check_node(ctx.node_ctx.state, request.name)
-    which = request.which or r.Returning.PINNED
+    selection = request.which or r.Returning.PINNED
 
     def is_same_operation(operation: OperationRecord) -> bool:
         return operation.kind is OperationKind.RETURN_VMS and operation.target == request.name
 
-    def plan(state: ClusterState, terms: BatchOptions) -> BatchPlan:
-        return plan_return(state, request.name, terms, which, uncordon=request.uncordon)
+    def plan(state: ClusterState, options: BatchOptions) -> BatchPlan:
+        return plan_return(state, request.name, options, selection, uncordon=request.uncordon)
 
-    def select_vms(state: ClusterState, terms: BatchOptions) -> Sequence[VmRecord]:
-        return vms_to_return(state, request.name, which)
+    def select_vms(state: ClusterState, options: BatchOptions) -> Sequence[VmRecord]:
+        return vms_to_return(state, request.name, selection)
 
     return await _begin_batch(ctx, request, is_same_operation, select_vms, plan)
 
@@ -113,11 +120,11 @@ async def balance_cluster(ctx: CallContext, request: r.BalanceClusterRequest) ->
     def is_same_operation(operation: OperationRecord) -> bool:
         return operation.kind is OperationKind.BALANCE_CLUSTER
 
-    def plan(state: ClusterState, terms: BatchOptions) -> BatchPlan:
-        return plan_rebalance(state, terms, request.moves)
+    def plan(state: ClusterState, options: BatchOptions) -> BatchPlan:
+        return plan_rebalance(state, options, request.moves)
 
-    def select_vms(state: ClusterState, terms: BatchOptions) -> Sequence[VmRecord]:
-        body = plan(state, terms).body
+    def select_vms(state: ClusterState, options: BatchOptions) -> Sequence[VmRecord]:
+        body = plan(state, options).body
         planned = body.operation.plan if isinstance(body, c.BeginPlan) else UNSET
         return [] if planned is UNSET else [state.vms[step.vm] for step in planned.steps]
 
@@ -136,7 +143,7 @@ async def _begin_batch(
     :param is_same_operation: returns whether an operation is equivalent to the requested operation.
     :param select_vms: returns the VMs that may have to migrate, which are measured first.
     """
-    node_ctx, terms = ctx.node_ctx, BatchOptions()
+    node_ctx, options = ctx.node_ctx, BatchOptions()
     warnings: tuple[str, ...] = ()
 
     def running_operation(state: ClusterState) -> OperationRecord | None:
@@ -147,21 +154,21 @@ async def _begin_batch(
         nonlocal warnings
         if running_operation(state) is not None:
             return Decision(body=None)
-        body, warnings = plan(state, terms)
+        body, warnings = plan(state, options)
         return Decision(body=body)
 
     if (request.dry_run or ctx.stored_outcome() is None) and running_operation(
         node_ctx.state
     ) is None:
-        terms = await _batch_options(ctx, request, select_vms)
+        options = await _batch_options(ctx, request, select_vms)
         if request.dry_run:
             ctx.stored_outcome()  # a dry run also rejects an ID that another request has used
-            return _dry_run_reply(ctx, plan(node_ctx.state, terms))
+            return _dry_run_reply(ctx, plan(node_ctx.state, options))
     outcome = None if request.dry_run else await ctx.commit(decide)
     state = node_ctx.state
-    found = running_operation(state) if outcome is None else state.operations.get(outcome.key)
+    record = running_operation(state) if outcome is None else state.operations.get(outcome.key)
     return r.PlanReply(
-        operation=None if found is None else operation_view(found, state),
+        operation=None if record is None else operation_view(record, state),
         changed=outcome is not None,
         warnings=warnings,
     )
@@ -171,10 +178,10 @@ def _dry_run_reply(ctx: CallContext, planned: BatchPlan) -> r.PlanReply:
     """Return the dry-run reply, even if another operation would have to end first."""
     state, (body, warnings) = ctx.node_ctx.state, planned
     operation = body.operation if isinstance(body, c.BeginPlan) else None
-    first = active_batch(state)
-    if isinstance(body, c.BeginPlan) and first is not None:
+    blocking = active_batch(state)
+    if isinstance(body, c.BeginPlan) and blocking is not None:
         ctx.authorizer.authorize_command(ctx.node_ctx, ctx.call, body)
-        warnings = (*warnings, f"operation {first.id} ({first.kind}) must finish first")
+        warnings = (*warnings, f"operation {blocking.id} ({blocking.kind}) must finish first")
     else:
         ctx.dry_run(body)
     return r.PlanReply(
@@ -189,37 +196,39 @@ async def _batch_options(
 ) -> BatchOptions:
     """Collect the constraints for the migrations, including each VM's measurements."""
     node_ctx, slots = ctx.node_ctx, asyncio.Semaphore(MEASURE_CONCURRENCY)
-    known: dict[str, VmMeasurement] = {}
+    measurements: dict[str, VmMeasurement] = {}
     forbidden: dict[str, frozenset[str]] = {}
     deadline_ms = 0
     if request.deadline_seconds:
         deadline_ms = node_ctx.clocks.age_ms(node_ctx.state.age_ms) + int(
             request.deadline_seconds * 1000
         )
-    terms = BatchOptions(
+    options = BatchOptions(
         concurrency=request.at_once or CONCURRENCY_MAX,
         deadline_age_ms=deadline_ms,
         force=isinstance(request, r.DrainNodeRequest) and request.force,
-        measurements=known,
+        measurements=measurements,
         excluded_nodes=forbidden,
     )
 
     async def measure(vm: VmRecord) -> None:
         async with slots:
-            found = await measure_for_batch(node_ctx, node_ctx.state.vms.get(vm.uuid, vm))
-        if found is not None:
-            known[vm.uuid] = VmMeasurement(bytes=found.disk_bytes, live_blocker=found.why_not_live)
+            measurement = await measure_for_batch(node_ctx, node_ctx.state.vms.get(vm.uuid, vm))
+        if measurement is not None:
+            measurements[vm.uuid] = VmMeasurement(
+                bytes=measurement.disk_bytes, live_blocker=measurement.why_not_live
+            )
 
     for _ in range(ROUNDS_MAX):
-        vms = [vm for vm in select_vms(node_ctx.state, terms) if vm.uuid not in forbidden]
+        vms = [vm for vm in select_vms(node_ctx.state, options) if vm.uuid not in forbidden]
         if not vms:
             break
         await asyncio.gather(*map(measure, vms))
         for vm in vms:
             forbidden[vm.uuid] = forbidden_targets(ctx, vm)
             await asyncio.sleep(0)  # evaluating policies is slow; do not block the event loop
-    few = len(forbidden) * len(node_ctx.state.nodes) <= EXPLAINED_PAIRS_MAX
-    return replace(terms, explain=request.dry_run and few)
+    is_small_enough = len(forbidden) * len(node_ctx.state.nodes) <= EXPLAINED_PAIRS_MAX
+    return replace(options, explain=request.dry_run and is_small_enough)
 
 
 def _node_reply(

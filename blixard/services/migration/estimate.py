@@ -1,4 +1,7 @@
-"""Checks that a migration is feasible and estimates it, by measuring the VM on its node."""
+"""Checks that a migration is feasible and estimates it, by measuring the VM on its node.
+
+A measurement is the VM's disk usage, and the reason (if any) why it cannot migrate live.
+"""
 
 from __future__ import annotations
 
@@ -29,42 +32,47 @@ async def measure_for_migration(
     """Measure the VM of a planned migration. Return None if its node does not respond.
 
     :raises BlixardError: FAILED_PRECONDITION if a live migration is planned but impossible, or if
-        the guest's process hangs.
+        the guest's QEMU process hangs.
     """
     vm = node_ctx.state.vms[migration.vm]
     try:
-        found = await _request_measurement(node_ctx, vm)
+        measurement = await _request_measurement(node_ctx, vm)
     except BlixardError as error:
-        why = f"VM {vm.name} cannot migrate: {error.message}"
-        raise BlixardError(Code.FAILED_PRECONDITION, why, field="vm_name") from error
-    if found is not None and migration.way is MigrationWay.LIVE and found.why_not_live:
+        message = f"VM {vm.name} cannot migrate: {error.message}"
+        raise BlixardError(Code.FAILED_PRECONDITION, message, field="vm_name") from error
+    if measurement is not None and migration.way is MigrationWay.LIVE and measurement.why_not_live:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {vm.name} cannot be live-migrated, only migrated offline: {found.why_not_live}",
+            f"VM {vm.name} cannot be live-migrated, only migrated offline: "
+            f"{measurement.why_not_live}",
             field="offline",
             reason=Reason.OFFLINE_ONLY,
         )
-    return found
+    return measurement
 
 
 async def measure_for_batch(node_ctx: NodeContext, vm: VmRecord) -> r.MeasureVmReply | None:
     """Measure a VM for a multi-VM plan. Return None if its node does not respond.
 
-    A plan never migrates a running guest offline, so `why_not_live` includes the remedy.
+    A multi-VM plan, such as a drain, never migrates a running guest offline. So `why_not_live` also
+    tells the operator how to migrate the VM by hand.
     """
     try:
-        found = await _request_measurement(node_ctx, vm)
+        measurement = await _request_measurement(node_ctx, vm)
     except BlixardError as error:
         return r.MeasureVmReply(why_not_live=error.message)
-    if found is None or not found.why_not_live:
-        return found
+    if measurement is None or not measurement.why_not_live:
+        return measurement
     delete = "delete the VM's snapshots, or " if vm.kept_snapshots else ""
     remedy = f"{delete}migrate the VM first with: blixard vm migrate {vm.name} --offline"
-    return replace(found, why_not_live=f"{found.why_not_live} ({remedy})")
+    return replace(measurement, why_not_live=f"{measurement.why_not_live} ({remedy})")
 
 
 async def _request_measurement(node_ctx: NodeContext, vm: VmRecord) -> r.MeasureVmReply | None:
-    """Query the VM's node. :raises BlixardError: only if the guest's process hangs."""
+    """Query the VM's node.
+
+    :raises BlixardError: only if the guest's QEMU process hangs.
+    """
     try:
         async with asyncio.timeout(MEASURE_TIMEOUT_SECONDS):
             if vm.node == node_ctx.node:

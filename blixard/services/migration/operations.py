@@ -34,7 +34,7 @@ async def migrate_vm(ctx: CallContext, request: r.MigrateVmRequest) -> r.Migrate
     """Start migrating a VM. A dry run plans the migration but proposes nothing."""
     await _wait_for_cleanup(ctx.node_ctx, request)
     vm = ctx.node_ctx.state.vm(request.vm_name)
-    move = MigrationRequest(
+    migration_request = MigrationRequest(
         vm=request.vm_name,
         target=request.target_node_id,
         live=request.live_migration,
@@ -45,27 +45,27 @@ async def migrate_vm(ctx: CallContext, request: r.MigrateVmRequest) -> r.Migrate
         if vm is None or request.target_node_id
         else forbidden_targets(ctx, vm),
     )
-    files = 0
+    disk_bytes = 0
     if request.dry_run or ctx.stored_outcome() is None:
-        planned = plan_migration(ctx.node_ctx.state, move)
+        planned = plan_migration(ctx.node_ctx.state, migration_request)
         ctx.dry_run(planned)
-        if seen := await measure_for_migration(ctx.node_ctx, planned.operation):
-            files = seen.disk_bytes
-            planned = _plan_with_disk_space(ctx.node_ctx.state, move, files)
+        if measurement := await measure_for_migration(ctx.node_ctx, planned.operation):
+            disk_bytes = measurement.disk_bytes
+            planned = _plan_with_disk_space(ctx.node_ctx.state, migration_request, disk_bytes)
         if request.dry_run:
-            expected, seconds = with_estimate(ctx.node_ctx.state, planned.operation, seen)
+            expected, seconds = with_estimate(ctx.node_ctx.state, planned.operation, measurement)
             return r.MigrateVmReply(
                 operation=replace(
                     operation_view(expected, ctx.node_ctx.state), seconds_left=seconds
                 )
             )
     outcome = await ctx.commit(
-        lambda state: Decision(body=_plan_with_disk_space(state, move, files))
+        lambda state: Decision(body=_plan_with_disk_space(state, migration_request, disk_bytes))
     )
     assert outcome is not None, "a migration always proposes a command"
-    found = ctx.node_ctx.state.operations.get(outcome.key)
+    record = ctx.node_ctx.state.operations.get(outcome.key)
     return r.MigrateVmReply(
-        operation=None if found is None else operation_view(found, ctx.node_ctx.state)
+        operation=None if record is None else operation_view(record, ctx.node_ctx.state)
     )
 
 
@@ -74,22 +74,22 @@ def _plan_with_disk_space(
 ) -> c.BeginMigration:
     """Return the command for a migration to a node with disk space for `disk_bytes` bytes.
 
-    :raises BlixardError: as plan_move.
+    :raises BlixardError: if the VM cannot migrate, or the requested target lacks the disk space.
     """
     vm = state.vm(migration_request.vm)
     if vm is not None and disk_bytes and state.placement_rules.enforced:
-        full = {
+        space_blockers = {
             node: capacity.disk_space_blocker(state, node, vm, extra_bytes=disk_bytes)
             for node in state.rooms
         }
-        full = {node: why for node, why in full.items() if why}
-        if migration_request.target in full:
-            why = full[migration_request.target]
-            raise BlixardError(Code.FAILED_PRECONDITION, why, field="target_node_id")
+        space_blockers = {node: blocker for node, blocker in space_blockers.items() if blocker}
+        if migration_request.target in space_blockers:
+            blocker = space_blockers[migration_request.target]
+            raise BlixardError(Code.FAILED_PRECONDITION, blocker, field="target_node_id")
         migration_request = dataclasses.replace(
             migration_request,
             excluded_nodes=dict.fromkeys(migration_request.excluded_nodes, FORBIDDEN_BY_POLICY)
-            | full,
+            | space_blockers,
         )
     body = plan_migration(state, migration_request)
     return replace(
@@ -106,7 +106,7 @@ async def list_operations(
     """
     state = ctx.node_ctx.state
     vm = state.vm(request.vm_name)
-    found = (
+    matching = (
         operation
         for operation in reversed(state.operations_sorted())
         if (operation.vm == vm.uuid if vm else request.vm_name in {"", operation.name})
@@ -114,33 +114,33 @@ async def list_operations(
         and request.tenant in {"", operation.owner}
         and not (request.running and operation.ended)
     )
-    shown, token = paginate(
-        found,
+    page, token = paginate(
+        matching,
         request,
         lambda operation: ("", operation.created_at_ms, operation.id),
         descending=True,
     )
-    operations = tuple(operation_view(operation, state) for operation in shown)
+    operations = tuple(operation_view(operation, state) for operation in page)
     return r.ListOperationsReply(operations=operations, next_page_token=token)
 
 
 async def get_operation(ctx: CallContext, request: r.GetOperationRequest) -> r.OperationReply:
     """Return an operation, optionally waiting until it has ended."""
-    node_ctx, found = ctx.node_ctx, _require_operation(ctx.node_ctx.state, request.id)
-    if request.wait_seconds and not found.ended:
+    node_ctx, record = ctx.node_ctx, _require_operation(ctx.node_ctx.state, request.id)
+    if request.wait_seconds and not record.ended:
         try:
             async with asyncio.timeout(request.wait_seconds):
                 async for _ in node_ctx.consensus.watch():
                     if _require_operation(node_ctx.state, request.id).ended:
                         break
         except TimeoutError as error:
-            found = _require_operation(node_ctx.state, request.id)
-            message = operation_view(found, node_ctx.state).message
-            why = f" ({message})" if message else ""
+            record = _require_operation(node_ctx.state, request.id)
+            message = operation_view(record, node_ctx.state).message
+            detail = f" ({message})" if message else ""
             raise BlixardError(
                 Code.DEADLINE_EXCEEDED,
-                f"operation {found.id} was still {found.state} after {request.wait_seconds:g} "
-                f"s{why}",
+                f"operation {record.id} was still {record.state} after {request.wait_seconds:g} "
+                f"s{detail}",
             ) from error
     return _reply(node_ctx.state, request.id)
 
@@ -151,13 +151,13 @@ async def follow_operation(
     """Stream an operation's current state and every change, until it ends."""
     last: Operation | None = None
     async for _ in ctx.node_ctx.consensus.watch():
-        now = _require_operation(ctx.node_ctx.state, request.id)
-        if (
-            seen := operation_view(now, ctx.node_ctx.state)
-        ) != last:  # the view includes child migrations
-            yield r.OperationReply(operation=seen)
-            last = seen
-        if now.ended:
+        current = _require_operation(ctx.node_ctx.state, request.id)
+        # Compare views and not records, because the view of a multi-VM operation includes the
+        # progress of its migrations.
+        if (view := operation_view(current, ctx.node_ctx.state)) != last:
+            yield r.OperationReply(operation=view)
+            last = view
+        if current.ended:
             return
 
 
@@ -189,22 +189,23 @@ async def admit_migration(
     ctx: CallContext, request: r.AdmitMigrationRequest
 ) -> r.AdmitMigrationReply:
     """Admit an incoming migration and return how to connect. Only the source node may call."""
-    found = _require_operation(ctx.node_ctx.state, request.id)
-    if found.source != ctx.call.entry_node or found.target != ctx.node_ctx.node:
+    record = _require_operation(ctx.node_ctx.state, request.id)
+    if record.source != ctx.call.entry_node or record.target != ctx.node_ctx.node:
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            f"operation {found.id} migrates VM {found.name} from {found.source} to "
-            f"{found.target}, and only the source may call the target",
+            f"operation {record.id} migrates VM {record.name} from {record.source} to "
+            f"{record.target}, and only the source may call the target",
             field="id",
         )
-    return r.AdmitMigrationReply(offer=await ctx.node_ctx.guest_ports().migrations.admit(found))
+    return r.AdmitMigrationReply(offer=await ctx.node_ctx.guest_ports().migrations.admit(record))
 
 
 async def _wait_for_cleanup(node_ctx: NodeContext, request: r.MigrateVmRequest) -> None:
     """Wait briefly until an earlier migration's leftovers are removed from possible targets.
 
-    A node removes leftovers as soon as a migration ends. Waiting for that lets a caller migrate a
-    VM away and immediately back.
+    Leftovers are the files that remain on the node that no longer has the VM. That node removes
+    them as soon as the migration ends. Waiting for that lets a caller migrate a VM away and
+    immediately back.
     """
 
     def has_leftovers() -> bool:
@@ -232,15 +233,15 @@ def _reply(state: ClusterState, operation_id: str) -> r.OperationReply:
 
 
 def _require_operation(state: ClusterState, operation_id: str) -> OperationRecord:
-    found = state.operations.get(operation_id)
-    if found is None:
+    record = state.operations.get(operation_id)
+    if record is None:
         raise BlixardError(
             Code.NOT_FOUND,
             f"there is no operation {operation_id}",
             field="id",
             reason=Reason.OPERATION_NOT_FOUND,
         )
-    return found
+    return record
 
 
 def forbidden_targets(ctx: CallContext, vm: VmRecord) -> frozenset[str]:
@@ -257,5 +258,5 @@ def forbidden_targets(ctx: CallContext, vm: VmRecord) -> frozenset[str]:
 
 def _is_target_forbidden(ctx: CallContext, vm_on_target: Resource) -> bool:
     return any(
-        ctx.is_forbidden(f"VmService/{way}Vm", vm_on_target) for way in ("Migrate", "Create")
+        ctx.is_forbidden(f"VmService/{verb}Vm", vm_on_target) for verb in ("Migrate", "Create")
     )

@@ -1,1 +1,1 @@
-"""RPCs for failover and old disks. Start with `failover`."""
+"""RPCs for failover and for the disks that a failover leaves behind. Start with `failover`."""

@@ -38,9 +38,12 @@ async def recover_vm(ctx: CallContext, request: r.RecoverVmRequest) -> r.Recover
     """Fail a VM over to a replica node. A dry run stops no guest and proposes nothing."""
     node_ctx = ctx.node_ctx
     ctx.check_level(RECOVERY_LEVEL)
-    if not request.dry_run and (known := ctx.stored_outcome()) is not None:
+    if not request.dry_run and (stored_outcome := ctx.stored_outcome()) is not None:
         return _reply(
-            node_ctx, node_ctx.vm(request.name), _memo_decoder.decode(known.memo), changed=True
+            node_ctx,
+            node_ctx.vm(request.name),
+            _memo_decoder.decode(stored_outcome.memo),
+            changed=True,
         )
     vm = node_ctx.vm(request.name)
     if (
@@ -53,8 +56,8 @@ async def recover_vm(ctx: CallContext, request: r.RecoverVmRequest) -> r.Recover
         )
     if _is_already_done(vm, request):
         return _unchanged_reply(node_ctx, vm)
-    lost = await _disk_loss(node_ctx, vm, request)
-    if lost == "":
+    disk_loss = await _disk_loss(node_ctx, vm, request)
+    if disk_loss == "":
         if vm.is_recovered and not request.node and not request.from_node:
             return _unchanged_reply(node_ctx, vm)
         raise BlixardError(
@@ -64,54 +67,59 @@ async def recover_vm(ctx: CallContext, request: r.RecoverVmRequest) -> r.Recover
             field="name",
         )
 
-    # Evaluate now: a reachable node stops the guest below, and may report that before the commit.
-    stays_off = has_shut_itself_down(node_ctx.state, vm) if lost else None
+    # Decide now whether the VM stays off after the failover. If its node is reachable, the guest is
+    # powered off below, and a later check could mistake that for a shutdown by the guest itself.
+    stays_off = has_shut_itself_down(node_ctx.state, vm) if disk_loss else None
     backup = await newest_backup(node_ctx, vm) if vm.has_copy else None
 
     def plan(state: ClusterState) -> FailoverPlan:
-        now = state.vms.get(vm.uuid)
-        # The fencing statement holds only for that host, and a report of loss for those disks.
-        same = now is not None and now.permit_epoch == vm.permit_epoch
-        if now is None or not same or (lost and now.revision != vm.revision):
+        current = state.vms.get(vm.uuid)
+        # `host_is_off` applies only to the host that had the VM when the call began, and a reported
+        # loss only to the disks at that time. So fail if the VM has changed since.
+        same = current is not None and current.permit_epoch == vm.permit_epoch
+        if current is None or not same or (disk_loss and current.revision != vm.revision):
             raise BlixardError(
                 Code.CONFLICT,
                 f"VM {vm.name} changed during the failover request: check its status and try again",
             )
-        if not lost and not unreachable_reason(state, now.node):
-            raise BlixardError(Code.FAILED_PRECONDITION, f"node {now.node} is reachable again")
-        found = plan_failover(
+        if not disk_loss and not unreachable_reason(state, current.node):
+            raise BlixardError(Code.FAILED_PRECONDITION, f"node {current.node} is reachable again")
+        failover_plan = plan_failover(
             state,
-            now,
+            current,
             node=request.node,
-            host_is_off=not lost,
+            host_is_off=not disk_loss,
             force=request.force,
             stays_off=stays_off,
         )
-        notes = (*filter(None, [lost]), *found.summary.notes)
+        notes = (*filter(None, [disk_loss]), *failover_plan.summary.notes)
         if (
             backup
-            and backup.created_at_ms > found.summary.copy_at_ms
-            and not found.summary.off_since
+            and backup.created_at_ms > failover_plan.summary.copy_at_ms
+            and not failover_plan.summary.off_since
         ):
-            notes = (*notes, newer_backup_note(now, backup))
-        if not lost and not request.host_is_off:
-            notes = (*notes, f"node {now.node} is unreachable: the failover requires host_is_off")
+            notes = (*notes, newer_backup_note(current, backup))
+        if not disk_loss and not request.host_is_off:
+            notes = (
+                *notes,
+                f"node {current.node} is unreachable: the failover requires host_is_off",
+            )
         return FailoverPlan(
-            found.body, replace(found.summary, at_ms=node_ctx.now_ms(), notes=notes)
+            failover_plan.body, replace(failover_plan.summary, at_ms=node_ctx.now_ms(), notes=notes)
         )
 
     planned = plan(node_ctx.state)
     ctx.dry_run(planned.body)
     if request.dry_run:
         return _reply(node_ctx, vm, planned.summary, changed=True)
-    if lost and not await _request_disk_check(node_ctx, vm, power_off=True):
+    if disk_loss and not await _request_disk_check(node_ctx, vm, power_off=True):
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"the disks of VM {vm.name} are available again"
         )
 
     def decide(state: ClusterState) -> Decision:
-        found = plan(state)
-        return Decision(body=found.body, memo=msgspec.msgpack.encode(found.summary))
+        failover_plan = plan(state)
+        return Decision(body=failover_plan.body, memo=msgspec.msgpack.encode(failover_plan.summary))
 
     outcome = await ctx.commit(decide)
     assert outcome is not None, "a failover always proposes a command"
@@ -155,34 +163,42 @@ def _reply(
 async def _disk_loss(
     node_ctx: NodeContext, vm: VmRecord, request: r.RecoverVmRequest
 ) -> str | None:
-    """Describe the disks that the VM's node has lost; '' for none, None if it is unreachable.
+    """Describe the disks that the VM's node has lost.
+
+    Return '' if it has lost none, and None if the node is unreachable.
 
     An unreachable node requires `host_is_off`, except in a dry run, which starts no guest.
 
     :raises BlixardError: if the node is unreachable and its host is not confirmed to be off.
     """
-    if not (silent := unreachable_reason(node_ctx.state, vm.node)):
+    if not (observation := unreachable_reason(node_ctx.state, vm.node)):
         try:
             return await lost_disks(node_ctx, vm)
         except BlixardError as error:
             if error.code is not Code.UNAVAILABLE:
                 raise
-            silent = f"node {vm.node} did not report whether it has the disks ({error.message})"
+            observation = (
+                f"node {vm.node} did not report whether it has the disks ({error.message})"
+            )
     if not request.host_is_off and not request.dry_run:
-        raise fencing_required_error(silent, vm.name)
-    await wait_until_unreachable(node_ctx, vm.node, silent)
+        raise fencing_required_error(observation, vm.name)
+    await wait_until_unreachable(node_ctx, vm.node, observation)
     return None
 
 
 async def lost_disks(node_ctx: NodeContext, vm: VmRecord) -> str:
-    """Return the disk loss that the VM's node reports, or ''. :raises BlixardError: as
-    `_request_disk_check`.
+    """Return the disk loss that the VM's node reports, or ''.
+
+    :raises BlixardError: UNAVAILABLE if the node is unreachable.
     """
     return await _request_disk_check(node_ctx, vm, power_off=False)
 
 
 async def _request_disk_check(node_ctx: NodeContext, vm: VmRecord, *, power_off: bool) -> str:
-    """Query the VM's node for lost disks. :raises BlixardError: UNAVAILABLE if unreachable."""
+    """Query the VM's node for lost disks.
+
+    :raises BlixardError: UNAVAILABLE if unreachable.
+    """
     request = r.CheckVmDisksRequest(name=vm.name, revision=vm.revision, end_guest=power_off)
     with suppress(TimeoutError):
         async with asyncio.timeout(DISK_CHECK_TIMEOUT_SECONDS):
@@ -210,7 +226,8 @@ async def _check_local_disks(
 ) -> r.CheckVmDisksReply:
     """Check a local VM's disks, and power off the guest on request if a disk is lost.
 
-    A guest keeps running after its disk file is removed. Once off, it cannot start without it.
+    A guest keeps running after its disk file is removed, so it must be powered off before the
+    failover. Once it is off, it cannot start again on this node, because the file is missing.
     """
     await node_ctx.consensus.read_index()
     vm = node_ctx.vm(request.name)
@@ -219,18 +236,20 @@ async def _check_local_disks(
             Code.CONFLICT,
             f"VM {vm.name} changed during the failover request: check its status and try again",
         )
-    if vm.recovering:  # no guest has run here
+    # A failover to this node is still in progress, so no guest has run here.
+    if vm.recovering:
         failed = vm.report.state is VmState.FAILED
         return r.CheckVmDisksReply(lost=f"on {vm.node}, {vm.report.message}" if failed else "")
     find_missing = partial(_missing_disks, dict(_disk_files(node_ctx, vm)))
-    if (gone := await in_thread(find_missing)) and request.end_guest:
+    if (missing := await in_thread(find_missing)) and request.end_guest:
         await node_ctx.guest_ports().power_off(vm.uuid)
-        gone = await in_thread(find_missing)  # a step in progress may have created the file
-    if not gone:
+        # Check again, because the control loop may have been creating the file.
+        missing = await in_thread(find_missing)
+    if not missing:
         return r.CheckVmDisksReply(
             lost=await describe_disk_damage(node_ctx, vm, power_off=request.end_guest)
         )
-    return r.CheckVmDisksReply(lost=f"{vm.node} has lost {', '.join(gone)}")
+    return r.CheckVmDisksReply(lost=f"{vm.node} has lost {', '.join(missing)}")
 
 
 def _disk_files(node_ctx: NodeContext, vm: VmRecord) -> Iterator[tuple[str, Path]]:

@@ -51,8 +51,9 @@ async def check_before_removal(node_ctx: NodeContext, node: str) -> None:
 def check_before_leaving(state: ClusterState, node: str) -> None:
     """Check that the node can leave its cluster, which deletes its replicas.
 
-    A node that has applied its own removal has no replicas in its state. Any other node cannot tell
-    whether the cluster checked them, or whether the cluster still exists.
+    If the node has applied its own removal, the cluster has checked the replicas, and the node's
+    state no longer lists them. If the state still lists replicas, the node cannot tell whether the
+    cluster checked them, or whether the cluster still exists.
 
     :raises BlixardError: FAILED_PRECONDITION if the node stores a complete replica.
     """
@@ -62,7 +63,10 @@ def check_before_leaving(state: ClusterState, node: str) -> None:
 
 
 def _raise_if_in_doubt(state: ClusterState, node: str, doubts: Mapping[str, str]) -> None:
-    """Raise if there are doubts, naming everything that `data_lost` would discard."""
+    """Raise if a replica may be the last copy, naming everything that would be lost.
+
+    :param doubts: for each VM name, the reason why its original disks may not exist.
+    """
     if doubts:
         raise BlixardError(
             Code.FAILED_PRECONDITION,

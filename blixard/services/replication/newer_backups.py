@@ -17,15 +17,18 @@ from blixard.services.base.node_context import NodeContext
 _log = structlog.get_logger(__name__)
 
 LOOKUP_SECONDS = 3.0
-"""The lookup timeout. A store may have failed with the VM's host, and must not delay failover."""
+"""The timeout for searching the backup stores.
+
+A store may have failed together with the VM's host, and must not delay the failover.
+"""
 
 
 async def newest_backup(node_ctx: NodeContext, vm: VmRecord) -> VmBackup | None:
     """Return this cluster's newest backup of the VM, from the local stores that respond in time."""
-    found: list[VmBackup] = []
+    backups: list[VmBackup] = []
 
     async def search_store(store: str) -> None:
-        found.extend(await list_backups(node_ctx.backups, vm.uuid, store=store))
+        backups.extend(await list_backups(node_ctx.backups, vm.uuid, store=store))
 
     lookups = [
         spawn(search_store(store), name=f"backups of {vm.name}", on_failure=_log_failure)
@@ -36,20 +39,21 @@ async def newest_backup(node_ctx: NodeContext, vm: VmRecord) -> VmBackup | None:
     try:
         await asyncio.wait(lookups, timeout=LOOKUP_SECONDS)
     finally:
-        for lookup in lookups:  # not awaited: closing a hung store can take long as well
+        # Do not wait for the cancelled tasks, because closing a hung store can take long as well.
+        for lookup in lookups:
             lookup.cancel()
     owner = (node_ctx.state.cluster_id, vm.owner)
-    own = (backup for backup in found if (backup.cluster_id, backup.tenant) == owner)
-    return max(own, key=lambda backup: backup.created_at_ms, default=None)
+    matching = (backup for backup in backups if (backup.cluster_id, backup.tenant) == owner)
+    return max(matching, key=lambda backup: backup.created_at_ms, default=None)
 
 
 def newer_backup_note(vm: VmRecord, backup: VmBackup) -> str:
     """Return a note about the backup that explains how to use it instead of the replica."""
-    taken = datetime.fromtimestamp(backup.created_at_ms // 1000, UTC)
+    taken_at = datetime.fromtimestamp(backup.created_at_ms // 1000, UTC)
     return (
-        f"backup {backup.id} from {taken:%Y-%m-%d %H:%M:%S} UTC is newer than the replica. To use "
-        f"the backup, stop the VM after the failover and run: blixard vm backup restore {vm.name} "
-        f"{backup.id} --store {backup.store} --replace"
+        f"backup {backup.id} from {taken_at:%Y-%m-%d %H:%M:%S} UTC is newer than the replica. To "
+        "use the backup, stop the VM after the failover and run: blixard vm backup restore "
+        f"{vm.name} {backup.id} --store {backup.store} --replace"
     )
 
 

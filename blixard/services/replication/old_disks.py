@@ -20,15 +20,15 @@ REMOVAL_SECONDS = 10.0
 async def list_old_disks(ctx: CallContext, request: r.ListOldDisksRequest) -> r.ListOldDisksReply:
     """List the old disks that match every filter, sorted by VM name and then oldest first."""
     state = ctx.node_ctx.state
-    found = (
+    matching = (
         disk
         for disk in sorted(state.old_disks.values(), key=_sort_key)
         if request.name in {"", disk.name}
         and request.node in {"", disk.node}
         and request.tenant in {"", disk.owner}
     )
-    shown, token = paginate(found, request, _sort_key)
-    disks = tuple(_old_disk_view(disk, state) for disk in shown)
+    page, token = paginate(matching, request, _sort_key)
+    disks = tuple(_old_disk_view(disk, state) for disk in page)
     return r.ListOldDisksReply(old_disks=disks, next_page_token=token)
 
 

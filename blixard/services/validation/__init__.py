@@ -1,1 +1,1 @@
-"""Validation and normalization of requests. Start with `stage`."""
+"""Validates and normalizes requests. Start with `fields`, which has the shared field rules."""

@@ -12,7 +12,10 @@ from blixard.scheduler.vm.update import given_fields
 
 
 def check_clone_vm(request: r.CloneVmRequest) -> None:
-    """Validate a CloneVm request. :raises BlixardError: INVALID_ARGUMENT."""
+    """Validate a CloneVm request.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
     v.vm_spec(request.spec, given_fields(request.spec, request.update_mask))
     if request.spec.image:
         v.image_reference(request.spec.image)
@@ -25,7 +28,10 @@ def import_overrides(request: r.ImportVmRequest) -> dict[str, Any]:
 
 
 def check_adopt_vm(request: r.AdoptVmRequest) -> None:
-    """Validate an AdoptVm request. :raises BlixardError: INVALID_ARGUMENT."""
+    """Validate an AdoptVm request.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
     if request.domain == request.spec.name:
         raise invalid(
             "spec.name",
@@ -39,7 +45,10 @@ def check_adopt_vm(request: r.AdoptVmRequest) -> None:
 
 
 def check_clone_and_rename(request: r.ApplyVmRequest) -> None:
-    """Validate the clone and rename fields of ApplyVm. :raises BlixardError: INVALID_ARGUMENT."""
+    """Validate the clone and rename fields of ApplyVm.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
     given = {"clone_of": request.clone_of, "new_name": request.new_name}
     for field, name in given.items():
         if name and request.state is DesiredState.ABSENT:

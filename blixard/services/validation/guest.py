@@ -1,4 +1,4 @@
-"""Validates requests that run programs or copy files through the guest agent."""
+"""Validates requests that run programs or copy files through the QEMU guest agent."""
 
 from __future__ import annotations
 
@@ -28,8 +28,8 @@ def _check_command(value: tuple[str, ...], field: str) -> None:
 def _check_environment(value: Mapping[str, str], field: str) -> None:
     for name in value:
         if not _VARIABLE_NAME.fullmatch(name):
-            right = "use letters, digits and underscores, and do not start with a digit"
-            raise invalid(field, f"{v.shown(name)} is not a valid variable name: {right}")
+            remedy = "use letters, digits and underscores, and do not start with a digit"
+            raise invalid(field, f"{v.shown(name)} is not a valid variable name: {remedy}")
 
 
 def _check_stdin(value: bytes, field: str) -> None:
@@ -75,7 +75,10 @@ PATH_RULES = {
 
 
 def check_file_or_directory(request: r.CopyToVmRequest | r.CopyFromVmRequest) -> None:
-    """Require either a file or a directory. :raises BlixardError: INVALID_ARGUMENT."""
+    """Require either a file or a directory.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
     if not request.directory:
         _check_file_path(request.path, "path")
     elif request.path:
@@ -88,7 +91,10 @@ def check_file_or_directory(request: r.CopyToVmRequest | r.CopyFromVmRequest) ->
 
 
 def check_arguments_size(request: r.ExecInVmRequest) -> None:
-    """Limit the size of arguments plus environment. :raises BlixardError: INVALID_ARGUMENT."""
+    """Limit the size of arguments plus environment.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
     size = sum(_encoded_size("command", argument) for argument in request.command)
     for name, value in request.environment.items():
         size += len(name) + _encoded_size(f"environment.{name}", value)
@@ -104,7 +110,7 @@ def check_arguments_size(request: r.ExecInVmRequest) -> None:
 
 
 def _encoded_size(field: str, text: str) -> int:
-    """Return an argument's size in bytes. Errors never quote it, because it may be a secret."""
+    """Return an argument's size in bytes. Errors never quote the text, which may be a secret."""
     if "\0" in text:
         raise invalid(field, "must be text without NUL characters")
     try:

@@ -35,8 +35,8 @@ def check_metadata(given: Mapping[str, str]) -> None:
     if size > METADATA_BYTES_MAX:
         raise invalid("metadata", f"too large ({size} bytes): the maximum is {METADATA_BYTES_MAX}")
     for key, value in given.items():
-        found = _KNOWN_SECRET.search(value) or _URL_PASSWORD.search(value)
-        if found or is_secret_key(key) or redact_text(value) != value:
+        secret_match = _KNOWN_SECRET.search(value) or _URL_PASSWORD.search(value)
+        if secret_match or is_secret_key(key) or redact_text(value) != value:
             raise invalid(
                 f"metadata.{key}",
                 "looks like a secret, and everyone who can see the image can read its metadata: "
@@ -45,7 +45,10 @@ def check_metadata(given: Mapping[str, str]) -> None:
 
 
 def check_selectors(value: tuple[str, ...], field: str) -> None:
-    """Validate node selectors: a name, a label or `*`. :raises BlixardError: INVALID_ARGUMENT."""
+    """Validate node selectors: a name, a label or `*`.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
     if len(value) > SELECTORS_MAX:
         raise invalid(field, f"too many selectors ({len(value)}): the maximum is {SELECTORS_MAX}")
     for selector in value:
@@ -92,8 +95,8 @@ RULES = Rule(lambda value, field: check_fields(value, IMAGE_RULES, f"{field}."))
 
 def check_has_selectors(request: r.PrefetchVmImageRequest | r.PinVmImageRequest) -> None:
     """Require at least one node selector, unless the request cancels or unpins."""
-    every = request.unpin if isinstance(request, r.PinVmImageRequest) else request.cancel
-    if not request.on and not every:
+    is_removal = request.unpin if isinstance(request, r.PinVmImageRequest) else request.cancel
+    if not request.on and not is_removal:
         raise invalid("on", "missing: a node name, a label as KEY=VALUE, or * for all nodes")
 
 

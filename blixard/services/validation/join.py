@@ -32,7 +32,10 @@ def _check_addresses(value: tuple[str, ...], field: str) -> None:
 
 
 def check_address(value: str, field: str) -> None:
-    """Require a ``HOST:PORT`` that peers can dial. :raises BlixardError: INVALID_ARGUMENT."""
+    """Require a ``HOST:PORT`` that peers can dial.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
     if not FORMATS["address"].accepts(value):
         raise invalid(field, f"{v.shown(value)} is not {FORMATS['address'].expected}")
 

@@ -19,7 +19,10 @@ PLACEMENT_RULES = Rule(lambda value, field: check_fields(value, LIMITS, f"{field
 
 
 def check_placement_rules(request: r.SetPlacementRulesRequest) -> None:
-    """Reject limits of zero, which let no VM start. :raises BlixardError: INVALID_ARGUMENT."""
+    """Reject limits of zero, which let no VM start.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
     for name in ("memory_per_mille", "cpus_per_mille"):
         if name in request.update_mask and getattr(request.rules, name) < 1:
             raise invalid(

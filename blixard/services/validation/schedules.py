@@ -76,7 +76,10 @@ MASK = Rule(_check_mask, {"items": {"type": "string", "enum": sorted(_MASKABLE)}
 def merge_spec(
     old: s.BackupScheduleSpec, given: s.BackupScheduleSpec, mask: Sequence[str]
 ) -> s.BackupScheduleSpec:
-    """Return `old` updated with the masked fields. :raises BlixardError: if that is invalid."""
+    """Return `old` with the fields named in `mask` taken from `given`.
+
+    :raises BlixardError: if the resulting spec is invalid.
+    """
     if not mask:
         return _validate_combination(given)
     new = replace(old, name=given.name)
@@ -95,13 +98,16 @@ def merge_spec(
 
 
 def _validate_combination(spec: s.BackupScheduleSpec) -> s.BackupScheduleSpec:
-    """Require exactly one way to select VMs and one way to give times. Defaults to UTC."""
-    ways = [name for name in _VM_SELECTOR_FIELDS if getattr(spec, name)]
-    if not ways:
+    """Require exactly one way to select VMs and one way to give times.
+
+    Return the spec, with the time zone set to UTC if it has none.
+    """
+    selectors = [name for name in _VM_SELECTOR_FIELDS if getattr(spec, name)]
+    if not selectors:
         raise invalid("spec.vms", "missing: select VMs by name, by labels, or all VMs")
-    if len(ways) > 1:
+    if len(selectors) > 1:
         raise invalid(
-            f"spec.{ways[1]}", "select VMs in only one way: by name, by labels, or all VMs"
+            f"spec.{selectors[1]}", "select VMs in only one way: by name, by labels, or all VMs"
         )
     if spec.weekdays and not spec.at:
         raise invalid("spec.weekdays", "can only be used with times of day, not with an interval")
@@ -113,7 +119,10 @@ def _validate_combination(spec: s.BackupScheduleSpec) -> s.BackupScheduleSpec:
 
 
 def normalize_spec(spec: s.BackupScheduleSpec) -> s.BackupScheduleSpec:
-    """Return the spec in canonical form. Blocking. :raises BlixardError: INVALID_ARGUMENT."""
+    """Return the spec in canonical form. Blocking.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
     readers: Mapping[str, Callable[[Any], object]] = {
         "vms": lambda names: tuple(sorted(set(names))),
         "at": times_of_day.times,

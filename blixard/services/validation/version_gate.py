@@ -1,7 +1,9 @@
 """Rejects requests that a node with an older version would not understand. Does no I/O.
 
 During a rolling upgrade, an upgraded node may forward a call to an older leader, which would
-silently ignore unknown fields. An upgraded leader rejects the same requests with the same message.
+silently ignore unknown fields. The forwarding node therefore checks the cluster's feature level,
+which is the highest level that all nodes support. An upgraded leader rejects the same requests with
+the same message.
 """
 
 from __future__ import annotations
@@ -41,7 +43,7 @@ _EMPTY = VmSpec()
 
 
 def check_levels(state: ClusterState, request: Value, method_level: int) -> None:
-    """Raise FAILED_PRECONDITION if some nodes lack the method's feature level or a field's."""
+    """Raise FAILED_PRECONDITION if some nodes do not support the method or one of its fields."""
     for field, level in _gated_fields(request, method_level):
         if reason := level_blocker(state, level):
             raise BlixardError(Code.FAILED_PRECONDITION, reason, field=field)

@@ -20,15 +20,17 @@ def member_views(
     views = []
     for record in state.members_sorted():
         node = state.nodes.get(record.name)
-        here = record.id == status.node
-        seen = followers.get(record.id)
-        matched = status.applied if here else status.commit if seen is None else seen.matched
+        is_local = record.id == status.node
+        progress = followers.get(record.id)
+        matched = (
+            status.applied if is_local else status.commit if progress is None else progress.matched
+        )
         views.append(
             Member(
                 name=record.name,
                 id=record.id,
                 role=record.role,
-                state=_member_state(record, status, seen, is_registered=node is not None),
+                state=_member_state(record, status, progress, is_registered=node is not None),
                 leads=record.id == status.leader,
                 votes=record.id in configuration.voters,
                 missing_entries=max(0, status.commit - matched),
@@ -55,16 +57,18 @@ def _member_state(
     *,
     is_registered: bool,
 ) -> MemberState:
-    number = record.id
-    if number == status.node:
+    member_id = record.id
+    if member_id == status.node:
         return MemberState.READY
     if record.role is MemberRole.AGENT and is_registered:
-        return MemberState.UNKNOWN  # only the member that the agent follows knows its state
-    if number not in {*status.configuration.voters, *status.configuration.learners}:
+        # An agent node copies the log from one member and is not part of Raft, so only that member
+        # knows the agent's state.
+        return MemberState.UNKNOWN
+    if member_id not in {*status.configuration.voters, *status.configuration.learners}:
         return MemberState.JOINING
     if progress is None:
         return MemberState.UNKNOWN
-    if not progress.matched and number not in status.configuration.voters:
+    if not progress.matched and member_id not in status.configuration.voters:
         return MemberState.JOINING  # no log entry has been replicated to it yet
     if not progress.active:
         return MemberState.UNREACHABLE

@@ -30,20 +30,20 @@ def operation_view(record: OperationRecord, state: ClusterState) -> Operation:
             operation, message=waiting, seconds_left=0, waits_for=awaited_node(state, record)
         )
     steps = tuple(_step_view(step, state) for step in record.plan.steps)
-    progress, left = _combined_progress(record.plan.steps, steps, state), 0
+    progress, seconds_left = _combined_progress(record.plan.steps, steps, state), 0
     if not record.ended and (missing := progress.bytes_total - progress.bytes_done) > 0:
         rate = progress.bytes_per_second
-        left = (
+        seconds_left = (
             -(-missing // rate)
             if rate
             else migration_estimate.estimate_migration(state, record, missing).seconds
         )
-    return replace(operation, tenant="", steps=steps, progress=progress, seconds_left=left)
+    return replace(operation, tenant="", steps=steps, progress=progress, seconds_left=seconds_left)
 
 
 def _base_view(record: OperationRecord) -> Operation:
     progress = record.progress
-    left = progress.bytes_total - progress.bytes_done
+    bytes_left = progress.bytes_total - progress.bytes_done
     rate = progress.bytes_per_second
     return Operation(
         id=record.id,
@@ -56,7 +56,7 @@ def _base_view(record: OperationRecord) -> Operation:
         message=record.message,
         notes=record.notes,
         progress=progress,
-        seconds_left=-(-left // rate) if rate and left > 0 and not record.ended else 0,
+        seconds_left=-(-bytes_left // rate) if rate and bytes_left > 0 and not record.ended else 0,
         principal=record.principal,
         created_at_ms=record.created_at_ms,
         since_ms=record.since_ms,
@@ -68,7 +68,7 @@ def _base_view(record: OperationRecord) -> Operation:
 
 def _step_view(step: StepRecord, state: ClusterState) -> OperationStep:
     """Return the view of a step, preferring its migration's byte count to the plan's estimate."""
-    known = _step_progress(step, state).bytes_total or step.bytes
+    size_bytes = _step_progress(step, state).bytes_total or step.bytes
     return OperationStep(
         name=step.name,
         way=step.way,
@@ -76,14 +76,14 @@ def _step_view(step: StepRecord, state: ClusterState) -> OperationStep:
         reason=step.reason,
         state=step.state,
         operation=step.operation or "",
-        bytes=known or 0,
+        bytes=size_bytes or 0,
     )
 
 
 def _step_progress(step: StepRecord, state: ClusterState) -> Progress:
     """Return the progress of a step's migration; empty if the step has no migration."""
-    move = None if step.operation is UNSET else state.operations.get(step.operation)
-    return Progress() if move is None else move.progress
+    migration = None if step.operation is UNSET else state.operations.get(step.operation)
+    return Progress() if migration is None else migration.progress
 
 
 def _combined_progress(

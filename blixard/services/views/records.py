@@ -42,15 +42,15 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
     """Return a VM's status. The state is UNKNOWN while the VM's node is unreachable."""
     report = record.report
     split_brain = split_brains.describe(state, record.uuid)
-    known = (
+    messages = (
         _migration_message(record, state),
         drain_shutdown_message(state, record),
         report.message,
         split_brain,
     )
-    seen = VmStatus(
+    reported = VmStatus(
         state=record.state,
-        message="; ".join(filter(None, (*known, placement_violation(state, record)))),
+        message="; ".join(filter(None, (*messages, placement_violation(state, record)))),
         addresses=report.addresses,
         since_ms=record.since_ms,
         reboot_required=record.reboot_required,
@@ -61,13 +61,15 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
         protection=replication_status(record, state, time.time_ns() // 1_000_000),
         disk_damage=disk_damage.describe_damage(disk_damage.known_damage(record)),
     )
-    if not (why := unreachable_reason(state, record.node)):
-        return seen
-    before = f"the VM was {seen.state.value}" + (f" ({seen.message})" if seen.message else "")
+    if not (outage := unreachable_reason(state, record.node)):
+        return reported
+    last_report = f"the VM was {reported.state.value}" + (
+        f" ({reported.message})" if reported.message else ""
+    )
     return replace(
-        seen,
-        state=seen.state if record.deleting else VmState.UNKNOWN,
-        message=f"{why}; at the last report, {before}",
+        reported,
+        state=reported.state if record.deleting else VmState.UNKNOWN,
+        message=f"{outage}; at the last report, {last_report}",
         since_ms=unreachable_since(state, record.node),
     )
 
@@ -103,7 +105,7 @@ def vm(record: VmRecord, state: ClusterState) -> Vm:
         user_data_sha256=record.user_data_fingerprint,
         revision=record.revision,
         created_at_ms=record.created_at_ms,
-        snapshots=tuple(snapshot(kept) for kept in record.kept_snapshots),
+        snapshots=tuple(snapshot(snapshot_record) for snapshot_record in record.kept_snapshots),
         reverting_to="" if record.reverting_to is None else record.reverting_to.snapshot,
         tenant=record.owner,
         platform=record.platform or 0,
@@ -127,7 +129,7 @@ def snapshot(record: SnapshotRecord) -> VmSnapshot:
 
 
 def vm_yaml(declared: DeclaredVm | None) -> str:
-    """Return a VM's declared state as YAML, in field table order; '' if there is no VM."""
+    """Return a VM's declared state as YAML, in a fixed field order; '' if there is no VM."""
     if declared is None:
         return ""
     spec, power, fingerprint, tenant, home = declared
@@ -199,7 +201,10 @@ def _yaml_entry(name: str, value: Any) -> str:
 
 
 def _count_image_users(record: ImageRecord, state: ClusterState) -> int:
-    """Count the VMs that block deleting an image, excluding users of other names for its data."""
+    """Count the VMs that prevent deleting an image.
+
+    If another image has the same content, the VMs that use only the other image are not counted.
+    """
     users = state.vms_using_image(record.sha256)
     if users and sum(other.sha256 == record.sha256 for other in state.images.values()) > 1:
         named = (f"{record.name}:{record.version}", record.sha256)
@@ -209,8 +214,8 @@ def _count_image_users(record: ImageRecord, state: ClusterState) -> int:
 
 def image(record: ImageRecord, state: ClusterState) -> Image:
     """Return the API view of an image, with the number of VMs that use it."""
-    holders = replica_nodes_of(state, record.sha256)
-    damaged_on = holders - source_nodes_of(state, record.sha256)
+    replica_nodes = replica_nodes_of(state, record.sha256)
+    damaged_on = replica_nodes - source_nodes_of(state, record.sha256)
     return Image(
         name=record.name,
         version=record.version,
@@ -219,7 +224,7 @@ def image(record: ImageRecord, state: ClusterState) -> Image:
         size_bytes=record.size_bytes,
         virtual_size_bytes=record.virtual_size_bytes,
         metadata=record.metadata,
-        holders=tuple(sorted({*record.holders, *holders})),
+        holders=tuple(sorted({*record.holders, *replica_nodes})),
         created_at_ms=record.created_at_ms,
         used_by=_count_image_users(record, state),
         damaged_on=tuple(sorted({*record.damaged_on, *damaged_on})),

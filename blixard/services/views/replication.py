@@ -1,4 +1,4 @@
-"""Builds the API view of a VM's replication status."""
+"""Builds the API view of the replication of a VM's disks to other nodes."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ def replication_status(vm: VmRecord, state: ClusterState, now_ms: int) -> Protec
     wanted = vm.spec.protect.copies
     if not wanted and not vm.standbys:
         return None
-    copies = tuple(_replica_view(vm, replica, state, now_ms) for replica in vm.kept_standbys)
-    reasons = (f"{replica.node}: {replica.message}" for replica in copies if replica.message)
+    replicas = tuple(_replica_view(vm, replica, state, now_ms) for replica in vm.kept_standbys)
+    reasons = (f"{replica.node}: {replica.message}" for replica in replicas if replica.message)
     notes = (*reasons, *cordoned_replica_notes(state, vm))
     return Protection(
-        copies=copies,
-        taken_at_ms=max((replica.taken_at_ms for replica in copies), default=0),
+        copies=replicas,
+        taken_at_ms=max((replica.taken_at_ms for replica in replicas), default=0),
         age_seconds=replication_lag_seconds(vm, state, now_ms),
         late=is_lagging(vm, state, now_ms),
         message="; ".join(
@@ -94,27 +94,27 @@ def _replica_message(
 ) -> str:
     if replica.is_damaged:
         return replica.error
-    if why := unreachable_reason(state, replica.node):
-        return why
+    if reason := unreachable_reason(state, replica.node):
+        return reason
     if known_damage(vm):
         return "replication is suspended, because a disk of the VM is damaged"
     return _lag_reason(vm, replica, state) if late else replica.error
 
 
 def _lag_reason(vm: VmRecord, replica: StandbyRecord, state: ClusterState) -> str:
-    if why := unreachable_reason(state, vm.node):
-        return why
+    if reason := unreachable_reason(state, vm.node):
+        return reason
     if vm.moving:
         return "replication is paused while the VM migrates"
     if lacks_image(state, vm, replica.node):
         return f"the replica node has not fetched image {vm.image} yet"
     if replica.error:
         return replica.error
-    why = (
+    reason = (
         "the changes are still being transferred"
         if replica.is_whole
         else "the initial transfer is in progress"
     )
     if vm.spec.quiesce_replicas is Quiesce.AUTO and vm.report.agent_connected is True:
-        return f"{why}, or the guest agent is still freezing the file systems"
-    return why
+        return f"{reason}, or the guest agent is still freezing the file systems"
+    return reason

@@ -36,8 +36,9 @@ from blixard.services.vm.warnings import with_guest_warnings, with_guest_warning
 STOP_SECONDS_MAX = DAY_SECONDS
 CONSOLE_TEXT_MAX = 1024
 _NEW_OWNER = {"new_tenant": optional(TENANT)}
+# The spec has no rule here, because `update_mask` determines which of its fields are validated.
 _SPEC = {
-    "spec": NO_RULE._replace(required=True),  # the mask determines which fields are validated
+    "spec": NO_RULE._replace(required=True),
     "update_mask": Rule(
         v.mask, {"items": {"type": "string", "enum": sorted(set(BY_NAME) - {"name"})}}
     ),

@@ -169,22 +169,24 @@ class VmService:
             if isinstance(planned.body, c.CreateVm) and (new := after.vm(planned.body.vm.name)):
                 reply = replace(reply, planned=replace(views.vm(new, node_ctx.state), uuid=""))
             return replace(reply, warnings=planned.warnings, nodes=planned.nodes)
-        last = VmPlan(body=None)
+        last_plan = VmPlan(body=None)
 
         def decide(state: ClusterState) -> Decision:
-            nonlocal last
-            last = plan_vm(state, desired)
-            if last.body is None:
+            nonlocal last_plan
+            last_plan = plan_vm(state, desired)
+            if last_plan.body is None:
                 return Decision(body=None)
-            return Decision(body=last.body, memo=msgspec.msgpack.encode(_build_memo(last)))
+            return Decision(
+                body=last_plan.body, memo=msgspec.msgpack.encode(_build_memo(last_plan))
+            )
 
         outcome = await ctx.commit(decide)
         if outcome is None:
             record = node_ctx.state.vm(current_name(node_ctx.state, desired))
-            return _apply_reply(node_ctx, record, _build_memo(last), changed=False)
+            return _apply_reply(node_ctx, record, _build_memo(last_plan), changed=False)
         memo = msgspec.msgpack.decode(outcome.memo, type=_ApplyMemo)
         reply = _apply_reply(node_ctx, node_ctx.state.vms.get(outcome.key), memo, changed=True)
-        return replace(reply, warnings=last.warnings)
+        return replace(reply, warnings=last_plan.warnings)
 
     async def start_vm(self, ctx: CallContext, request: r.StartVmRequest) -> r.VmReply:
         """Request a start. Does nothing if the VM is running."""
@@ -243,14 +245,14 @@ class VmService:
             stop_timeout_seconds=ctx.node_ctx.stop_timeout_seconds,
         )
 
-        last = b""
+        encoded_vm = b""
 
         def decide(state: ClusterState) -> Decision:
-            nonlocal last
+            nonlocal encoded_vm
             _require_vm(state, request.name, "name")
             record = state.vm(request.name)
             assert record is not None
-            last = msgspec.msgpack.encode(views.vm(record, state))
+            encoded_vm = msgspec.msgpack.encode(views.vm(record, state))
             off = {VmState.STOPPED, VmState.FAILED, VmState.CREATING, VmState.DELETING}
             if record.state not in off and not request.force:
                 raise BlixardError(
@@ -258,10 +260,10 @@ class VmService:
                     _delete_blocker(record, state),
                     field="force",
                 )
-            return Decision(body=plan_vm(state, desired).body, memo=last)
+            return Decision(body=plan_vm(state, desired).body, memo=encoded_vm)
 
         outcome = await ctx.commit(decide)
-        memo = last if outcome is None else outcome.memo
+        memo = encoded_vm if outcome is None else outcome.memo
         # The record may already be gone. Results stored by version 0.3.0 have no memo.
         if memo and _resulting_record(ctx.node_ctx, outcome, request.name) is None:
             return r.VmReply(vm=msgspec.msgpack.decode(memo, type=Vm))
@@ -269,16 +271,16 @@ class VmService:
 
     async def list_vms(self, ctx: CallContext, request: r.ListVmsRequest) -> r.ListVmsReply:
         """List the VMs that match every filter, sorted by name."""
-        wanted, state = request.labels.items(), ctx.node_ctx.state
-        found = (
+        wanted_labels, state = request.labels.items(), ctx.node_ctx.state
+        matching = (
             record
             for record in state.vms_sorted()
             if request.node in {"", record.node}
             and request.tenant in {"", record.owner}
-            and wanted <= record.spec.labels.items()
+            and wanted_labels <= record.spec.labels.items()
         )
-        shown, token = paginate(found, request, lambda record: (record.name, 0, ""))
-        vms = tuple(views.vm(record, state) for record in shown)
+        page, token = paginate(matching, request, lambda record: (record.name, 0, ""))
+        vms = tuple(views.vm(record, state) for record in page)
         return r.ListVmsReply(vms=vms, next_page_token=token)
 
     async def get_vm_status(self, ctx: CallContext, request: r.GetVmStatusRequest) -> r.VmReply:
@@ -314,9 +316,9 @@ def _desired_power(name: str, state: DesiredState, action: PowerAction | None = 
 
 
 def _delete_blocker(record: VmRecord, state: ClusterState) -> str:
-    if why := unreachable_reason(state, record.node):
+    if outage := unreachable_reason(state, record.node):
         return (
-            f"VM {record.name} may still be {record.state}, because {why}: use force, or wait "
+            f"VM {record.name} may still be {record.state}, because {outage}: use force, or wait "
             "until the node is reachable"
         )
     return f"VM {record.name} is {record.state}: stop it first, or use force"

@@ -96,14 +96,14 @@ class SnapshotService:
         :raises BlixardError: the error of a failed snapshot operation; DEADLINE_EXCEEDED after the
             timeout; NOT_FOUND if the VM was deleted.
         """
-        waiting = _SnapshotWaiter(ctx.node_ctx, request)
-        if not waiting.is_done():
+        waiter = _SnapshotWaiter(ctx.node_ctx, request)
+        if not waiter.is_done():
             try:
                 async with asyncio.timeout(request.timeout_seconds):
-                    await waiting.run()
+                    await waiter.run()
             except TimeoutError as error:
-                raise waiting.timeout_error() from error
-        return _reply(ctx.node_ctx, waiting.uuid, request.snapshot, changed=False)
+                raise waiter.timeout_error() from error
+        return _reply(ctx.node_ctx, waiter.uuid, request.snapshot, changed=False)
 
 
 class _SnapshotWaiter:
@@ -123,7 +123,10 @@ class _SnapshotWaiter:
         raise BlixardError(Code.UNAVAILABLE, "this node is stopping", retry_after=1.0)
 
     def is_done(self) -> bool:
-        """Return whether the wait is over. :raises BlixardError: see `wait_vm_snapshot`."""
+        """Return whether the wait is over.
+
+        :raises BlixardError: see `wait_vm_snapshot`.
+        """
         record = self._node_ctx.state.vms.get(self.uuid)
         if record is None:
             message = f"VM {self._request.name} was deleted during the wait"
@@ -141,7 +144,10 @@ class _SnapshotWaiter:
 
 
 def require_undeleted_vm(state: ClusterState, name: str) -> VmRecord:
-    """Return the named VM. :raises BlixardError: if it does not exist or is being deleted."""
+    """Return the named VM.
+
+    :raises BlixardError: if it does not exist or is being deleted.
+    """
     record = state.vm(name)
     if record is None:
         raise BlixardError(Code.NOT_FOUND, f"there is no VM {name}", field="name")
@@ -151,16 +157,19 @@ def require_undeleted_vm(state: ClusterState, name: str) -> VmRecord:
 
 
 def require_snapshot(record: VmRecord, name: str) -> SnapshotRecord:
-    """Return a VM's snapshot by name. :raises BlixardError: NOT_FOUND."""
-    found = find_snapshot(record, name)
-    if found is None:
-        have = ", ".join(snapshot.name for snapshot in record.kept_snapshots) or "none"
+    """Return a VM's snapshot by name.
+
+    :raises BlixardError: NOT_FOUND.
+    """
+    match = find_snapshot(record, name)
+    if match is None:
+        names = ", ".join(snapshot.name for snapshot in record.kept_snapshots) or "none"
         raise BlixardError(
             Code.NOT_FOUND,
-            f"VM {record.name} has no snapshot {name} (snapshots: {have})",
+            f"VM {record.name} has no snapshot {name} (snapshots: {names})",
             field="snapshot",
         )
-    return found
+    return match
 
 
 def snapshot_activity(record: VmRecord, name: str) -> str:
@@ -202,9 +211,9 @@ async def _commit(
 
 def _reply(node_ctx: NodeContext, uuid: str, snapshot: str, *, changed: bool) -> r.VmSnapshotReply:
     record = node_ctx.state.vms.get(uuid)
-    found = None if record is None else find_snapshot(record, snapshot)
+    snapshot_record = None if record is None else find_snapshot(record, snapshot)
     return r.VmSnapshotReply(
         changed=changed,
-        snapshot=None if found is None else views.snapshot(found),
+        snapshot=None if snapshot_record is None else views.snapshot(snapshot_record),
         vm=None if record is None else views.vm(record, node_ctx.state),
     )

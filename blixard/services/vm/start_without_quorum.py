@@ -21,11 +21,11 @@ QUORUM_TIMEOUT_SECONDS = 5.0
 
 
 async def start_vm_alone(ctx: CallContext, request: r.StartVmAloneRequest) -> r.VmReply:
-    """Start the VM on this node. The caller accepts the risk of a split brain."""
+    """Start the VM on this node. The caller accepts the risk that it also runs elsewhere."""
     node_ctx = ctx.node_ctx
     vm = node_ctx.vm(request.name)
-    if why := _start_blocker(node_ctx, vm):
-        raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
+    if blocker := _start_blocker(node_ctx, vm):
+        raise BlixardError(Code.FAILED_PRECONDITION, blocker, field="name")
     if await _has_quorum(node_ctx):
         raise BlixardError(
             Code.FAILED_PRECONDITION,

@@ -36,9 +36,9 @@ class VolumeService:
 
         def make_plan(state: ClusterState) -> VolumePlan:
             if (old := state.volumes.get(request.name)) is not None:
-                being = "is being deleted" if old.deleting else "already exists"
+                status = "is being deleted" if old.deleting else "already exists"
                 raise BlixardError(
-                    Code.ALREADY_EXISTS, f"volume {request.name} {being}", field="name"
+                    Code.ALREADY_EXISTS, f"volume {request.name} {status}", field="name"
                 )
             return _plan(ctx, state, request.name, size_mib=request.size_mib)
 
@@ -82,16 +82,18 @@ class VolumeService:
             plan = make_plan(node_ctx.state)
             ctx.dry_run(plan.body)
             return _apply_reply(node_ctx, request.name, plan.body is not None, _build_memo(plan))
-        last = VolumePlan(body=None)
+        last_plan = VolumePlan(body=None)
 
         def decide(state: ClusterState) -> Decision:
-            nonlocal last
-            last = make_plan(state)
-            return Decision(body=last.body, memo=msgspec.msgpack.encode(_build_memo(last)))
+            nonlocal last_plan
+            last_plan = make_plan(state)
+            return Decision(
+                body=last_plan.body, memo=msgspec.msgpack.encode(_build_memo(last_plan))
+            )
 
         outcome = await ctx.commit(decide)
         if outcome is None:
-            return _apply_reply(node_ctx, request.name, False, _build_memo(last))
+            return _apply_reply(node_ctx, request.name, False, _build_memo(last_plan))
         memo = msgspec.msgpack.decode(outcome.memo, type=_ApplyMemo)
         return _apply_reply(node_ctx, request.name, True, memo)
 
@@ -106,16 +108,16 @@ class VolumeService:
     ) -> r.ListVolumesReply:
         """List the volumes that match every filter, sorted by name."""
         state = ctx.node_ctx.state
-        holders = state.vms_by_volume()
-        found = (views.volume(v, holders.get(v.name)) for v in state.volumes_sorted())
-        wanted = (
+        vms_by_volume = state.vms_by_volume()
+        all_volumes = (views.volume(v, vms_by_volume.get(v.name)) for v in state.volumes_sorted())
+        matching = (
             volume
-            for volume in found
+            for volume in all_volumes
             if request.node in {"", volume.node}
             and request.vm in {"", volume.attached_to}
             and request.tenant in {"", volume.tenant}
         )
-        volumes, token = paginate(wanted, request, lambda volume: (volume.name, 0, ""))
+        volumes, token = paginate(matching, request, lambda volume: (volume.name, 0, ""))
         return r.ListVolumesReply(volumes=volumes, next_page_token=token)
 
 

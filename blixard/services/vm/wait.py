@@ -110,14 +110,17 @@ class _Waiter:
                     return
 
     async def check_conditions(self) -> bool:
-        """Return whether all conditions are met. :raises BlixardError: if they never will be."""
+        """Return whether all conditions are met.
+
+        :raises BlixardError: if they never will be.
+        """
         # Look up by UUID, because a new VM with the same name is a different VM.
         self.record = self._node_ctx.state.vms.get(self._uuid)
         if self.record is None:
             if set(self._conditions) == {_W.ABSENT}:
                 return True
-            gone = "was deleted during the wait" if self._uuid else "does not exist"
-            raise BlixardError(Code.NOT_FOUND, f"VM {self._name} {gone}", field="name")
+            problem = "was deleted during the wait" if self._uuid else "does not exist"
+            raise BlixardError(Code.NOT_FOUND, f"VM {self._name} {problem}", field="name")
         self._check_node_reachable(self.record)
         self._unmet = unmet_conditions(self.record, self._conditions)
         if self._text and not await self._find_text(self.record):
@@ -126,14 +129,14 @@ class _Waiter:
 
     def _check_node_reachable(self, record: VmRecord) -> None:
         """Raise if the VM's node is unreachable, so that it can neither act nor report."""
-        if not (why := unreachable_reason(self._node_ctx.state, record.node)):
+        if not (outage := unreachable_reason(self._node_ctx.state, record.node)):
             return
         if set(self._conditions) == {_W.DEFINED} and _is_met(record, _W.DEFINED):
             return
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {record.name}: {why}. The request is recorded, and will be carried out when the "
-            "node is reachable again",
+            f"VM {record.name}: {outage}. The request is recorded, and will be carried out when "
+            "the node is reachable again",
             field="node",
         )
 

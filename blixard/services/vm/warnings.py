@@ -1,7 +1,8 @@
 """Adds warnings about likely guest misconfiguration to replies that create or change a VM.
 
-These problems are not errors: a guest may not use cloud-init to read its configuration, and two VMs
-with the same address may never run at the same time.
+These problems are not errors, because the configuration may still be right. For example, a guest
+might read its user-data with a program other than cloud-init, and two VMs with the same address
+might never run at the same time.
 """
 
 from __future__ import annotations
@@ -42,10 +43,10 @@ def with_guest_warnings(
         reply = await handle(ctx, request)
         if getattr(request, "state", None) is DesiredState.ABSENT:
             return reply
-        found = await _guest_warnings(ctx.node_ctx.state, request, reply.vm)
-        if not found:
+        guest_warnings = await _guest_warnings(ctx.node_ctx.state, request, reply.vm)
+        if not guest_warnings:
             return reply
-        warnings: tuple[str, ...] = reply.warnings + found
+        warnings: tuple[str, ...] = reply.warnings + guest_warnings
         return replace(reply, warnings=warnings)
 
     return wrapper
@@ -66,8 +67,8 @@ def with_guest_warnings_on_last_item(
                 if item.vm is None:
                     yield item
                     continue
-                found = await _guest_warnings(ctx.node_ctx.state, request, item.vm)
-                yield replace(item, warnings=item.warnings + found)
+                guest_warnings = await _guest_warnings(ctx.node_ctx.state, request, item.vm)
+                yield replace(item, warnings=item.warnings + guest_warnings)
 
     return wrapper
 
@@ -77,28 +78,29 @@ async def _guest_warnings(state: ClusterState, request: Any, vm: Vm | None) -> t
     subject = _subject_vm(state, request, spec, vm)
     if spec.user_data or spec.network_config or subject.network_config:
         return await asyncio.to_thread(_collect_warnings, state, request, spec, subject)
-    return _collect_warnings(
-        state, request, spec, subject
-    )  # no text to parse: a thread would cost more
+    # There is no text to parse, so the checks take less time than starting a thread would.
+    return _collect_warnings(state, request, spec, subject)
 
 
 def _collect_warnings(
     state: ClusterState, request: Any, spec: VmSpec, subject: SubjectVm
 ) -> tuple[str, ...]:
     given = getattr(request, "update_mask", ()) or ("user_data", "network_config", "nics")
-    found = []
+    warnings = []
     if spec.user_data and "user_data" in given:
-        found += [f"user_data, {problem}" for problem in user_data.problems(spec.user_data)]
+        warnings += [f"user_data, {problem}" for problem in user_data.problems(spec.user_data)]
     if spec.network_config and "network_config" in given:
-        found += [f"network_config, {problem}" for problem in network.problems(spec.network_config)]
-    found += [
+        warnings += [
+            f"network_config, {problem}" for problem in network.problems(spec.network_config)
+        ]
+    warnings += [
         f"{fwd.listener} is open to anyone who can reach the VM's host if "
         "vm.forward_beyond_loopback is true on that node: only the guest protects this port"
         for nic in (spec.nics if "nics" in given else ())
         for fwd in nic.forwards or ()
         if not fwd.is_local
     ]
-    return (*found, *_duplicate_address_warnings(state, subject))
+    return (*warnings, *_duplicate_address_warnings(state, subject))
 
 
 def _subject_vm(state: ClusterState, request: Any, spec: VmSpec, vm: Vm | None) -> SubjectVm:
