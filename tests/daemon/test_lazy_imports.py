@@ -1,4 +1,4 @@
-"""A start is mostly imports: what few need, or only later, is not among them."""
+"""Imports dominate startup time, so rarely used modules are imported lazily."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from tests.support.programs.daemon import ROOT
 
 
 @pytest.mark.parametrize(
-    ("program", "spared"),
+    ("program", "deferred"),
     [
         (
             "blixard.daemon.main, blixard.daemon.wiring",
@@ -30,9 +30,9 @@ from tests.support.programs.daemon import ROOT
         ("blixard.cli.main", {"aiohttp", "blixard.daemon", "grpc", "importlib.metadata", "rich"}),
     ],
 )
-def test_a_start_does_not_import_what_it_does_not_need(program: str, spared: set[str]) -> None:
-    show = f"import sys, {program}; print(*sys.modules)"
-    done = subprocess.run(
-        [sys.executable, "-c", show], cwd=ROOT, check=True, capture_output=True, text=True
+def test_startup_does_not_import_unneeded_modules(program: str, deferred: set[str]) -> None:
+    script = f"import sys, {program}; print(*sys.modules)"
+    result = subprocess.run(
+        [sys.executable, "-c", script], cwd=ROOT, check=True, capture_output=True, text=True
     )
-    assert not spared & set(done.stdout.split())
+    assert not deferred & set(result.stdout.split())

@@ -1,4 +1,4 @@
-"""How the daemon starts, refuses to start, and ends: as a process, seen from outside."""
+"""Startup, startup failures and shutdown of the daemon, observed from outside the process."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.conftest import Daemons
 from tests.support.programs.daemon import DaemonFailed, DaemonProcess
 
-SEED = """\
+ORIGINAL_CONFIG = """\
 [transport]
 mode = "dual"
 
@@ -43,12 +43,12 @@ enable_image_sharing = true
 image_cache_dir = "/var/lib/blixard/images"
 max_cache_size_gb = 100
 """
-NOT_YET = ("transport.iroh.home_relay",)
+IGNORED_KEYS = ("transport.iroh.home_relay",)
 NO_LIBVIRT = {"vm.backend": "libvirt", "vm.libvirt_uri": "qemu:///system?socket=/nonexistent/sock"}
 
 
-def cannot_start(daemon: DaemonProcess) -> str:
-    """Start a daemon that must fail with exit code 1; the error it logged."""
+def startup_error(daemon: DaemonProcess) -> str:
+    """Start a daemon that must exit with code 1, and return the error that it logged."""
     daemon.launch()
     assert daemon.wait() == 1, daemon.log
     found = [event for event in daemon.events if event["event"] == "cannot start"]
@@ -61,13 +61,13 @@ def mode(path: Path) -> int:
     return stat.S_IMODE(path.stat().st_mode)
 
 
-@pytest.mark.parametrize("wire", ["http", "grpc"])
-def test_a_port_in_use_is_named(daemons: Daemons, wire: str) -> None:
+@pytest.mark.parametrize("transport", ["http", "grpc"])
+def test_port_in_use_is_reported(daemons: Daemons, transport: str) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         address = f"127.0.0.1:{taken.getsockname()[1]}"
-        daemon = daemons(settings={f"transport.{wire}.bind_address": address})
-        assert address in cannot_start(daemon)
-    # Nothing that the failed start left stands in the way.
+        daemon = daemons(settings={f"transport.{transport}.bind_address": address})
+        assert address in startup_error(daemon)
+    # The failed start leaves nothing that blocks the next start.
     daemon.start()
     assert daemon.stop() == 0
 
@@ -78,7 +78,7 @@ def test_a_second_daemon_on_the_same_data_is_refused(
     second = daemons(
         name="n2", settings={"node.data_dir": str(daemon.data_dir), "node.name": daemon.name}
     )
-    error = cannot_start(second)
+    error = startup_error(second)
     assert str(daemon.data_dir) in error
     assert f"pid {daemon.pid}" in error
     with Client(daemon.endpoint) as client:
@@ -89,45 +89,50 @@ def test_a_second_daemon_on_the_same_sockets_is_refused(
     daemons: Daemons, daemon: DaemonProcess
 ) -> None:
     second = daemons(name="n2", settings={"node.run_dir": str(daemon.run_dir)})
-    assert "api.sock" in cannot_start(second)
+    assert "api.sock" in startup_error(second)
     with Client(daemon.endpoint) as client:
         assert client.health().healthy
 
 
-def test_a_data_directory_that_cannot_be_made_is_named(daemons: Daemons) -> None:
+def test_data_directory_that_cannot_be_created_is_reported(daemons: Daemons) -> None:
     daemon = daemons()
     daemon.data_dir.write_text("a file")
-    assert str(daemon.data_dir) in cannot_start(daemon)
+    assert str(daemon.data_dir) in startup_error(daemon)
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_in_service_ends_it_cleanly(daemon: DaemonProcess, number: signal.Signals) -> None:
+def test_signal_stops_a_running_daemon_cleanly(
+    daemon: DaemonProcess, number: signal.Signals
+) -> None:
     assert daemon.stop(number) == 0
     assert daemon.events[-1]["event"] == "stopped"
     assert not (daemon.run_dir / "api.sock").exists()
     assert not (daemon.run_dir / "grpc.sock").exists()
 
 
-@pytest.mark.parametrize("wire", ["endpoint", "grpc_endpoint"])
-def test_a_signal_ends_calls_that_would_wait(
-    daemon: DaemonProcess, tmp_path: Path, wire: str
+@pytest.mark.parametrize("transport", ["endpoint", "grpc_endpoint"])
+def test_signal_ends_long_running_calls(
+    daemon: DaemonProcess, tmp_path: Path, transport: str
 ) -> None:
     disk = tmp_path / "disk.raw"
     disk.write_bytes(bytes(2**20))
-    with Client(getattr(daemon, wire), retry=NEVER) as client, ThreadPoolExecutor(2) as threads:
+    with (
+        Client(getattr(daemon, transport), retry=NEVER) as client,
+        ThreadPoolExecutor(2) as threads,
+    ):
         client.upload_image(disk, "disk", "1")
         client.create_vm(VmSpec(name="vm", image="disk:1"), power=Power.RUNNING)
         client.wait_vm("vm", [WaitCondition.RUNNING])
         waiting = threads.submit(client.wait_vm, "vm", [WaitCondition.STOPPED], timeout_seconds=600)
         console = client.console("vm", follow=True)
-        assert b"booted" in next(console)  # by now the wait, sent before, is under way too
+        assert b"booted" in next(console)  # the earlier wait has now started too
         following = threads.submit(lambda: list(console))
         assert daemon.stop() == 0
         with pytest.raises(BlixardError) as refusal:
             waiting.result(30)
-        with pytest.raises(BlixardError) as cut:
+        with pytest.raises(BlixardError) as interrupted:
             following.result(30)
-        for error in (refusal.value, cut.value):
+        for error in (refusal.value, interrupted.value):
             assert (error.code, "this node is stopping" in error.message) == (
                 Code.UNAVAILABLE,
                 True,
@@ -136,7 +141,7 @@ def test_a_signal_ends_calls_that_would_wait(
     assert "Traceback" not in daemon.log
 
 
-def test_a_signal_while_it_imports_ends_it_cleanly(daemons: Daemons) -> None:
+def test_signal_during_imports_stops_the_daemon_cleanly(daemons: Daemons) -> None:
     # The prelude sends the signal at the first import that follows the handlers' installation.
     daemon = daemons(
         prelude="""
@@ -153,7 +158,7 @@ sys.meta_path.insert(0, Late())
     assert daemon.events[-1]["event"] == "stopped"
 
 
-def test_a_signal_during_recovery_ends_it_cleanly(daemons: Daemons) -> None:
+def test_signal_during_recovery_stops_the_daemon_cleanly(daemons: Daemons) -> None:
     daemon = daemons()
     daemon.launch()
     daemon.wait_event("consensus_recovered")
@@ -161,11 +166,11 @@ def test_a_signal_during_recovery_ends_it_cleanly(daemons: Daemons) -> None:
     assert daemon.events[-1]["event"] == "stopped"
 
 
-def test_before_it_is_ready_it_says_why_and_ends_when_told(daemons: Daemons) -> None:
+def test_unready_daemon_reports_why_and_stops_on_a_signal(daemons: Daemons) -> None:
     pytest.importorskip("libvirt")
     daemon = daemons(settings=NO_LIBVIRT)
     daemon.launch()
-    daemon.wait_event("the hypervisor is not there yet")
+    daemon.wait_event("waiting for the hypervisor")
     with Client(daemon.endpoint) as client:
         health = client.health()
         assert not health.healthy
@@ -187,30 +192,30 @@ def test_before_it_is_ready_it_says_why_and_ends_when_told(daemons: Daemons) -> 
     assert daemon.events[-1]["event"] == "stopped"
 
 
-def test_the_service_manager_does_not_end_who_waits_for_libvirt(daemons: Daemons) -> None:
+def test_daemon_notifies_systemd_while_it_waits_for_libvirt(daemons: Daemons) -> None:
     pytest.importorskip("libvirt")
     daemon = daemons(
         settings=NO_LIBVIRT,
         prelude="from blixard.daemon import main as m; m.READY_DEADLINE_SECONDS = 0.1",
     )
     daemon.launch()
-    told = daemon.wait_notification("READY=1")
-    assert "STATUS=serving" not in told
-    while "/nonexistent/sock" not in told:
-        told = daemon.wait_notification("STATUS=")
+    notification = daemon.wait_notification("READY=1")
+    assert "STATUS=serving" not in notification
+    while "/nonexistent/sock" not in notification:
+        notification = daemon.wait_notification("STATUS=")
     with Client(daemon.endpoint) as client:
         assert not client.health().healthy
     assert daemon.stop() == 0
 
 
 def get(daemon: DaemonProcess, path: str) -> tuple[int, str]:
-    """GET over the Unix socket, by a client that is not ours: (status, body)."""
-    done = subprocess.run(
+    """Send a GET over the Unix socket with curl, and return (status, body)."""
+    result = subprocess.run(
         ["curl", "-sS", "-w", "\n%{http_code}", "--unix-socket", str(daemon.run_dir / "api.sock"),
          f"http://localhost{path}"],
         capture_output=True, text=True, check=True,
     )  # fmt: skip
-    body, _, status = done.stdout.rpartition("\n")
+    body, _, status = result.stdout.rpartition("\n")
     return int(status), body
 
 
@@ -226,13 +231,13 @@ def test_bad_configuration_names_file_line_and_key(daemons: Daemons, tmp_path: P
     assert not daemon.data_dir.exists()
 
 
-def test_the_seeds_configuration_starts_it(daemons: Daemons, tmp_path: Path) -> None:
+def test_original_example_configuration_starts_the_daemon(daemons: Daemons, tmp_path: Path) -> None:
     config = tmp_path / "seed.toml"
-    config.write_text(SEED)
+    config.write_text(ORIGINAL_CONFIG)
     daemon = daemons(config=config, settings={"p2p.image_cache_dir": str(tmp_path / "images")})
     daemon.start()
     warnings = [event["event"] for event in daemon.events if event["level"] == "warning"]
-    for key in NOT_YET:
+    for key in IGNORED_KEYS:
         assert any(key in warning and str(config) in warning for warning in warnings), key
     with Client(daemon.endpoint) as client:
         assert client.status().leader == daemon.name

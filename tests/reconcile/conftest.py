@@ -1,4 +1,4 @@
-"""A running node with an image."""
+"""Fixtures for a running node, with and without an image."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Runs the steps of several actors in every possible order, with a crash of any of them anywhere.
+"""Runs the steps of several actors in every interleaving, with a crash at any point.
 
-There is one image, `SHA`. A program is begun anew for each move and sent the answers that it had,
-so that it can go on from one point in several ways.
+There is one image, `SHA`. A generator cannot be copied, so each transition restarts the actor's
+program and replays its earlier answers. That lets the search branch at any step.
 """
 
 from __future__ import annotations
@@ -22,19 +22,19 @@ from tests.state.test_apply import SHA
 
 
 class Write(s.Value, frozen=True):
-    """An upload's last byte: the file is in the store, under its hash."""
+    """The end of an upload: the file is in the store under its hash."""
 
 
 class Forge(s.Value, frozen=True):
-    """A node that lies puts other bytes into its store under that hash, with their manifest."""
+    """A malicious node stores forged content under the image's hash, with a matching manifest."""
 
 
-TRUE, FORGED = "blake3:" + "1" * 64, "blake3:" + "f" * 64
-"""The manifests of the image, and of those other bytes."""
+GENUINE, FORGED = "blake3:" + "1" * 64, "blake3:" + "f" * 64
+"""The manifests of the real image and of the forged content."""
 
 
 class Build(s.Value, frozen=True):
-    """A disk is made on the file, which has to be there from then on."""
+    """A disk is created with the image as its backing file, which must exist from then on."""
 
 
 Program = Callable[[], Generator[Any, Any, None]]
@@ -42,20 +42,22 @@ Program = Callable[[], Generator[Any, Any, None]]
 
 @dataclass(frozen=True)
 class Actor:
-    """On `node`. `answers` are those so far; `over` says how it ended, '' while it goes on."""
+    """A program on `node`. `answers` are its step results so far; `outcome` is '' until it ends."""
 
     name: str
     node: str
     program: Program = field(compare=False)
     answers: tuple[Any, ...] = ()
-    over: str = ""
+    outcome: str = ""
 
 
 @dataclass(frozen=True)
 class World:
-    """`files` and `disks` are the nodes that have one; `locks` who holds or claims, and where.
+    """One state of the search.
 
-    `forged` are those of `files` that have other bytes. Commands are of `level`.
+    `files` and `disks` are the nodes with the image file and with a disk based on it. `forged` is
+    the subset of `files` with forged content. `locks` has (actor, node, kind) for each hold and
+    claim. Commands use the feature level `level`.
     """
 
     state: ClusterState
@@ -68,73 +70,78 @@ class World:
     level: int = c.PLACING_LEVEL
 
     def key(self) -> tuple[Any, ...]:
-        """What tells it from others: how an actor got where it is does not matter if it will do the
-        same, and its answers say that.
-        """
-        actors = tuple((one.over, repr(one.answers) if not one.over else "") for one in self.actors)
+        """Identify equivalent worlds. An actor's answers determine its future steps."""
+        actors = tuple(
+            (actor.outcome, repr(actor.answers) if not actor.outcome else "")
+            for actor in self.actors
+        )
         return codec.digest(self.state), self.files, self.forged, self.disks, self.locks, actors
 
 
-class Broken(AssertionError):
-    """Something went that was needed; says after which moves."""
+class InvariantViolation(AssertionError):
+    """An invariant was violated. The message lists the steps that led there."""
 
 
 def explore(world: World, *, crashes: int = 1, nodes_wanted: int = 1) -> tuple[int, list[World]]:
-    """Go through all orders: how many worlds there are, and those in which all actors are done.
+    """Explore all interleavings. Return the number of worlds, and the final worlds.
 
-    :raises Broken: with the moves that led there.
+    :raises InvariantViolation: with the steps that led to the violation.
     """
     seen: set[tuple[Any, ...]] = set()
     ends: list[World] = []
-    left: list[tuple[World, int, tuple[str, ...]]] = [(world, crashes, ())]
-    while left:
-        now, may_crash, moves = left.pop()
-        if (key := (*now.key(), may_crash)) in seen:
+    stack: list[tuple[World, int, tuple[str, ...]]] = [(world, crashes, ())]
+    while stack:
+        current, may_crash, trace = stack.pop()
+        if (key := (*current.key(), may_crash)) in seen:
             continue
         seen.add(key)
-        if why := _broken(now, nodes_wanted):
-            raise Broken(f"{why} after: {'; '.join(moves)}")
-        if all(actor.over for actor in now.actors):
-            ends.append(now)
-        for move, following in _moves(now):
-            left.append((following, may_crash, (*moves, move)))
+        if violation := _violation(current, nodes_wanted):
+            raise InvariantViolation(f"{violation} after: {'; '.join(trace)}")
+        if all(actor.outcome for actor in current.actors):
+            ends.append(current)
+        for label, following in _transitions(current):
+            stack.append((following, may_crash, (*trace, label)))
         if may_crash:
-            left += [
-                (_ended(now, actor, "crashed"), may_crash - 1, (*moves, f"{actor.name} crashes"))
-                for actor in now.actors
-                if not actor.over and actor.answers
+            stack += [
+                (
+                    _finish(current, actor, "crashed"),
+                    may_crash - 1,
+                    (*trace, f"{actor.name} crashes"),
+                )
+                for actor in current.actors
+                if not actor.outcome and actor.answers
             ]
     return len(seen), ends
 
 
-def _broken(world: World, wanted: int) -> str:
+def _violation(world: World, wanted: int) -> str:
     records = records_with_sha256(world.state, SHA)
-    if fooled := world.forged - world.liars:
-        return f"{', '.join(fooled)} has other bytes than the hash says"
-    if said := source_nodes(records) - world.files:
-        return f"{', '.join(said)} is said to have a copy that is not there"
+    if deceived := world.forged - world.liars:
+        return f"{', '.join(deceived)} has forged content"
+    if missing := source_nodes(records) - world.files:
+        return f"{', '.join(missing)} has a replica record but no file"
     if bare := world.disks - world.files:
-        return f"the disk on {', '.join(bare)} has lost what it is built on"
+        return f"the disk on {', '.join(bare)} has lost its backing file"
     if records and len(world.files) < wanted:
-        return f"{len(world.files)} copies are left of {wanted}"
+        return f"{len(world.files)} replicas are left of {wanted}"
     return ""
 
 
-def _moves(world: World) -> Iterator[tuple[str, World]]:
+def _transitions(world: World) -> Iterator[tuple[str, World]]:
     for actor in world.actors:
-        if actor.over:
+        if actor.outcome:
             continue
-        step, over = _next_step(actor, None)
+        step, outcome = _next_step(actor, None)
         if step is None:
-            yield f"{actor.name} ends", _ended(world, actor, over)
+            yield f"{actor.name} ends", _finish(world, actor, outcome)
             continue
-        done = _do(world, actor, step)
+        done = _apply_step(world, actor, step)
         if done is not None:
             yield f"{actor.name}: {type(step).__name__}", done
 
 
 def _next_step(actor: Actor, error: BlixardError | None) -> tuple[Any, str]:
-    """What an actor does next; None and how it ended where that is nothing."""
+    """Return the actor's next step, or None and the outcome if the actor has finished."""
     program = actor.program()
     try:
         step = next(program)
@@ -149,11 +156,11 @@ def _next_step(actor: Actor, error: BlixardError | None) -> tuple[Any, str]:
     return step, ""
 
 
-def _do(world: World, actor: Actor, step: Any) -> World | None:
-    """The world after a step; None where the actor has to wait."""
+def _apply_step(world: World, actor: Actor, step: Any) -> World | None:
+    """Return the world after a step, or None if the actor has to wait."""
     node, answer = actor.node, None
     mine = {(actor.name, node, kind) for kind in ("hold", "claim")}
-    others = {kind for who, at, kind in world.locks - mine if at == node}
+    others = {kind for owner, at, kind in world.locks - mine if at == node}
     match step:
         case s.ReadState():
             answer = world.state
@@ -161,25 +168,26 @@ def _do(world: World, actor: Actor, step: Any) -> World | None:
             if "claim" in others:
                 return None
             if node in world.files:
-                answer = FORGED if node in world.forged else TRUE
+                answer = FORGED if node in world.forged else GENUINE
                 world = replace(world, locks=world.locks | {(actor.name, node, "hold")})
         case s.Claim():
             answer = not others
             if answer:
                 world = replace(world, locks=world.locks | {(actor.name, node, "claim")})
         case s.ConfirmReplicas():
-            answer = tuple(one for one in step.nodes if one in world.files)
+            answer = tuple(node for node in step.nodes if node in world.files)
         case s.Propose():
             command = c.Command(level=world.level, at_ms=1, proposer=node, body=step.body)
             state, answer = apply(world.state, command)
             world = replace(world, state=state)
         case s.Fetch():
-            # Only chunks that match the manifest get in, and the whole tells whether that is true.
+            # Chunks must match the manifest. The hash of the complete file checks an unconfirmed
+            # manifest.
             is_forged = step.order.manifest_digest == FORGED
-            givers = world.forged if is_forged else world.files - world.forged
-            if not givers & set(step.order.holders) or (is_forged and not step.order.is_confirmed):
-                away = BlixardError(Code.UNAVAILABLE, "nobody has it")
-                return _ended(world, actor, _next_step(actor, away)[1])
+            sources = world.forged if is_forged else world.files - world.forged
+            if not sources & set(step.order.holders) or (is_forged and not step.order.is_confirmed):
+                unavailable = BlixardError(Code.UNAVAILABLE, "no node has the image")
+                return _finish(world, actor, _next_step(actor, unavailable)[1])
             forged = world.forged | {node} if is_forged else world.forged
             world = replace(world, files=world.files | {node}, forged=forged)
         case Forge():
@@ -190,16 +198,16 @@ def _do(world: World, actor: Actor, step: Any) -> World | None:
             world = replace(world, disks=world.disks | {node})
         case s.Remove():
             world = replace(world, files=world.files - {node})
-    moved = replace(actor, answers=(*actor.answers, answer))
-    return replace(world, actors=_with(world, actor, moved))
+    advanced = replace(actor, answers=(*actor.answers, answer))
+    return replace(world, actors=_replace_actor(world, actor, advanced))
 
 
-def _ended(world: World, actor: Actor, over: str) -> World:
-    """The world when an actor is done, one way or another: it lets go of what it held."""
+def _finish(world: World, actor: Actor, outcome: str) -> World:
+    """Return the world after an actor has ended and released its locks."""
     locks = frozenset(lock for lock in world.locks if lock[0] != actor.name)
-    ended = replace(actor, over=over)
-    return replace(world, locks=locks, actors=_with(world, actor, ended))
+    ended = replace(actor, outcome=outcome)
+    return replace(world, locks=locks, actors=_replace_actor(world, actor, ended))
 
 
-def _with(world: World, old: Actor, new: Actor) -> tuple[Actor, ...]:
-    return tuple(new if one is old else one for one in world.actors)
+def _replace_actor(world: World, old: Actor, new: Actor) -> tuple[Actor, ...]:
+    return tuple(new if actor is old else actor for actor in world.actors)

@@ -1,4 +1,4 @@
-"""The audit log of a real daemon: over every wire, and under kill -9."""
+"""The audit log of a real daemon, over every transport and after kill -9."""
 
 from __future__ import annotations
 
@@ -28,25 +28,25 @@ from tests.support.raft.log_replay import replay_log
 
 KILLS = 6
 WRITES = 20
-"""Between two of them, at least: so that snapshots are taken, however slow the host is."""
+"""Minimum number of writes between two kills, so that even a slow host takes snapshots."""
 
 
 @contextmanager
-def clients(daemon: DaemonProcess, **more: Any) -> Iterator[list[Client]]:
-    """One client for each wire."""
+def clients(daemon: DaemonProcess, **options: Any) -> Iterator[list[Client]]:
+    """Yield a client for each transport."""
     with Client(daemon.endpoint) as local:
         token = local.create_token("ci", Role.OPERATOR)
     tls = {"token": token, "ca_file": daemon.ca_file}
-    made = [
-        Client(daemon.endpoint, **more),
-        Client(daemon.grpc_endpoint, **more),
-        Client(daemon.https_endpoint, **tls, **more),
-        Client(daemon.grpc_tls_endpoint, **tls, **more),
+    created = [
+        Client(daemon.endpoint, **options),
+        Client(daemon.grpc_endpoint, **options),
+        Client(daemon.https_endpoint, **tls, **options),
+        Client(daemon.grpc_tls_endpoint, **tls, **options),
     ]
     try:
-        yield made
+        yield created
     finally:
-        for client in made:
+        for client in created:
             client.close()
 
 
@@ -57,24 +57,24 @@ def upload(daemon: DaemonProcess, client: Client) -> None:
 
 
 def cli(daemon: DaemonProcess, *arguments: str, **environment: str) -> tuple[int, str]:
-    done = run_command(*arguments, **{"BLIXARD_ENDPOINT": daemon.endpoint, **environment})
-    return done.returncode, done.stdout + done.stderr
+    result = run_command(*arguments, **{"BLIXARD_ENDPOINT": daemon.endpoint, **environment})
+    return result.returncode, result.stdout + result.stderr
 
 
-def test_the_callers_name_arrives_over_every_wire(daemon: DaemonProcess) -> None:
-    with clients(daemon, caller="AWX job 42") as made:
-        upload(daemon, made[0])
-        for number, client in enumerate(made):
+def test_caller_name_is_recorded_over_every_transport(daemon: DaemonProcess) -> None:
+    with clients(daemon, caller="AWX job 42") as created:
+        upload(daemon, created[0])
+        for number, client in enumerate(created):
             client.create_vm(VmSpec(name=f"web{number}", image="base"))
-            (event,) = made[0].audit_events(vm=f"web{number}")
+            (event,) = created[0].audit_events(vm=f"web{number}")
             assert (event.caller, event.method) == ("AWX job 42", "VmService/CreateVm")
             assert event.principal.startswith("token:ci" if number > 1 else "unix:")
             assert event.address == ("127.0.0.1" if number > 1 else "")
         with pytest.raises(BlixardError, match=r"audit\.read"):
-            list(made[2].audit_events())
+            list(created[2].audit_events())
 
 
-def test_what_nobody_in_particular_tried_is_recorded(daemon: DaemonProcess) -> None:
+def test_unauthenticated_requests_are_recorded(daemon: DaemonProcess) -> None:
     wrong = {"token": f"blx_000000000000_{'A' * 43}", "ca_file": daemon.ca_file}
     for endpoint in (daemon.https_endpoint, daemon.grpc_tls_endpoint):
         with Client(endpoint, **wrong) as client, pytest.raises(BlixardError):  # type: ignore[arg-type]
@@ -90,64 +90,66 @@ def test_what_nobody_in_particular_tried_is_recorded(daemon: DaemonProcess) -> N
     }
 
 
-def test_the_command_lists_and_verifies(daemon: DaemonProcess) -> None:
+def test_cli_lists_and_verifies_the_audit_log(daemon: DaemonProcess) -> None:
     with Client(daemon.endpoint) as client:
         upload(daemon, client)
-    code, said = cli(
+    code, output = cli(
         daemon, "vm", "create", "web1", "--image", "base", "--no-wait", BLIXARD_CALLER="by hand"
     )
-    assert code == 0, said
-    code, said = cli(daemon, "audit", "list", "--vm", "web1", "--since", "1h")
+    assert code == 0, output
+    code, output = cli(daemon, "audit", "list", "--vm", "web1", "--since", "1h")
     assert code == 0
-    assert "by hand" in said and "VmService/CreateVm" in said and "vm/web1" in said
-    assert "image/base:1" not in said
-    code, said = cli(daemon, "audit", "verify")
-    assert (code, "none" in said) == (0, True)
+    assert "by hand" in output and "VmService/CreateVm" in output and "vm/web1" in output
+    assert "image/base:1" not in output
+    code, output = cli(daemon, "audit", "verify")
+    assert (code, "none" in output) == (0, True)
     assert cli(daemon, "vm", "list", BLIXARD_CALLER="a\nb")[0] == 2
     copy = daemon.root / "copy"
     shutil.copytree(daemon.data_dir / "audit", copy)
     (path,) = files.chain_paths(copy, CHANGES)
-    # A file that is missing there may be in an archive.
+    # A file that is missing from the directory may be in an archive.
     archive = daemon.root / "archive"
     archive.mkdir()
     path.rename(archive / path.name)
     assert cli(daemon, "audit", "verify", "--dir", str(copy))[0] == 1
-    code, said = cli(daemon, "audit", "verify", "--dir", str(copy), "--archive", str(archive))
-    assert code == 0, said
-    code, said = cli(daemon, "audit", "verify", "--archive", str(archive))
-    assert (code, "--dir" in said) == (2, True), said
+    code, output = cli(daemon, "audit", "verify", "--dir", str(copy), "--archive", str(archive))
+    assert code == 0, output
+    code, output = cli(daemon, "audit", "verify", "--archive", str(archive))
+    assert (code, "--dir" in output) == (2, True), output
     (archive / path.name).rename(path)
     path.write_bytes(path.read_bytes().replace(b"by hand", b"by none"))
-    code, said = cli(daemon, "audit", "verify", "--dir", str(copy))
+    code, output = cli(daemon, "audit", "verify", "--dir", str(copy))
     assert code == 1
-    assert "was edited" in said and path.name in said
+    assert "was edited" in output and path.name in output
     assert cli(daemon, "audit", "verify", "--dir", str(daemon.root / "nowhere"))[0] == 1
 
 
-def test_a_chain_that_was_cut_is_not_continued(daemon: DaemonProcess) -> None:
+def test_daemon_refuses_to_start_with_a_truncated_audit_chain(daemon: DaemonProcess) -> None:
     with Client(daemon.endpoint) as client:
         upload(daemon, client)
     daemon.stop()
     (path,) = files.chain_paths(daemon.data_dir / "audit", CHANGES)
     path.write_bytes(b"".join(path.read_bytes().splitlines(keepends=True)[:-1]))
-    with pytest.raises(DaemonFailed, match="the audit chain changes is broken: it ends with"):
+    with pytest.raises(
+        DaemonFailed, match=r"the audit chain changes is broken: .*the chain ends at record"
+    ):
         daemon.start()
     daemon.wait()
 
 
-def in_the_log(daemon: DaemonProcess) -> dict[int, str]:
-    """The request ids of the changes that the consensus log holds, by entry."""
+def logged_request_ids(daemon: DaemonProcess) -> dict[int, str]:
+    """Return the request IDs of the changes in the Raft log, by log index."""
     found: dict[int, str] = {}
 
-    def note(index: int, before: object, command: Any, after: object, outcome: Any) -> None:
+    def record(index: int, before: object, command: Any, after: object, outcome: Any) -> None:
         if command.request_id and outcome.code is None:
             found[index] = command.request_id
 
-    replay_log(daemon.data_dir / "raft", StateMachine(on_applied=note))
+    replay_log(daemon.data_dir / "raft", StateMachine(on_applied=record))
     return found
 
 
-async def write_until_cut(endpoint: str, number: int, acknowledged: set[str]) -> None:
+async def write_until_disconnected(endpoint: str, number: int, acknowledged: set[str]) -> None:
     from blixard.client.caller import draw_request_id
     from blixard.client.retry import RetryPolicy
     from blixard.model import requests as r
@@ -168,17 +170,17 @@ async def write_until_cut(endpoint: str, number: int, acknowledged: set[str]) ->
             acknowledged.add(request_id)
 
 
-async def recorded(daemon: DaemonProcess) -> list[AuditEvent]:
+async def verified_events(daemon: DaemonProcess) -> list[AuditEvent]:
     async with AsyncClient(daemon.endpoint) as client:
         assert (await client.verify_audit()).whole
         return [event async for event in client.audit_events()]
 
 
 @pytest.mark.slow
-async def test_kill_9_leaves_the_chain_whole_and_complete(
+async def test_audit_chain_is_valid_and_complete_after_kill_9(
     daemons: Daemons, pytestconfig: pytest.Config
 ) -> None:
-    """Each acknowledged change is in the chain once, in the order of the log."""
+    """Each acknowledged change appears in the chain exactly once, in Raft log order."""
     given = pytestconfig.getoption("--seed")
     rng = random.Random(seed := random.SystemRandom().randrange(2**32) if given is None else given)
     print(f"repeat with --seed={seed}")
@@ -189,16 +191,16 @@ async def test_kill_9_leaves_the_chain_whole_and_complete(
     for _ in range(KILLS):
         async with asyncio.TaskGroup() as tasks:
             for number in range(4):
-                tasks.create_task(write_until_cut(daemon.endpoint, number, acknowledged))
+                tasks.create_task(write_until_disconnected(daemon.endpoint, number, acknowledged))
             enough = len(acknowledged) + WRITES
             async with asyncio.timeout(TIMEOUT_SECONDS):
                 while len(acknowledged) < enough:
                     await asyncio.sleep(0.01)
-            await asyncio.sleep(rng.uniform(0, 0.3))  # the random instant is the test
+            await asyncio.sleep(rng.uniform(0, 0.3))  # kill at a random time
             await asyncio.to_thread(daemon.kill)
-        entries = await asyncio.to_thread(in_the_log, daemon)
+        entries = await asyncio.to_thread(logged_request_ids, daemon)
         await asyncio.to_thread(daemon.start)
-        now = await recorded(daemon)
+        now = await verified_events(daemon)
         assert now[: len(before)] == before
         ids = [event.request_id for event in now if event.request_id]
         assert len(ids) == len(set(ids))
@@ -210,12 +212,12 @@ async def test_kill_9_leaves_the_chain_whole_and_complete(
         before = now
     await asyncio.to_thread(daemon.kill)
     assert len(acknowledged) > KILLS
-    assert len(list(daemon.data_dir.glob("raft/states/*"))) == 2, "no snapshot was crossed"
+    assert len(list(daemon.data_dir.glob("raft/states/*"))) == 2, "no snapshot was taken"
 
 
 @pytest.mark.slow
-async def test_the_log_of_a_cluster_names_the_node_that_died() -> None:
-    """At once, and not when the others have noted that it is silent."""
+async def test_audit_log_reports_a_dead_node_as_unread() -> None:
+    """The node is reported immediately, before the cluster marks the node as unreachable."""
     with scratch_directory() as root:
         async with Cluster(root) as cluster, AsyncClient(cluster.endpoint("n1")) as client:
             before = [event async for event in client.audit_events()]

@@ -1,4 +1,4 @@
-"""A certificate of the cluster's in place of a token: for whom it was made, until it is revoked."""
+"""Authentication with a client certificate instead of a token."""
 
 from __future__ import annotations
 
@@ -25,21 +25,21 @@ def daemon() -> Iterator[DaemonProcess]:
         daemon.close()
 
 
-def certified(daemon: DaemonProcess, file: Path, wire: str = "https") -> Client:
-    endpoint = daemon.https_endpoint if wire == "https" else f"quic://{daemon.ready['quic']}"
+def certificate_client(daemon: DaemonProcess, file: Path, transport: str = "https") -> Client:
+    endpoint = daemon.https_endpoint if transport == "https" else f"quic://{daemon.ready['quic']}"
     return Client(endpoint, ca_file=daemon.ca_file, cert_file=str(file))
 
 
-@pytest.mark.parametrize("wire", ["https", "quic"])
-def test_it_acts_as_its_token_until_that_is_revoked(
-    daemon: DaemonProcess, tmp_path: Path, wire: str
+@pytest.mark.parametrize("transport", ["https", "quic"])
+def test_certificate_has_the_permissions_of_its_token_until_revoked(
+    daemon: DaemonProcess, tmp_path: Path, transport: str
 ) -> None:
     file = tmp_path / "ci.pem"
     with Client(daemon.endpoint) as local:
         file.write_bytes(local.create_certificate("ci", Role.VIEWER, tenants=("acme",)))
-        (token,) = (one for one in local.tokens() if not one.revoked)
+        (token,) = (token for token in local.tokens() if not token.revoked)
         assert (token.name, token.role, token.tenants) == ("ci", Role.VIEWER, ("acme",))
-        with certified(daemon, file, wire) as client:
+        with certificate_client(daemon, file, transport) as client:
             assert client.list_vms() == ()
             with pytest.raises(BlixardError, match=r"certificate:ci \(viewer\) lacks") as caught:
                 client.create_volume("data", 1)
@@ -50,17 +50,17 @@ def test_it_acts_as_its_token_until_that_is_revoked(
             assert caught.value.code is Code.UNAUTHENTICATED
 
 
-def test_a_members_certificate_is_no_callers(daemon: DaemonProcess) -> None:
+def test_node_certificate_is_rejected_as_a_client_certificate(daemon: DaemonProcess) -> None:
     member = daemon.data_dir / "pki" / "node.pem"
     with (
-        certified(daemon, member) as client,
-        pytest.raises(BlixardError, match="nobody's who may call here") as caught,
+        certificate_client(daemon, member) as client,
+        pytest.raises(BlixardError, match="not a client certificate for this API") as caught,
     ):
         client.list_vms()
     assert caught.value.code is Code.UNAUTHENTICATED
 
 
-def test_another_clusters_certificate_ends_the_connection(
+def test_certificate_from_another_cluster_closes_the_connection(
     daemon: DaemonProcess, tmp_path: Path
 ) -> None:
     with scratch_directory() as root:
@@ -69,7 +69,10 @@ def test_another_clusters_certificate_ends_the_connection(
         with Client(other.endpoint) as client:
             (tmp_path / "ci.pem").write_bytes(client.create_certificate("ci", Role.ADMIN))
         other.close()
-    with certified(daemon, tmp_path / "ci.pem") as client, pytest.raises(BlixardError) as caught:
+    with (
+        certificate_client(daemon, tmp_path / "ci.pem") as client,
+        pytest.raises(BlixardError) as caught,
+    ):
         client.list_vms()
     assert caught.value.code is Code.UNAVAILABLE
 
@@ -77,14 +80,14 @@ def test_another_clusters_certificate_ends_the_connection(
 def test_web_pages_cannot_use_the_certificate_of_a_browser(
     daemon: DaemonProcess, tmp_path: Path
 ) -> None:
-    """A browser shows it for whatever page asks, and says with Origin that one does."""
+    """A browser presents its certificate for any page. The Origin header reveals such requests."""
     file = tmp_path / "ci.pem"
     with Client(daemon.endpoint) as local:
         file.write_bytes(local.create_certificate("browser", Role.ADMIN))
     context = ssl.create_default_context(cafile=daemon.ca_file)
     context.load_cert_chain(file)
 
-    def ask(**headers: str) -> int:
+    def post_status(**headers: str) -> int:
         url = f"{daemon.https_endpoint}/v1/VmService/ListVms"
         request = urllib.request.Request(url, data=b"{}", headers=headers)
         try:
@@ -93,5 +96,5 @@ def test_web_pages_cannot_use_the_certificate_of_a_browser(
         except urllib.error.HTTPError as error:
             return error.code
 
-    assert ask() == 200
-    assert ask(Origin="https://elsewhere.example") == 403
+    assert post_status() == 200
+    assert post_status(Origin="https://elsewhere.example") == 403

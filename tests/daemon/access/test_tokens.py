@@ -1,4 +1,4 @@
-"""Who may do what over the network listeners of a real daemon, and what it counts."""
+"""Token authentication, authorization and request metrics on a real daemon's TLS listeners."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ from blixard.model.errors import BlixardError, Code
 from blixard.security.tokens import parse
 from tests.support.programs.daemon import DaemonProcess
 
-WIRES = ("https_endpoint", "grpc_tls_endpoint")
+TRANSPORTS = ("https_endpoint", "grpc_tls_endpoint")
 
 
 @pytest.fixture
 def admin(daemon: DaemonProcess) -> Iterator[Client]:
-    """The operator at the Unix socket."""
+    """A client on the Unix socket, which has the admin role."""
     with Client(daemon.endpoint) as client:
         yield client
 
@@ -39,7 +39,7 @@ class Reply:
 
 
 def https(daemon: DaemonProcess, verb: str, path: str, token: str = "") -> Reply:
-    """One request by the standard library's client, which trusts the cluster's CA alone."""
+    """Send a request with the standard library's client, trusting only the cluster CA."""
     context = ssl.create_default_context(cafile=daemon.ca_file)
     host, _, port = daemon.ready["https"].rpartition(":")
     connection = http.client.HTTPSConnection(host, int(port), context=context, timeout=30)
@@ -54,12 +54,12 @@ def https(daemon: DaemonProcess, verb: str, path: str, token: str = "") -> Reply
         connection.close()
 
 
-def remote(daemon: DaemonProcess, wire: str, token: str) -> Client:
-    return Client(getattr(daemon, wire), token=token, ca_file=daemon.ca_file, retry=NEVER)
+def remote_client(daemon: DaemonProcess, transport: str, token: str) -> Client:
+    return Client(getattr(daemon, transport), token=token, ca_file=daemon.ca_file, retry=NEVER)
 
 
-def refused(client: Client) -> Code:
-    """The code with which a read is refused."""
+def refusal_code(client: Client) -> Code:
+    """Return the error code with which a read is refused."""
     with client, pytest.raises(BlixardError) as refusal:
         client.list_vms()
     return refusal.value.code
@@ -78,51 +78,55 @@ def test_a_viewer_may_read_and_not_write(daemon: DaemonProcess, admin: Client) -
     assert (reply.status, reply.error_code()) == (403, "permission_denied")
 
 
-@pytest.mark.parametrize("wire", WIRES)
-def test_each_tls_listener_holds_a_token_to_its_role(
-    daemon: DaemonProcess, admin: Client, wire: str
+@pytest.mark.parametrize("transport", TRANSPORTS)
+def test_each_tls_listener_enforces_the_role_of_a_token(
+    daemon: DaemonProcess, admin: Client, transport: str
 ) -> None:
-    with remote(daemon, wire, admin.create_token(f"reader-{wire}", Role.VIEWER)) as viewer:
+    with remote_client(
+        daemon, transport, admin.create_token(f"reader-{transport}", Role.VIEWER)
+    ) as viewer:
         assert viewer.status().leader == daemon.name
         with pytest.raises(BlixardError) as refusal:
             viewer.delete_vm("anything")
         assert refusal.value.code is Code.PERMISSION_DENIED
-    with remote(daemon, wire, admin.create_token(f"chief-{wire}", Role.ADMIN)) as chief:
-        made = chief.create_token(f"made-remotely-{wire}", Role.VIEWER)
-    assert parse(made).id in {token.id for token in admin.tokens()}
+    with remote_client(
+        daemon, transport, admin.create_token(f"chief-{transport}", Role.ADMIN)
+    ) as remote_admin:
+        created = remote_admin.create_token(f"made-remotely-{transport}", Role.VIEWER)
+    assert parse(created).id in {token.id for token in admin.tokens()}
 
 
-def test_a_name_is_one_tokens(admin: Client) -> None:
+def test_token_names_are_unique(admin: Client) -> None:
     first = parse(admin.create_token("ci", Role.VIEWER)).id
     for create in (admin.create_token, admin.create_certificate):
-        with pytest.raises(BlixardError, match=f"token {first} is called ci") as refusal:
+        with pytest.raises(BlixardError, match=f"token {first} is already named ci") as refusal:
             create("ci", Role.ADMIN)
         assert (refusal.value.code, refusal.value.field) == (Code.ALREADY_EXISTS, "name")
     admin.revoke_token(first)
     admin.create_token("ci", Role.ADMIN)
 
 
-@pytest.mark.parametrize("wire", WIRES)
+@pytest.mark.parametrize("transport", TRANSPORTS)
 def test_unknown_revoked_and_expired_tokens_are_refused(
-    daemon: DaemonProcess, admin: Client, wire: str
+    daemon: DaemonProcess, admin: Client, transport: str
 ) -> None:
     token = admin.create_token("revoked", Role.ADMIN)
-    with remote(daemon, wire, token) as client:
+    with remote_client(daemon, transport, token) as client:
         client.list_vms()
         admin.revoke_token(parse(token).id)
-        with pytest.raises(BlixardError) as refusal:  # on the connection that it opened, too
+        with pytest.raises(BlixardError) as refusal:  # also on an existing connection
             client.list_vms()
         assert refusal.value.code is Code.UNAUTHENTICATED
     forged = token[:-1] + ("A" if token[-1] != "A" else "B")
-    assert refused(remote(daemon, wire, forged)) is Code.UNAUTHENTICATED
-    brief = admin.create_token("brief", Role.ADMIN, ttl_seconds=1)
-    expires = next(one for one in admin.tokens() if one.name == "brief").expires_at_ms
-    with remote(daemon, wire, brief) as client:
-        assert refused_from(client, expires) is Code.UNAUTHENTICATED
+    assert refusal_code(remote_client(daemon, transport, forged)) is Code.UNAUTHENTICATED
+    short_lived = admin.create_token("brief", Role.ADMIN, ttl_seconds=1)
+    expires = next(token for token in admin.tokens() if token.name == "brief").expires_at_ms
+    with remote_client(daemon, transport, short_lived) as client:
+        assert refusal_code_after_expiry(client, expires) is Code.UNAUTHENTICATED
 
 
-def refused_from(client: Client, expires_at_ms: int) -> Code:
-    """The code with which a token is refused from its expiry on, and not before."""
+def refusal_code_after_expiry(client: Client, expires_at_ms: int) -> Code:
+    """Poll until the token is refused, and check that this happens exactly at its expiry."""
     while True:
         before_ms = time.time() * 1000
         try:
@@ -131,39 +135,41 @@ def refused_from(client: Client, expires_at_ms: int) -> Code:
             assert time.time() * 1000 >= expires_at_ms
             return error.code
         assert before_ms < expires_at_ms, "an expired token was accepted"
-        time.sleep(0.05)  # it expires by the clock alone
+        time.sleep(0.05)  # expiry depends only on the clock
 
 
-@pytest.mark.parametrize("wire", WIRES)
-def test_tokens_survive_a_restart(daemon: DaemonProcess, admin: Client, wire: str) -> None:
-    good = admin.create_token(f"good-{wire}", Role.VIEWER)
+@pytest.mark.parametrize("transport", TRANSPORTS)
+def test_tokens_survive_a_restart(daemon: DaemonProcess, admin: Client, transport: str) -> None:
+    good = admin.create_token(f"good-{transport}", Role.VIEWER)
     bad = admin.create_token("bad", Role.VIEWER)
     admin.revoke_token(parse(bad).id)
     daemon.kill()
     daemon.start()
-    with remote(daemon, wire, good) as client:
+    with remote_client(daemon, transport, good) as client:
         assert client.list_vms() == ()
-    assert refused(remote(daemon, wire, bad)) is Code.UNAUTHENTICATED
+    assert refusal_code(remote_client(daemon, transport, bad)) is Code.UNAUTHENTICATED
 
 
-@pytest.mark.parametrize("wire", WIRES)
-def test_it_is_back_on_its_ports_while_clients_hold_connections(
-    daemon: DaemonProcess, admin: Client, wire: str
+@pytest.mark.parametrize("transport", TRANSPORTS)
+def test_daemon_rebinds_its_ports_while_clients_hold_connections(
+    daemon: DaemonProcess, admin: Client, transport: str
 ) -> None:
     for name, key in (("https", "http"), ("grpc", "grpc")):
         daemon.settings[f"transport.{key}.bind_address"] = daemon.ready[name]
-    token = admin.create_token(f"patient-{wire}", Role.VIEWER)
-    with Client(getattr(daemon, wire), token=token, ca_file=daemon.ca_file) as client:
+    token = admin.create_token(f"patient-{transport}", Role.VIEWER)
+    with Client(getattr(daemon, transport), token=token, ca_file=daemon.ca_file) as client:
         client.list_vms()
         daemon.kill()
         daemon.start()
-        assert client.list_vms() == ()  # a read is tried again on a new connection
+        assert client.list_vms() == ()  # the read is retried on a new connection
 
 
-def test_no_secret_is_in_the_log_or_the_data(daemon: DaemonProcess, admin: Client) -> None:
+def test_token_secret_is_absent_from_the_log_and_the_data_directory(
+    daemon: DaemonProcess, admin: Client
+) -> None:
     token = admin.create_token("quiet", Role.VIEWER)
     secret = parse(token).secret.encode()
-    with remote(daemon, "https_endpoint", token) as client:
+    with remote_client(daemon, "https_endpoint", token) as client:
         client.list_vms()
     daemon.stop()
     assert secret not in daemon.log.encode()
@@ -171,21 +177,21 @@ def test_no_secret_is_in_the_log_or_the_data(daemon: DaemonProcess, admin: Clien
         assert not path.is_file() or secret not in path.read_bytes(), path
 
 
-def test_metrics_count_requests_by_wire_and_outcome(daemon: DaemonProcess, admin: Client) -> None:
+def test_metrics_count_requests_by_method_and_outcome(daemon: DaemonProcess, admin: Client) -> None:
     for _ in range(3):
         admin.list_vms()
     with pytest.raises(BlixardError):
         admin.vm("missing")
     token = admin.create_token("scraper", Role.METRICS)
     text = https(daemon, "GET", "/metrics", token).body
-    assert counted(text, method="ListVms", code="ok") == 3
-    assert counted(text, method="GetVmStatus", code="not_found") == 1
-    assert counted(text, method="CreateToken", code="ok") == 1
+    assert request_count(text, method="ListVms", code="ok") == 3
+    assert request_count(text, method="GetVmStatus", code="not_found") == 1
+    assert request_count(text, method="CreateToken", code="ok") == 1
     assert https(daemon, "POST", "/v1/VmService/ListVms", token).status == 403
 
 
-def counted(text: str, *, method: str, code: str) -> float:
-    """The sum of the request counter over its other labels."""
+def request_count(text: str, *, method: str, code: str) -> float:
+    """Sum the request counter over its remaining labels."""
     lines = re.findall(r"^blixard_requests_total{(.*)} (.*)$", text, re.MULTILINE)
     wanted = (f'method="{method}"', f'code="{code}"')
     return sum(float(value) for labels, value in lines if all(w in labels for w in wanted))

@@ -1,4 +1,4 @@
-"""Scheduled backups on real daemons: kill -9 in the middle of one, and a move."""
+"""Scheduled backups on real daemons, interrupted by kill -9 and by a migration."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ __all__ = ["cluster"]
 
 pytestmark = pytest.mark.long
 HOURLY = BackupScheduleSpec(name="hourly", all_vms=True, every_seconds=3600)
-# Once, when the pieces of a backup are in the store and its manifest is not.
-DIES = """
+# Kills the daemon once, when a backup's chunks are in the store but its manifest is not.
+KILL_BEFORE_MANIFEST = """
 import os, pathlib, signal
 from blixard.backups import manifest
 written, once = manifest.encode_manifest, pathlib.Path({once!r})
@@ -35,8 +35,8 @@ manifest.encode_manifest = dies
 """
 
 
-async def until_all_have_one(client: AsyncClient) -> set[ScheduledVm]:
-    """All that was seen of the VMs meanwhile."""
+async def wait_for_backups(client: AsyncClient) -> set[ScheduledVm]:
+    """Wait until every VM has a backup, and return all VM states seen while waiting."""
     seen: set[ScheduledVm] = set()
     async with asyncio.timeout(120):
         while True:
@@ -44,12 +44,12 @@ async def until_all_have_one(client: AsyncClient) -> set[ScheduledVm]:
             seen |= set(vms)
             if all(vm.backup for vm in vms):
                 return seen
-            await asyncio.sleep(0.1)  # a schedule tells when it is asked
+            await asyncio.sleep(0.1)  # schedules cannot be watched
 
 
-async def test_a_daemon_that_is_killed_takes_the_backup_when_it_is_back(tmp_path: Path) -> None:
+async def test_killed_daemon_retries_the_backup_after_a_restart(tmp_path: Path) -> None:
     (tmp_path / "disk").write_bytes(b"boot" * 1024)
-    prelude = DIES.format(once=str(tmp_path / "once"))
+    prelude = KILL_BEFORE_MANIFEST.format(once=str(tmp_path / "once"))
     settings = {"backup.stores": f"nas={tmp_path}/nas"}
     with (
         scratch_directory() as root,
@@ -65,40 +65,42 @@ async def test_a_daemon_that_is_killed_takes_the_backup_when_it_is_back(tmp_path
         assert await asyncio.to_thread(daemon.wait) == -signal.SIGKILL
         await asyncio.to_thread(daemon.start)
         async with AsyncClient(daemon.endpoint) as client:
-            seen = await until_all_have_one(client)
-            verdicts = [one async for one in client.verify_vm_backups() if one.backup]
-    assert [one.problem for one in verdicts] == [""]
+            seen = await wait_for_backups(client)
+            verdicts = [backup async for backup in client.verify_vm_backups() if backup.backup]
+    assert [verdict.problem for verdict in verdicts] == [""]
     failures = {vm.message for vm in seen if vm.state is RunState.FAILED}
-    assert failures == {"blixardd on n1 was stopped or cut off meanwhile"}
+    assert failures == {"blixardd on n1 was stopped or disconnected during the backup"}
 
 
-async def test_each_node_takes_its_own_and_that_of_a_vm_that_comes(
+async def test_each_node_backs_up_its_vms_including_a_migrated_vm(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    begun, moved, take = asyncio.Event(), asyncio.Event(), scheduled_runs.take_backup
+    started, migrated, take = asyncio.Event(), asyncio.Event(), scheduled_runs.take_backup
 
-    async def held(ports: Any, *arguments: Any, **more: Any) -> Any:
+    async def delayed_backup(ports: Any, *arguments: Any, **options: Any) -> Any:
         if ports.node == "node1":
-            begun.set()
-            await moved.wait()
-        return await take(ports, *arguments, **more)
+            started.set()
+            await migrated.wait()
+        return await take(ports, *arguments, **options)
 
-    monkeypatch.setattr(scheduled_runs, "take_backup", held)
+    monkeypatch.setattr(scheduled_runs, "take_backup", delayed_backup)
     async with AsyncClient(cluster.endpoints["node2"], timeout=60) as client:
         await put_vms(client, cluster.root)
         unready = await client.set_backup_schedule(HOURLY, dry_run=True)
-        assert sum("can take no backups" in text for text in unready.warnings) == 3
+        assert sum("cannot take backups" in text for text in unready.warnings) == 3
         await client.init_vm_backup_store("nas")
         await client.set_backup_schedule(HOURLY)
-        await asyncio.wait_for(begun.wait(), 60)
-        move = await client.migrate_vm("web1", "node3")
-        async for _ in client.follow_operation(move.id):
+        await asyncio.wait_for(started.wait(), 60)
+        migration = await client.migrate_vm("web1", "node3")
+        async for _ in client.follow_operation(migration.id):
             pass
-        moved.set()
-        seen = await until_all_have_one(client)
-        taken = sorted((one.name, one.node, one.schedule) for one in await client.vm_backups())
+        migrated.set()
+        seen = await wait_for_backups(client)
+        taken = sorted(
+            (backup.name, backup.node, backup.schedule) for backup in await client.vm_backups()
+        )
         pruned = await client.prune_backup_schedule(HOURLY.name, node="node3")
     nodes = (("db1", "node3"), ("web1", "node3"), ("web2", "node2"))
     assert taken == [(name, node, "hourly") for name, node in nodes]
-    assert "the VM left node1 meanwhile" in {vm.message for vm in seen}
+    assert "the VM left node1 during the backup" in {vm.message for vm in seen}
     assert len(pruned.backups) == 3

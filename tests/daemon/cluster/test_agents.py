@@ -1,4 +1,4 @@
-"""Real daemons as agents: they have their VMs and the cluster's state, whatever the others do."""
+"""Real daemons in the agent role keep their VMs and the cluster state when voters fail."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ async def has_token(client: AsyncClient, name: str) -> bool:
     return name in {token.name for token in await client.tokens()}
 
 
-async def test_an_agent_runs_vms_and_outlives_each_member(tmp_path: Path) -> None:
+async def test_agent_runs_vms_and_survives_the_loss_of_each_voter(tmp_path: Path) -> None:
     disk = tmp_path / "disk.raw"
     disk.write_bytes(bytes(2**20))
     with scratch_directory() as root:
@@ -32,12 +32,12 @@ async def test_an_agent_runs_vms_and_outlives_each_member(tmp_path: Path) -> Non
             await agent.upload_image(disk, "disk", "1")
             await agent.create_vm(VmSpec(name="web1", image="disk:1"), power=Power.RUNNING)
             async with AsyncClient(cluster.endpoint("n2")) as other:
-                # Asked elsewhere, done there.
+                # A request to another node is carried out on the agent.
                 await other.wait_vm("web1", [WaitCondition.RUNNING])
                 assert (await other.vm("web1")).node == "a1"
                 await other.restart_vm("web1")
 
-            # One after the other, so that it is also the one that the agent follows.
+            # Kill each voter in turn, which includes the voter that the agent follows.
             for name in ("n1", "n2", "n3"):
                 await cluster.kill(name)
                 await agent.create_token(f"without-{name}", Role.VIEWER)
@@ -52,34 +52,34 @@ async def test_an_agent_runs_vms_and_outlives_each_member(tmp_path: Path) -> Non
                 cluster.freeze(name)
             await asyncio.to_thread(daemon.start)
 
-            async def says_so() -> bool:
+            async def reports_not_ready() -> bool:
                 status, body = await asyncio.to_thread(get, daemon, "/ready")
-                return status == 503 and "does not follow the cluster" in str(body)
+                return status == 503 and "is not receiving updates from the cluster" in str(body)
 
-            await until(says_so)
+            await until(reports_not_ready)
             await cluster.recover()
             after = (await agent.vm("web1")).status
             assert (after.state, after.since_ms) == (VmState.RUNNING, before.since_ms)
 
 
-async def test_members_become_agents_and_agents_members() -> None:
+async def test_nodes_change_between_the_voter_and_agent_roles() -> None:
     with scratch_directory() as root:
         async with Cluster(root, agents=1) as cluster, AsyncClient(cluster.endpoint("n1")) as first:
 
-            async def seen(name: str, holds: Callable[[Member], bool]) -> None:
-                async def now() -> bool:
-                    members = {one.name: one for one in (await first.members()).members}
-                    return holds(members[name])
+            async def wait_for_member(name: str, condition: Callable[[Member], bool]) -> None:
+                async def is_satisfied() -> bool:
+                    members = {member.name: member for member in (await first.members()).members}
+                    return condition(members[name])
 
-                await until(now)
+                await until(is_satisfied)
 
             await first.set_member_role("a1", MemberRole.VOTER)
-            await seen("a1", lambda member: member.votes)
+            await wait_for_member("a1", lambda member: member.votes)
             await first.set_member_role("n3", MemberRole.AGENT)
             await asyncio.to_thread(cluster.daemons["n3"].wait_event, "follows_member")
-            await seen("n3", lambda member: not member.votes)
+            await wait_for_member("n3", lambda member: not member.votes)
 
-            await cluster.kill("n2")  # of n1, n2 and a1, so that a1's vote is needed
+            await cluster.kill("n2")  # the quorum now needs a1's vote
             async with AsyncClient(cluster.endpoint("n3")) as third:
                 await third.create_token("kept", Role.VIEWER)
                 assert await has_token(third, "kept")

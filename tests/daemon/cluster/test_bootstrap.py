@@ -1,4 +1,4 @@
-"""A node's log: made for a new one, taken over from 0.2.0, and never begun beside certificates."""
+"""Creating the Raft log of a new node, and converting a log written by version 0.2.0."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ HISTORY = Path(__file__).parents[2] / "state" / "recorded-history-2.txt"
 COMMANDS = [base64.b64decode(line.split()[1]) for line in HISTORY.read_text().splitlines()[:-1]]
 
 
-def node(root: Path) -> Node:
+def new_node(root: Path) -> Node:
     return Node(s.Settings(node=s.Node(name="n1", data_dir=str(root))), NoNetwork())
 
 
 @pytest.fixture
-def old(tmp_path: Path) -> StateMachine:
-    """The state that a log of 0.2.0, which is in place now, leads to."""
+def legacy_state(tmp_path: Path) -> StateMachine:
+    """Write a log in the 0.2.0 format, and return the state that the log produces."""
     machine = StateMachine()
     write_log(tmp_path / "raft", COMMANDS)
     for index, command in enumerate(COMMANDS, 1):
@@ -36,8 +36,8 @@ def old(tmp_path: Path) -> StateMachine:
 
 
 @pytest.mark.parametrize("with_snapshot", [False, True])
-async def test_a_log_of_0_2_goes_on_as_that_of_a_cluster_of_one(
-    tmp_path: Path, old: StateMachine, with_snapshot: bool
+async def test_log_of_0_2_becomes_the_log_of_a_single_node_cluster(
+    tmp_path: Path, legacy_state: StateMachine, with_snapshot: bool
 ) -> None:
     if with_snapshot:
         half = StateMachine()
@@ -47,31 +47,31 @@ async def test_a_log_of_0_2_goes_on_as_that_of_a_cluster_of_one(
         write_snapshot(tmp_path / "raft", snapshot)
     identities = set()
     for _ in range(2):
-        now = node(tmp_path)
-        await now.open()
-        await now.wait_for_state()
-        assert codec.digest(now.state) == codec.digest(old.state)
-        identity = now.engine.identity
+        current = new_node(tmp_path)
+        await current.open()
+        await current.wait_for_state()
+        assert codec.digest(current.state) == codec.digest(legacy_state.state)
+        identity = current.engine.identity
         identities.add(identity.node_id)
-        assert identity.cluster_id == old.state.cluster_id
-        assert now.consensus.members() == ("n1",)
-        await now.close()
+        assert identity.cluster_id == legacy_state.state.cluster_id
+        assert current.consensus.members() == ("n1",)
+        await current.close()
     assert len(identities) == 1
 
 
-async def test_a_new_node_founds_a_cluster_and_has_a_number(tmp_path: Path) -> None:
-    now = node(tmp_path)
-    await now.open()
-    await now.wait_for_state()
-    assert now.state.cluster_id == now.engine.identity.cluster_id != ""
-    assert 1 <= now.engine.identity.node_id <= MEMBER_ID_MAX
-    await now.close()
+async def test_new_node_bootstraps_a_cluster_and_gets_a_member_id(tmp_path: Path) -> None:
+    current = new_node(tmp_path)
+    await current.open()
+    await current.wait_for_state()
+    assert current.state.cluster_id == current.engine.identity.cluster_id != ""
+    assert 1 <= current.engine.identity.node_id <= MEMBER_ID_MAX
+    await current.close()
 
 
 async def test_a_node_with_certificates_and_no_log_does_not_start(tmp_path: Path) -> None:
     (tmp_path / "pki").mkdir()
-    with pytest.raises(BlixardError, match="its state is empty") as refused:
-        await node(tmp_path).open()
+    with pytest.raises(BlixardError, match="certificates but no Raft log") as refused:
+        await new_node(tmp_path).open()
     assert refused.value.code is Code.FAILED_PRECONDITION
     assert "do not put an older copy in its place" in refused.value.message
     assert not (tmp_path / "raft").exists()

@@ -1,4 +1,4 @@
-"""What keeps a leader's whole process busy costs neither its lead nor an acknowledged write."""
+"""A busy leader process loses neither its leadership nor an acknowledged write."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ HANDSHAKES = 10_000
 VMS = 100_000
 SNAPSHOT_ENTRIES = 100
 
-# Planted: SIGUSR1 has every object looked at, between two steps of the event loop.
-COLLECTS = """
+# SIGUSR1 triggers a full garbage collection between two steps of the event loop.
+GC_ON_SIGNAL = """
 import gc, json, signal, sys, time
 def collect(*_):
     begun = time.perf_counter()
@@ -36,41 +36,43 @@ signal.signal(signal.SIGUSR1, collect)
 """
 
 
-def fill(founder: DaemonProcess) -> None:
-    """Give a cluster of one a large state."""
-    founder.stop()
-    add_vms(founder.data_dir / "raft", VMS)
-    founder.start()
+def add_large_state(first_node: DaemonProcess) -> None:
+    """Give a single-node cluster a large state."""
+    first_node.stop()
+    add_vms(first_node.data_dir / "raft", VMS)
+    first_node.start()
 
 
-def seen(cluster: Cluster, event: str) -> dict[str, int]:
-    """How often each member has logged that."""
+def event_counts(cluster: Cluster, event: str) -> dict[str, int]:
+    """Return how often each node has logged the event."""
     return {
-        name: sum(one["event"] == event for one in daemon.events)
+        name: sum(item["event"] == event for item in daemon.events)
         for name, daemon in cluster.daemons.items()
     }
 
 
 @asynccontextmanager
-async def undisturbed(cluster: Cluster) -> AsyncIterator[tuple[DaemonProcess, Load]]:
-    """The leader, under load: it leads to the end, and what was acknowledged is there."""
+async def stable_leader(cluster: Cluster) -> AsyncIterator[tuple[DaemonProcess, Load]]:
+    """Yield the leader under load, then check that no election happened and no write was lost."""
     leader = await cluster.leader()
-    ways = {name: open_wire(parse(at), Credentials()) for name, at in cluster.endpoints.items()}
-    before = seen(cluster, "leader_changed")
-    async with Load(ways) as load:
+    transports = {
+        name: open_wire(parse(at), Credentials()) for name, at in cluster.endpoints.items()
+    }
+    before = event_counts(cluster, "leader_changed")
+    async with Load(transports) as load:
         await load.wait_for_rounds()
         yield cluster.daemons[leader], load
         await load.wait_for_rounds()
-    assert seen(cluster, "leader_changed") == before
+    assert event_counts(cluster, "leader_changed") == before
     assert await cluster.leader() == leader
     for endpoint in cluster.endpoints.values():
         async with AsyncClient(endpoint) as client:
             await load.check(client)
 
 
-async def test_a_flood_of_handshakes() -> None:
+async def test_leader_survives_a_flood_of_tls_handshakes() -> None:
     with scratch_directory() as root:
-        async with Cluster(root) as cluster, undisturbed(cluster) as (leader, _):
+        async with Cluster(root) as cluster, stable_leader(cluster) as (leader, _):
             members = leader.settings["cluster.bind_address"]
             listeners = (leader.ready["grpc"], leader.ready["https"], members)
             flood = await asyncio.create_subprocess_exec(
@@ -84,27 +86,27 @@ async def test_a_flood_of_handshakes() -> None:
                 cwd=ROOT,
                 stdout=asyncio.subprocess.PIPE,
             )
-            said, _ = await flood.communicate()
-            assert said.split() == [str(HANDSHAKES // 2).encode()] * 2
+            output, _ = await flood.communicate()
+            assert output.split() == [str(HANDSHAKES // 2).encode()] * 2
 
 
-async def test_a_snapshot_of_a_large_state() -> None:
+async def test_leader_survives_a_snapshot_of_a_large_state() -> None:
     settings = {"consensus.snapshot_every_entries": str(SNAPSHOT_ENTRIES)}
     with scratch_directory() as root:
         async with (
-            Cluster(root, settings=settings, on_bootstrapped=fill) as cluster,
-            undisturbed(cluster) as (leader, load),
+            Cluster(root, settings=settings, on_bootstrapped=add_large_state) as cluster,
+            stable_leader(cluster) as (leader, load),
         ):
-            before = seen(cluster, "snapshot_saved")[leader.name]
-            while seen(cluster, "snapshot_saved")[leader.name] == before:
+            before = event_counts(cluster, "snapshot_saved")[leader.name]
+            while event_counts(cluster, "snapshot_saved")[leader.name] == before:
                 await load.wait_for_rounds()
 
 
-async def test_a_full_garbage_collection_over_a_large_state() -> None:
+async def test_leader_survives_a_full_garbage_collection_of_a_large_state() -> None:
     with scratch_directory() as root:
         async with (
-            Cluster(root, prelude=COLLECTS, on_bootstrapped=fill) as cluster,
-            undisturbed(cluster) as (leader, _),
+            Cluster(root, prelude=GC_ON_SIGNAL, on_bootstrapped=add_large_state) as cluster,
+            stable_leader(cluster) as (leader, _),
         ):
             leader.process().send_signal(signal.SIGUSR1)
             print(await asyncio.to_thread(leader.wait_event, "collected"))

@@ -1,4 +1,4 @@
-"""Real daemons, one of which has another time of day: the others go on, and all say whose it is."""
+"""Real daemons with clock skew: the cluster keeps working and identifies the wrong clock."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ from tests.daemon.cluster.test_members import leader
 from tests.support.clocks.wall_clock import WallClock
 from tests.support.programs.daemon import DaemonProcess
 
-pytestmark = pytest.mark.slow  # whole clusters
+pytestmark = pytest.mark.slow
 
 SIX_HOURS = 6 * 3600
 
 
 class Host:
-    """A daemon, and the clock of its host."""
+    """A daemon and the wall clock of its host."""
 
     def __init__(self, daemons: Daemons, name: str) -> None:
         self.name = name
@@ -40,9 +40,11 @@ class Host:
         return AsyncClient(self.daemon.endpoint, retry=NEVER)
 
     async def member(self, name: str) -> Member:
-        """A member, as this host's node says."""
+        """Return a member as this node sees it."""
         async with self.client() as client:
-            (found,) = [one for one in (await client.members()).members if one.name == name]
+            (found,) = [
+                member for member in (await client.members()).members if member.name == name
+            ]
         return found
 
 
@@ -54,63 +56,66 @@ async def cluster(daemons: Daemons, size: int) -> dict[str, Host]:
 
     async def all_vote() -> bool:
         async with hosts[0].client() as client:
-            return [one.votes for one in (await client.members()).members] == [True] * size
+            return [member.votes for member in (await client.members()).members] == [True] * size
 
     await until(all_vote)
     return {host.name: host for host in hosts}
 
 
-async def test_a_leader_with_a_wrong_clock_gives_way_and_says_why(daemons: Daemons) -> None:
+async def test_leader_with_a_wrong_clock_steps_down_and_reports_why(daemons: Daemons) -> None:
     hosts = await cluster(daemons, 3)
-    wrong = hosts.pop(await leader(hosts["n1"].daemon))
-    wrong.clock.set(SIX_HOURS)
+    skewed = hosts.pop(await leader(hosts["n1"].daemon))
+    skewed.clock.set(SIX_HOURS)
 
-    # Others' changes wait for the next leader, and none is refused.
+    # Changes sent to other nodes wait for the next leader and are not refused.
     async with next(iter(hosts.values())).client() as client:
         for number in range(20):
             await client.create_token(f"meanwhile-{number}", Role.VIEWER)
 
-    async def gave_way() -> bool:
-        seen = await next(iter(hosts.values())).member(wrong.name)
+    async def has_stepped_down() -> bool:
+        seen = await next(iter(hosts.values())).member(skewed.name)
         return not seen.leads and seen.clock is not None and seen.clock.wrong
 
-    await until(gave_way)
-    async with wrong.client() as client:
-        with pytest.raises(BlixardError, match=f"clock of {wrong.name} is 6 h ahead") as caught:
+    await until(has_stepped_down)
+    async with skewed.client() as client:
+        with pytest.raises(BlixardError, match=f"clock of {skewed.name} is 6 h ahead") as caught:
             await client.create_token("refused", Role.VIEWER)
         assert caught.value.code is Code.UNAVAILABLE
         health = await client.health()
-        assert (health.healthy, "set it right there" in health.message) == (False, True)
-        assert len(await client.tokens()) == 20, "it still answers what it is asked"
+        assert (health.healthy, "correct the clock on that host" in health.message) == (False, True)
+        assert len(await client.tokens()) == 20, "the node still serves reads"
 
-    wrong.clock.set(0)
+    skewed.clock.set(0)
 
-    async def right_again() -> bool:
-        async with wrong.client() as client:
+    async def is_healthy_again() -> bool:
+        async with skewed.client() as client:
             return (await client.health()).healthy
 
-    await until(right_again)
-    async with wrong.client() as client:
+    await until(is_healthy_again)
+    async with skewed.client() as client:
         await client.create_token("taken", Role.VIEWER)
 
 
-async def test_of_two_both_take_changes_and_show_the_difference(daemons: Daemons) -> None:
+async def test_two_nodes_with_clock_skew_accept_changes_and_report_the_offset(
+    daemons: Daemons,
+) -> None:
     hosts = await cluster(daemons, 2)
-    for wrong in hosts.values():  # the one that leads, and the other one
-        wrong.clock.set(SIX_HOURS)
+    for skewed in hosts.values():  # the leader and the follower
+        skewed.clock.set(SIX_HOURS)
 
-        async def is_seen_by(host: Host) -> bool:
+        async def sees_skew(host: Host) -> bool:
             clocks = [(await host.member(name)).clock for name in hosts]
             known = [clock.ahead_ms for clock in clocks if clock is not None]
             return len(known) == 2 and abs(known[0] - known[1]) > 0.9 * SIX_HOURS * 1000
 
-        # By both: who last heard the other's wrong time, and now has it too, takes it for agreed.
+        # Wait for both nodes. A node that last saw its peer's wrong time, and now has the same
+        # time, would conclude that the clocks agree.
         for host in hosts.values():
-            await until(partial(is_seen_by, host))
+            await until(partial(sees_skew, host))
         for name, host in hosts.items():
             async with host.client() as client:
-                await client.create_token(f"{wrong.name}-wrong-at-{name}", Role.VIEWER)
-        wrong.clock.set(0)
+                await client.create_token(f"{skewed.name}-wrong-at-{name}", Role.VIEWER)
+        skewed.clock.set(0)
         for name, host in hosts.items():
             async with host.client() as client:
-                await client.create_token(f"{wrong.name}-right-at-{name}", Role.VIEWER)
+                await client.create_token(f"{skewed.name}-right-at-{name}", Role.VIEWER)

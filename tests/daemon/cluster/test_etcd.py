@@ -1,4 +1,4 @@
-"""Real daemons whose log is in a real etcd."""
+"""Real daemons that store their log in a real etcd."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def server(tmp_path: Path) -> Iterator[Etcd]:
 
 
 def host(daemons: Daemons, server: Etcd, name: str) -> DaemonProcess:
-    """A new host that is not started."""
+    """Create a daemon without starting it."""
     return daemons(
         name=name,
         settings={
@@ -36,7 +36,7 @@ def host(daemons: Daemons, server: Etcd, name: str) -> DaemonProcess:
 
 
 def join(first: DaemonProcess, joining: DaemonProcess) -> None:
-    """Start a host for the first time, as the newest member."""
+    """Start a daemon for the first time, configured to join the cluster."""
     token = joining.root / "token"
     token.write_text(blixard(first, "cluster", "token", "create")["token"])
     joining.settings |= {
@@ -46,7 +46,7 @@ def join(first: DaemonProcess, joining: DaemonProcess) -> None:
     joining.start()
 
 
-async def test_a_daemon_finds_its_state_in_etcd_after_kill_9(
+async def test_daemon_recovers_its_state_from_etcd_after_kill_9(
     daemons: Daemons, server: Etcd
 ) -> None:
     daemon = host(daemons, server, "n1")
@@ -64,37 +64,37 @@ async def test_a_daemon_finds_its_state_in_etcd_after_kill_9(
 
 
 @pytest.mark.slow
-async def test_hosts_join_a_cluster_on_etcd_and_bear_the_loss_of_its_leader(
+async def test_nodes_join_a_cluster_on_etcd_and_survive_leader_failover(
     daemons: Daemons, server: Etcd
 ) -> None:
-    first, second, stranger = (host(daemons, server, name) for name in ("n1", "n2", "n3"))
+    first, second, non_member = (host(daemons, server, name) for name in ("n1", "n2", "n3"))
     await asyncio.to_thread(first.start)
     await asyncio.to_thread(join, first, second)
-    with pytest.raises(DaemonFailed, match="have it join that cluster first"):
-        await asyncio.to_thread(stranger.start)
+    with pytest.raises(DaemonFailed, match="join the node to that cluster first"):
+        await asyncio.to_thread(non_member.start)
 
-    async with AsyncClient(first.endpoint) as one, AsyncClient(second.endpoint) as two:
-        await two.create_token("by two", Role.VIEWER)
-        assert [token.name for token in await one.tokens()] == ["by two"]
-        members = await two.members()
+    async with AsyncClient(first.endpoint) as client1, AsyncClient(second.endpoint) as client2:
+        await client2.create_token("by two", Role.VIEWER)
+        assert [token.name for token in await client1.tokens()] == ["by two"]
+        members = await client2.members()
         assert {member.name: member.votes for member in members.members} == {"n1": True, "n2": True}
         assert members.leader == "n1"
         with pytest.raises(BlixardError, match="etcdctl member") as caught:
-            await one.transfer_leadership("n2")
+            await client1.transfer_leadership("n2")
         assert caught.value.code is Code.UNSUPPORTED
         with pytest.raises(BlixardError, match="move its data directory away") as caught:
-            await two.leave_cluster(removed=True)
+            await client2.leave_cluster(removed=True)
 
         await asyncio.to_thread(first.kill)
 
-        async def written() -> bool:
-            await two.create_token("later", Role.VIEWER)
+        async def can_write() -> bool:
+            await client2.create_token("later", Role.VIEWER)
             return True
 
-        await until(written)
-        assert (await two.members()).leader == "n2"
+        await until(can_write)
+        assert (await client2.members()).leader == "n2"
         await asyncio.to_thread(first.start)
-        assert {"by two", "later"} <= {token.name for token in await one.tokens()}
+        assert {"by two", "later"} <= {token.name for token in await client1.tokens()}
 
-        await two.remove_member("n1", data_lost=True)
-        assert [member.name for member in (await two.members()).members] == ["n2"]
+        await client2.remove_member("n1", data_lost=True)
+        assert [member.name for member in (await client2.members()).members] == ["n2"]

@@ -1,4 +1,4 @@
-"""A cluster that lost its majority, or all of it, begins anew on one node."""
+"""Recovering a cluster on one node after the loss of its quorum or of all its nodes."""
 
 from __future__ import annotations
 
@@ -41,8 +41,8 @@ def settings(root: Path, name: str = "n1") -> s.Settings:
 
 
 @asynccontextmanager
-async def started(root: Path) -> AsyncIterator[tuple[RaftEngine, StateMachine]]:
-    """The member of a data directory, alone in the world, when it leads."""
+async def single_voter(root: Path) -> AsyncIterator[tuple[RaftEngine, StateMachine]]:
+    """Start the node of a data directory without peers, and wait until it is the leader."""
     machine, wires = StateMachine(), Wires()
     engine = RaftEngine(
         machine,
@@ -61,8 +61,8 @@ async def started(root: Path) -> AsyncIterator[tuple[RaftEngine, StateMachine]]:
 
 
 @pytest.fixture
-async def left(tmp_path: Path) -> Path:
-    """The data directory of n1, which two other voters and a learner have left alone for ever."""
+async def survivor(tmp_path: Path) -> Path:
+    """Return the data directory of n1, after two other voters and a learner were lost."""
     hosts = Hosts(tmp_path / "hosts")
     hosts.found(1)
     await hosts.start(1)
@@ -82,22 +82,22 @@ async def left(tmp_path: Path) -> Path:
     return root
 
 
-async def test_the_last_voter_goes_on_alone_with_all_that_it_has(
-    left: Path, capsys: pytest.CaptureFixture[str]
+async def test_last_voter_continues_as_a_single_node_with_its_state(
+    survivor: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    before = read_identity(left / "raft")
+    before = read_identity(survivor / "raft")
     assert before is not None
-    assert run_recovery(settings(left), None, yes=False) == 1, "nobody was asked"
-    assert read_identity(left / "raft") == before
-    assert run_recovery(settings(left), None, yes=True) == 0
-    said = capsys.readouterr().err
-    assert "The members n2, n3, n4 are strangers to it" in said
-    after = read_identity(left / "raft")
+    assert run_recovery(settings(survivor), None, yes=False) == 1, "the recovery was not confirmed"
+    assert read_identity(survivor / "raft") == before
+    assert run_recovery(settings(survivor), None, yes=True) == 0
+    output = capsys.readouterr().err
+    assert "These nodes will no longer be members: n2, n3, n4." in output
+    after = read_identity(survivor / "raft")
     assert after is not None
     assert (after[0].cluster_id, after[0].node_id) == ("c", 1)
     assert after[0].incarnation > before[0].incarnation
 
-    async with started(left) as (engine, machine):
+    async with single_voter(survivor) as (engine, machine):
         assert engine.status().configuration == ConfState(voters=(1,))
         state = machine.state
         assert (set(state.members), set(state.removed_members)) == ({"n1"}, {2, 3, 4})
@@ -106,68 +106,70 @@ async def test_the_last_voter_goes_on_alone_with_all_that_it_has(
         await engine.propose(c.encode(command))
         assert machine.state.tokens["t"].revoked
         index = machine.applied_index
-    trail = AuditTrail(left / "audit")
+    trail = AuditTrail(survivor / "audit")
     trail.open()
     events = list(trail.read())
     assert [event.method for event in events][-1] == "recover"
     assert {"initialise", "admit_member"} <= {event.method for event in events}
-    assert trail.index < index, "entries are counted on"
+    assert trail.index < index, "log indexes continue after the recovery"
 
 
-async def test_a_stop_between_the_last_two_steps_is_made_up_for(
-    left: Path, monkeypatch: pytest.MonkeyPatch
+async def test_recovery_interrupted_between_its_last_two_steps_can_be_repeated(
+    survivor: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rename = Path.rename
 
-    def stop_at_the_second(self: Path, target: Path) -> Path:
+    def interrupt_second_rename(self: Path, target: Path) -> Path:
         if self.name == "raft.new":
             raise KeyboardInterrupt
         return rename(self, target)
 
     with monkeypatch.context() as patched:
-        patched.setattr(Path, "rename", stop_at_the_second)
+        patched.setattr(Path, "rename", interrupt_second_rename)
         with pytest.raises(KeyboardInterrupt):
-            run_recovery(settings(left), None, yes=True)
-    assert not (left / "raft").exists()
-    assert run_recovery(settings(left), None, yes=True) == 0
-    async with started(left) as (_, machine):
+            run_recovery(settings(survivor), None, yes=True)
+    assert not (survivor / "raft").exists()
+    assert run_recovery(settings(survivor), None, yes=True) == 0
+    async with single_voter(survivor) as (_, machine):
         assert set(machine.state.members) == {"n1"}
 
 
-async def test_not_while_the_daemon_runs_and_not_by_a_stranger(
-    left: Path, capsys: pytest.CaptureFixture[str]
+async def test_recovery_is_refused_while_the_daemon_runs_or_for_a_non_member(
+    survivor: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    store = RaftStore.open(left / "raft")
-    assert run_recovery(settings(left), None, yes=True) == 1
+    store = RaftStore.open(survivor / "raft")
+    assert run_recovery(settings(survivor), None, yes=True) == 1
     assert "in use by another process" in capsys.readouterr().err
     store.close()
-    assert run_recovery(settings(left, name="n9"), None, yes=True) == 1
-    assert "does not know it as a member" in capsys.readouterr().err
+    assert run_recovery(settings(survivor, name="n9"), None, yes=True) == 1
+    assert "does not list the node as a member" in capsys.readouterr().err
 
 
-async def test_a_backup_is_restored_where_nothing_is_left_and_where_a_log_is(
-    left: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+async def test_state_backup_is_restored_with_and_without_an_existing_log(
+    survivor: Path, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert run_recovery(settings(left), None, yes=True) == 0
-    async with started(left) as (_, machine):
+    assert run_recovery(settings(survivor), None, yes=True) == 0
+    async with single_voter(survivor) as (_, machine):
         state = machine.state
     file = tmp_path / "state.backup"
     file.write_bytes(pack(state))
     new = tmp_path / "new"
     new.mkdir()
-    for root, number in ((new, 1), (left, 1)):
+    for root, number in ((new, 1), (survivor, 1)):
         assert run_recovery(settings(root), file, yes=True) == 0
-        async with started(root) as (engine, machine):
+        async with single_voter(root) as (engine, machine):
             assert engine.status().node == number
-            assert machine.state.tokens["t"].revoked, "it may have been, since the backup"
+            assert machine.state.tokens["t"].revoked, (
+                "the token may have been revoked since the backup"
+            )
             assert set(machine.state.removed_members) == {2, 3, 4}
     capsys.readouterr()
     file.write_bytes(pack(state)[:-1])
     assert run_recovery(settings(new), file, yes=True) == 1
-    assert "damaged or not whole" in capsys.readouterr().err
+    assert "damaged or incomplete" in capsys.readouterr().err
 
 
-def test_a_file_that_is_too_long_or_no_backup_is_refused_unread(
+def test_oversized_or_invalid_backup_is_refused_without_reading_it(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     file = tmp_path / "state.backup"
@@ -178,15 +180,17 @@ def test_a_file_that_is_too_long_or_no_backup_is_refused_unread(
     file.write_bytes(b"QFI")
     os.truncate(file, 1 << 40)
     assert run_recovery(settings(tmp_path), file, yes=True) == 1
-    assert "no backup of a cluster's state" in capsys.readouterr().err
+    assert "not a backup of a cluster's state" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
-    ("size", "says"),
+    ("size", "expected"),
     [(3 << 30, "half of this host's memory or"), (500 << 20, "damaged|ran out of memory")],
 )
 @pytest.mark.slow
-def test_a_limit_of_the_process_is_respected(tmp_path: Path, size: int, says: str) -> None:
+def test_restore_respects_the_memory_limit_of_the_process(
+    tmp_path: Path, size: int, expected: str
+) -> None:
     file = tmp_path / "state.backup"
     file.write_bytes(HEADER)
     os.truncate(file, size)
@@ -195,15 +199,15 @@ def test_a_limit_of_the_process_is_respected(tmp_path: Path, size: int, says: st
         "from blixard.config.settings import Settings\n"
         "from blixard.daemon.cluster.force_new_cluster import prepare_from_backup\n"
         "resource.setrlimit(resource.RLIMIT_AS, (1 << 30, 1 << 30))\n"
-        "from_backup(Settings(), Path(sys.argv[1]), 0)"
+        "prepare_from_backup(Settings(), Path(sys.argv[1]), 0)"
     )
-    ended = subprocess.run(
+    result = subprocess.run(
         (sys.executable, "-c", program, file), capture_output=True, text=True, check=False
     )
-    assert re.search(f"BlixardError: .*({says})", ended.stderr.splitlines()[-1])
+    assert re.search(f"BlixardError: .*({expected})", result.stderr.splitlines()[-1])
 
 
-def test_so_is_a_pipe_that_goes_on(
+def test_restore_refuses_an_endless_pipe(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(
@@ -213,4 +217,4 @@ def test_so_is_a_pipe_that_goes_on(
         assert endless.stdout is not None
         pipe = Path(f"/dev/fd/{endless.stdout.fileno()}")
         assert run_recovery(settings(tmp_path), pipe, yes=True) == 1
-    assert "longer than 2.0 MiB" in capsys.readouterr().err
+    assert "larger than 2.0 MiB" in capsys.readouterr().err

@@ -1,4 +1,4 @@
-"""What is said of the VMs of a host that died, by those that are left."""
+"""How the remaining nodes report a dead host and its VMs."""
 
 from __future__ import annotations
 
@@ -18,71 +18,75 @@ from blixard.model.vm import Power, Vm, VmSpec, VmState, WaitCondition
 from tests.support.clusters.daemons import TIMEOUT_SECONDS, Cluster
 from tests.support.programs.daemon import AFTER_IMPORTS, scratch_directory
 
-pytestmark = pytest.mark.slow  # whole clusters
+pytestmark = pytest.mark.slow
 NO_LIBVIRT = {"vm.backend": "libvirt", "vm.libvirt_uri": "qemu:///system?socket=/nonexistent/s"}
-SOON = f"""{AFTER_IMPORTS}
-from blixard.reconcile.cluster import liveness_loop as silence_loop
+FAST_FAILURE_DETECTION = f"""{AFTER_IMPORTS}
+from blixard.reconcile.cluster import liveness_loop
 
-silence_loop.PROBE_SECONDS, silence_loop.UNREACHABLE_SECONDS = 0.2, 1.0
+liveness_loop.PROBE_SECONDS, liveness_loop.UNREACHABLE_SECONDS = 0.2, 1.0
 """
 
 
-async def becomes(client: AsyncClient, state: VmState) -> Vm:
-    """The VM, as soon as it is shown so."""
+async def wait_for_state(client: AsyncClient, state: VmState) -> Vm:
+    """Wait until web1 is reported in the given state, and return the VM."""
     async with asyncio.timeout(TIMEOUT_SECONDS):
         while (vm := await client.vm("web1")).status.state is not state:
-            await asyncio.sleep(0.1)  # a list is asked for, not sent
+            await asyncio.sleep(0.1)  # VM status is polled
     return vm
 
 
-async def refused(work: Awaitable[object]) -> BlixardError:
-    with pytest.raises(BlixardError, match="node n3 has not answered since 20") as caught:
+async def unreachable_error(work: Awaitable[object]) -> BlixardError:
+    with pytest.raises(BlixardError, match="node n3 has been unreachable since 20") as caught:
         await work
     return caught.value
 
 
-async def test_vms_of_a_dead_host_are_unknown_and_orders_say_why(tmp_path: Path) -> None:
+async def test_vms_of_a_dead_host_are_unknown_and_requests_report_why(tmp_path: Path) -> None:
     disk = tmp_path / "disk.raw"
     disk.write_bytes(b"\1" * 2**20)
     with scratch_directory() as root:
-        async with Cluster(root, prelude=SOON) as cluster:
+        async with Cluster(root, prelude=FAST_FAILURE_DETECTION) as cluster:
             async with AsyncClient(cluster.endpoint("n3")) as client:
                 await client.upload_image(disk, "disk", "1")
                 await client.create_vm(VmSpec(name="web1", image="disk:1"), power=Power.RUNNING)
                 await client.wait_vm("web1", [WaitCondition.RUNNING])
             await cluster.kill("n3")
             async with AsyncClient(cluster.endpoint("n1"), retry=NEVER) as client:
-                vm = await becomes(client, VmState.UNKNOWN)
-                assert vm.status.message.startswith("node n3 has not answered since 20")
+                vm = await wait_for_state(client, VmState.UNKNOWN)
+                assert vm.status.message.startswith("node n3 has been unreachable since 20")
                 assert vm.status.message.endswith("before, it was running")
                 assert (await client.status()).vms_running == 0
 
-                assert (await client.stop_vm("web1")).power is Power.STOPPED, "it is noted"
+                assert (await client.stop_vm("web1")).power is Power.STOPPED, (
+                    "the request is recorded"
+                )
                 waiting = client.wait_vm("web1", [WaitCondition.STOPPED], timeout_seconds=600)
-                assert (await refused(waiting)).code is Code.FAILED_PRECONDITION
+                assert (await unreachable_error(waiting)).code is Code.FAILED_PRECONDITION
                 spec = VmSpec(name="web2", image="disk:1")
-                assert (await refused(client.create_vm(spec, on_node="n3"))).field == "on_node"
-                inside = anext(client.exec_vm("web1", ["true"]))
-                assert (await refused(inside)).code is Code.UNAVAILABLE
+                assert (
+                    await unreachable_error(client.create_vm(spec, on_node="n3"))
+                ).field == "on_node"
+                execution = anext(client.exec_vm("web1", ["true"]))
+                assert (await unreachable_error(execution)).code is Code.UNAVAILABLE
 
                 await cluster.start_member("n3")
-                await becomes(client, VmState.STOPPED)
+                await wait_for_state(client, VmState.STOPPED)
 
 
-async def test_a_member_that_is_cut_off_says_that_it_reaches_nobody() -> None:
+async def test_partitioned_node_reports_its_peers_as_unreachable() -> None:
     with scratch_directory() as root:
         async with Cluster(root) as cluster:
             cluster.network.split(["n1", "n2"], ["n3"])
             async with AsyncClient(cluster.endpoint("n3")) as client:
                 async with asyncio.timeout(TIMEOUT_SECONDS):
                     while (seen := await client.members()).leader:
-                        await asyncio.sleep(0.1)  # until it notices
-                states = {one.name: one.state for one in seen.members}
+                        await asyncio.sleep(0.1)  # until the node notices the partition
+                states = {member.name: member.state for member in seen.members}
             assert states["n1"] is states["n2"] is MemberState.UNREACHABLE
             assert states["n3"] is MemberState.READY
 
 
-async def test_a_leader_without_a_hypervisor_holds_up_nobody() -> None:
+async def test_leader_without_a_hypervisor_does_not_block_the_cluster() -> None:
     pytest.importorskip("libvirt")
     with scratch_directory() as root:
         async with Cluster(root) as cluster:
@@ -90,11 +94,11 @@ async def test_a_leader_without_a_hypervisor_holds_up_nobody() -> None:
             host = cluster.daemons["n1"]
             host.settings |= NO_LIBVIRT
             await asyncio.to_thread(host.launch)
-            await asyncio.to_thread(host.wait_event, "the hypervisor is not there yet")
+            await asyncio.to_thread(host.wait_event, "waiting for the hypervisor")
             async with AsyncClient(cluster.endpoint("n2")) as client:
                 async with asyncio.timeout(TIMEOUT_SECONDS):
                     while (await client.members()).leader != "n1":
-                        with suppress(BlixardError):  # it may have to catch up first
+                        with suppress(BlixardError):  # n1 may have to catch up first
                             await client.transfer_leadership("n1")
                 token, _ = await client.create_enrolment(role=MemberRole.LEARNER)
                 assert token

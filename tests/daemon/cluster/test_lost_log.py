@@ -28,10 +28,10 @@ async def create_vm(endpoint: str, node: str, tmp_path: Path) -> None:
         await client.wait_vm("web1", (WaitCondition.DEFINED,))
 
 
-async def test_the_node_joins_again_and_keeps_its_disks(tmp_path: Path) -> None:
+async def test_node_rejoins_and_keeps_its_disks(tmp_path: Path) -> None:
     with scratch_directory() as root:
         async with Cluster(root) as cluster, AsyncClient(cluster.endpoint("n2")) as other:
-            lost = cluster.daemons["n1"]  # the founder, which has no cluster.join
+            lost = cluster.daemons["n1"]  # the first node, which has no cluster.join
             await create_vm(lost.endpoint, "n1", tmp_path)
             (disk,) = lost.data_dir.glob("vms/*/root.qcow2")
             await cluster.kill_process("n1")

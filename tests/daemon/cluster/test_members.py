@@ -1,4 +1,4 @@
-"""Members of a cluster of real daemons: who leads, who goes, and who begins anew."""
+"""Leadership transfer, role changes, removal and disaster recovery with real daemons."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from tests.support.programs.daemon import ROOT, DaemonProcess
 
 
 async def cluster_of_three(daemons: Daemons) -> dict[str, DaemonProcess]:
-    """Three voters, by name."""
+    """Start three voters and return them by name."""
     hosts = [await asyncio.to_thread(host, daemons, name) for name in ("n1", "n2", "n3")]
     for joining in hosts[1:]:
         token = await asyncio.to_thread(blixard, hosts[0], "cluster", "token", "create")
@@ -34,72 +34,72 @@ async def cluster_of_three(daemons: Daemons) -> dict[str, DaemonProcess]:
             return [member.votes for member in members] == [True] * 3
 
         await until(all_vote)
-    return {made.name: made for made in hosts}
+    return {created.name: created for created in hosts}
 
 
 async def leader(daemon: DaemonProcess) -> str:
-    """Who leads, as one node sees it, when somebody does."""
+    """Wait until the node knows a leader, and return the leader's name."""
     found = ""
     async with AsyncClient(daemon.endpoint) as client:
 
-        async def known() -> bool:
+        async def has_leader() -> bool:
             nonlocal found
             found = (await client.members()).leader
             return bool(found)
 
-        await until(known)
+        await until(has_leader)
     return found
 
 
-def begin_anew(daemon: DaemonProcess, *arguments: str) -> str:
-    done = subprocess.run(
+def run_recovery(daemon: DaemonProcess, *arguments: str) -> str:
+    result = subprocess.run(
         [*daemon.command(), *arguments],
         capture_output=True,
         text=True,
         check=False,
         cwd=ROOT,
     )
-    assert done.returncode == 0, done.stderr
-    return done.stderr
+    assert result.returncode == 0, result.stderr
+    return result.stderr
 
 
 @pytest.mark.slow
-async def test_leadership_votes_and_the_removal_of_whoever_leads(daemons: Daemons) -> None:
+async def test_leadership_transfer_role_changes_and_removal_of_the_leader(daemons: Daemons) -> None:
     hosts = await cluster_of_three(daemons)
     first = await leader(hosts["n1"])
-    heir, other = (name for name in hosts if name != first)
+    successor, other = (name for name in hosts if name != first)
     async with AsyncClient(hosts[first].endpoint) as client:
-        assert (await client.transfer_leadership(heir)).leads
-    assert await leader(hosts[other]) == heir
+        assert (await client.transfer_leadership(successor)).leads
+    assert await leader(hosts[other]) == successor
 
-    async with AsyncClient(hosts[heir].endpoint) as client:
+    async with AsyncClient(hosts[successor].endpoint) as client:
         assert (await client.set_member_role(other, MemberRole.LEARNER)).role is MemberRole.LEARNER
 
-        async def taken() -> bool:
-            return [one.name for one in (await client.members()).members if not one.votes] == [
-                other
-            ]
+        async def is_demoted() -> bool:
+            return [
+                member.name for member in (await client.members()).members if not member.votes
+            ] == [other]
 
-        await until(taken)
+        await until(is_demoted)
         await client.set_member_role(other, MemberRole.VOTER)
 
-        async def given() -> bool:
-            return all(one.votes for one in (await client.members()).members)
+        async def is_promoted() -> bool:
+            return all(member.votes for member in (await client.members()).members)
 
-        await until(given)
+        await until(is_promoted)
 
-    # The one that leads hands over, and the next one removes it.
-    async with AsyncClient(hosts[heir].endpoint) as client:
-        with pytest.raises(BlixardError, match="would not hear of its own removal"):
-            await client.remove_member(heir)
+    # The leader transfers leadership, and its successor removes it.
+    async with AsyncClient(hosts[successor].endpoint) as client:
+        with pytest.raises(BlixardError, match="cannot remove itself"):
+            await client.remove_member(successor)
     async with AsyncClient(hosts[other].endpoint) as client:
-        await client.remove_member(heir)
-        assert {one.name for one in (await client.members()).members} == {first, other}
+        await client.remove_member(successor)
+        assert {member.name for member in (await client.members()).members} == {first, other}
         await client.create_token("after", Role.VIEWER)
 
 
 @pytest.mark.slow
-async def test_the_last_node_begins_anew_and_another_finds_its_images_again(
+async def test_last_node_recovers_the_cluster_and_a_rejoining_node_keeps_its_images(
     daemons: Daemons, tmp_path: Path
 ) -> None:
     hosts = await cluster_of_three(daemons)
@@ -107,35 +107,35 @@ async def test_the_last_node_begins_anew_and_another_finds_its_images_again(
     image.write_bytes(b"boot" * 1024)
     async with AsyncClient(hosts["n2"].endpoint) as client:
         await client.create_token("kept", Role.VIEWER)
-        made = await client.upload_image(image, "tiny", "1")
-    assert made.image is not None
-    (stored,) = hosts["n2"].data_dir.rglob(f"sha256/*/{made.image.sha256}*")
+        created = await client.upload_image(image, "tiny", "1")
+    assert created.image is not None
+    (stored,) = hosts["n2"].data_dir.rglob(f"sha256/*/{created.image.sha256}*")
     async with AsyncClient(hosts["n1"].endpoint) as client:
-        await client.tokens()  # n1 has all of it
+        await client.tokens()  # a read makes n1 catch up
     for daemon in hosts.values():
         await asyncio.to_thread(daemon.kill)
 
     last = hosts["n1"]
-    said = await asyncio.to_thread(begin_anew, last, "--recover", "--yes")
-    assert "The members n2, n3 are strangers" in said
+    output = await asyncio.to_thread(run_recovery, last, "--recover", "--yes")
+    assert "These nodes will no longer be members: n2, n3." in output
     await asyncio.to_thread(last.start)
     async with AsyncClient(last.endpoint) as client:
         assert [token.name for token in await client.tokens()] == ["kept"]
-        assert [one.name for one in (await client.members()).members] == ["n1"]
+        assert [member.name for member in (await client.members()).members] == ["n1"]
 
-    # As docs/operations/disaster-recovery.md has it.
-    back = hosts["n2"]
+    # These steps follow docs/operations/disaster-recovery.md.
+    returning = hosts["n2"]
     for part in ("raft", "pki"):
-        (back.data_dir / part).rename(tmp_path / part)
+        (returning.data_dir / part).rename(tmp_path / part)
     token = await asyncio.to_thread(blixard, last, "cluster", "token", "create")
     token_file = tmp_path / "token"
     token_file.write_text(token["token"])
-    back.settings |= {
+    returning.settings |= {
         "cluster.join": last.ready["https"],
         "cluster.join_token_file": str(token_file),
     }
-    await asyncio.to_thread(back.start)
-    async with AsyncClient(back.endpoint) as client:
+    await asyncio.to_thread(returning.start)
+    async with AsyncClient(returning.endpoint) as client:
         assert (await client.image("tiny")).holders == ("n2",)
-        assert {one.name for one in (await client.members()).members} == {"n1", "n2"}
-    assert stored.exists(), "no cluster of its own has swept it away"
+        assert {member.name for member in (await client.members()).members} == {"n1", "n2"}
+    assert stored.exists(), "the node must not start a cluster of its own and delete the image"

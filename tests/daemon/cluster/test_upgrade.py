@@ -1,4 +1,4 @@
-"""Data and clusters of earlier versions, taken over by today's."""
+"""Upgrading the data and clusters of earlier versions to the current version."""
 
 from __future__ import annotations
 
@@ -27,15 +27,15 @@ from tests.support.programs.released_versions import extract_version
 from tests.system.linearizable.vms import IMAGE, prepare
 
 RELEASE = "833dc1959638d426c7e4c3fed1857644346a2647"
-"""Version 0.2.0, which knows clusters of one node."""
+"""Version 0.2.0, which supports only single-node clusters."""
 FIRST_CLUSTERS = "9319279ff329d80e86ce4153b57b83ec50057293"
-"""One of the first commits whose daemons form clusters; it knows feature level 3."""
+"""An early commit whose daemons form clusters, at feature level 3."""
 WITHOUT_PEER_IDS = "c377da54f801e95b280186d3b94133ddcdf5a69c"
 """Version 0.3.0."""
 
 
 class VmLoad(Load):
-    """Each client changes a VM of its own as well."""
+    """A load in which each client also updates its own VM."""
 
     async def set_up(self, client: AsyncClient, number: int) -> None:
         """See Load."""
@@ -56,12 +56,12 @@ class VmLoad(Load):
         await super().check(client)
         tokens = {token.name for token in await client.tokens()}
         for vm in await client.list_vms():
-            assert vm.spec.description in tokens, "its last change is acknowledged"
+            assert vm.spec.description in tokens, "the VM's last change was acknowledged"
             await client.wait_vm(vm.spec.name, [WaitCondition.RUNNING])
 
 
 async def upgrade(cluster: Cluster, name: str, load: Load) -> None:
-    """Replace the program of a member, as a package's upgrade does, while others serve."""
+    """Upgrade one node as a package upgrade would, while the other nodes serve requests."""
     daemon = cluster.daemons[name]
     load.targets.remove(name)
     assert await asyncio.to_thread(daemon.stop) == 0
@@ -79,7 +79,7 @@ async def level(cluster: Cluster, name: str) -> int:
 
 
 async def states(cluster: Cluster, directory: Path) -> set[bytes]:
-    """The replicated state as each member has it."""
+    """Return the distinct replicated states of the nodes."""
     found = set()
     for name in cluster.names:
         async with AsyncClient(cluster.endpoint(name)) as client:
@@ -92,19 +92,21 @@ async def states(cluster: Cluster, directory: Path) -> set[bytes]:
 @pytest.mark.long
 async def test_a_cluster_is_upgraded_node_by_node_under_load(tmp_path: Path) -> None:
     earlier = extract_version(FIRST_CLUSTERS, tmp_path / "earlier")
-    settings = {"consensus.snapshot_every_entries": "100"}  # so that some are read by the other
+    settings = {
+        "consensus.snapshot_every_entries": "100"
+    }  # each version reads the other's snapshots
     with scratch_directory() as root:
         async with Cluster(root, program=earlier, settings=settings) as cluster:
             await prepare(cluster, root)
             first, second, last = cluster.names
-            ways = {
+            transports = {
                 name: open_wire(parse(at), Credentials()) for name, at in cluster.endpoints.items()
             }
-            async with VmLoad(ways) as load:
+            async with VmLoad(transports) as load:
                 await load.wait_for_rounds()
                 await upgrade(cluster, first, load)
                 async with AsyncClient(cluster.endpoint(first)) as client:
-                    await client.transfer_leadership(first)  # the new program leads the old one
+                    await client.transfer_leadership(first)  # the new version leads the old version
                 await load.wait_for_rounds()
                 await upgrade(cluster, second, load)
                 assert await level(cluster, first) == MEMBERS_LEVEL
@@ -118,11 +120,11 @@ async def test_a_cluster_is_upgraded_node_by_node_under_load(tmp_path: Path) -> 
 
             async with AsyncClient(cluster.endpoint(last)) as client:
                 await load.check(client)
-            await until(agreed(cluster, tmp_path))
+            await until(states_match(cluster, tmp_path))
 
 
-def agreed(cluster: Cluster, directory: Path) -> Callable[[], Awaitable[bool]]:
-    """Whether all members have the same state; one may be about to hear of the last change."""
+def states_match(cluster: Cluster, directory: Path) -> Callable[[], Awaitable[bool]]:
+    """Return a check for `until`, because a node may not have applied the last change yet."""
 
     async def same() -> bool:
         return len(await states(cluster, directory)) == 1
@@ -131,12 +133,12 @@ def agreed(cluster: Cluster, directory: Path) -> Callable[[], Awaitable[bool]]:
 
 
 @pytest.mark.slow
-async def test_members_of_0_3_0_get_peer_ids_one_after_the_other(tmp_path: Path) -> None:
+async def test_nodes_of_0_3_0_get_peer_ids_during_a_rolling_upgrade(tmp_path: Path) -> None:
     earlier = extract_version(WITHOUT_PEER_IDS, tmp_path / "earlier")
     with scratch_directory() as root:
         async with Cluster(root, size=1, agents=1, program=earlier) as cluster:
 
-            async def upgrade_to_today(name: str) -> None:
+            async def upgrade_to_current(name: str) -> None:
                 daemon = cluster.daemons[name]
                 assert await asyncio.to_thread(daemon.stop) == 0
                 daemon.program = ROOT
@@ -146,8 +148,8 @@ async def test_members_of_0_3_0_get_peer_ids_one_after_the_other(tmp_path: Path)
             def peer_id(name: str) -> str:
                 return id_of(ensure_peer_key(cluster.daemons[name].data_dir / "pki"))
 
-            async def renewed_with(peer_id: str) -> None:
-                """Its renewal works as soon as the agent follows the voter again."""
+            async def wait_for_renewal(peer_id: str) -> None:
+                """Renewal succeeds as soon as the agent has reconnected to the voter."""
                 async with AsyncClient(cluster.endpoint("a1")) as agent:
 
                     async def renewed() -> bool:
@@ -155,23 +157,23 @@ async def test_members_of_0_3_0_get_peer_ids_one_after_the_other(tmp_path: Path)
 
                     await until(renewed)
 
-            await upgrade_to_today("a1")
-            await renewed_with("")  # by a voter that knows of none
-            await upgrade_to_today("n1")
+            await upgrade_to_current("a1")
+            await wait_for_renewal("")  # the old voter does not support peer IDs
+            await upgrade_to_current("n1")
             async with AsyncClient(cluster.endpoint("n1")) as voter:
                 assert (await voter.member_certificate()).peer_id == peer_id("n1")
-            await renewed_with(peer_id("a1"))
+            await wait_for_renewal(peer_id("a1"))
 
 
-def known_before(vm: Vm) -> Vm:
-    """A VM without what earlier versions do not tell: its tenant, and its guest's machine type."""
+def without_new_fields(vm: Vm) -> Vm:
+    """Normalize the fields that earlier versions do not report: tenant and machine type."""
     return replace(vm, tenant=vm.tenant or DEFAULT, status=replace(vm.status, machine=""))
 
 
-async def everything(client: AsyncClient) -> tuple[object, ...]:
-    """What the cluster has, as callers see it. Earlier versions know no tenants: all is one's."""
+async def all_resources(client: AsyncClient) -> tuple[object, ...]:
+    """Return the cluster's resources. Those of earlier versions belong to the default tenant."""
     return (
-        [known_before(vm) for vm in await client.list_vms()],
+        [without_new_fields(vm) for vm in await client.list_vms()],
         [replace(image, tenant=image.tenant or DEFAULT) for image in await client.images()],
         await client.tokens(),
         [replace(volume, tenant=volume.tenant or DEFAULT) for volume in await client.volumes()],
@@ -179,7 +181,7 @@ async def everything(client: AsyncClient) -> tuple[object, ...]:
 
 
 @pytest.mark.slow
-async def test_a_node_of_0_2_0_is_taken_over_and_others_join_it(
+async def test_node_of_0_2_0_is_upgraded_and_other_nodes_join_it(
     daemons: Daemons, tmp_path: Path
 ) -> None:
     earlier = extract_version(RELEASE, tmp_path / "earlier")
@@ -192,29 +194,29 @@ async def test_a_node_of_0_2_0_is_taken_over_and_others_join_it(
         image = ":".join(IMAGE)
         await client.create_volume("data", 16)
         await client.volume("data", wait_seconds=TIMEOUT_SECONDS)
-        with_all = VmSpec(name="web", image=image, user_data="#cloud-config\n")
-        await client.create_vm(with_all, power=Power.RUNNING)
+        with_user_data = VmSpec(name="web", image=image, user_data="#cloud-config\n")
+        await client.create_vm(with_user_data, power=Power.RUNNING)
         await client.create_vm(VmSpec(name="off", image=image), power=Power.STOPPED)
         await client.wait_vm("web", [WaitCondition.RUNNING])
         await client.wait_vm("off", [WaitCondition.STOPPED])
         token = await client.create_token("ci", Role.ADMIN)
-        before = await everything(client)
+        before = await all_resources(client)
     assert await asyncio.to_thread(daemon.stop) == 0
 
     daemon.program = ROOT
     daemon.settings["cluster.bind_address"] = free_address()
     await asyncio.to_thread(daemon.start)
     async with AsyncClient(daemon.https_endpoint, token=token, ca_file=daemon.ca_file) as client:
-        assert await everything(client) == before
+        assert await all_resources(client) == before
 
     joining = daemons(name="n2", settings={"cluster.bind_address": free_address()})
     await asyncio.to_thread(joining.start)
     await join(daemon, joining, MemberRole.VOTER)
     async with AsyncClient(joining.endpoint) as client:
-        assert await everything(client) == before
+        assert await all_resources(client) == before
 
         async def both_vote() -> bool:
-            return [one.votes for one in (await client.members()).members] == [True, True]
+            return [member.votes for member in (await client.members()).members] == [True, True]
 
         await until(both_vote)
         await client.update_vm(VmSpec(name="web", description="changed by the other"))

@@ -16,7 +16,7 @@ from tests.conftest import Daemons
 from tests.support.programs.daemon import AFTER_IMPORTS, DaemonProcess
 
 W = WaitCondition
-# Dies at the first call of a function, before or after the work that it does.
+# Kills the daemon at the first call of a function, before or after the function runs.
 PRELUDE = """
 import os
 from blixard.{module} import {owner}
@@ -41,11 +41,11 @@ plant({owner}, {name!r}, {before})
 """
 
 STEPS = {
-    "nothing is copied yet": ("hypervisor.disks.copy", "DiskCopy", "step", True),
-    "half is copied": ("hypervisor.disks.copy", "DiskCopy", "step", False),
-    "all is copied": ("hypervisor.disks.copy", "DiskCopy", "finish", True),
-    "the copy has its name": ("hypervisor.disks.copy", "DiskCopy", "finish", False),
-    "the copy is noted": ("hypervisor.fake", "FakeBackend", "_define", True),
+    "nothing is copied yet": ("hypervisor.disks.copy", "FileCopier", "step", True),
+    "half is copied": ("hypervisor.disks.copy", "FileCopier", "step", False),
+    "all is copied": ("hypervisor.disks.copy", "FileCopier", "finish", True),
+    "the copy is renamed": ("hypervisor.disks.copy", "FileCopier", "finish", False),
+    "the copy is recorded": ("hypervisor.fake", "FakeBackend", "_define", True),
     "the clone is defined": ("hypervisor.fake", "FakeBackend", "_define", False),
 }
 
@@ -63,8 +63,8 @@ def planted(mark: Path, step: tuple[str, str, str, bool]) -> str:
     )
 
 
-async def a_source(daemon: DaemonProcess, tmp_path: Path) -> tuple[str, bytes]:
-    """web1, off, with 100 MiB of its own; its UUID and those bytes."""
+async def create_source_vm(daemon: DaemonProcess, tmp_path: Path) -> tuple[str, bytes]:
+    """Create the stopped VM web1 with 100 MiB of data. Return its UUID and its disk content."""
     image = tmp_path / "base.raw"
     image.write_bytes(b"boot" * 1024)
     async with AsyncClient(daemon.endpoint) as client:
@@ -77,41 +77,41 @@ async def a_source(daemon: DaemonProcess, tmp_path: Path) -> tuple[str, bytes]:
     return vm.uuid, disk.read_bytes()
 
 
-def stored(daemon: DaemonProcess) -> set[str]:
-    """The names of the image store's files."""
+def image_files(daemon: DaemonProcess) -> set[str]:
+    """Return the names of the files in the image store."""
     return {path.name for path in (daemon.data_dir / "images").rglob("*") if path.is_file()}
 
 
-def clones(daemon: DaemonProcess, source: str) -> list[Path]:
+def clone_directories(daemon: DaemonProcess, source: str) -> list[Path]:
     return [path for path in (daemon.data_dir / "vms").iterdir() if path.name != source]
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("step", STEPS)
-async def test_a_clone_is_finished(daemons: Daemons, tmp_path: Path, step: str) -> None:
+async def test_clone_completes_after_a_restart(daemons: Daemons, tmp_path: Path, step: str) -> None:
     daemon = daemons()
     await asyncio.to_thread(daemon.start)
-    uuid, content = await a_source(daemon, tmp_path)
+    uuid, content = await create_source_vm(daemon, tmp_path)
     await asyncio.to_thread(daemon.stop)
     mark = tmp_path / "died"
     daemon.prelude = planted(mark, STEPS[step])
     await asyncio.to_thread(daemon.start)
     async with AsyncClient(daemon.endpoint) as client:
-        made = await client.clone_vm("web1", VmSpec(name="web2"), power=Power.RUNNING)
+        created = await client.clone_vm("web1", VmSpec(name="web2"), power=Power.RUNNING)
         assert await asyncio.to_thread(daemon.wait) == -9
     assert mark.exists()
-    left = clones(daemon, uuid)
-    whole = [path for path in left if (path / "root.qcow2").exists()]
-    for path in whole:
-        assert (path / "root.qcow2").read_bytes() == content, "whole or not at all"
-    if not whole:
-        # Whoever gives up instead of waiting leaves nothing.
-        assert step not in {"the copy has its name", "the copy is noted", "the clone is defined"}
+    left = clone_directories(daemon, uuid)
+    complete = [path for path in left if (path / "root.qcow2").exists()]
+    for path in complete:
+        assert (path / "root.qcow2").read_bytes() == content, "the disk must be complete or absent"
+    if not complete:
+        # After the rename, the complete disk must exist.
+        assert step not in {"the copy is renamed", "the copy is recorded", "the clone is defined"}
     await asyncio.to_thread(daemon.start)
     async with AsyncClient(daemon.endpoint) as client:
         vm = (await client.wait_vm("web2", [W.RUNNING], timeout_seconds=60)).vm
         assert vm is not None
-        assert vm.uuid == made.uuid
+        assert vm.uuid == created.uuid
         disk = daemon.data_dir / "vms" / vm.uuid / "root.qcow2"
         assert disk.read_bytes() == content
         assert not list(disk.parent.glob("*.partial"))
@@ -119,16 +119,18 @@ async def test_a_clone_is_finished(daemons: Daemons, tmp_path: Path, step: str) 
         await client.wait_vm("web1", [W.RUNNING], timeout_seconds=60)
         await client.delete_vm("web2", force=True)
         await client.wait_vm("web2", [W.ABSENT], timeout_seconds=60)
-    assert clones(daemon, uuid) == []
+    assert clone_directories(daemon, uuid) == []
     assert await asyncio.to_thread(daemon.stop) == 0
 
 
 @pytest.mark.slow
 @pytest.mark.parametrize("before", [True, False])
-async def test_a_rename_is_finished(daemons: Daemons, tmp_path: Path, before: bool) -> None:
+async def test_rename_completes_after_a_restart(
+    daemons: Daemons, tmp_path: Path, before: bool
+) -> None:
     daemon = daemons()
     await asyncio.to_thread(daemon.start)
-    await a_source(daemon, tmp_path)
+    await create_source_vm(daemon, tmp_path)
     await asyncio.to_thread(daemon.stop)
     daemon.prelude = planted(
         tmp_path / "died", ("hypervisor.fake", "FakeBackend", "_rename", before)
@@ -149,7 +151,7 @@ async def test_a_rename_is_finished(daemons: Daemons, tmp_path: Path, before: bo
 
 @pytest.mark.slow
 @pytest.mark.parametrize("before", [True, False])
-async def test_an_import_is_made_whole_or_leaves_nothing(
+async def test_interrupted_import_leaves_nothing_and_can_be_repeated(
     daemons: Daemons, tmp_path: Path, before: bool
 ) -> None:
     daemon = daemons()
@@ -162,7 +164,7 @@ async def test_an_import_is_made_whole_or_leaves_nothing(
         await client.create_vm(VmSpec(name="web1", image="base"), power=Power.STOPPED)
         await client.wait_vm("web1", [W.DEFINED])
         await client.export_vm("web1", archive)
-        recorded = stored(daemon)
+        recorded = image_files(daemon)
     await asyncio.to_thread(daemon.stop)
     daemon.prelude = planted(
         tmp_path / "died", ("images.importing.upload", "Upload", "commit", before)
@@ -172,11 +174,11 @@ async def test_an_import_is_made_whole_or_leaves_nothing(
         with pytest.raises(BlixardError):
             await client.import_vm(archive, name="web2")
     assert await asyncio.to_thread(daemon.wait) == -9
-    whole = {name for name in stored(daemon) if not name.endswith(".partial")}
-    assert (whole == recorded) is before
+    complete = {name for name in image_files(daemon) if not name.endswith(".partial")}
+    assert (complete == recorded) is before
     await asyncio.to_thread(daemon.start)
     async with AsyncClient(daemon.endpoint) as client:
-        assert stored(daemon) == recorded, "bytes without a record go at the start"
+        assert image_files(daemon) == recorded, "files without a record are deleted at startup"
         assert [vm.spec.name for vm in await client.list_vms()] == ["web1"]
         await client.import_vm(archive, name="web2", power=Power.RUNNING)
         await client.wait_vm("web2", [W.RUNNING], timeout_seconds=60)
@@ -184,12 +186,14 @@ async def test_an_import_is_made_whole_or_leaves_nothing(
 
 
 @pytest.mark.slow
-async def test_an_export_that_is_killed_leaves_nothing(daemons: Daemons, tmp_path: Path) -> None:
+async def test_interrupted_export_leaves_nothing(daemons: Daemons, tmp_path: Path) -> None:
     daemon = daemons()
     await asyncio.to_thread(daemon.start)
-    uuid, _ = await a_source(daemon, tmp_path)
+    uuid, _ = await create_source_vm(daemon, tmp_path)
     await asyncio.to_thread(daemon.stop)
-    daemon.prelude = planted(tmp_path / "died", ("images.blobs.verify", "Rehash", "step", False))
+    daemon.prelude = planted(
+        tmp_path / "died", ("images.blobs.verify", "FileHasher", "step", False)
+    )
     await asyncio.to_thread(daemon.start)
     async with AsyncClient(daemon.endpoint, retry=RetryPolicy(attempts=1)) as client:
         with pytest.raises(BlixardError):

@@ -1,4 +1,4 @@
-"""kill -9 around an image's life: afterwards record and file are both there, or neither is."""
+"""After kill -9 during an upload or deletion, an image has both its record and file, or neither."""
 
 from __future__ import annotations
 
@@ -24,11 +24,11 @@ from tests.support.tasks import start_task
 MIB = 2**20
 SIZE = 8 * MIB
 UPLOAD = method("VmImageService", "UploadVmImage")
-AROUND_SECONDS = 0.1
+KILL_WINDOW_SECONDS = 0.1
 
 
-def stored(daemon: DaemonProcess) -> dict[str, bool]:
-    """Every image's file: its name, and whether that is the hash of its content."""
+def image_files(daemon: DaemonProcess) -> dict[str, bool]:
+    """Map the name of each image file to whether the name is the hash of the content."""
     root = daemon.data_dir / "images" / "sha256"
     return {
         path.name: hashlib.sha256(path.read_bytes()).hexdigest() == path.name
@@ -37,21 +37,24 @@ def stored(daemon: DaemonProcess) -> dict[str, bool]:
     }
 
 
-async def check(daemon: DaemonProcess) -> list[str]:
-    """Restart, and compare records with files; the contents that are there."""
+async def restart_and_check(daemon: DaemonProcess) -> list[str]:
+    """Restart the daemon, compare records with files, and return the hashes of the images."""
     await asyncio.to_thread(daemon.start)
     async with AsyncClient(daemon.endpoint) as client:
         recorded = sorted({image.sha256 for image in await client.images()})
-    files = await asyncio.to_thread(stored, daemon)
+    files = await asyncio.to_thread(image_files, daemon)
     assert sorted(files) == recorded
     assert all(files.values())
-    assert sorted(one.stem for one in (daemon.data_dir / "images/manifests").iterdir()) == recorded
+    assert (
+        sorted(manifest.stem for manifest in (daemon.data_dir / "images/manifests").iterdir())
+        == recorded
+    )
     assert not list((daemon.data_dir / "images" / "partial").iterdir())
     return recorded
 
 
 async def upload(endpoint: str, data: bytes, sent: asyncio.Event, stop_at: int) -> bool:
-    """Upload; `sent` is set when `stop_at` bytes are on their way. Whether it succeeded."""
+    """Upload `data` and return whether that succeeded. Set `sent` after `stop_at` bytes."""
 
     async def body() -> AsyncIterator[bytes]:
         for start in range(0, SIZE, MIB):
@@ -61,37 +64,37 @@ async def upload(endpoint: str, data: bytes, sent: asyncio.Event, stop_at: int) 
             yield data[start : start + MIB]
         sent.set()
 
-    wire = open_wire(parse(endpoint), Credentials())
+    transport = open_wire(parse(endpoint), Credentials())
     name = hashlib.sha256(data).hexdigest()[:12]
     request = r.UploadVmImageRequest(name=name, version="1", size_bytes=SIZE)
     try:
-        await wire.unary(UPLOAD, request, body=body(), timeout=60)
+        await transport.unary(UPLOAD, request, body=body(), timeout=60)
     except BlixardError:
         return False
     finally:
-        await wire.close()
+        await transport.close()
     return True
 
 
-@pytest.mark.parametrize("wire", ["endpoint", "grpc_endpoint"])
-async def test_a_kill_in_mid_upload_leaves_nothing(daemon: DaemonProcess, wire: str) -> None:
+@pytest.mark.parametrize("transport", ["endpoint", "grpc_endpoint"])
+async def test_kill_during_an_upload_leaves_nothing(daemon: DaemonProcess, transport: str) -> None:
     data = random.Random(1).randbytes(SIZE)
     sent = asyncio.Event()
-    uploading = start_task(upload(getattr(daemon, wire), data, sent, stop_at=5 * MIB))
+    uploading = start_task(upload(getattr(daemon, transport), data, sent, stop_at=5 * MIB))
     await sent.wait()
     partial = daemon.data_dir / "images" / "partial"
     async with asyncio.timeout(60):
         while not any(path.stat().st_size >= MIB for path in partial.rglob("*")):
-            await asyncio.sleep(0.01)  # until the daemon has written some of it
+            await asyncio.sleep(0.01)  # until the daemon has written some data
     await asyncio.to_thread(daemon.kill)
     await uploading
-    assert await check(daemon) == []
-    # The name is free, and the same bytes are welcome.
-    assert await upload(getattr(daemon, wire), data, asyncio.Event(), stop_at=SIZE + 1)
+    assert await restart_and_check(daemon) == []
+    # The same name and content can be uploaded again.
+    assert await upload(getattr(daemon, transport), data, asyncio.Event(), stop_at=SIZE + 1)
 
 
 @pytest.mark.slow
-async def test_a_kill_around_the_commit_leaves_both_or_neither(
+async def test_kill_near_the_commit_leaves_record_and_file_or_neither(
     daemon: DaemonProcess, pytestconfig: pytest.Config
 ) -> None:
     seed = pytestconfig.getoption("--seed") or random.SystemRandom().randrange(2**32)
@@ -103,15 +106,15 @@ async def test_a_kill_around_the_commit_leaves_both_or_neither(
         sent = asyncio.Event()
         uploading = start_task(upload(daemon.endpoint, data, sent, stop_at=SIZE + 1))
         await sent.wait()
-        await asyncio.sleep(rng.uniform(0, AROUND_SECONDS))  # the random instant is the test
+        await asyncio.sleep(rng.uniform(0, KILL_WINDOW_SECONDS))  # kill at a random time
         await asyncio.to_thread(daemon.kill)
         acknowledged = await uploading
-        there = await check(daemon)
-        assert sha256 in there or not acknowledged
+        present = await restart_and_check(daemon)
+        assert sha256 in present or not acknowledged
 
 
 @pytest.mark.slow
-async def test_a_kill_around_a_deletion_leaves_both_or_neither(
+async def test_kill_during_a_deletion_leaves_record_and_file_or_neither(
     daemon: DaemonProcess, tmp_path: Path, pytestconfig: pytest.Config
 ) -> None:
     seed = pytestconfig.getoption("--seed") or random.SystemRandom().randrange(2**32)
@@ -124,11 +127,11 @@ async def test_a_kill_around_a_deletion_leaves_both_or_neither(
             image = (await client.upload_image(disk, f"disk{number}", "1")).image
             assert image is not None
             deleting = start_task(client.delete_image(f"disk{number}", "1"))
-            await asyncio.sleep(rng.uniform(0, 0.02))  # the random instant is the test
+            await asyncio.sleep(rng.uniform(0, 0.02))  # kill at a random time
             await asyncio.to_thread(daemon.kill)
             acknowledged = False
             with suppress(BlixardError):
                 await deleting
                 acknowledged = True
-        there = await check(daemon)
-        assert image.sha256 not in there or not acknowledged
+        present = await restart_and_check(daemon)
+        assert image.sha256 not in present or not acknowledged

@@ -1,4 +1,4 @@
-"""The whole daemon under strace: no wire answers a write before its entry is on the disk.
+"""The daemon under strace: no transport acknowledges a write before its log entry is synced.
 
 kill -9 cannot show this, because the page cache outlives the process.
 """
@@ -24,13 +24,13 @@ from tests.support.storage.durability import WRITES, check, parse
 LOG = "/raft/entries/"
 MARKER = re.compile(r"mark-\d{4}-x")
 CLIENTS, ROUNDS = 4, 5
-WRITES_A_ROUND = 4
+WRITES_PER_ROUND = 4
 NO_SYNC = "import os\nos.fdatasync = lambda fd: None\n"
-WIRES = ("endpoint", "grpc_endpoint")
+TRANSPORTS = ("endpoint", "grpc_endpoint")
 
 
 async def write(endpoint: str, image: str, marks: Iterator[str]) -> None:
-    """Writes of every kind, each with a marker that its answer repeats."""
+    """Send writes of every kind, each with a marker that its reply contains."""
     async with AsyncClient(endpoint) as client:
         for _ in range(ROUNDS):
             name = next(marks)
@@ -41,14 +41,14 @@ async def write(endpoint: str, image: str, marks: Iterator[str]) -> None:
 
 
 async def write_all(daemon: DaemonProcess, image: str) -> None:
-    """All clients of both wires at once."""
+    """Run the clients of both transports concurrently."""
     marks = (f"mark-{number:04d}-x" for number in itertools.count())
-    endpoints = [getattr(daemon, wire) for wire in WIRES] * CLIENTS
+    endpoints = [getattr(daemon, transport) for transport in TRANSPORTS] * CLIENTS
     await asyncio.gather(*(write(endpoint, image, marks) for endpoint in endpoints))
 
 
 async def trace(daemon: DaemonProcess, tmp_path: Path) -> list[str]:
-    """The daemon's system calls during the writes, until it has ended."""
+    """Return the daemon's system calls from the first write until the daemon exits."""
     strace = require_strace(tmp_path)
     disk, output = tmp_path / "disk.raw", tmp_path / "trace"
     disk.write_bytes(b"disk".ljust(2**20, b"\0"))
@@ -61,22 +61,24 @@ async def trace(daemon: DaemonProcess, tmp_path: Path) -> list[str]:
     return output.read_text(errors="replace").splitlines()
 
 
-def answered(lines: list[str]) -> set[str]:
-    """The markers that left through a socket."""
+def acknowledged_markers(lines: list[str]) -> set[str]:
+    """Return the markers that the daemon wrote to a socket."""
     sent = [call for call in parse(lines) if call.name in WRITES and "socket:" in call.file]
     return {match[0] for call in sent for match in MARKER.finditer(call.arguments)}
 
 
 @pytest.mark.slow
-async def test_no_answer_leaves_before_its_sync(daemons: Daemons, tmp_path: Path) -> None:
+async def test_no_reply_is_sent_before_its_log_entry_is_synced(
+    daemons: Daemons, tmp_path: Path
+) -> None:
     lines = await trace(daemons(), tmp_path)
-    assert len(answered(lines)) == len(WIRES) * CLIENTS * ROUNDS * WRITES_A_ROUND
+    assert len(acknowledged_markers(lines)) == len(TRANSPORTS) * CLIENTS * ROUNDS * WRITES_PER_ROUND
     assert check(lines, LOG, MARKER) == []
 
 
 @pytest.mark.slow
-async def test_a_missing_sync_is_seen(daemons: Daemons, tmp_path: Path) -> None:
+async def test_missing_sync_is_detected(daemons: Daemons, tmp_path: Path) -> None:
     lines = await trace(daemons(prelude=NO_SYNC), tmp_path)
     violated = {violation.marker for violation in check(lines, LOG, MARKER)}
-    assert violated >= answered(lines)
-    assert len(violated) == len(WIRES) * CLIENTS * ROUNDS * WRITES_A_ROUND
+    assert violated >= acknowledged_markers(lines)
+    assert len(violated) == len(TRANSPORTS) * CLIENTS * ROUNDS * WRITES_PER_ROUND

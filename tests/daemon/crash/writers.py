@@ -1,8 +1,8 @@
-"""Clients that write to a daemon, and know what must be there after it was killed.
+"""Clients that write to a daemon and verify its state after kill -9.
 
-Each writer owns its objects and writes one thing at a time, so it knows them exactly: every
-acknowledged write is there, and of the one that was on its way at the kill either all or nothing.
-Every object carries its last write's mark in several fields, which must agree.
+Each writer owns its objects and sends one write at a time, so the expected state is exact: every
+acknowledged write is present, and the write in flight at the kill is applied completely or not at
+all. Each object stores the marker of its last write in several fields, which must match.
 """
 
 from __future__ import annotations
@@ -25,21 +25,21 @@ from blixard.schema.methods import METHODS
 from blixard.transport.endpoint import Endpoint
 
 _METHOD = {method.request: method for method in METHODS}
-_LIVING_MAX = 4
-_REMEMBERED = 40
+_MAX_VMS = 4
+_REPLIES_KEPT = 40
 
 
 @dataclass(frozen=True)
 class Key:
-    """One object: its kind (vm, image, token) and its name."""
+    """Identifies an object by kind (vm, image or token) and name."""
 
     kind: str
     name: str
 
 
 @dataclass(frozen=True)
-class Held:
-    """What an object holds: the mark of its last write, and how often it was changed."""
+class ObjectState:
+    """The marker of an object's last write, and the object's revision."""
 
     mark: str
     revision: int = 0
@@ -47,123 +47,126 @@ class Held:
 
 @dataclass(frozen=True)
 class Write:
-    """One write and what the object is afterwards; None: gone."""
+    """A write and the resulting state of its object. `after` is None for a deletion."""
 
     request: Value
     request_id: str
     key: Key
-    after: Held | None
+    after: ObjectState | None
 
 
 @dataclass
 class Writer:
-    """One client. `held` is what was acknowledged, `pending` the write without an answer.
+    """A client. `held` is the acknowledged state, and `pending` is the write in flight.
 
-    :param image: (name:version, SHA-256, size in bytes) of an image that is there.
+    :param image: (name:version, SHA-256, size in bytes) of an existing image.
     """
 
     number: int
     endpoint: str
     image: tuple[str, str, int]
     rng: random.Random
-    held: dict[Key, Held] = field(default_factory=dict)
+    held: dict[Key, ObjectState] = field(default_factory=dict)
     pending: Write | None = None
     answered: list[tuple[Write, Value]] = field(default_factory=list)
     acknowledged: int = 0
     _serial: int = 0
 
-    async def write_until_cut(self) -> None:
-        """Write until the connection breaks. Any other refusal is a failure of the test."""
-        wire = open_wire(parse(self.endpoint), Credentials())
+    async def write_until_disconnected(self) -> None:
+        """Write until the connection breaks. Any other error fails the test."""
+        transport = open_wire(parse(self.endpoint), Credentials())
         try:
             while True:
                 self.pending = self._next()
-                reply = await self._send(wire, self.pending)
-                self._settle(self.pending, reply)
+                reply = await self._send(transport, self.pending)
+                self._acknowledge(self.pending, reply)
         except BlixardError as error:
             if error.code is not Code.UNAVAILABLE:
                 raise
         finally:
-            await wire.close()
+            await transport.close()
 
     async def finish_and_repeat(self) -> None:
-        """Send the pending write again, and some answered ones: each is carried out once."""
-        wire = open_wire(parse(self.endpoint), Credentials())
+        """Resend the pending write and some acknowledged writes, to check idempotency."""
+        transport = open_wire(parse(self.endpoint), Credentials())
         try:
             if self.pending is not None:
-                self._settle(self.pending, await self._send(wire, self.pending))
+                self._acknowledge(self.pending, await self._send(transport, self.pending))
             sample = self.rng.sample(self.answered, min(3, len(self.answered)))
             for write, first in {
                 id(pair): pair for pair in [*sample, *self.answered[-1:]]
             }.values():
-                again = await self._repeated(wire, write)
-                assert answer(again) == answer(first), f"another answer than the first: {write}"
+                again = await self._resend(transport, write)
+                assert comparable_reply(again) == comparable_reply(first), (
+                    f"the retry got a different reply: {write}"
+                )
             if self.answered:
-                await self._misuse(wire, self.answered[-1][0])
+                await self._check_id_reuse(transport, self.answered[-1][0])
         finally:
-            await wire.close()
+            await transport.close()
 
-    async def _repeated(self, wire: Endpoint, write: Write) -> Value:
+    async def _resend(self, transport: Endpoint, write: Write) -> Value:
         try:
-            return await self._send(wire, write)
+            return await self._send(transport, write)
         except BlixardError as error:
-            raise AssertionError(f"another answer than the first: {write}") from error
+            raise AssertionError(f"the retry got a different reply: {write}") from error
 
-    async def _misuse(self, wire: Endpoint, write: Write) -> None:
-        """The id of an answered write with another request is refused."""
+    async def _check_id_reuse(self, transport: Endpoint, write: Write) -> None:
+        """Check that reusing a request ID for a different request is refused."""
         other = Write(r.DeleteVmRequest(name="another"), write.request_id, write.key, None)
         try:
-            await self._send(wire, other)
+            await self._send(transport, other)
         except BlixardError as error:
             refusal = (error.code, error.field)
             assert refusal == (Code.INVALID_ARGUMENT, "request_id"), (
-                f"not known as answered: {error}"
+                f"the request ID was forgotten: {error}"
             )
         else:
-            raise AssertionError(f"{write.request_id} was taken for another request")
+            raise AssertionError(f"{write.request_id} was accepted for a different request")
 
-    async def _send(self, wire: Endpoint, write: Write) -> Value:
-        reply: Value = await wire.unary(
+    async def _send(self, transport: Endpoint, write: Write) -> Value:
+        reply: Value = await transport.unary(
             _METHOD[type(write.request)], write.request, request_id=write.request_id, timeout=30
         )
         return reply
 
-    def _settle(self, write: Write, reply: Value) -> None:
+    def _acknowledge(self, write: Write, reply: Value) -> None:
         if write.after is None:
             self.held.pop(write.key, None)
         else:
             self.held[write.key] = write.after
-        self.answered = [*self.answered, (write, reply)][-_REMEMBERED:]
+        self.answered = [*self.answered, (write, reply)][-_REPLIES_KEPT:]
         self.pending = None
         self.acknowledged += 1
 
-    def check(self, seen: dict[Key, Held]) -> None:
-        """Compare what is there with what must and may be.
+    def check(self, seen: dict[Key, ObjectState]) -> None:
+        """Compare the observed objects with the expected state.
 
         :param seen: every object of the cluster.
+
         :raises AssertionError: naming the object and the difference.
         """
-        mine = {key: held for key, held in seen.items() if key.name.startswith(f"w{self.number}-")}
+        owned = {key: held for key, held in seen.items() if key.name.startswith(f"w{self.number}-")}
         expected = dict(self.held)
-        if (pending := self.pending) is not None and mine.get(pending.key) != expected.get(
+        if (pending := self.pending) is not None and owned.get(pending.key) != expected.get(
             pending.key
         ):
-            assert mine.get(pending.key) == pending.after, f"half of {pending}"
+            assert owned.get(pending.key) == pending.after, f"partial write: {pending}"
             expected.pop(pending.key, None)
-            mine.pop(pending.key, None)
-        lost = {key: held for key, held in expected.items() if mine.get(key) != held}
-        extra = {key: held for key, held in mine.items() if key not in expected}
-        assert not lost, f"acknowledged, but {[mine.get(key) for key in lost]} are there: {lost}"
+            owned.pop(pending.key, None)
+        lost = {key: held for key, held in expected.items() if owned.get(key) != held}
+        extra = {key: held for key, held in owned.items() if key not in expected}
+        assert not lost, f"acknowledged, but found {[owned.get(key) for key in lost]}: {lost}"
         assert not extra, f"never written, or deleted: {extra}"
 
     def _next(self) -> Write:
-        """Draw the next write from what is there."""
+        """Choose a random write that is valid in the current state."""
         self._serial += 1
         mark = f"w{self.number}-{self._serial}"
         vms = [key for key in self.held if key.kind == "vm"]
         images = [key for key in self.held if key.kind == "image"]
         kinds = ["create", "token", "image"]
-        kinds += ["update", "apply"] * 2 * bool(vms) + ["delete"] * (len(vms) >= _LIVING_MAX) * 4
+        kinds += ["update", "apply"] * 2 * bool(vms) + ["delete"] * (len(vms) >= _MAX_VMS) * 4
         kinds += ["remark", "drop"] * bool(images)
         kind = self.rng.choice(kinds)
         if kind in {"update", "apply", "delete"}:
@@ -178,14 +181,14 @@ class Writer:
             id=self.rng.randbytes(6).hex(), name=mark, role=Role.VIEWER,
             secret_sha256=self.rng.randbytes(32).hex(),
         )  # fmt: skip
-        return self._write(token, Key("token", mark), Held(mark))
+        return self._write(token, Key("token", mark), ObjectState(mark))
 
     def _create_vm(self, mark: str) -> Write:
         labels = {"mark": mark}
         spec = VmSpec(
             name=mark, image=self.image[0], memory_mib=32, description=mark, labels=labels
         )
-        key, after = Key("vm", mark), Held(mark, 1)
+        key, after = Key("vm", mark), ObjectState(mark, 1)
         if self.rng.random() < 0.5:
             power = self.rng.choice([Power.RUNNING, Power.STOPPED])
             return self._write(r.CreateVmRequest(spec=spec, power=power), key, after)
@@ -196,7 +199,7 @@ class Writer:
         if kind == "delete":
             return self._write(r.DeleteVmRequest(name=key.name, force=True), key, None)
         spec = VmSpec(name=key.name, description=mark, labels={"mark": mark})
-        after = Held(mark, self.held[key].revision + 1)
+        after = ObjectState(mark, self.held[key].revision + 1)
         request = r.UpdateVmRequest if kind == "update" else r.ApplyVmRequest
         return self._write(request(spec=spec), key, after)
 
@@ -207,15 +210,15 @@ class Writer:
             sha256=self.image[1], size_bytes=self.image[2],
             metadata={} if absent else {"mark": mark, "again": mark},
         )  # fmt: skip
-        return self._write(request, key, None if absent else Held(mark))
+        return self._write(request, key, None if absent else ObjectState(mark))
 
-    def _write(self, request: Value, key: Key, after: Held | None) -> Write:
+    def _write(self, request: Value, key: Key, after: ObjectState | None) -> Write:
         request_id = ids.new(time.time_ns() // 1_000_000, os.urandom(ids.RANDOM_BYTES))
         return Write(request, request_id, key, after)
 
 
-def answer(reply: Value) -> object:
-    """What of an answer must be the same when the request is repeated later."""
+def comparable_reply(reply: Value) -> object:
+    """Return the part of a reply that must be identical when the request is retried."""
     if isinstance(reply, r.ApplyVmReply):
         return (reply.changed, reply.before, reply.after, reply.actions, reply.reboot_required)
     if isinstance(reply, r.ApplyVmImageReply):
@@ -223,28 +226,30 @@ def answer(reply: Value) -> object:
     if isinstance(reply, r.TokenReply):
         return reply.token
     assert isinstance(reply, r.VmReply)
-    return r.VmReply  # a VM is shown as it is now: `Writer.check` knows what that must be
+    return r.VmReply  # the reply has the VM's current state, which `Writer.check` verifies
 
 
 def observe(
     vms: tuple[Vm, ...], images: tuple[Image, ...], tokens: tuple[Token, ...]
-) -> dict[Key, Held]:
-    """Every object by its key. :raises AssertionError: where one is not whole."""
-    living = [vm for vm in vms if vm.status.state is not VmState.DELETING]
-    assert len({vm.spec.name for vm in vms}) == len(vms), "a name twice"
-    assert len({vm.uuid for vm in vms}) == len(vms), "a UUID twice"
+) -> dict[Key, ObjectState]:
+    """Return every object by key. :raises AssertionError: if an object is inconsistent."""
+    existing = [vm for vm in vms if vm.status.state is not VmState.DELETING]
+    assert len({vm.spec.name for vm in vms}) == len(vms), "duplicate name"
+    assert len({vm.uuid for vm in vms}) == len(vms), "duplicate UUID"
     macs = [nic.mac for vm in vms for nic in vm.spec.nics]
-    assert len(set(macs)) == len(macs) == len(vms), "a VM without its interface, or a MAC twice"
+    assert len(set(macs)) == len(macs) == len(vms), "missing interface or duplicate MAC"
     for vm in vms:
-        assert vm.spec.labels == {"mark": vm.spec.description}, f"half of a write: {vm}"
+        assert vm.spec.labels == {"mark": vm.spec.description}, f"partial write: {vm}"
         assert vm.node and vm.image_sha256 and vm.created_at_ms and vm.spec.disk_mib, vm
     for image in images:
         assert image.metadata.get("mark") == image.metadata.get("again"), image
     return (
-        {Key("vm", vm.spec.name): Held(vm.spec.description, vm.revision) for vm in living}
+        {Key("vm", vm.spec.name): ObjectState(vm.spec.description, vm.revision) for vm in existing}
         | {
-            Key("image", f"{image.name}:{image.version}"): Held(image.metadata.get("mark", ""))
+            Key("image", f"{image.name}:{image.version}"): ObjectState(
+                image.metadata.get("mark", "")
+            )
             for image in images
         }
-        | {Key("token", token.name): Held(token.name) for token in tokens}
+        | {Key("token", token.name): ObjectState(token.name) for token in tokens}
     )

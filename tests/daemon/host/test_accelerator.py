@@ -1,4 +1,4 @@
-"""The accelerator is said by the settings, known from an earlier start, or proved by a guest."""
+"""The accelerator comes from the settings, from a cached result, or from a probe guest."""
 
 from __future__ import annotations
 
@@ -23,28 +23,28 @@ def settings(data: Path, accelerator: Literal["auto", "kvm", "tcg"]) -> s.Settin
     )
 
 
-async def test_the_settings_have_the_last_word(tmp_path: Path) -> None:
+async def test_configured_accelerator_is_used_without_a_probe(tmp_path: Path) -> None:
     assert await find_accelerator(settings(tmp_path, "kvm")) is Accelerator.KVM
     assert await find_accelerator(settings(tmp_path, "tcg")) is Accelerator.TCG
     assert not list(tmp_path.iterdir())
 
 
 @pytest.mark.skipif(not os.access("/dev/kvm", os.R_OK | os.W_OK), reason="needs /dev/kvm")
-async def test_one_guest_a_boot_is_enough(tmp_path: Path) -> None:
+async def test_probe_result_is_cached_until_the_host_reboots(tmp_path: Path) -> None:
     found = await find_accelerator(settings(tmp_path, "auto"))
-    kept = tmp_path / "accelerator"
-    assert kept.read_text().split()[-1] == found.value
-    # The other answer, which no guest would give here: so none is asked.
+    cache = tmp_path / "accelerator"
+    assert cache.read_text().split()[-1] == found.value
+    # Cache the opposite of the probe's result, to show that no probe runs.
     other = Accelerator.TCG if found is Accelerator.KVM else Accelerator.KVM
     program = shutil.which("qemu-system-x86_64")
-    kept.write_text(f"{host.boot_id()} {program} {other.value}\n")
+    cache.write_text(f"{host.boot_id()} {program} {other.value}\n")
     assert await find_accelerator(settings(tmp_path, "auto")) is other
-    kept.write_text(f"an-earlier-boot {program} {other.value}\n")
+    cache.write_text(f"an-earlier-boot {program} {other.value}\n")
     assert await find_accelerator(settings(tmp_path, "auto")) is found
 
 
 @pytest.mark.skipif(not os.access("/dev/kvm", os.R_OK | os.W_OK), reason="needs /dev/kvm")
-async def test_an_answer_that_cannot_be_kept_is_good_all_the_same(tmp_path: Path) -> None:
+async def test_probe_succeeds_when_its_result_cannot_be_cached(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     await find_accelerator(settings(tmp_path / "file" / "data", "auto"))
 
@@ -57,7 +57,7 @@ async def test_an_answer_that_cannot_be_kept_is_good_all_the_same(tmp_path: Path
         ("missing", "sse2", "info", "does not support virtualization"),
     ],
 )
-async def test_the_log_says_why_guests_are_emulated(
+async def test_log_explains_why_guests_are_emulated(
     tmp_path: Path, device: str, flag: str, level: str, text: str
 ) -> None:
     with pytest.MonkeyPatch.context() as patch, capture_logs() as events:

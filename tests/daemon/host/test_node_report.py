@@ -1,4 +1,4 @@
-"""What a node says of itself is put so that every member can read it."""
+"""A node reports its properties in a form that every member can decode."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from blixard.model.errors import BlixardError, Code
 from tests.support.clusters.in_process_node import InProcessNode
 
 
-async def test_what_older_members_cannot_read_is_said_once_there_are_none(
+async def test_new_fields_are_reported_only_after_the_feature_level_rises(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = InProcessNode(tmp_path)
@@ -26,18 +26,18 @@ async def test_what_older_members_cannot_read_is_said_once_there_are_none(
     assert node.state.level == c.SHARING_LEVEL - 1
     await node.stop()
     await node.start()
-    said = []
+    reports = []
 
-    def is_whole() -> bool:
-        said.append((node.state.level, node.state.nodes["n1"].image_sharing))
-        return said[-1][1] is False
+    def is_reported() -> bool:
+        reports.append((node.state.level, node.state.nodes["n1"].image_sharing))
+        return reports[-1][1] is False
 
-    await node.until(is_whole)
+    await node.until(is_reported)
     await node.stop()
-    assert all(sharing is UNSET for level, sharing in said if level < c.SHARING_LEVEL)
+    assert all(sharing is UNSET for level, sharing in reports if level < c.SHARING_LEVEL)
 
 
-async def test_a_node_waits_for_a_hypervisor_that_is_slow_to_describe_the_host(
+async def test_node_retries_when_the_hypervisor_times_out_on_host_facts(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(node_report, "RETRY_SECONDS", 0.0)

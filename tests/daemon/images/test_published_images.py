@@ -1,4 +1,4 @@
-"""Published images with a real daemon: by the command and by the module, and past a kill -9."""
+"""Importing published image formats with the client and the Ansible module, and resuming."""
 
 from __future__ import annotations
 
@@ -24,14 +24,18 @@ from tests.support.programs.daemon import ROOT, DaemonProcess, scratch_directory
 pytestmark = [pytest.mark.long, pytest.mark.programs]
 
 MIB = 1 << 20
-OFTEN = "import blixard.images.importing.resume as keeping; keeping.EVERY_BYTES = 8 << 20"
+FREQUENT_RESUME_POINTS = (
+    "import blixard.images.importing.resume as resume; resume.SAVE_INTERVAL_BYTES = 8 << 20"
+)
 
 
 @pytest.fixture
 def daemon() -> Iterator[DaemonProcess]:
     with scratch_directory() as root:
         settings = {"images.allow_addresses": "127.0.0.1/32", "images.import_dirs": str(root)}
-        daemon = DaemonProcess(root, settings={**settings, "log.level": "debug"}, prelude=OFTEN)
+        daemon = DaemonProcess(
+            root, settings={**settings, "log.level": "debug"}, prelude=FREQUENT_RESUME_POINTS
+        )
         try:
             daemon.start()
             yield daemon
@@ -39,11 +43,11 @@ def daemon() -> Iterator[DaemonProcess]:
             daemon.close()
 
 
-async def play(daemon: DaemonProcess, *tasks: dict[str, object]) -> str:
-    """What a playbook with these tasks of blixard_image says."""
+async def run_playbook(daemon: DaemonProcess, *tasks: dict[str, object]) -> str:
+    """Run a playbook of blixard_image tasks and return its output."""
     steps = [{"blixard.core.blixard_image": task} for task in tasks]
-    book = daemon.root / "play.yml"
-    book.write_text(json.dumps([{"hosts": "localhost", "gather_facts": False, "tasks": steps}]))
+    playbook = daemon.root / "play.yml"
+    playbook.write_text(json.dumps([{"hosts": "localhost", "gather_facts": False, "tasks": steps}]))
     environment = {
         **os.environ,
         "LC_ALL": "C.UTF-8",
@@ -57,7 +61,7 @@ async def play(daemon: DaemonProcess, *tasks: dict[str, object]) -> str:
     program = Path(sys.executable).parent / "ansible-playbook"
     done = await asyncio.to_thread(
         subprocess.run,
-        [program, "-vvv", "-i", "localhost,", "-c", "local", book],
+        [program, "-vvv", "-i", "localhost,", "-c", "local", playbook],
         env=environment,
         stdin=subprocess.DEVNULL,
         capture_output=True,
@@ -94,20 +98,20 @@ async def test_a_second_run_downloads_and_converts_nothing(daemon: DaemonProcess
         (root / "SHA256SUMS").write_bytes(
             subprocess.check_output("sha256sum disk.*", shell=True, cwd=root)
         )
-        first = await play(daemon, *tasks)
+        first = await run_playbook(daemon, *tasks)
         for name in ("disk.qcow2.xz", "disk.zip"):
             (root / name).write_text("<html>")
-        second = await play(daemon, *tasks)
+        second = await run_playbook(daemon, *tasks)
     assert " changed=5 " in first and " changed=0 " in second
-    assert [asked.headers["x-key"] for asked in server.requests] == ["k3y-k3y"]
-    kept = b"".join(one.read_bytes() for one in daemon.data_dir.rglob("*") if one.is_file())
+    assert [request.headers["x-key"] for request in server.requests] == ["k3y-k3y"]
+    kept = b"".join(item.read_bytes() for item in daemon.data_dir.rglob("*") if item.is_file())
     for secret in ("pa55-w0rd", "k3y-k3y"):
         assert secret not in first + daemon.log and secret.encode() not in kept
 
 
-@pytest.mark.parametrize("by", ["client", "module"])
-async def test_an_upload_goes_on_after_the_daemon_was_killed(
-    daemon: DaemonProcess, by: str
+@pytest.mark.parametrize("uploader", ["client", "module"])
+async def test_upload_resumes_after_the_daemon_was_killed(
+    daemon: DaemonProcess, uploader: str
 ) -> None:
     content = random.Random(3).randbytes(48 * MIB)
     (path := daemon.root / "big.raw").write_bytes(content)
@@ -120,12 +124,12 @@ async def test_an_upload_goes_on_after_the_daemon_was_killed(
         with pytest.raises(BlixardError):
             await client.upload_image(path, "big", "1", progress=kill_late)
     await asyncio.to_thread(daemon.start)
-    [kept] = [one for one in daemon.data_dir.rglob("import-*") if not one.suffix]
+    [kept] = [item for item in daemon.data_dir.rglob("import-*") if not item.suffix]
     inode = kept.stat().st_ino
-    with kept.open("rb"):  # so that no other file gets its number
+    with kept.open("rb"):  # prevents reuse of the inode number
         async with AsyncClient(daemon.endpoint) as client:
-            if by == "module":
-                await play(daemon, {"name": "big", "path": str(path)})
+            if uploader == "module":
+                await run_playbook(daemon, {"name": "big", "path": str(path)})
             else:
                 sent: list[int] = []
                 await client.upload_image(

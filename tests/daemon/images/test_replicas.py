@@ -1,4 +1,4 @@
-"""Images between real daemons: spread, watched, dropped, and fetched where a VM is to boot."""
+"""Replicating, watching, dropping and fetching images between real daemons."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ PLAYBOOK = ROOT / "playbooks" / "image_rollout.yml"
 CONTENT = os.urandom(8 << 20) + bytes(4 << 20)
 
 
-async def test_an_image_goes_where_it_is_wanted() -> None:
+async def test_image_is_replicated_dropped_and_fetched_for_a_vm() -> None:
     with scratch_directory() as root:
         async with Cluster(root) as cluster, AsyncClient(cluster.endpoint("n1")) as client:
             file = Path(root, "disk.raw")
@@ -34,14 +34,14 @@ async def test_an_image_goes_where_it_is_wanted() -> None:
             assert image is not None
             assert image.holders == ("n1",)
             await client.replicate_image("disk", "1", 2)
-            seen = await until_done(client)
-            assert {one.phase for one in seen} == {TransferPhase.DONE}
-            ((_, given),) = [(one.node, one.sources) for one in seen]
-            assert [one.node for one in given] == ["n1"]
+            seen = await wait_for_transfers(client)
+            assert {item.phase for item in seen} == {TransferPhase.DONE}
+            ((_, given),) = [(item.node, item.sources) for item in seen]
+            assert [item.node for item in given] == ["n1"]
             (second,) = set((await client.image("disk")).holders) - {"n1"}
             (third,) = {"n2", "n3"} - {second}
 
-            with pytest.raises(BlixardError, match="has to have 2 whole copies") as refusal:
+            with pytest.raises(BlixardError, match="needs 2 complete replicas") as refusal:
                 await client.drop_image_copy("disk", "1", node=second)
             assert refusal.value.code is Code.FAILED_PRECONDITION
             await client.replicate_image("disk", "1", 1)
@@ -59,8 +59,8 @@ async def test_an_image_goes_where_it_is_wanted() -> None:
             assert copy.reason == "VM web1 needs it"
 
 
-async def until_done(client: AsyncClient) -> tuple[ImageTransfer, ...]:
-    """The transfers of the image when nothing is due any more."""
+async def wait_for_transfers(client: AsyncClient) -> tuple[ImageTransfer, ...]:
+    """Wait until no transfer of the image is pending, and return the transfers."""
     watched = client.watch_image_transfers("disk", until_done=True, timeout_seconds=120)
     async with aclosing(watched) as items:
         last = [item async for item in items][-1]
@@ -68,15 +68,15 @@ async def until_done(client: AsyncClient) -> tuple[ImageTransfer, ...]:
     return last.transfers
 
 
-async def test_the_playbook_rolls_an_image_out_once(tmp_path: Path) -> None:
+async def test_image_rollout_playbook_is_idempotent(tmp_path: Path) -> None:
     with scratch_directory() as root:
         async with Cluster(root) as cluster:
             file = Path(root, "disk.raw")
             file.write_bytes(CONTENT)
             given = {"image_name": "disk", "image_path": str(file), "image_keep": 1}
-            shown = []
+            outputs = []
             for _ in range(2):
-                done = await asyncio.to_thread(
+                result = await asyncio.to_thread(
                     subprocess.run,
                     ["ansible-playbook", PLAYBOOK, "-e", json.dumps(given)],
                     env=ansible_environment(tmp_path, {"BLIXARD_ENDPOINT": cluster.endpoint("n1")}),
@@ -84,8 +84,8 @@ async def test_the_playbook_rolls_an_image_out_once(tmp_path: Path) -> None:
                     text=True,
                     check=False,
                 )
-                assert done.returncode == 0, done.stdout + done.stderr
-                shown.append(done.stdout)
-            assert "on n1, n2, n3" in shown[0]
-            assert "changed=1" in shown[0]
-            assert "changed=0" in shown[1]
+                assert result.returncode == 0, result.stdout + result.stderr
+                outputs.append(result.stdout)
+            assert "on n1, n2, n3" in outputs[0]
+            assert "changed=1" in outputs[0]
+            assert "changed=0" in outputs[1]

@@ -1,4 +1,4 @@
-"""Importing over SFTP with the command, from a daemon in a process of its own."""
+"""Importing an image over SFTP with the CLI and a real daemon."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from tests.support.ssh.sshd import find_sshd, sshd
 
 @pytest.mark.skipif(find_sshd() is None, reason="sshd is not installed")
 @pytest.mark.slow
-def test_the_command_imports_over_sftp(tmp_path: Path) -> None:
+def test_cli_imports_an_image_over_sftp(tmp_path: Path) -> None:
     content = os.urandom(3 << 20)
     source = tmp_path / "disk.raw"
     source.write_bytes(content)
@@ -36,20 +36,20 @@ def test_the_command_imports_over_sftp(tmp_path: Path) -> None:
             address = f"{server.user}@127.0.0.1:{server.port}{source}"
 
             def run(url: str) -> subprocess.CompletedProcess[str]:
-                words = ("image", "import", url, "--name", "far", "--version", "1")
-                return run_command("--endpoint", daemon.endpoint, *words)
+                arguments = ("image", "import", url, "--name", "far", "--version", "1")
+                return run_command("--endpoint", daemon.endpoint, *arguments)
 
             refused = run(f"sftp://{address}")
             assert refused.returncode != 0
             assert "is not in images.sftp_known_hosts_file" in refused.stderr
             assert "SHA256:" in refused.stderr
-            secret = run("sftp://" + address.replace("@", ":s3cret@"))
-            assert secret.returncode != 0 and "password" in secret.stderr
-            assert "s3cret" not in secret.stdout + secret.stderr
+            with_password = run("sftp://" + address.replace("@", ":s3cret@"))
+            assert with_password.returncode != 0 and "password" in with_password.stderr
+            assert "s3cret" not in with_password.stdout + with_password.stderr
             known.write_text(server.known_hosts_line())
-            done = run(f"sftp://{address}")
-            assert done.returncode == 0, done.stderr
-            assert "far:1 is imported" in done.stdout
+            result = run(f"sftp://{address}")
+            assert result.returncode == 0, result.stderr
+            assert "far:1 is imported" in result.stdout
             stored = [p for p in (root / "data" / "images" / "sha256").rglob("*") if p.is_file()]
             assert [path.read_bytes() == content for path in stored] == [True]
             assert "s3cret" not in daemon.log

@@ -1,4 +1,4 @@
-"""What members say about images is not believed: it may make no sense."""
+"""Image requests and replies from other nodes are validated."""
 
 from __future__ import annotations
 
@@ -17,8 +17,8 @@ OTHER = MemberRecord(name="n2", id=2, role=MemberRole.VOTER, address="127.0.0.1:
 SHA = "0" * 64
 
 
-class Told:
-    """Lines to a member, which is a line too, and answers everything alike."""
+class FixedReplyPeer:
+    """Acts as both the peer streams and a single stream, and always returns the same reply."""
 
     target = "n2"
     is_superseded = False
@@ -26,7 +26,9 @@ class Told:
     def __init__(self, answer: bytes) -> None:
         self._answer = answer
 
-    def open(self, member: int, purpose: str, *, on_end: Callable[[], None] = lambda: None) -> Told:
+    def open(
+        self, member: int, purpose: str, *, on_end: Callable[[], None] = lambda: None
+    ) -> FixedReplyPeer:
         return self
 
     def reset_backoff(self, member: int, purpose: str) -> None: ...
@@ -45,35 +47,37 @@ class Told:
     def close(self) -> None: ...
 
 
-async def ask(answer: bytes) -> object:
-    ways = PeerImageTransport("c", [(Carrier.GRPC, Told(answer))], lambda _: OTHER)
-    return await ways.request_channel("n2", SHA)
+async def request_channel(answer: bytes) -> object:
+    transport = PeerImageTransport("c", [(Carrier.GRPC, FixedReplyPeer(answer))], lambda _: OTHER)
+    return await transport.request_channel("n2", SHA)
 
 
 @pytest.mark.parametrize(
     "answer",
     [b"", b"nonsense", ["", 70_000, b""], ["a" * 64 + ".example", 7003, b""], ["", -1, b""]],
 )
-async def test_an_offer_that_makes_no_sense_is_the_members_fault(answer: Any) -> None:
+async def test_invalid_channel_offer_is_reported_as_unavailable(answer: Any) -> None:
     data = answer if isinstance(answer, bytes) else msgspec.msgpack.encode(answer)
     with pytest.raises(BlixardError) as caught:
-        await ask(data)
+        await request_channel(data)
     assert caught.value.code is Code.UNAVAILABLE
 
 
-async def test_a_good_offer_is_taken() -> None:
-    assert await ask(msgspec.msgpack.encode(["", 0, b""])) is None, "it takes no lanes"
-    offer: Any = await ask(msgspec.msgpack.encode(["", 7003, b"t"]))
+async def test_valid_channel_offer_is_accepted() -> None:
+    assert await request_channel(msgspec.msgpack.encode(["", 0, b""])) is None, (
+        "the node offers no data channel"
+    )
+    offer: Any = await request_channel(msgspec.msgpack.encode(["", 7003, b"t"]))
     assert (offer.host, offer.port, offer.ticket) == ("127.0.0.1", 7003, b"t")
 
 
 @pytest.mark.parametrize("wanted", [b"nonsense", ["../../etc", "lane"], ["0" * 500_000, "lane"]])
-async def test_a_question_that_makes_no_sense_is_refused(wanted: Any) -> None:
+async def test_invalid_request_is_refused(wanted: Any) -> None:
     async def frames() -> AsyncIterator[bytes]:
         yield wanted if isinstance(wanted, bytes) else msgspec.msgpack.encode(wanted)
 
-    keeper: Any = None  # it is not asked
-    answers = ImageRequestHandler("c", keeper, host="", member=lambda _: OTHER)
+    store: Any = None  # never used
+    handler = ImageRequestHandler("c", store, host="", member=lambda _: OTHER)
     with pytest.raises(BlixardError) as caught:
-        await anext(answers.serve_request(2, frames()))
+        await anext(handler.serve_request(2, frames()))
     assert caught.value.code is Code.INVALID_ARGUMENT

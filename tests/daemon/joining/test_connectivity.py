@@ -1,4 +1,4 @@
-"""A host is let in when the members reach it, and stays out when it reaches none of them."""
+"""Joining requires that the cluster and the new host can reach each other."""
 
 from __future__ import annotations
 
@@ -19,14 +19,14 @@ from blixard.security import enrolment
 from tests.support.clusters.seed_node import SeedNode, free_address, node_settings, seed_node
 from tests.support.programs.daemon import ROOT, scratch_directory
 
-NOBODY = "127.0.0.1:1"
+UNREACHABLE = "127.0.0.1:1"
 
 
 @pytest.fixture
 async def first() -> AsyncIterator[SeedNode]:
     with scratch_directory() as root:
-        async with seed_node(root, bind_address=free_address()) as made:
-            yield made
+        async with seed_node(root, bind_address=free_address()) as created:
+            yield created
 
 
 def joiner(root: Path, **cluster: object) -> Joiner:
@@ -34,13 +34,16 @@ def joiner(root: Path, **cluster: object) -> Joiner:
     return Joiner(node_settings(root, "second", **cluster), old_cluster_id="")
 
 
-async def test_who_cannot_be_reached_is_refused_before_it_is_a_member(
+async def test_unreachable_host_is_refused_before_it_becomes_a_member(
     first: SeedNode, tmp_path: Path
 ) -> None:
     token, bound = await first.token(), free_address()
-    for given, why in ((NOBODY, "127.0.0.1:1: "), (first.runtime.peers.address, "another host")):
+    for given, reason in (
+        (UNREACHABLE, "127.0.0.1:1: "),
+        (first.runtime.peers.address, "another host"),
+    ):
         host = joiner(tmp_path, bind_address=bound, advertise_address=given)
-        with pytest.raises(BlixardError, match=why) as caught:
+        with pytest.raises(BlixardError, match=reason) as caught:
             await host.stage([first.address()], token)
         assert caught.value.code is Code.FAILED_PRECONDITION
         assert "Set cluster.advertise_address on second" in caught.value.message
@@ -51,49 +54,49 @@ async def test_who_cannot_be_reached_is_refused_before_it_is_a_member(
     assert first.state.members["second"].address == bound
 
 
-async def test_a_daemon_that_runs_answers_by_itself(first: SeedNode) -> None:
+async def test_running_daemon_answers_the_reachability_probe_itself(first: SeedNode) -> None:
     with scratch_directory() as root:
         settings = node_settings(root, "second", bind_address=free_address())
         daemon = Daemon(settings)
         await daemon.start()
         try:
-            made = await daemon.cluster_switch.join([first.address()], await first.token())
-            assert first.state.members["second"].id == made.number
+            created = await daemon.cluster_switch.join([first.address()], await first.token())
+            assert first.state.members["second"].id == created.number
         finally:
             await daemon.stop()
 
 
-async def test_who_reaches_no_member_stays_what_it_is(tmp_path: Path) -> None:
-    """It can go on with the same token when the members are where they say."""
+async def test_host_that_reaches_no_member_does_not_join(tmp_path: Path) -> None:
+    """The host can retry with the same token once the members' addresses are correct."""
     with scratch_directory() as root:
-        async with seed_node(root, advertise_address=NOBODY) as first:
+        async with seed_node(root, advertise_address=UNREACHABLE) as first:
             token = await first.token()
-            with pytest.raises(BlixardError, match="it reaches none of the members: founder: "):
+            with pytest.raises(BlixardError, match="cannot reach any of its nodes: founder: "):
                 await joiner(tmp_path, bind_address=free_address()).stage([first.address()], token)
             assert not (tmp_path / "data" / "joining" / "member").exists()
 
 
-async def test_only_the_host_itself_counts() -> None:
+async def test_reachability_probe_checks_the_identity_of_the_host() -> None:
     bound = free_address()
-    async with ensure_peer_listener(bound) as shows:
-        assert not await host_reachability_error(bound, shows)
+    async with ensure_peer_listener(bound) as fingerprint:
+        assert not await host_reachability_error(bound, fingerprint)
         async with ensure_peer_listener(bound) as again:
-            assert again == shows, "whoever listens there already"
+            assert again == fingerprint, "the existing listener is reused"
         assert "another host" in await host_reachability_error(bound, "0" * 64)
-    assert await host_reachability_error(bound, shows)
+    assert await host_reachability_error(bound, fingerprint)
 
 
-SAY = """
+PRINT_ADDRESS = """
 from blixard.config.settings import Cluster
 from blixard.daemon.host.member_address import member_address
 print(member_address(Cluster()))
 """
 
 
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root makes networks")
+@pytest.mark.skipif(os.geteuid() != 0, reason="network namespaces need root")
 @pytest.mark.skipif(shutil.which("ip") is None, reason="needs ip")
-def test_a_host_without_a_default_route_is_known_by_an_address() -> None:
-    """Its name may mean nothing to others, or their own host."""
+def test_host_without_a_default_route_advertises_an_ip_address() -> None:
+    """On other hosts, the host name may not resolve, or may resolve to a local address."""
     script = """
     mount -t sysfs lab /sys
     ip link add inner type bridge && ip address add 10.0.3.1/24 dev inner && ip link set inner up
@@ -101,8 +104,8 @@ def test_a_host_without_a_default_route_is_known_by_an_address() -> None:
     ip link set lan up && ip link set far up
     exec "$0" -c "$1"
     """
-    said = subprocess.run(
-        ["unshare", "--net", "--mount", "sh", "-ec", script, sys.executable, SAY],
+    output = subprocess.run(
+        ["unshare", "--net", "--mount", "sh", "-ec", script, sys.executable, PRINT_ADDRESS],
         cwd=ROOT, capture_output=True, text=True, check=True,
     )  # fmt: skip
-    assert said.stdout == "10.9.8.7:7002\n"
+    assert output.stdout == "10.9.8.7:7002\n"

@@ -1,4 +1,4 @@
-"""Hosts join over real TLS: what a member gets, and each way in which one is refused."""
+"""Joining over real TLS: what a new member receives, and each reason for a refusal."""
 
 from __future__ import annotations
 
@@ -46,8 +46,8 @@ HOST = "127.0.0.1:7102"
 @pytest.fixture
 async def first() -> AsyncIterator[SeedNode]:
     with scratch_directory() as root:
-        async with seed_node(root) as made:
-            yield made
+        async with seed_node(root) as created:
+            yield created
 
 
 def joiner(root: Path, name: str = "second", address: str = HOST) -> Joiner:
@@ -55,8 +55,8 @@ def joiner(root: Path, name: str = "second", address: str = HOST) -> Joiner:
     return Joiner(node_settings(root, name, advertise_address=address), old_cluster_id="")
 
 
-async def denied(first: SeedNode) -> list[AuditEvent]:
-    """What the audit log has of calls that were refused."""
+async def denied_events(first: SeedNode) -> list[AuditEvent]:
+    """Return the audit events of refused calls."""
     trail = first.node.audit
     await asyncio.to_thread(trail.flush)
     return [
@@ -64,65 +64,74 @@ async def denied(first: SeedNode) -> list[AuditEvent]:
     ]
 
 
-@pytest.mark.parametrize("wire", ["grpc", "https"])
-async def test_a_host_gets_what_a_voter_has(first: SeedNode, tmp_path: Path, wire: str) -> None:
+@pytest.mark.parametrize("transport", ["grpc", "https"])
+async def test_joining_voter_receives_its_identity_and_keys(
+    first: SeedNode, tmp_path: Path, transport: str
+) -> None:
     token = await first.token()
-    who = await joiner(tmp_path).stage([first.address(wire)], token)
+    identity = await joiner(tmp_path).stage([first.address(transport)], token)
     data = tmp_path / "data"
     staging.commit(data)
     assert staging.complete(data)
 
     member = first.state.members["second"]
-    assert (member.role, member.address, member.id) == (MemberRole.VOTER, HOST, who.number)
+    assert (member.role, member.address, member.id) == (MemberRole.VOTER, HOST, identity.number)
     assert read_identity(data / "raft")[0] == Identity(  # type: ignore[index]
-        cluster_id=first.state.cluster_id, node_id=who.number, incarnation=1
+        cluster_id=first.state.cluster_id, node_id=identity.number, incarnation=1
     )
-    founders = Path(first.daemon.settings.node.data_dir, "pki")
+    founder_pki = Path(first.daemon.settings.node.data_dir, "pki")
     for name in ("ca.pem", "ca.key", "secrets.key"):
-        assert (data / "pki" / name).read_bytes() == (founders / name).read_bytes()
+        assert (data / "pki" / name).read_bytes() == (founder_pki / name).read_bytes()
     own = first.state.members["founder"]
-    assert [(one.name, one.id) for one in staging.initial_members(data)] == [("founder", own.id)]
-    held = pki.ensure(data / "pki", identity=who, names=["localhost"], now=datetime.now(UTC))
-    assert held.ca_fingerprint == first.ca_sha256
+    assert [(member.name, member.id) for member in staging.initial_members(data)] == [
+        ("founder", own.id)
+    ]
+    credentials = pki.ensure(
+        data / "pki", identity=identity, names=["localhost"], now=datetime.now(UTC)
+    )
+    assert credentials.ca_fingerprint == first.ca_sha256
     joined = x509.load_pem_x509_certificate((data / "pki" / "node.pem").read_bytes())
     assert certified_id(joined) == id_of(ensure_peer_key(data / "pki"))
 
 
-async def test_a_learner_does_not_get_the_cas_key(first: SeedNode, tmp_path: Path) -> None:
+async def test_learner_does_not_receive_the_ca_key(first: SeedNode, tmp_path: Path) -> None:
     token = await first.token(role=MemberRole.LEARNER, uses=2)
-    who = await joiner(tmp_path).stage([first.address()], token)
+    identity = await joiner(tmp_path).stage([first.address()], token)
     staging.commit(tmp_path / "data")
     staging.complete(tmp_path / "data")
     keys = tmp_path / "data" / "pki"
     assert {path.name for path in keys.iterdir()} == {
         *("ca.pem", "ca.key.with-voters", "node.pem", "peer.key", "secrets.key")
     }
-    held = pki.ensure(keys, identity=who, names=["another"], now=datetime.now(UTC))
-    assert (held.issue_reason, held.renewal_reason) == ("", "the names changed")
+    credentials = pki.ensure(keys, identity=identity, names=["another"], now=datetime.now(UTC))
+    assert (credentials.issue_reason, credentials.renewal_reason) == (
+        "",
+        "the host names or addresses changed",
+    )
 
 
-async def test_asked_again_it_is_the_same_member_and_one_use(
+async def test_repeated_join_is_idempotent_and_uses_the_token_once(
     first: SeedNode, tmp_path: Path
 ) -> None:
     token = await first.token()
-    one = await joiner(tmp_path).stage([first.address()], token)
+    original = await joiner(tmp_path).stage([first.address()], token)
     again = await joiner(tmp_path).stage([first.address("https")], token)
-    assert one == again
+    assert original == again
     assert len(first.state.members) == 2
     assert first.state.enrolments[enrolment.parse(token).id].uses_left == 0
-    # The answer is lost, and the token is revoked before the host asks again.
+    # The reply is lost, and the token is revoked before the host retries.
     await first.commit(c.RevokeEnrolment(id=enrolment.parse(token).id))
-    assert await joiner(tmp_path).stage([first.address()], token) == one
+    assert await joiner(tmp_path).stage([first.address()], token) == original
 
 
-async def test_a_token_lets_no_further_host_in(first: SeedNode, tmp_path: Path) -> None:
+async def test_used_up_token_admits_no_other_host(first: SeedNode, tmp_path: Path) -> None:
     token = await first.token()
     await joiner(tmp_path / "a").stage([first.address()], token)
     with pytest.raises(BlixardError, match="is used up") as caught:
         await joiner(tmp_path / "b", "third").stage([first.address()], token)
     assert caught.value.code is Code.UNAUTHENTICATED
     assert sorted(first.state.members) == ["founder", "second"]
-    assert any(event.resource == "member/third" for event in await denied(first))
+    assert any(event.resource == "member/third" for event in await denied_events(first))
 
 
 async def test_bad_tokens_are_refused_and_recorded(first: SeedNode, tmp_path: Path) -> None:
@@ -131,62 +140,70 @@ async def test_bad_tokens_are_refused_and_recorded(first: SeedNode, tmp_path: Pa
     await first.commit(c.RevokeEnrolment(id=enrolment.parse(revoked).id))
     part = enrolment.parse(good)
     wrong = good.replace(part.secret, enrolment.parse(revoked).secret)
-    for token, says in ((revoked, "was revoked"), (expired, "has expired"), (wrong, "is unknown")):
-        before = len(await denied(first))
-        with pytest.raises(BlixardError, match=says) as caught:
+    for token, expected in (
+        (revoked, "was revoked"),
+        (expired, "has expired"),
+        (wrong, "is unknown"),
+    ):
+        before = len(await denied_events(first))
+        with pytest.raises(BlixardError, match=expected) as caught:
             await joiner(tmp_path).stage([first.address()], token)
         assert caught.value.code is Code.UNAUTHENTICATED
-        assert len(await denied(first)) > before
+        assert len(await denied_events(first)) > before
     assert list(first.state.members) == ["founder"]
 
 
-async def test_a_taken_name_is_refused_until_it_is_free(first: SeedNode, tmp_path: Path) -> None:
+async def test_name_in_use_is_refused_until_the_member_is_removed(
+    first: SeedNode, tmp_path: Path
+) -> None:
     await joiner(tmp_path / "a").stage([first.address()], await first.token())
     token = await first.token()
-    with pytest.raises(BlixardError, match="second is a member already"):
+    with pytest.raises(BlixardError, match="second is already a member"):
         await joiner(tmp_path / "b").stage([first.address()], token)
     member = first.state.members["second"]
     await first.commit(c.ChangeMember(name="second", role=MemberRole.LEARNER))
     await first.commit(c.RemoveMember(name="second", id=member.id))
-    who = await joiner(tmp_path / "b").stage([first.address()], token)
-    assert who.number != member.id
+    identity = await joiner(tmp_path / "b").stage([first.address()], token)
+    assert identity.number != member.id
 
 
-async def test_who_was_removed_meanwhile_does_not_come_back(
+async def test_retried_join_is_refused_after_the_member_was_removed(
     first: SeedNode, tmp_path: Path
 ) -> None:
     token = await first.token(role=MemberRole.LEARNER)
-    who = await joiner(tmp_path).stage([first.address()], token)
-    await first.commit(c.RemoveMember(name="second", id=who.number))
-    with pytest.raises(BlixardError, match="has been removed since"):
+    identity = await joiner(tmp_path).stage([first.address()], token)
+    await first.commit(c.RemoveMember(name="second", id=identity.number))
+    with pytest.raises(BlixardError, match="has since been removed"):
         await joiner(tmp_path).stage([first.address()], token)
 
 
-async def test_a_clock_far_off_is_refused(first: SeedNode, tmp_path: Path) -> None:
+async def test_host_with_large_clock_skew_is_refused(first: SeedNode, tmp_path: Path) -> None:
     token = await first.token()
-    for off_ms, says in ((-1_000_000, "behind the cluster's"), (1_000_000, "ahead of")):
-        (tmp_path / says / "data").mkdir(parents=True)
-        settings = node_settings(tmp_path / says, "second", advertise_address=HOST)
+    for off_ms, expected in ((-1_000_000, "behind the cluster's"), (1_000_000, "ahead of")):
+        (tmp_path / expected / "data").mkdir(parents=True)
+        settings = node_settings(tmp_path / expected, "second", advertise_address=HOST)
         host = Joiner(settings, old_cluster_id="", now_ms=lambda off=off_ms: unix_ms() + off)  # type: ignore[misc]
-        with pytest.raises(BlixardError, match=says):
+        with pytest.raises(BlixardError, match=expected):
             await host.stage([first.address()], token)
     assert list(first.state.members) == ["founder"]
-    assert {event.code for event in await denied(first)} == {
+    assert {event.code for event in await denied_events(first)} == {
         *("failed_precondition", "invalid_argument")
     }
 
 
-async def ask(first: SeedNode, token: str, key: str, request: object) -> object:
-    """One call with an enrolment token."""
+async def call_rpc(first: SeedNode, token: str, key: str, request: object) -> object:
+    """Make one call that is authenticated by a join token."""
     host, _, port = first.address().rpartition(":")
-    wire = await open_pinned(host, int(port), pins=enrolment.parse(token).pins, token=token)
+    transport = await open_pinned(host, int(port), pins=enrolment.parse(token).pins, token=token)
     try:
-        return await wire.unary(BY_KEY[key], request, timeout=60)  # type: ignore[arg-type]
+        return await transport.unary(BY_KEY[key], request, timeout=60)  # type: ignore[arg-type]
     finally:
-        await wire.close()
+        await transport.close()
 
 
-async def test_a_request_for_another_name_is_refused(first: SeedNode) -> None:
+async def test_join_is_refused_for_a_mismatched_name_or_an_old_feature_level(
+    first: SeedNode,
+) -> None:
     token = await first.token()
     request = r.JoinClusterRequest(
         name="second",
@@ -195,11 +212,11 @@ async def test_a_request_for_another_name_is_refused(first: SeedNode) -> None:
         level=c.FEATURE_LEVEL,
         now_ms=unix_ms(),
     )
-    with pytest.raises(BlixardError, match="is for 'founder', and 'second' joins"):
-        await ask(first, token, "ClusterService/JoinCluster", request)
+    with pytest.raises(BlixardError, match="is for 'founder', but the joining node is 'second'"):
+        await call_rpc(first, token, "ClusterService/JoinCluster", request)
     older = new_request(new_key(), name="second", names=["a"]).decode()
-    with pytest.raises(BlixardError, match="install the version that its members run"):
-        await ask(
+    with pytest.raises(BlixardError, match="install the version that the other nodes run"):
+        await call_rpc(
             first,
             token,
             "ClusterService/JoinCluster",
@@ -208,16 +225,16 @@ async def test_a_request_for_another_name_is_refused(first: SeedNode) -> None:
 
 
 @pytest.mark.slow
-async def test_an_enrolment_token_is_good_for_joining_alone(first: SeedNode) -> None:
+async def test_join_token_authorizes_only_joining(first: SeedNode) -> None:
     token = await first.token()
     for key, method in BY_KEY.items():
         if method.kind is Kind.UNARY and key != "ClusterService/JoinCluster":
             with pytest.raises(BlixardError) as caught:
-                await ask(first, token, key, method.request())
+                await call_rpc(first, token, key, method.request())
             assert caught.value.code is Code.PERMISSION_DENIED, key
 
 
-async def test_nor_does_it_open_pages_health_or_reflection(first: SeedNode) -> None:
+async def test_join_token_is_refused_for_http_pages_and_grpc_health(first: SeedNode) -> None:
     token, ca = await first.token(), Path(first.daemon.settings.node.data_dir, "ca.pem")
     context = ssl.create_default_context(cafile=ca)
     bearer = {"Authorization": f"Bearer {token}"}
@@ -234,26 +251,28 @@ async def test_nor_does_it_open_pages_health_or_reflection(first: SeedNode) -> N
         assert caught.value.code() is grpc.StatusCode.PERMISSION_DENIED
 
 
-async def test_nobody_in_between_learns_the_secret(first: SeedNode, tmp_path: Path) -> None:
-    """He has a CA of his own, and shows the right one's certificate behind his as well."""
-    token, heard = await first.token(), bytearray()
-    false = pki.ensure(
+async def test_man_in_the_middle_does_not_receive_the_token_secret(
+    first: SeedNode, tmp_path: Path
+) -> None:
+    """The impostor has its own CA, and also appends the real CA certificate to its chain."""
+    token, received = await first.token(), bytearray()
+    impostor = pki.ensure(
         tmp_path / "pki",
         identity=NodeIdentity(cluster_id=first.state.cluster_id, name="founder", number=1),
         names=["127.0.0.1"],
         now=datetime.now(UTC),
     )
-    true = Path(first.daemon.settings.node.data_dir, "ca.pem").read_bytes()
+    real_ca = Path(first.daemon.settings.node.data_dir, "ca.pem").read_bytes()
 
     async def listen(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        heard.extend(await reader.read(65536))
+        received.extend(await reader.read(65536))
         writer.close()
 
-    for shown, code in ((b"", Code.UNAUTHENTICATED), (true, Code.UNAVAILABLE)):
+    for extra_chain, code in ((b"", Code.UNAUTHENTICATED), (real_ca, Code.UNAVAILABLE)):
         for protocol in ("h2", "http/1.1"):
-            false.node_file.write_bytes(false.key_pem + false.cert_pem + shown)
+            impostor.node_file.write_bytes(impostor.key_pem + impostor.cert_pem + extra_chain)
             context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-            context.load_cert_chain(false.node_file)
+            context.load_cert_chain(impostor.node_file)
             context.set_alpn_protocols([protocol])
             server = await asyncio.start_server(listen, "127.0.0.1", 0, ssl=context)
             port = server.sockets[0].getsockname()[1]
@@ -262,80 +281,87 @@ async def test_nobody_in_between_learns_the_secret(first: SeedNode, tmp_path: Pa
             assert caught.value.code is code
             server.close()
             await server.wait_closed()
-    assert not heard
+    assert not received
     assert list(first.state.members) == ["founder"]
 
 
-async def test_the_next_address_is_tried_where_nobody_answers(
+async def test_next_address_is_tried_when_a_member_is_unreachable(
     first: SeedNode, tmp_path: Path
 ) -> None:
-    nobody = "127.0.0.1:1"
+    unreachable = "127.0.0.1:1"
     token = await first.token()
     with pytest.raises(BlixardError, match=r"127\.0\.0\.1:1: ") as caught:
-        await joiner(tmp_path).stage([nobody], token)
+        await joiner(tmp_path).stage([unreachable], token)
     assert caught.value.code is Code.UNAVAILABLE
-    assert (await joiner(tmp_path).stage([nobody, first.address()], token)).name == "second"
+    assert (await joiner(tmp_path).stage([unreachable, first.address()], token)).name == "second"
 
 
-async def test_the_next_address_is_tried_where_a_member_falls_silent(
+async def test_next_address_is_tried_when_a_member_stops_responding(
     first: SeedNode, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     _, _, port = first.address().rpartition(":")
     async with response_dropping_proxy(int(port)) as proxy:
 
-        async def open_then_silence(host: str, port: int, **how: Any) -> Endpoint:
+        async def open_then_drop_responses(host: str, port: int, **how: Any) -> Endpoint:
             opened = await open_pinned(host, port, **how)
             if port == proxy.port:
                 proxy.drop_responses()
             return opened
 
-        monkeypatch.setattr(joiner_module, "open_pinned", open_then_silence)
+        monkeypatch.setattr(joiner_module, "open_pinned", open_then_drop_responses)
         monkeypatch.setattr(joiner_module, "_JOIN_TIMEOUT_SECONDS", 3.0)
         addresses = [f"127.0.0.1:{proxy.port}", first.address()]
         assert (await joiner(tmp_path).stage(addresses, await first.token())).name == "second"
 
 
-async def test_an_attempt_that_has_its_answer_is_not_kept(first: SeedNode, tmp_path: Path) -> None:
+async def test_refused_join_attempt_is_discarded(first: SeedNode, tmp_path: Path) -> None:
     token = await first.token()
-    with pytest.raises(BlixardError, match="founder is a member already"):
+    with pytest.raises(BlixardError, match="founder is already a member"):
         await joiner(tmp_path, "founder").stage([first.address()], token)
     assert not (tmp_path / "data" / attempt.DIRECTORY).exists()
 
 
-async def test_a_voter_renews_what_a_learner_cannot(first: SeedNode, tmp_path: Path) -> None:
+async def test_voter_renews_the_certificate_of_a_learner(first: SeedNode, tmp_path: Path) -> None:
     token = await first.token(role=MemberRole.LEARNER)
-    who = await joiner(tmp_path).stage([first.address()], token)
+    identity = await joiner(tmp_path).stage([first.address()], token)
     staging.commit(tmp_path / "data")
     staging.complete(tmp_path / "data")
     keys, now = tmp_path / "data" / "pki", datetime.now(UTC)
 
-    async def ask(request: r.RenewCertificateRequest, asked: str = "second") -> Any:
-        """As the members' listener hands it on: who asked is in the certificate."""
+    async def call_rpc(request: r.RenewCertificateRequest, caller: str = "second") -> Any:
+        """Call as the peer listener does, which takes the caller's name from the certificate."""
         method = BY_KEY["ClusterService/RenewCertificate"]
         call = Call(
-            method=method, request=request, principal=local(), transport="peer", entry_node=asked
+            method=method, request=request, principal=local(), transport="peer", entry_node=caller
         )
         return await first.runtime.pipeline.unary(call)
 
-    before = pki.ensure(keys, identity=who, names=["renamed"], now=now)
+    before = pki.ensure(keys, identity=identity, names=["renamed"], now=now)
     assert before.renewal_reason
-    after = await renew_via_voter(keys, identity=who, names=["renamed"], call_voter=ask)
+    after = await renew_via_voter(keys, identity=identity, names=["renamed"], call_voter=call_rpc)
     assert (after.renewal_reason, after.has_ca_key, after.key_pem == before.key_pem) == (
         "",
         False,
         False,
     )
-    assert pki.ensure(keys, identity=who, names=["renamed"], now=now).cert_pem == after.cert_pem
+    assert (
+        pki.ensure(keys, identity=identity, names=["renamed"], now=now).cert_pem == after.cert_pem
+    )
 
     await first.commit(c.ChangeMember(name="second", role=MemberRole.VOTER))
-    assert (await renew_via_voter(keys, identity=who, names=["renamed"], call_voter=ask)).has_ca_key
+    assert (
+        await renew_via_voter(keys, identity=identity, names=["renamed"], call_voter=call_rpc)
+    ).has_ca_key
 
-    for asked, says in (("", "only members"), ("founder", "is for 'second', and founder asks")):
-        with pytest.raises(BlixardError, match=says) as caught:
+    for caller, expected in (
+        ("", "only nodes of the cluster"),
+        ("founder", "is for 'second', but was sent by founder"),
+    ):
+        with pytest.raises(BlixardError, match=expected) as caught:
             await renew_via_voter(
                 keys,
-                identity=who,
+                identity=identity,
                 names=["a"],
-                call_voter=lambda q, a=asked: ask(q, a),  # type: ignore[misc]
+                call_voter=lambda q, a=caller: call_rpc(q, a),  # type: ignore[misc]
             )
         assert caught.value.code is Code.PERMISSION_DENIED

@@ -1,4 +1,4 @@
-"""A real daemon leaves its own cluster for another one, and is the same process afterwards."""
+"""A real daemon leaves its own cluster and joins another cluster within the same process."""
 
 from __future__ import annotations
 
@@ -21,17 +21,17 @@ from tests.support.clusters.seed_node import SeedNode, node_settings, seed_node
 from tests.support.programs.daemon import scratch_directory
 
 HOST = "127.0.0.1:7102"
-NOBODY = "127.0.0.1:1"
+UNREACHABLE = "127.0.0.1:1"
 
 
 @pytest.fixture
 async def first() -> AsyncIterator[SeedNode]:
     with scratch_directory() as root:
-        async with seed_node(root) as made:
-            yield made
+        async with seed_node(root) as created:
+            yield created
 
 
-async def test_a_daemon_in_use_stays_and_an_empty_one_joins(
+async def test_daemon_joins_only_when_it_has_no_resources(
     first: SeedNode, daemons: Daemons, tmp_path: Path
 ) -> None:
     host = daemons(name="second", settings={"cluster.advertise_address": HOST})
@@ -48,22 +48,22 @@ async def test_a_daemon_in_use_stays_and_an_empty_one_joins(
         assert list(first.state.members) == ["founder"]
         await client.delete_image("mine", "1")
 
-        with pytest.raises(BlixardError, match="no member lets this host in"):
+        with pytest.raises(BlixardError, match="no node admitted this host"):
             await client.enter_cluster(["127.0.0.1:1"], token)
-        assert (await client.health()).healthy, "it goes on as it was"
+        assert (await client.health()).healthy, "the daemon keeps serving its own cluster"
 
-        made = await client.enter_cluster([first.address("https")], token)
-    assert made.cluster_id == first.state.cluster_id
-    assert first.state.members["second"].id == made.id
-    await asyncio.to_thread(host.wait_event, "took the files of a new member")
+        created = await client.enter_cluster([first.address("https")], token)
+    assert created.cluster_id == first.state.cluster_id
+    assert first.state.members["second"].id == created.id
+    await asyncio.to_thread(host.wait_event, "installed the staged files for the new cluster")
     identity = read_identity(host.data_dir / "raft")
     assert identity is not None
-    assert (identity[0].cluster_id, identity[0].node_id) == (made.cluster_id, made.id)
+    assert (identity[0].cluster_id, identity[0].node_id) == (created.cluster_id, created.id)
     assert (host.data_dir / "left" / own / "audit").is_dir()
 
 
 async def test_a_host_joins_at_its_first_start(first: SeedNode, daemons: Daemons) -> None:
-    """It waits for a member that is not there yet, and tries the others."""
+    """The host skips an unreachable address and tries the next address."""
     host = daemons(name="third")
     secret = host.root / "token"
     secret.write_text(f"{await first.token()}\n")
@@ -73,28 +73,30 @@ async def test_a_host_joins_at_its_first_start(first: SeedNode, daemons: Daemons
         "cluster.join_token_file": str(secret),
     }
     await asyncio.to_thread(host.launch)
-    await asyncio.to_thread(host.wait_event, "was admitted to a cluster")
+    await asyncio.to_thread(host.wait_event, "admitted to the cluster")
     member = first.state.members["third"]
     assert member.address == HOST
 
 
 @pytest.mark.parametrize("leaves", [True, False])
 @pytest.mark.slow
-async def test_a_host_that_never_got_the_state_leaves_or_joins_anew(
+async def test_host_that_never_received_the_state_can_leave_or_rejoin(
     first: SeedNode, daemons: Daemons, leaves: bool
 ) -> None:
-    """The members were told an address of it at which nobody answers."""
-    host = daemons(name="second", settings={"cluster.advertise_address": NOBODY})
+    """The host advertises an address at which the members cannot reach it."""
+    host = daemons(name="second", settings={"cluster.advertise_address": UNREACHABLE})
     host.data_dir.mkdir()
-    settings = node_settings(host.root, "second", advertise_address=NOBODY)
-    who = await Joiner(settings, old_cluster_id="").stage([first.address()], await first.token())
+    settings = node_settings(host.root, "second", advertise_address=UNREACHABLE)
+    identity = await Joiner(settings, old_cluster_id="").stage(
+        [first.address()], await first.token()
+    )
     staging.commit(host.data_dir)
     own_file = host.data_dir / "vms" / "mine" / "disk.qcow2"
     own_file.parent.mkdir(parents=True)
     own_file.write_bytes(b"precious")
 
     await asyncio.to_thread(host.launch)
-    await asyncio.to_thread(host.wait_event, "waits for the cluster's state")
+    await asyncio.to_thread(host.wait_event, "waiting for the cluster state")
     async with AsyncClient(host.endpoint, retry=NEVER) as client:
         health = await client.health()
         assert (health.healthy, "waiting for the cluster" in health.message) == (False, True)
@@ -104,12 +106,12 @@ async def test_a_host_that_never_got_the_state_leaves_or_joins_anew(
             await client.leave_cluster()
         else:
             await first.commit(c.ChangeMember(name="second", role=MemberRole.LEARNER))
-            await first.commit(c.RemoveMember(name="second", id=who.number))
-            with pytest.raises(BlixardError, match="no member lets this host in"):
-                await client.enter_cluster([NOBODY], await first.token())
+            await first.commit(c.RemoveMember(name="second", id=identity.number))
+            with pytest.raises(BlixardError, match="no node admitted this host"):
+                await client.enter_cluster([UNREACHABLE], await first.token())
             assert "waiting for the cluster" in (await client.health()).message
-            made = await client.enter_cluster([first.address()], await first.token())
-            assert first.state.members["second"].id == made.id != who.number
+            created = await client.enter_cluster([first.address()], await first.token())
+            assert first.state.members["second"].id == created.id != identity.number
             return
     await asyncio.to_thread(host.wait_ready)
     async with AsyncClient(host.endpoint) as client:

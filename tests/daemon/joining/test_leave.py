@@ -1,4 +1,4 @@
-"""`cluster leave` takes effect, however the daemon stops afterwards."""
+"""`cluster leave` takes effect regardless of how the daemon stops afterwards."""
 
 from __future__ import annotations
 

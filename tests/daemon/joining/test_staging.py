@@ -1,4 +1,4 @@
-"""From a node's own cluster to another one: stopped at any step it is one or the other."""
+"""Switching clusters is atomic: after a crash at any step, the node is in exactly one cluster."""
 
 from __future__ import annotations
 
@@ -29,47 +29,47 @@ from blixard.security.peer_id import new_peer_key, peer_key_pem
 from blixard.security.secretbox import open_box
 
 NOW = datetime.now(UTC)
-WHO = NodeIdentity(cluster_id="theirs", name="n2", number=77)
-OLD = ("raft/log/1.log", "raft/snapshots/1.snapshot", "audit/changes-1.log")
+IDENTITY = NodeIdentity(cluster_id="theirs", name="n2", number=77)
+OLD_FILES = ("raft/log/1.log", "raft/snapshots/1.snapshot", "audit/changes-1.log")
 
 
-def node(data: Path, cluster: str) -> str:
-    """Make the keys of a cluster of one; returns the CA's fingerprint."""
+def create_keys(data: Path, cluster: str) -> str:
+    """Create the keys of a single-node cluster, and return the CA fingerprint."""
     data.mkdir(parents=True)
     identity = NodeIdentity(cluster_id=cluster, name="n1", number=1)
-    made = pki.ensure(data / "pki", identity=identity, names=["localhost"], now=NOW)
+    credentials = pki.ensure(data / "pki", identity=identity, names=["localhost"], now=NOW)
     open_box(data / "pki", required_key_ids=frozenset())
-    return made.ca_fingerprint
+    return credentials.ca_fingerprint
 
 
 @pytest.fixture(scope="module")
 def issuer(tmp_path_factory: pytest.TempPathFactory) -> Issuer:
     data = tmp_path_factory.mktemp("first") / "data"
-    node(data, "theirs")
+    create_keys(data, "theirs")
     return Issuer(data / "pki")
 
 
 def old_node(data: Path) -> None:
-    """A node of its own that has nothing but its history."""
-    node(data, "ours")
-    for name in OLD:
+    """Create a single-node cluster that has only a log and an audit trail."""
+    create_keys(data, "ours")
+    for name in OLD_FILES:
         (data / name).parent.mkdir(parents=True, exist_ok=True)
         (data / name).write_text(name)
 
 
-def begun(data: Path) -> JoinAttempt:
+def load_attempt(data: Path) -> JoinAttempt:
     return attempt.load_or_create(
         data, token_id="ab" * 6, name="n2", address="h:7002", names=["h"], now_ms=10**12
     )
 
 
-def answer(issuer: Issuer, made: JoinAttempt) -> JoinClusterReply:
-    """What a member says to that."""
-    requested = read_request(made.request.certificate_request.encode())
-    issued = issuer.issue(requested, WHO, voter=True, now=NOW)
+def join_reply(issuer: Issuer, join_attempt: JoinAttempt) -> JoinClusterReply:
+    """Return the reply that a member would send to the join attempt."""
+    requested = read_request(join_attempt.request.certificate_request.encode())
+    issued = issuer.issue(requested, IDENTITY, voter=True, now=NOW)
     return JoinClusterReply(
-        cluster_id=WHO.cluster_id,
-        id=WHO.number,
+        cluster_id=IDENTITY.cluster_id,
+        id=IDENTITY.number,
         incarnation=3,
         certificate=issued.certificate.decode(),
         ca_certificate=issued.ca_certificate.decode(),
@@ -79,16 +79,16 @@ def answer(issuer: Issuer, made: JoinAttempt) -> JoinClusterReply:
 
 
 def join(data: Path, issuer: Issuer) -> None:
-    made = begun(data)
-    staging.stage(data, made, answer(issuer, made), old_cluster_id="ours")
+    join_attempt = load_attempt(data)
+    staging.stage(data, join_attempt, join_reply(issuer, join_attempt), old_cluster_id="ours")
     staging.commit(data)
     staging.complete(data)
 
 
-def check_whole(data: Path) -> str:
-    """The cluster that a directory is of, with every part of it."""
+def check_consistent(data: Path) -> str:
+    """Check that all files in the directory belong to one cluster, and return the cluster ID."""
     if state_of(data / "raft") is not DirectoryState.MEMBER:
-        for name in OLD:
+        for name in OLD_FILES:
             assert (data / name).read_text() == name
         identity = NodeIdentity(cluster_id="ours", name="n1", number=1)
         assert not pki.ensure(
@@ -100,12 +100,12 @@ def check_whole(data: Path) -> str:
     store = RaftStore.open(data / "raft")
     assert store.identity == log
     store.close()
-    held = pki.ensure(data / "pki", identity=WHO, names=["h"], now=NOW)
-    assert not held.issue_reason
+    credentials = pki.ensure(data / "pki", identity=IDENTITY, names=["h"], now=NOW)
+    assert not credentials.issue_reason
     open_box(data / "pki", required_key_ids=frozenset())
-    assert (data / "left" / "ours" / OLD[2]).read_text() == OLD[2]
+    assert (data / "left" / "ours" / OLD_FILES[2]).read_text() == OLD_FILES[2]
     assert not list((data / "audit").iterdir())
-    assert [one.name for one in staging.initial_members(data)] == ["n1"]
+    assert [member.name for member in staging.initial_members(data)] == ["n1"]
     assert {path.name for path in data.iterdir()} == {
         *("pki", "raft", "audit", "left", staging.MEMBERS_FILE)
     }
@@ -113,7 +113,7 @@ def check_whole(data: Path) -> str:
 
 
 def killed_at(step: int, directory: Path, work: Callable[[], None]) -> bool:
-    """Run `work` in a child that dies before its file operation number `step` in a directory."""
+    """Run `work` in a child process that dies before file operation `step` in `directory`."""
     child = os.fork()
     if child == 0:
         seen = 0
@@ -138,7 +138,9 @@ def killed_at(step: int, directory: Path, work: Callable[[], None]) -> bool:
 
 
 @pytest.mark.slow
-def test_stopped_at_any_step_it_is_whole_and_can_go_on(tmp_path: Path, issuer: Issuer) -> None:
+def test_join_is_atomic_and_resumable_after_a_crash_at_any_step(
+    tmp_path: Path, issuer: Issuer
+) -> None:
     old_node(tmp_path / "model")
     step, died, outcomes = 0, True, []
     while died:
@@ -146,20 +148,20 @@ def test_stopped_at_any_step_it_is_whole_and_can_go_on(tmp_path: Path, issuer: I
         data = tmp_path / "data"
         shutil.copytree(tmp_path / "model", data)
         died = killed_at(step, data, lambda data=data: join(data, issuer))  # type: ignore[misc]
-        # The next start, which may be stopped as well.
+        # The next start may crash too.
         killed_at(step % 7 + 1, data, lambda data=data: bool(staging.complete(data)))  # type: ignore[misc]
         staging.complete(data)
-        outcomes.append(check_whole(data))
+        outcomes.append(check_consistent(data))
         if outcomes[-1] == "ours":
             join(data, issuer)
-            assert check_whole(data) == "theirs"
+            assert check_consistent(data) == "theirs"
         shutil.rmtree(data)
-    assert outcomes == sorted(outcomes), "from one step on it is the new member"
+    assert outcomes == sorted(outcomes), "there is a single commit point"
     assert set(outcomes) == {"ours", "theirs"}
 
 
 @pytest.mark.slow
-def test_stopped_at_any_step_of_leaving_it_is_whole(tmp_path: Path) -> None:
+def test_leave_is_atomic_after_a_crash_at_any_step(tmp_path: Path) -> None:
     old_node(tmp_path / "model")
     step, died, outcomes = 0, True, []
 
@@ -175,36 +177,36 @@ def test_stopped_at_any_step_of_leaving_it_is_whole(tmp_path: Path) -> None:
         died = killed_at(step, data, lambda data=data: leave(data))  # type: ignore[misc]
         staging.complete(data)
         if (data / "raft").exists():
-            outcomes.append(check_whole(data))
+            outcomes.append(check_consistent(data))
         else:
             outcomes.append("nobody's")
             assert {path.name for path in data.iterdir()} == {"left"}
-            assert (data / "left" / "ours" / OLD[2]).read_text() == OLD[2]
+            assert (data / "left" / "ours" / OLD_FILES[2]).read_text() == OLD_FILES[2]
         shutil.rmtree(data)
     assert outcomes == sorted(outcomes, reverse=True)
     assert set(outcomes) == {"ours", "nobody's"}
 
 
-def test_an_attempt_is_the_same_one_until_it_is_another(tmp_path: Path) -> None:
-    first = begun(tmp_path)
-    assert begun(tmp_path) == first
+def test_join_attempt_is_reused_until_the_token_changes_or_it_is_discarded(tmp_path: Path) -> None:
+    first = load_attempt(tmp_path)
+    assert load_attempt(tmp_path) == first
     assert "PRIVATE" not in repr(first)
     other = attempt.load_or_create(
         tmp_path, token_id="cd" * 6, name="n2", address="h:7002", names=["h"], now_ms=10**12
     )
     assert other.request_id != first.request_id
     attempt.discard(tmp_path)
-    assert begun(tmp_path).request_id != first.request_id
+    assert load_attempt(tmp_path).request_id != first.request_id
 
 
-def test_an_answer_that_does_not_fit_is_refused(tmp_path: Path, issuer: Issuer) -> None:
-    made = begun(tmp_path)
-    good = answer(issuer, made)
-    other = replace(made, key_pem=key_pem(new_key()))
-    for asked, reply in ((made, replace(good, id=78)), (other, good)):
-        with pytest.raises(BlixardError, match="not the one asked for"):
-            staging.stage(tmp_path, asked, reply, old_cluster_id="")
-    staging.stage(tmp_path, made, good, old_cluster_id="")
+def test_reply_that_does_not_match_the_request_is_refused(tmp_path: Path, issuer: Issuer) -> None:
+    join_attempt = load_attempt(tmp_path)
+    good = join_reply(issuer, join_attempt)
+    other = replace(join_attempt, key_pem=key_pem(new_key()))
+    for sent, reply in ((join_attempt, replace(good, id=78)), (other, good)):
+        with pytest.raises(BlixardError, match="does not match the request"):
+            staging.stage(tmp_path, sent, reply, old_cluster_id="")
+    staging.stage(tmp_path, join_attempt, good, old_cluster_id="")
 
 
 def test_a_host_can_leave_the_same_cluster_again(tmp_path: Path, issuer: Issuer) -> None:
@@ -216,39 +218,39 @@ def test_a_host_can_leave_the_same_cluster_again(tmp_path: Path, issuer: Issuer)
     assert {path.name for path in (data / "left").iterdir()} == {"ours", "ours.2", "ours.3"}
 
 
-def of_before(made: JoinAttempt) -> JoinAttempt:
-    """The same attempt as 0.3.0 makes it."""
-    asked = new_request(made.key, name=made.request.name, names=["h"]).decode()
-    request = replace(made.request, certificate_request=asked)
-    return replace(made, request=request, peer_key_pem=b"")
+def as_version_0_3(join_attempt: JoinAttempt) -> JoinAttempt:
+    """Return the attempt as version 0.3.0 would create it."""
+    sent = new_request(join_attempt.key, name=join_attempt.request.name, names=["h"]).decode()
+    request = replace(join_attempt.request, certificate_request=sent)
+    return replace(join_attempt, request=request, peer_key_pem=b"")
 
 
-def test_across_versions_a_host_joins_and_its_peer_id_comes_later(
+def test_host_joins_across_versions_and_gets_its_peer_id_later(
     tmp_path: Path, issuer: Issuer
 ) -> None:
     for name in ("begun before an upgrade", "by an older voter"):
         data = tmp_path / name
         old_node(data)
-        made = begun(data)
-        older = of_before(made)
-        reply = answer(issuer, older)
+        join_attempt = load_attempt(data)
+        older = as_version_0_3(join_attempt)
+        reply = join_reply(issuer, older)
         if name == "begun before an upgrade":
             kept = msgspec.to_builtins(older)
             del kept["peer_key_pem"]
             (data / "joining" / "attempt").write_bytes(msgspec.json.encode(kept))
-            made = begun(data)
-            assert made == older
-        staging.stage(data, made, reply, old_cluster_id="ours")
+            join_attempt = load_attempt(data)
+            assert join_attempt == older
+        staging.stage(data, join_attempt, reply, old_cluster_id="ours")
         staging.commit(data)
         staging.complete(data)
-        held = pki.ensure(data / "pki", identity=WHO, names=["h"], now=NOW)
-        assert held.issue_reason == "the names changed"
-        if made.peer_key_pem:
-            assert (data / "pki" / "peer.key").read_bytes() == made.peer_key_pem
+        credentials = pki.ensure(data / "pki", identity=IDENTITY, names=["h"], now=NOW)
+        assert credentials.issue_reason == "the host names or addresses changed"
+        if join_attempt.peer_key_pem:
+            assert (data / "pki" / "peer.key").read_bytes() == join_attempt.peer_key_pem
 
 
 def test_a_certificate_with_another_peer_id_is_refused(tmp_path: Path, issuer: Issuer) -> None:
-    made = begun(tmp_path)
-    another = replace(made, peer_key_pem=peer_key_pem(new_peer_key()))
-    with pytest.raises(BlixardError, match="not the one asked for"):
-        staging.stage(tmp_path, another, answer(issuer, made), old_cluster_id="")
+    join_attempt = load_attempt(tmp_path)
+    another = replace(join_attempt, peer_key_pem=peer_key_pem(new_peer_key()))
+    with pytest.raises(BlixardError, match="does not match the request"):
+        staging.stage(tmp_path, another, join_reply(issuer, join_attempt), old_cluster_id="")

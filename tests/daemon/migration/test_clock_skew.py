@@ -15,7 +15,7 @@ from tests.daemon.cluster.test_cluster import until
 pytestmark = pytest.mark.long  # three daemons, and two rounds of clock comparisons
 
 
-async def test_a_node_is_no_target_while_its_clock_is_wrong(
+async def test_node_is_refused_as_a_target_while_its_clock_is_wrong(
     daemons: Daemons, tmp_path: Path
 ) -> None:
     hosts = await cluster(daemons, 3)

@@ -1,4 +1,4 @@
-"""A node is emptied and filled again by two daemons, as people have it done."""
+"""Draining a node and returning its VMs, with two daemons and the CLI."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ VMS = ("web1", "web2", "web3")
 
 @pytest.fixture
 async def client(root: Path) -> AsyncIterator[AsyncClient]:
-    """Of node2, which does not lead; the VMs of node1 run."""
+    """Return a client of node2, which is a follower. The VMs run on node1."""
     disk = root / "disk.img"
     disk.write_bytes(b"x" * MIB)
     async with AsyncClient(f"unix://{root}/node2/api.sock") as client:
@@ -35,69 +35,71 @@ async def client(root: Path) -> AsyncIterator[AsyncClient]:
         yield client
 
 
-async def where(client: AsyncClient) -> set[str]:
+async def vm_nodes(client: AsyncClient) -> set[str]:
     return {(await client.vm(name)).node for name in VMS}
 
 
-async def test_a_node_is_emptied_and_gets_its_vms_back(root: Path, client: AsyncClient) -> None:
-    async def said(*words: str) -> list[str]:
-        ran = await asyncio.to_thread(command, f"unix://{root}/node1/api.sock", *words)
-        assert ran.returncode == 0, ran
-        return ran.stdout.splitlines()
+async def test_drain_migrates_all_vms_away_and_return_brings_them_back(
+    root: Path, client: AsyncClient
+) -> None:
+    async def run_cli(*arguments: str) -> list[str]:
+        result = await asyncio.to_thread(command, f"unix://{root}/node1/api.sock", *arguments)
+        assert result.returncode == 0, result
+        return result.stdout.splitlines()
 
     plan = await client.drain_node("node1", dry_run=True)
     assert plan.operation is not None
-    assert plan.operation.progress.bytes_total >= 3 * 64 * MIB, "node1 was asked"
+    assert plan.operation.progress.bytes_total >= 3 * 64 * MIB, "the estimate comes from node1"
     assert [step.target for step in plan.operation.steps] == ["node2"] * 3
 
-    *each, outcome = await said("node", "drain", "node1", "--reason", "new kernel")
-    assert sorted(each) == [f"{name} is on node2" for name in VMS]
+    *steps, outcome = await run_cli("node", "drain", "node1", "--reason", "new kernel")
+    assert sorted(steps) == [f"{name} is on node2" for name in VMS]
     assert outcome.startswith("drain of node1 is done in ")
-    assert await where(client) == {"node2"}
-    states = {one.name: one.state for one in (await client.nodes()).nodes}
+    assert await vm_nodes(client) == {"node2"}
+    states = {node.name: node.state for node in (await client.nodes()).nodes}
     assert states == {"node1": NodeState.DRAINED, "node2": NodeState.ACTIVE}
 
     with pytest.raises(BlixardError, match="cordoned"):
         await client.migrate_vm("web1", "node1")
-    assert await said("node", "uncordon", "node1") == ["node1 takes VMs"]
-    *each, outcome = await said("node", "return", "node1")
-    assert sorted(each) == [f"{name} is on node1" for name in VMS]
-    assert await where(client) == {"node1"}
-    assert await said("node", "return", "node1") == ["no VM is to return to node1"]
+    assert await run_cli("node", "uncordon", "node1") == ["node1 takes VMs"]
+    *steps, outcome = await run_cli("node", "return", "node1")
+    assert sorted(steps) == [f"{name} is on node1" for name in VMS]
+    assert await vm_nodes(client) == {"node1"}
+    assert await run_cli("node", "return", "node1") == ["no VM is to return to node1"]
 
 
-async def test_a_drain_that_is_cancelled_ends_and_the_node_takes_vms(client: AsyncClient) -> None:
-    begun = await client.drain_node("node1", at_once=1)
+async def test_cancelled_drain_uncordons_the_node(client: AsyncClient) -> None:
+    started = await client.drain_node("node1", at_once=1)
     again = await client.drain_node("node1")
-    assert begun.operation is not None and again.operation is not None
-    assert (again.changed, again.operation.id) == (False, begun.operation.id)
-    await client.cancel_operation(begun.operation.id)
-    over = await client.wait_operation(begun.operation.id, timeout_seconds=60)
-    assert over.state is OperationState.CANCELLED
-    assert {step.way for step in over.steps} == {PlannedWay.LIVE}
-    assert {one.state for one in (await client.nodes()).nodes} == {NodeState.ACTIVE}
+    assert started.operation is not None and again.operation is not None
+    assert (again.changed, again.operation.id) == (False, started.operation.id)
+    await client.cancel_operation(started.operation.id)
+    finished = await client.wait_operation(started.operation.id, timeout_seconds=60)
+    assert finished.state is OperationState.CANCELLED
+    assert {step.way for step in finished.steps} == {PlannedWay.LIVE}
+    assert {node.state for node in (await client.nodes()).nodes} == {NodeState.ACTIVE}
     for name in VMS:
         await client.wait_vm(name, [WaitCondition.RUNNING])
 
 
-async def test_who_cannot_move_is_off_while_the_node_is_away(client: AsyncClient) -> None:
+async def test_unmigratable_vm_is_stopped_until_the_node_is_uncordoned(client: AsyncClient) -> None:
     await client.create_snapshot("web2", "before")
     await client.wait_snapshot("web2", "before")
-    with pytest.raises(BlixardError, match="VM web2 cannot move while it runs") as caught:
+    with pytest.raises(BlixardError, match="VM web2 cannot be live-migrated") as caught:
         await client.drain_node("node1")
     assert "web1" not in caught.value.message
-    assert {one.state for one in (await client.nodes()).nodes} == {NodeState.ACTIVE}
+    assert {node.state for node in (await client.nodes()).nodes} == {NodeState.ACTIVE}
 
-    begun = await client.drain_node("node1", unmovable=Unmovable.SHUT_DOWN)
-    assert begun.operation is not None
-    over = await client.wait_operation(begun.operation.id, timeout_seconds=60)
-    assert over.state is OperationState.COMPLETED, over
-    assert {step.name: step.way for step in over.steps} == {
+    started = await client.drain_node("node1", unmovable=Unmovable.SHUT_DOWN)
+    assert started.operation is not None
+    finished = await client.wait_operation(started.operation.id, timeout_seconds=60)
+    assert finished.state is OperationState.COMPLETED, finished
+    assert {step.name: step.way for step in finished.steps} == {
         "web1": PlannedWay.LIVE,
         "web2": PlannedWay.SHUT_DOWN,
         "web3": PlannedWay.LIVE,
     }
-    assert {one.name: one.state for one in (await client.nodes()).nodes}["node1"] == "drained"
+    assert {node.name: node.state for node in (await client.nodes()).nodes}["node1"] == "drained"
     with pytest.raises(BlixardError, match="VM web2 is off, and node node1 is cordoned"):
         await client.start_vm("web2")
 

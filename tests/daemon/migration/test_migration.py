@@ -1,4 +1,4 @@
-"""VMs move between two daemons, through the real tunnel, as users have them moved."""
+"""Live migration between two daemons through the real tunnel."""
 
 from __future__ import annotations
 
@@ -25,16 +25,16 @@ MIB = 1 << 20
 
 
 def settings(root: Path, name: str, **cluster: object) -> s.Settings:
-    """Of a node that has its own ports for images and for VMs."""
+    """Return settings for a node with its own image and migration ports."""
     (root / name / "data").mkdir(parents=True)
-    made = node_settings(root / name, name, bind_address=free_address(), **cluster)
-    p2p = replace(made.p2p, bind_address=ANY_PORT)
-    return replace(made, p2p=p2p, migration=s.Migration(bind_address=ANY_PORT))
+    base = node_settings(root / name, name, bind_address=free_address(), **cluster)
+    p2p = replace(base.p2p, bind_address=ANY_PORT)
+    return replace(base, p2p=p2p, migration=s.Migration(bind_address=ANY_PORT))
 
 
 @pytest.fixture
 async def root() -> AsyncIterator[Path]:
-    """Of node1 and node2, which share a process: fake guests go no further."""
+    """Run node1 and node2 in one process, because fake guests cannot leave their process."""
     with scratch_directory() as root:
         first = SeedNode(root, settings=settings(root, "node1"))
         await first.start()
@@ -49,7 +49,7 @@ async def root() -> AsyncIterator[Path]:
         await first.daemon.stop()
 
 
-async def test_a_vm_goes_there_and_back(root: Path) -> None:
+async def test_vm_migrates_to_another_node_and_back(root: Path) -> None:
     disk = root / "disk.img"
     disk.write_bytes(b"x" * MIB)
     endpoint = f"unix://{root}/node1/api.sock"
@@ -62,34 +62,41 @@ async def test_a_vm_goes_there_and_back(root: Path) -> None:
         planned = await client.migrate_vm("web1", dry_run=True)
         assert (planned.id, planned.source, planned.target) == ("", "node1", "node2")
         assert planned.progress.bytes_total >= 128 * MIB
-        assert planned.seconds_left == 0, "nobody knows how long it takes"
+        assert planned.seconds_left == 0, "there is no earlier migration to estimate from"
 
-        begun = await client.migrate_vm("web1", "node2")
-        steps = [step async for step in client.follow_operation(begun.id)]
+        started = await client.migrate_vm("web1", "node2")
+        steps = [step async for step in client.follow_operation(started.id)]
         assert steps[-1].state is OperationState.COMPLETED, steps[-1]
         await client.wait_vm("web1", [WaitCondition.RUNNING])
         assert (await client.vm("web1")).node == "node2"
-        with pytest.raises(BlixardError, match="on node node2 already") as caught:
+        with pytest.raises(BlixardError, match="already on node node2") as caught:
             await client.migrate_vm("web1", "node2")
         assert caught.value.code is Code.FAILED_PRECONDITION
 
-        # The node that plans is not the one that has the VM now.
+        # The VM is now on a different node than the node that plans the migration.
         planned = await client.migrate_vm("web1", dry_run=True)
         assert planned.progress.bytes_total >= 128 * MIB
-        assert planned.seconds_left > 0, "as the move before"
+        assert planned.seconds_left > 0, "the estimate uses the previous migration"
 
-        ran = await asyncio.to_thread(command, endpoint, "vm", "migrate", "web1", "--to", "node1")
-        assert ran.stdout.startswith("web1 moved from node2 to node1 in "), ran
-        assert [await ended(client, one) for one in await client.operations(vm="web1")] == [
+        result = await asyncio.to_thread(
+            command, endpoint, "vm", "migrate", "web1", "--to", "node1"
+        )
+        assert result.stdout.startswith("web1 migrated from node2 to node1 in "), result
+        assert [
+            await wait_for_outcome(client, operation)
+            for operation in await client.operations(vm="web1")
+        ] == [
             ("node2", "node1", OperationState.COMPLETED),
             ("node1", "node2", OperationState.COMPLETED),
         ]
 
 
-async def ended(client: AsyncClient, one: Operation) -> tuple[str, str, OperationState]:
-    over = await client.wait_operation(one.id, timeout_seconds=60)
-    return over.source, over.target, over.state
+async def wait_for_outcome(
+    client: AsyncClient, operation: Operation
+) -> tuple[str, str, OperationState]:
+    finished = await client.wait_operation(operation.id, timeout_seconds=60)
+    return finished.source, finished.target, finished.state
 
 
-def command(endpoint: str, *words: str) -> subprocess.CompletedProcess[str]:
-    return run_command("--endpoint", endpoint, *words)
+def command(endpoint: str, *arguments: str) -> subprocess.CompletedProcess[str]:
+    return run_command("--endpoint", endpoint, *arguments)

@@ -1,4 +1,4 @@
-"""A forwarded port goes with its VM from one daemon to another."""
+"""A port forward follows its VM to another daemon."""
 
 from __future__ import annotations
 
@@ -18,8 +18,8 @@ __all__ = ["port"]
 pytestmark = pytest.mark.slow
 
 
-async def test_a_port_is_opened_where_its_vm_goes(port: int) -> None:
-    """Both nodes are on one host, so the second gets the port only once the first lets go."""
+async def test_forwarded_port_is_opened_on_the_migration_target(port: int) -> None:
+    """Both nodes share a host, so the target can bind the port only after the source closes it."""
     with scratch_directory() as root:
         first = SeedNode(root, settings=settings(root, "node1"))
         await first.start()
@@ -38,9 +38,9 @@ async def test_a_port_is_opened_where_its_vm_goes(port: int) -> None:
                 await client.create_vm(spec, power=Power.RUNNING, on_node="node1")
                 await client.wait_vm("web1", [WaitCondition.RUNNING])
                 await soon(lambda: is_open(port))
-                begun = await client.migrate_vm("web1", "node2")
-                over = await client.wait_operation(begun.id, timeout_seconds=60)
-                assert over.state is OperationState.COMPLETED
+                started = await client.migrate_vm("web1", "node2")
+                finished = await client.wait_operation(started.id, timeout_seconds=60)
+                assert finished.state is OperationState.COMPLETED
         finally:
             await first.daemon.stop()
         await soon(lambda: is_open(port))

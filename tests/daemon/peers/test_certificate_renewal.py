@@ -1,4 +1,4 @@
-"""A certificate that becomes due while the daemon runs is replaced on its listeners."""
+"""A certificate that becomes due for renewal is replaced on the running listeners."""
 
 from __future__ import annotations
 
@@ -28,40 +28,40 @@ from tests.support.tasks import start_task
 NOW = datetime.now(UTC)
 
 
-def never(error: BaseException) -> None:
+def reraise(error: BaseException) -> None:
     raise error
 
 
 def never_adopted(_: NodeCredentials) -> None:
-    raise AssertionError("there is no other certificate")
+    raise AssertionError("unexpected new certificate")
 
 
 async def no_issuer() -> NodeCredentials:
     raise BlixardError(Code.UNAVAILABLE, "there is no other member that could issue one")
 
 
-renewal_of = partial(
-    CertificateRenewer, on_failure=never, request_from_voter=no_issuer, is_voter=lambda: False
+new_renewer = partial(
+    CertificateRenewer, on_failure=reraise, request_from_voter=no_issuer, is_voter=lambda: False
 )
 
 
 def never_refused(reason: str) -> None:
-    raise AssertionError("members call over QUIC, which is off")
+    raise AssertionError("unexpected peer call: QUIC is disabled")
 
 
 async def never_answered(*_: object) -> None:
-    raise AssertionError("members call over QUIC, which is off")
+    raise AssertionError("unexpected peer call: QUIC is disabled")
 
 
-class Clock:
-    """Credentials as they are at a time of the test's choosing."""
+class CredentialSource:
+    """Issues credentials at a time that the test sets."""
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self.now = NOW
         self.broken = False
 
-    def ensure(self, *, anew: bool = False) -> NodeCredentials:
+    def ensure(self, *, force: bool = False) -> NodeCredentials:
         if self.broken:
             raise BlixardError(Code.UNAVAILABLE, "no space left on device")
         return ensure(
@@ -69,7 +69,7 @@ class Clock:
             identity=NodeIdentity(cluster_id="c1", name="n1", number=1),
             names=("localhost",),
             now=self.now,
-            force_renewal=anew,
+            force_renewal=force,
         )
 
 
@@ -91,11 +91,11 @@ async def listeners(tmp_path: Path) -> AsyncIterator[Listeners]:
     await node.stop()
 
 
-async def shown(listeners: Listeners) -> list[int]:
+async def served_serials(listeners: Listeners) -> list[int]:
     """The serial numbers of the certificates that HTTPS and gRPC present."""
     serials = []
-    for wire in ("https", "grpc"):
-        host, _, port = listeners.addresses[wire].rpartition(":")
+    for transport in ("https", "grpc"):
+        host, _, port = listeners.addresses[transport].rpartition(":")
         pem = await asyncio.to_thread(ssl.get_server_certificate, (host, int(port)))
         serials.append(x509.load_pem_x509_certificate(pem.encode()).serial_number)
     return serials
@@ -104,8 +104,8 @@ async def shown(listeners: Listeners) -> list[int]:
 async def test_a_certificate_that_becomes_due_is_replaced(
     listeners: Listeners, tmp_path: Path
 ) -> None:
-    clock = Clock(tmp_path)
-    first = clock.ensure()
+    source = CredentialSource(tmp_path)
+    first = source.ensure()
     admission = Admission(
         NodeIdentity(cluster_id="c1", name="n1", number=1),
         incarnation=1,
@@ -113,30 +113,32 @@ async def test_a_certificate_that_becomes_due_is_replaced(
         on_refusal=never_refused,
     )
     await listeners.open(first, admission, never_answered)
-    renewal = renewal_of(first, clock.ensure, listeners.update_credentials)
-    before = await shown(listeners)
+    renewal = new_renewer(first, source.ensure, listeners.update_credentials)
+    before = await served_serials(listeners)
     assert before[0] == before[1]
     await renewal.check()
-    assert await shown(listeners) == before, "nothing was due"
+    assert await served_serials(listeners) == before, "nothing was due"
 
-    clock.now = NOW + timedelta(days=300)
-    clock.broken = True
+    source.now = NOW + timedelta(days=300)
+    source.broken = True
     await renewal.check()
-    assert await shown(listeners) == before, "it could not be written, and serving goes on"
-    clock.broken = False
+    assert await served_serials(listeners) == before, (
+        "the write failed, so the old certificate is served"
+    )
+    source.broken = False
     await renewal.check()
-    after = await shown(listeners)
+    after = await served_serials(listeners)
     assert after[0] == after[1] != before[0]
 
 
-async def test_it_looks_by_itself_until_it_is_closed(tmp_path: Path) -> None:
-    clock, adopted = Clock(tmp_path), asyncio.Event()
-    first = clock.ensure()
-    clock.now = NOW + timedelta(days=300)
+async def test_renewer_checks_periodically_until_closed(tmp_path: Path) -> None:
+    source, adopted = CredentialSource(tmp_path), asyncio.Event()
+    first = source.ensure()
+    source.now = NOW + timedelta(days=300)
     loop = asyncio.get_running_loop()
-    renewal = renewal_of(
+    renewal = new_renewer(
         first,
-        clock.ensure,
+        source.ensure,
         lambda _: loop.call_soon_threadsafe(adopted.set),
         every_seconds=0.01,
     )
@@ -146,41 +148,41 @@ async def test_it_looks_by_itself_until_it_is_closed(tmp_path: Path) -> None:
     await renewal.close()
 
 
-async def test_it_is_renewed_on_request_for_all_who_ask_and_whoever_goes(tmp_path: Path) -> None:
-    clock, adopted = Clock(tmp_path), list[NodeCredentials]()
-    first = clock.ensure()
-    renewal = renewal_of(first, clock.ensure, adopted.append)
-    gone = start_task(renewal.renew())
+async def test_concurrent_requests_share_one_renewal_despite_a_cancellation(tmp_path: Path) -> None:
+    source, adopted = CredentialSource(tmp_path), list[NodeCredentials]()
+    first = source.ensure()
+    renewal = new_renewer(first, source.ensure, adopted.append)
+    cancelled = start_task(renewal.renew())
     others = [start_task(renewal.renew()) for _ in range(2)]
-    await asyncio.sleep(0)  # all have asked
-    gone.cancel()
+    await asyncio.sleep(0)  # let all tasks send their requests
+    cancelled.cancel()
     second, again = [await other for other in others]
     assert second is again is renewal.current
     assert adopted == [second]
     assert second.cert_pem != first.cert_pem
     assert second.node_file.read_bytes().startswith(second.key_pem)
 
-    clock.broken = True
+    source.broken = True
     with pytest.raises(BlixardError, match="no space left"):
         await renewal.renew()
     assert (renewal.current, adopted) == (second, [second])
     await renewal.close()
 
 
-async def test_who_waits_for_another_member_hears_of_the_end(tmp_path: Path) -> None:
-    clock, asked = Clock(tmp_path), asyncio.Event()
-    first = clock.ensure()
+async def test_renewal_that_waits_for_a_voter_fails_on_shutdown(tmp_path: Path) -> None:
+    source, asked = CredentialSource(tmp_path), asyncio.Event()
+    first = source.ensure()
     (tmp_path / "pki" / authority.KEY).rename(tmp_path / "pki" / authority.NO_KEY_MARKER)
 
-    async def silent() -> NodeCredentials:
+    async def never_replies() -> NodeCredentials:
         asked.set()
         await asyncio.Event().wait()
         raise AssertionError("the event was never set")
 
-    alone = renewal_of(first, clock.ensure, never_adopted)
+    without_issuer = new_renewer(first, source.ensure, never_adopted)
     with pytest.raises(BlixardError, match="no other member"):
-        await alone.renew()
-    renewal = renewal_of(first, clock.ensure, never_adopted, ask=silent)
+        await without_issuer.renew()
+    renewal = new_renewer(first, source.ensure, never_adopted, request_from_voter=never_replies)
     async with asyncio.timeout(60):
         waiting = start_task(renewal.renew())
         await asked.wait()
@@ -189,9 +191,9 @@ async def test_who_waits_for_another_member_hears_of_the_end(tmp_path: Path) -> 
             await waiting
 
 
-async def test_a_full_disk_does_not_end_the_daemon(tmp_path: Path) -> None:
+async def test_full_disk_does_not_stop_the_daemon(tmp_path: Path) -> None:
     async with seed_node(tmp_path) as first:
-        (tmp_path / "data" / ".ca.pem.new").mkdir()  # in the way of every write
+        (tmp_path / "data" / ".ca.pem.new").mkdir()  # makes every write fail
         renewal = first.runtime.node_ctx.cluster_ports.certificates
         assert isinstance(renewal, CertificateRenewer)
         await renewal.check()
@@ -200,32 +202,32 @@ async def test_a_full_disk_does_not_end_the_daemon(tmp_path: Path) -> None:
             await renewal.renew()
 
 
-async def test_a_certificate_of_a_clock_that_was_ahead_is_replaced_when_that_is_set_right(
+async def test_future_dated_certificate_is_replaced_when_the_clock_is_corrected(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("blixard.daemon.peers.certificate_renewal.VOTER_CHECK_SECONDS", 0.01)
-    clock = Clock(tmp_path)
-    clock.ensure()  # makes the CA
-    clock.now = NOW + timedelta(days=40)
-    first, adopted = clock.ensure(anew=True), asyncio.Event()
-    renewal = renewal_of(
+    source = CredentialSource(tmp_path)
+    source.ensure()  # creates the CA
+    source.now = NOW + timedelta(days=40)
+    first, adopted = source.ensure(force=True), asyncio.Event()
+    renewal = new_renewer(
         first,
-        clock.ensure,
+        source.ensure,
         lambda _: adopted.set(),
-        now_ms=lambda: int(clock.now.timestamp() * 1000),
+        now_ms=lambda: int(source.now.timestamp() * 1000),
     )
     renewal.start()
-    await asyncio.sleep(0)  # it looks at the clock for the first time
-    clock.now = NOW
+    await asyncio.sleep(0)  # let the renewer read the clock once
+    source.now = NOW
     async with asyncio.timeout(60):
         await adopted.wait()
     await renewal.close()
     assert x509.load_pem_x509_certificate(renewal.current.cert_pem).not_valid_before_utc <= NOW
 
 
-def test_what_a_clock_issues_that_is_days_ahead_is_good_for_the_others(tmp_path: Path) -> None:
-    clock = Clock(tmp_path)
-    clock.ensure()  # makes the CA
-    clock.now = NOW + timedelta(days=7)
-    issued = x509.load_pem_x509_certificate(clock.ensure(anew=True).cert_pem)
+def test_certificate_from_a_clock_a_week_ahead_is_valid_on_other_nodes(tmp_path: Path) -> None:
+    source = CredentialSource(tmp_path)
+    source.ensure()  # creates the CA
+    source.now = NOW + timedelta(days=7)
+    issued = x509.load_pem_x509_certificate(source.ensure(force=True).cert_pem)
     assert issued.not_valid_before_utc <= NOW

@@ -1,4 +1,4 @@
-"""Certificates over real TLS: what is said of them is shown, and renewal disturbs nobody."""
+"""Node certificates over real TLS: reports match the listeners, and renewal interrupts no call."""
 
 from __future__ import annotations
 
@@ -26,64 +26,64 @@ from tests.support.clusters.seed_node import SeedNode, seed_node
 from tests.support.programs.daemon import ROOT, scratch_directory
 from tests.support.tasks import start_task
 
-PATIENCE = 120.0
+TIMEOUT_SECONDS = 120.0
 PAGE = ROOT / "docs/operations/certificates.md"
-WIRES = ("https", "grpc")
+TRANSPORTS = ("https", "grpc")
 
 
 @pytest.fixture
 async def first() -> AsyncIterator[SeedNode]:
     with scratch_directory() as root:
-        async with seed_node(root) as made:
-            yield made
+        async with seed_node(root) as created:
+            yield created
 
 
-async def shown(address: str) -> str:
-    """The fingerprint of the certificate that a TLS listener shows now."""
+async def served_fingerprint(address: str) -> str:
+    """Return the fingerprint of the certificate that a TLS listener presents."""
     host, _, port = address.rpartition(":")
     pem = await asyncio.to_thread(ssl.get_server_certificate, (host, int(port)))
     return x509.load_pem_x509_certificate(pem.encode()).fingerprint(hashes.SHA256()).hex()
 
 
-async def test_a_call_under_way_goes_on_while_the_certificate_is_renewed(first: SeedNode) -> None:
+async def test_call_in_progress_continues_during_certificate_renewal(first: SeedNode) -> None:
     local = f"unix://{first.daemon.addresses['http_unix']}"
     ca_file = f"{first.daemon.settings.node.data_dir}/ca.pem"
-    async with AsyncClient(local) as client, asyncio.timeout(PATIENCE):
+    async with AsyncClient(local) as client, asyncio.timeout(TIMEOUT_SECONDS):
         token = await client.create_token("ci", Role.OPERATOR)
         before = await client.member_certificate()
         renewed, uploads = asyncio.Event(), []
-        begun = {wire: asyncio.Event() for wire in WIRES}
+        started = {transport: asyncio.Event() for transport in TRANSPORTS}
 
-        async def slowly(wire: str) -> AsyncIterator[bytes]:
+        async def paused_body(transport: str) -> AsyncIterator[bytes]:
             yield b"boot" * 1024
-            begun[wire].set()
+            started[transport].set()
             await renewed.wait()
             yield b"boot" * 1024
 
-        async def upload(wire: str) -> r.ImageReply:
-            endpoint = parse(f"{wire}://{first.address(wire)}")
+        async def upload(transport: str) -> r.ImageReply:
+            endpoint = parse(f"{transport}://{first.address(transport)}")
             caller = open_wire(endpoint, Credentials(token=token, ca_file=ca_file, caller=""))
             try:
                 reply = await caller.unary(
                     BY_KEY["VmImageService/UploadVmImage"],
-                    r.UploadVmImageRequest(name=wire, version="1"),
-                    body=slowly(wire),
+                    r.UploadVmImageRequest(name=transport, version="1"),
+                    body=paused_body(transport),
                 )
             finally:
                 await caller.close()
             assert isinstance(reply, r.ImageReply)
             return reply
 
-        for wire in WIRES:
-            assert await shown(first.address(wire)) == before.certificate.sha256
-            uploads.append(start_task(upload(wire)))
-            await begun[wire].wait()
+        for transport in TRANSPORTS:
+            assert await served_fingerprint(first.address(transport)) == before.certificate.sha256
+            uploads.append(start_task(upload(transport)))
+            await started[transport].wait()
         after = await client.renew_certificate("founder")
         assert await client.member_certificate() == after
         assert after.certificate.serial != before.certificate.serial
         assert (after.ca, after.id, after.has_ca_key) == (before.ca, before.id, True)
-        for wire in WIRES:
-            assert await shown(first.address(wire)) == after.certificate.sha256
+        for transport in TRANSPORTS:
+            assert await served_fingerprint(first.address(transport)) == after.certificate.sha256
         renewed.set()
         for upload_ in uploads:
             reply = await upload_
@@ -91,7 +91,7 @@ async def test_a_call_under_way_goes_on_while_the_certificate_is_renewed(first: 
             assert reply.image.size_bytes == 8192
 
 
-async def test_only_admins_renew_and_of_members_alone(first: SeedNode) -> None:
+async def test_renewal_requires_an_admin_and_an_existing_member(first: SeedNode) -> None:
     ca_file = f"{first.daemon.settings.node.data_dir}/ca.pem"
     async with AsyncClient(f"unix://{first.daemon.addresses['http_unix']}") as client:
         token = await client.create_token("ci", Role.VIEWER)
@@ -107,13 +107,13 @@ async def test_only_admins_renew_and_of_members_alone(first: SeedNode) -> None:
 
 
 @pytest.mark.slow
-async def test_any_member_is_asked_for_any_other_and_without_a_majority() -> None:
+async def test_certificates_are_managed_through_any_node_even_without_a_quorum() -> None:
     with scratch_directory() as root:
         async with (
             Cluster(root, size=2, agents=1) as cluster,
-            AsyncClient(cluster.endpoint("n1")) as one,
+            AsyncClient(cluster.endpoint("n1")) as client1,
         ):
-            before = {name: await one.member_certificate(name) for name in cluster.names}
+            before = {name: await client1.member_certificate(name) for name in cluster.names}
             keys = {name: found.has_ca_key for name, found in before.items()}
             assert keys == {"n1": True, "n2": True, "a1": False}
             assert len({found.ca.sha256 for found in before.values()}) == 1
@@ -123,29 +123,32 @@ async def test_any_member_is_asked_for_any_other_and_without_a_majority() -> Non
             }
             assert {name: found.peer_id for name, found in before.items()} == ids
             for name in cluster.names:
-                after = await one.renew_certificate(name)
+                after = await client1.renew_certificate(name)
                 assert (after.name, after.id) == (name, before[name].id)
                 assert after.peer_id == ids[name]
                 assert after.certificate.sha256 != before[name].certificate.sha256
-                assert await shown(cluster.daemons[name].ready["grpc"]) == after.certificate.sha256
-            await cluster.wait_converged()  # they still hear each other
+                assert (
+                    await served_fingerprint(cluster.daemons[name].ready["grpc"])
+                    == after.certificate.sha256
+                )
+            await cluster.wait_converged()  # the nodes still reach each other
 
             await cluster.kill("n2")
-            own = await one.renew_certificate()
-            assert await one.member_certificate("n1") == own
+            own = await client1.renew_certificate()
+            assert await client1.member_certificate("n1") == own
             with pytest.raises(BlixardError) as caught:
-                await one.member_certificate("n2")
+                await client1.member_certificate("n2")
             assert caught.value.code is Code.UNAVAILABLE
-            assert (await one.member_certificate("a1")).name == "a1"
+            assert (await client1.member_certificate("a1")).name == "a1"
 
 
 @pytest.mark.slow
-async def test_the_ca_is_replaced_as_the_page_says(tmp_path: Path) -> None:
+async def test_documented_ca_replacement_works(tmp_path: Path) -> None:
     with scratch_directory() as root:
         async with Cluster(root, size=2, agents=1) as cluster:
             daemons = cluster.daemons
-            async with AsyncClient(cluster.endpoint("n1")) as one:
-                before = await one.member_certificate()
+            async with AsyncClient(cluster.endpoint("n1")) as client1:
+                before = await client1.member_certificate()
             script = PAGE.read_text().partition("```sh\n")[2].partition("```")[0]
             script = script.replace("/var/lib/blixard", str(daemons["n1"].data_dir))
             await asyncio.to_thread(
@@ -161,9 +164,9 @@ async def test_the_ca_is_replaced_as_the_page_says(tmp_path: Path) -> None:
             (daemons["a1"].data_dir / "pki" / "ca.key").unlink()
             await cluster.wait_converged()
 
-            async with AsyncClient(cluster.endpoint("n2")) as two:
-                token = await two.create_token("ci", Role.VIEWER)
-                after = [await two.renew_certificate(name) for name in cluster.names]
+            async with AsyncClient(cluster.endpoint("n2")) as client2:
+                token = await client2.create_token("ci", Role.VIEWER)
+                after = [await client2.renew_certificate(name) for name in cluster.names]
             assert [found.has_ca_key for found in after] == [True, True, False]
             (ca,) = {found.ca.sha256 for found in after}
             assert ca != before.ca.sha256
@@ -172,7 +175,7 @@ async def test_the_ca_is_replaced_as_the_page_says(tmp_path: Path) -> None:
                 async with AsyncClient(endpoint, token=token, ca_file=daemon.ca_file) as client:
                     assert (await client.status()).ca_sha256 == ca
             strict = ssl.create_default_context(cafile=daemons["n1"].ca_file)
-            strict.verify_flags |= ssl.VERIFY_X509_STRICT  # what newer Pythons do by themselves
+            strict.verify_flags |= ssl.VERIFY_X509_STRICT  # the default in newer Python versions
             host, _, port = daemons["n1"].ready["https"].rpartition(":")
             _, writer = await asyncio.open_connection(host, int(port), ssl=strict)
             writer.close()

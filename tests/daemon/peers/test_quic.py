@@ -1,4 +1,4 @@
-"""The daemon's QUIC listener: there when the mode says so, and for members of the cluster."""
+"""The QUIC listener starts according to the transport mode and accepts only cluster members."""
 
 from __future__ import annotations
 
@@ -15,30 +15,30 @@ from tests.support.programs.daemon import DaemonProcess
 from tests.support.transport import quic
 
 STATUS = method("ClusterService", "GetClusterStatus")
-EVERYWHERE = {"https", "http_unix"}
+ALWAYS = {"https", "http_unix"}
 GRPC = {"grpc", "grpc_unix"}
 
 
 @pytest.mark.parametrize(
-    ("mode", "more"), [("grpc", GRPC), ("iroh", {"quic"}), ("dual", {*GRPC, "quic"})]
+    ("mode", "listeners"), [("grpc", GRPC), ("iroh", {"quic"}), ("dual", {*GRPC, "quic"})]
 )
-def test_each_mode_starts_what_it_says(daemons: Daemons, mode: str, more: set[str]) -> None:
+def test_each_mode_starts_its_listeners(daemons: Daemons, mode: str, listeners: set[str]) -> None:
     daemon = daemons(settings={"transport.mode": mode})
     daemon.start()
-    known = {"quic", *GRPC, *EVERYWHERE}
-    assert known & set(daemon.ready) == EVERYWHERE | more
-    assert (daemon.run_dir / "grpc.sock").exists() is ("grpc" in more)
+    known = {"quic", *GRPC, *ALWAYS}
+    assert known & set(daemon.ready) == ALWAYS | listeners
+    assert (daemon.run_dir / "grpc.sock").exists() is ("grpc" in listeners)
     with Client(daemon.endpoint) as client:
         assert client.status().leader == daemon.name
     assert daemon.stop() == 0
 
 
-def test_a_protocol_that_no_service_has_is_refused(daemons: Daemons) -> None:
+def test_unknown_alpn_protocol_is_refused(daemons: Daemons) -> None:
     settings = {"transport.mode": "dual", "transport.iroh.alpn_protocols": "blixard/vms/1"}
     daemon = daemons(settings=settings)
     daemon.launch()
     assert daemon.wait() == 1
-    assert "'blixard/vms/1' is the protocol of no service" in daemon.log
+    assert "'blixard/vms/1' is not the ALPN protocol of a service" in daemon.log
 
 
 @pytest.fixture(params=["asyncio", "uvloop"])
@@ -50,16 +50,16 @@ def dual(daemons: Daemons, request: pytest.FixtureRequest) -> DaemonProcess:
     return daemon
 
 
-async def test_a_member_calls(dual: DaemonProcess) -> None:
+async def test_member_can_call_over_quic(dual: DaemonProcess) -> None:
     async with quic.quic_client(dual) as client:
         reply = await client.unary(STATUS, r.GetClusterStatusRequest())
     assert isinstance(reply, r.GetClusterStatusReply)
     assert reply.leader == dual.name
 
 
-async def test_who_is_no_member_is_refused_and_counted(dual: DaemonProcess) -> None:
-    stranger = msgspec.structs.replace(quic.identity(dual), name="n9", number=9)
-    async with quic.quic_client(dual, stranger) as client:
+async def test_non_member_is_refused_and_counted(dual: DaemonProcess) -> None:
+    non_member = msgspec.structs.replace(quic.identity(dual), name="n9", number=9)
+    async with quic.quic_client(dual, non_member) as client:
         with pytest.raises(BlixardError, match="is no member of this cluster") as caught:
             await client.unary(STATUS, r.GetClusterStatusRequest())
     assert caught.value.code is Code.PERMISSION_DENIED

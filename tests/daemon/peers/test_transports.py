@@ -1,4 +1,4 @@
-"""Members call each other over QUIC where they are told to, and over gRPC where that fails."""
+"""Nodes call each other over QUIC when configured to, and fall back to gRPC."""
 
 from __future__ import annotations
 
@@ -19,37 +19,37 @@ from tests.support.programs.daemon import scratch_directory
 GRPC, IROH = TransportKind.GRPC, TransportKind.IROH
 pytestmark = pytest.mark.slow
 
-PATIENCE = 120.0
+TIMEOUT_SECONDS = 120.0
 SETTINGS = {
     "transport.mode": "dual",
     "transport.strategy.prefer_iroh_for": ",".join(ServiceGroup),
-    "cluster.advertise_address": None,  # its proxies pass TCP alone
+    "cluster.advertise_address": None,  # the test cluster's proxies forward only TCP
 }
 
 
 @pytest.fixture
 async def cluster() -> AsyncIterator[Cluster]:
     with scratch_directory() as root:
-        async with Cluster(root, size=2, settings=SETTINGS) as made:
-            yield made
+        async with Cluster(root, size=2, settings=SETTINGS) as created:
+            yield created
 
 
-async def look(client: AsyncClient) -> TransportStatusReply:
-    """Have n1 ask n2 for something, and say how it got there."""
+async def call_peer(client: AsyncClient) -> TransportStatusReply:
+    """Make n1 call n2, and return the transport status of n1."""
     assert (await client.transport_status("n2")).name == "n2"
     return await client.transport_status()
 
 
-def calls(seen: TransportStatusReply, kind: TransportKind) -> int:
-    return sum(one.calls for one in seen.uses if (one.transport, one.group) == (kind, "raft"))
+def calls(status: TransportStatusReply, kind: TransportKind) -> int:
+    return sum(use.calls for use in status.uses if (use.transport, use.group) == (kind, "raft"))
 
 
 async def test_calls_prefer_quic_fall_back_and_return(cluster: Cluster) -> None:
-    async with AsyncClient(cluster.endpoint("n1")) as client, asyncio.timeout(PATIENCE):
+    async with AsyncClient(cluster.endpoint("n1")) as client, asyncio.timeout(TIMEOUT_SECONDS):
         before = calls(await client.transport_status(), IROH)
-        seen = await look(client)
-        assert calls(seen, IROH) == before + 1
-        assert {link.state for link in seen.links} == {CircuitState.CLOSED}
+        status = await call_peer(client)
+        assert calls(status, IROH) == before + 1
+        assert {link.state for link in status.links} == {CircuitState.CLOSED}
 
         daemon = cluster.daemons["n2"]
         daemon.settings["transport.mode"] = "grpc"
@@ -57,9 +57,9 @@ async def test_calls_prefer_quic_fall_back_and_return(cluster: Cluster) -> None:
         await cluster.start_member("n2")
         await cluster.wait_converged()
         before = calls(await client.transport_status(), GRPC)
-        seen = await look(client)
-        assert calls(seen, GRPC) > before
-        (failed,) = [link for link in seen.links if link.transport is IROH]
+        status = await call_peer(client)
+        assert calls(status, GRPC) > before
+        (failed,) = [link for link in status.links if link.transport is IROH]
         assert failed.node == "n2"
         assert failed.state is not CircuitState.CLOSED
         assert failed.error
@@ -69,26 +69,26 @@ async def test_calls_prefer_quic_fall_back_and_return(cluster: Cluster) -> None:
         await cluster.start_member("n2")
         await cluster.wait_converged()
         before = calls(await client.transport_status(), IROH)
-        while calls(await look(client), IROH) == before:
+        while calls(await call_peer(client), IROH) == before:
             await asyncio.sleep(0.1)  # the next probe is up to half a minute away
 
 
-async def test_the_callers_address_and_a_ticket_pass_from_node_to_node(cluster: Cluster) -> None:
+async def test_caller_address_and_ticket_are_forwarded_between_nodes(cluster: Cluster) -> None:
     leader = await cluster.leader()
     (other,) = (daemon for name, daemon in cluster.daemons.items() if name != leader)
     async with AsyncClient(other.endpoint) as local:
         token = await local.create_token("panel", Role.OPERATOR)
         async with AsyncClient(other.https_endpoint, token=token, ca_file=other.ca_file) as client:
             await client.create_volume("data", 1)
-        (event,) = [one async for one in local.audit_events(method="CreateVolume")]
+        (event,) = [event async for event in local.audit_events(method="CreateVolume")]
         assert (event.node, event.address) == (leader, "127.0.0.1")
         assert (await local.verify_audit()).whole
 
     method, bearer = "VmService/OpenVmConsole", {"Authorization": f"Bearer {token}"}
     connector = aiohttp.TCPConnector(ssl=ssl.create_default_context(cafile=other.ca_file))
     async with aiohttp.ClientSession(connector=connector) as session:
-        asked = {"method": method, "name": "web1"}
-        reply = await session.post(f"{other.https_endpoint}/ticket", json=asked, headers=bearer)
+        request = {"method": method, "name": "web1"}
+        reply = await session.post(f"{other.https_endpoint}/ticket", json=request, headers=bearer)
         async with session.ws_connect(
             f"{cluster.daemons[leader].https_endpoint}/v1/{method}",
             params={"request": '{"name": "web1"}'},
@@ -97,19 +97,19 @@ async def test_the_callers_address_and_a_ticket_pass_from_node_to_node(cluster: 
             assert (await ws.receive_json())["error"]["message"] == "there is no VM web1"
 
 
-async def test_raft_takes_quic_and_bears_its_loss() -> None:
-    raft_alone = {
+async def test_raft_uses_quic_and_falls_back_to_grpc() -> None:
+    raft_only = {
         "transport.strategy.raft_transport": "always_iroh",
         "transport.strategy.prefer_iroh_for": "",
     }
     with scratch_directory() as root:
         async with (
-            Cluster(root, size=3, settings=SETTINGS | raft_alone) as cluster,
+            Cluster(root, size=3, settings=SETTINGS | raft_only) as cluster,
             AsyncClient(cluster.endpoint("n1")) as client,
-            asyncio.timeout(PATIENCE),
+            asyncio.timeout(TIMEOUT_SECONDS),
         ):
             while not calls(await client.transport_status(), IROH):
-                await asyncio.sleep(0.1)  # a line moves after the next message
+                await asyncio.sleep(0.1)  # a stream switches transport after its next message
             await client.create_token("before", Role.VIEWER)
             for name in ("n2", "n3"):
                 cluster.daemons[name].settings["transport.mode"] = "grpc"

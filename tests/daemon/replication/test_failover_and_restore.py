@@ -59,18 +59,18 @@ class Pair:
         await self.second.start()
 
     async def stop_second(self) -> None:
-        """Only the daemon stops. Its guests keep running, as on a host that is cut off."""
+        """Stop only the daemon. Its guests keep running, as on a partitioned host."""
         if self.second is not None:
             await self.second.stop()
         self.second = None
 
-    async def until(self, holds: Callable[[ClusterState], object]) -> None:
+    async def until(self, condition: Callable[[ClusterState], object]) -> None:
         async for _ in self.first.node.consensus.watch():
-            if holds(self.first.state):
+            if condition(self.first.state):
                 return
 
     async def vm(self, name: str, node: str, **fields: Any) -> Vm:
-        """A running VM, with a complete replica if it is to have one."""
+        """Create a running VM. If the VM is replicated, wait for a complete replica."""
         spec = VmSpec(name=name, image="tiny:1", memory_mib=64, disk_mib=8, **fields)
         await self.client.create_vm(spec, power=Power.RUNNING, on_node=node)
         await self.client.wait_vm(name, [WaitCondition.RUNNING])
@@ -78,12 +78,12 @@ class Pair:
             await self.until(lambda state: state.vm(name).has_copy)
         return await self.client.vm(name)
 
-    async def run(self, words: str, code: int | None = 0) -> str:
-        """What a command prints, on both streams."""
+    async def run(self, arguments: str, code: int | None = 0) -> str:
+        """Run a CLI command and return its stdout and stderr."""
         self.capsys.readouterr()
-        ended = await asyncio.to_thread(main, ["--endpoint", self.endpoint, *words.split()])
+        exit_code = await asyncio.to_thread(main, ["--endpoint", self.endpoint, *arguments.split()])
         printed = "".join(self.capsys.readouterr())
-        assert code is None or ended == code, printed
+        assert code is None or exit_code == code, printed
         return printed
 
     async def task(self, module: str, **options: Any) -> dict[str, Any]:
@@ -104,18 +104,18 @@ async def pair(
         token.chmod(0o600)
         joining = settings(root, "node2", join=(first.address(),), join_token_file=str(token))
         client = AsyncClient(f"unix://{root}/node1/api.sock", retry=RetryPolicy(attempts=1))
-        made = Pair(root, first, replace(joining, backup=store), client, capsys)
-        await made.start_second()
+        created = Pair(root, first, replace(joining, backup=store), client, capsys)
+        await created.start_second()
         async with client:
             (root / "disk.img").write_bytes(b"x" * MIB)
             await client.upload_image(root / "disk.img", "tiny", "1")
             await client.init_vm_backup_store("nas")
-            yield made
-        await made.stop_second()
+            yield created
+        await created.stop_second()
         await first.daemon.stop()
 
 
-def notice_silence(monkeypatch: pytest.MonkeyPatch) -> None:
+def detect_failure_quickly(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(liveness_loop, "UNREACHABLE_SECONDS", 0.2)
 
 
@@ -129,18 +129,20 @@ async def test_a_vm_is_restored_with_its_identity_while_its_host_is_down(
     backup, saved = await client.backup_vm("db"), content.DiskContent(old_disk).blocks()
     content.write(old_disk, 3 * MIB, b"after the backup")
     restore = "vm backup restore db --replace"
-    assert "node2 answers" in await pair.run(f"{restore} --host-is-off --yes", 1)
+    assert "node2 is reachable" in await pair.run(f"{restore} --host-is-off --yes", 1)
 
     await pair.stop_second()
     assert [found.id for found in await client.vm_backups("db")] == [backup.id]
-    assert not pair.first.state.nodes["node2"].silent_since_ms, "the list did not wait for that"
-    notice_silence(monkeypatch)
-    way_out = f"{restore} --host-is-off"
-    assert way_out in await pair.run("vm recover db --host-is-off", 1)
-    assert way_out in await pair.run("vm backup restore db --keep-identity", 1)
-    assert "--host-is-off says so" in await pair.run(f"{restore} --yes", 1)
-    assert "not on node1" in await pair.run(f"{way_out} --from node1 --yes", 1)
-    assert "would be restored" in await pair.run(f"{way_out} --dry-run")
+    assert not pair.first.state.nodes["node2"].silent_since_ms, (
+        "listing must not wait for failure detection"
+    )
+    detect_failure_quickly(monkeypatch)
+    remedy = f"{restore} --host-is-off"
+    assert remedy in await pair.run("vm recover db --host-is-off", 1)
+    assert remedy in await pair.run("vm backup restore db --keep-identity", 1)
+    assert "--host-is-off confirms that the host is off" in await pair.run(f"{restore} --yes", 1)
+    assert "not on node1" in await pair.run(f"{remedy} --from node1 --yes", 1)
+    assert "would be restored" in await pair.run(f"{remedy} --dry-run")
 
     await client.delete_vm("db", force=True)  # cannot complete, and must not block the restore
     options = {"name": "db", "replace": True, "host_is_off": True, "from_node": "node2"}
@@ -166,7 +168,7 @@ async def test_the_old_host_keeps_its_disks_and_reports_the_split_brain(
     content.write(old_disk, 3 * MIB, b"after the backup")
     latest = content.DiskContent(old_disk).blocks()
     await pair.stop_second()
-    notice_silence(monkeypatch)
+    detect_failure_quickly(monkeypatch)
     await pair.run("vm backup restore db --replace --host-is-off --start --yes")
     assert "split brain" not in await pair.run("status")
 
@@ -196,14 +198,14 @@ async def test_all_vms_of_a_node_fail_over_to_a_cordoned_node(
     assert "keeps its replicas of VMs mail, web" in await pair.run("node cordon node1")
     assert "keeps its replicas of VMs mail, web" in await pair.run("node plan node1")
     await pair.stop_second()
-    notice_silence(monkeypatch)
+    detect_failure_quickly(monkeypatch)
     planned = await pair.run("vm recover web --force --dry-run")
-    assert "would be recovered on node1" in planned
-    assert "needs host_is_off" in planned
+    assert "would fail over to node1" in planned
+    assert "requires host_is_off" in planned
     assert "--from" in await pair.run("vm recover --all", 2)
     assert "no node node9" in await pair.run("vm recover --all --from node9", 1)
     planned = await pair.run("vm recover --all --from node2 --force --dry-run", 1)
-    assert planned.count("would be recovered") == 2
+    assert planned.count("would fail over") == 2
 
     options = {"all": True, "from_node": "node2", "host_is_off": True, "force": True}
     done = await pair.task("vm_recover", fails=True, **options)
@@ -239,4 +241,4 @@ async def test_a_removal_checks_the_disks_of_the_vms_that_lose_their_replica(pai
     assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "data_lost")
     elsewhere.rename(disk)
     removed = await pair.task("member", name="node2", state="absent")
-    assert removed["warnings"][0].startswith("no replica of VM web is left")
+    assert removed["warnings"][0].startswith("no replica of VM web remains")

@@ -1,4 +1,4 @@
-"""VMs are recovered among real daemons, by the command and by the module."""
+"""Failover between real daemons, with the CLI and the Ansible module."""
 
 from __future__ import annotations
 
@@ -17,16 +17,16 @@ from blixard.model.standby import Protect
 from blixard.model.vm import Vm, VmState, WaitCondition
 from blixard.services.base.ports import GuestPorts
 from tests.collection.modules.conftest import result_of
-from tests.daemon.cluster.test_liveness import SOON
+from tests.daemon.cluster.test_liveness import FAST_FAILURE_DETECTION
 from tests.daemon.migration.test_migration import MIB, command, root
-from tests.daemon.replication.test_replication import made, until
+from tests.daemon.replication.test_replication import create_replicated_vm, until
 from tests.support.clusters.daemons import Cluster
 from tests.support.programs.daemon import scratch_directory
 
 __all__ = ["root"]
 pytestmark = pytest.mark.slow
 EVERY_SECOND = Protect(copies=1, every_seconds=1)
-ENDS_AT_A_STEP = """
+KILL_AT_STEP = """
 import os, pathlib, re, signal, threading
 counting = threading.RLock()
 steps = pathlib.Path({steps!r})
@@ -45,37 +45,39 @@ def counted(work):
 for name in ("rename", "replace", "unlink", "mkdir"):
     setattr(os, name, counted(getattr(os, name)))
 """
-"""A daemon is killed before it changes a name among a VM's files, once it has done so often."""
+"""Kills the daemon before the nth directory operation on a VM's or replica's files."""
 
 
-async def copied(client: AsyncClient, disk: Path, data: bytes) -> tuple[Vm, dict[int, bytes]]:
-    """The VM once its copy has what is written now, and its disk."""
+async def write_and_replicate(
+    client: AsyncClient, disk: Path, data: bytes
+) -> tuple[Vm, dict[int, bytes]]:
+    """Write to the disk and wait for replication. Return the VM and the disk's blocks."""
     content.write(disk, 2 * MIB, data)
     now_ms = (await client.health()).now_ms
     vm = await until(client, lambda seen: seen.taken_at_ms > now_ms)
     return vm, content.DiskContent(disk).blocks()
 
 
-async def test_a_host_that_has_lost_the_disk_needs_no_word(
+async def test_failover_after_disk_loss_needs_no_fencing_confirmation(
     root: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    power_off, ended = GuestPorts.power_off, []
+    power_off, powered_off = GuestPorts.power_off, []
 
     async def too_slow_at_first(guests: GuestPorts, uuid: str) -> None:
-        ended.append(uuid)
-        if len(ended) == 1:
+        powered_off.append(uuid)
+        if len(powered_off) == 1:
             raise BlixardError(Code.DEADLINE_EXCEEDED, "the call has taken too long")
         await power_off(guests, uuid)
 
     monkeypatch.setattr(GuestPorts, "power_off", too_slow_at_first)
     endpoint = f"unix://{root}/node2/api.sock"
-    typed = partial(asyncio.to_thread, command, endpoint, "vm")
+    run_cli = partial(asyncio.to_thread, command, endpoint, "vm")
     task = partial(result_of, "vm_recover", endpoint=endpoint, name="web1", from_node="node1")
     async with AsyncClient(endpoint) as client:
-        vm = await made(client, root, "node1", EVERY_SECOND)
+        vm = await create_replicated_vm(client, root, "node1", EVERY_SECOND)
         old, new = (Layout(root / name / "data").vm(vm.uuid).disk for name in ("node1", "node2"))
-        vm, blocks = await copied(client, old, b"before")
-        with pytest.raises(BlixardError, match="node1 answers, and has the disks"):
+        vm, blocks = await write_and_replicate(client, old, b"before")
+        with pytest.raises(BlixardError, match="node1 is reachable and has the disks"):
             await client.recover_vm("web1", host_is_off=True)
         with pytest.raises(BlixardError) as caught:
             await client.recover_vm("web1", from_node="node9")
@@ -84,13 +86,15 @@ async def test_a_host_that_has_lost_the_disk_needs_no_word(
         await client.transfer_leadership("node2")
         old.unlink()
         planned = await asyncio.to_thread(task, check=True)
-        assert planned["msg"].startswith("web1 would be recovered on node2, from a copy that is ")
+        assert planned["msg"].startswith("web1 would fail over to node2, from a replica that is ")
         assert (await client.vm("web1")).node == "node1"
-        assert not ended, "a dry run ends no guest"
-        done = await typed("recover", "web1")
-        assert done.stdout.startswith("web1 is running on node2, from its copy of 20"), done.stderr
-        assert done.stdout.endswith(" old: what it wrote on node1 after that is lost\n")
-        assert "node1 has lost the root disk" in done.stderr
+        assert not powered_off, "a dry run powers off no guest"
+        result = await run_cli("recover", "web1")
+        assert result.stdout.startswith("web1 is running on node2, from its replica of 20"), (
+            result.stderr
+        )
+        assert result.stdout.endswith(" old: later writes on node1 are lost\n")
+        assert "node1 has lost the root disk" in result.stderr
         assert content.DiskContent(new).blocks() == blocks
 
         assert not (await asyncio.to_thread(task))["changed"]
@@ -100,13 +104,13 @@ async def test_a_host_that_has_lost_the_disk_needs_no_word(
         await client.wait_vm("web1", [WaitCondition.ABSENT])
 
 
-async def test_a_damaged_disk_is_shown_and_is_a_reason_to_recover(root: Path) -> None:
+async def test_damaged_disk_is_reported_and_allows_failover(root: Path) -> None:
     endpoint = f"unix://{root}/node2/api.sock"
-    typed = partial(asyncio.to_thread, command, endpoint)
+    run_cli = partial(asyncio.to_thread, command, endpoint)
     async with AsyncClient(endpoint) as client:
-        vm = await made(client, root, "node1", EVERY_SECOND)
+        vm = await create_replicated_vm(client, root, "node1", EVERY_SECOND)
         old, new = (Layout(root / name / "data").vm(vm.uuid).disk for name in ("node1", "node2"))
-        vm, blocks = await copied(client, old, b"before")
+        vm, blocks = await write_and_replicate(client, old, b"before")
         await client.stop_vm("web1", force=True)
         await client.wait_vm("web1", [WaitCondition.STOPPED])
         with old.open("r+b") as file:
@@ -114,12 +118,12 @@ async def test_a_damaged_disk_is_shown_and_is_a_reason_to_recover(root: Path) ->
         await client.start_vm("web1")
         with pytest.raises(BlixardError, match="the root disk has a damaged header"):
             await client.wait_vm("web1", [WaitCondition.RUNNING])
-        assert "failed (disk damaged)" in (await typed("vm", "list")).stdout
-        found = (await typed("doctor", "--no-probe")).stdout
+        assert "failed (disk damaged)" in (await run_cli("vm", "list")).stdout
+        found = (await run_cli("doctor", "--no-probe")).stdout
         assert "damaged header  -> blixard vm recover web1" in found
 
-        done = await typed("vm", "recover", "web1")
-        assert done.stdout.startswith("web1 is running on node2"), done.stderr
+        result = await run_cli("vm", "recover", "web1")
+        assert result.stdout.startswith("web1 is running on node2"), result.stderr
         assert content.DiskContent(new).blocks() == blocks
         assert not (await client.vm("web1")).status.disk_damage
         await client.delete_vm("web1", force=True)
@@ -127,34 +131,38 @@ async def test_a_damaged_disk_is_shown_and_is_a_reason_to_recover(root: Path) ->
 
 
 @pytest.mark.long
-async def test_a_dead_host_takes_a_word_and_keeps_the_disk_when_it_is_back() -> None:
+async def test_dead_host_needs_fencing_and_keeps_its_old_disk() -> None:
     with scratch_directory() as root:
-        async with Cluster(root, prelude=SOON) as cluster:
-            typed = partial(asyncio.to_thread, command, cluster.endpoint("n2"))
+        async with Cluster(root, prelude=FAST_FAILURE_DETECTION) as cluster:
+            run_cli = partial(asyncio.to_thread, command, cluster.endpoint("n2"))
             async with AsyncClient(cluster.endpoint("n2")) as client:
-                vm = await made(client, root, "n1", Protect(copies=2, every_seconds=1))
-                await copied(client, Layout(cluster.daemons["n1"].data_dir).vm(vm.uuid).disk, b"a")
+                vm = await create_replicated_vm(
+                    client, root, "n1", Protect(copies=2, every_seconds=1)
+                )
+                await write_and_replicate(
+                    client, Layout(cluster.daemons["n1"].data_dir).vm(vm.uuid).disk, b"a"
+                )
                 await until(client, lambda seen: not seen.late)
                 await cluster.kill("n1")
-                refused = await typed("vm", "recover", "web1")
-                assert (refused.returncode, "--host-is-off says so" in refused.stderr) == (1, True)
-                done = await typed("vm", "recover", "web1", "--node", "n3", "--host-is-off")
-                assert done.stdout.startswith("web1 is running on n3, "), done.stderr
-                assert "host_is_off=n1" in (await typed("audit", "list", "-o", "json")).stdout
+                refused = await run_cli("vm", "recover", "web1")
+                assert (refused.returncode, "--host-is-off confirms" in refused.stderr) == (1, True)
+                result = await run_cli("vm", "recover", "web1", "--node", "n3", "--host-is-off")
+                assert result.stdout.startswith("web1 is running on n3, "), result.stderr
+                assert "host_is_off=n1" in (await run_cli("audit", "list", "-o", "json")).stdout
 
                 await cluster.start_member("n1")
                 while not (old := (await client.old_disks())[0]).paths:
-                    await asyncio.sleep(0.1)  # a list is asked for, not sent
-                assert old.paths[0] in (await typed("vm", "old-disk", "list")).stdout
-                assert "blixard vm old-disk list" in (await typed("status")).stdout
-                deleted = await typed("vm", "old-disk", "delete", old.id, "--yes")
+                    await asyncio.sleep(0.1)  # the list is polled
+                assert old.paths[0] in (await run_cli("vm", "old-disk", "list")).stdout
+                assert "blixard vm old-disk list" in (await run_cli("status")).stdout
+                deleted = await run_cli("vm", "old-disk", "delete", old.id, "--yes")
                 assert deleted.stdout == f"old disk {old.id} is deleted\n"
                 assert not Path(old.paths[0]).parent.exists()
 
                 await cluster.kill("n3")
-                refused = await typed("cluster", "remove", "n3", "--yes")
-                assert "these VMs would stay" in refused.stderr
-                removed = await typed(
+                refused = await run_cli("cluster", "remove", "n3", "--yes")
+                assert "these VMs would fail over to their replicas" in refused.stderr
+                removed = await run_cli(
                     "cluster", "remove", "n3", "--data-lost", "--yes", "-o", "json"
                 )
                 assert json.loads(removed.stdout)["kept"] == ["web1"]
@@ -162,45 +170,45 @@ async def test_a_dead_host_takes_a_word_and_keeps_the_disk_when_it_is_back() -> 
 
 
 @pytest.mark.long
-@pytest.mark.timeout(1200)  # a daemon starts anew for each step
-async def test_a_holder_that_is_killed_at_any_step_goes_on_with_the_same_copy() -> None:
+@pytest.mark.timeout(1200)  # each step restarts a daemon
+async def test_failover_resumes_after_the_replica_node_is_killed_at_any_step() -> None:
     with scratch_directory() as root:
         steps = root / "steps"
-        prelude = ENDS_AT_A_STEP.format(steps=str(steps))
+        prelude = KILL_AT_STEP.format(steps=str(steps))
         async with (
             Cluster(root, prelude=prelude) as cluster,
             AsyncClient(list(cluster.endpoints.values())) as client,
         ):
-            vm = await made(client, root, "n1", EVERY_SECOND)
+            vm = await create_replicated_vm(client, root, "n1", EVERY_SECOND)
 
             def disk() -> Path:
                 return Layout(cluster.daemons[vm.node].data_dir).vm(vm.uuid).disk
 
             for number in range(100):
-                vm, blocks = await copied(client, disk(), bytes([number + 1]) * MIB)
+                vm, blocks = await write_and_replicate(client, disk(), bytes([number + 1]) * MIB)
                 disk().unlink()
-                holder = vm.status.protection.copies[0].node
-                left = steps.with_suffix(f".{cluster.daemons[holder].pid}")
+                replica_node = vm.status.protection.copies[0].node
+                countdown = steps.with_suffix(f".{cluster.daemons[replica_node].pid}")
                 steps.write_text(str(number))
-                steps.rename(left)
+                steps.rename(countdown)
                 async with asyncio.TaskGroup() as group:
-                    recovering = group.create_task(_recovered(client, vm.node))
-                    while left.exists() and not recovering.done():
+                    recovering = group.create_task(_fail_over(client, vm.node))
+                    while countdown.exists() and not recovering.done():
                         await asyncio.wait({recovering}, timeout=0.1)
-                    if killed := not left.exists():
-                        await cluster.kill(holder)
-                        await cluster.start_member(holder)
+                    if killed := not countdown.exists():
+                        await cluster.kill(replica_node)
+                        await cluster.start_member(replica_node)
                 vm = recovering.result()
                 assert content.DiskContent(disk()).blocks() == blocks, f"at step {number}"
                 if not killed:
-                    left.unlink()
+                    countdown.unlink()
                     break
             assert 3 < number < 99
 
 
-async def _recovered(client: AsyncClient, node: str) -> Vm:
+async def _fail_over(client: AsyncClient, node: str) -> Vm:
     await client.recover_vm("web1", from_node=node)
     while (vm := await client.vm("web1")).status.state is not VmState.RUNNING:
         assert vm.status.state is not VmState.FAILED, vm.status.message
-        await asyncio.sleep(0.1)  # a wait would end where the holder is away for long
+        await asyncio.sleep(0.1)  # wait_vm would fail if the replica node is down for long
     return vm

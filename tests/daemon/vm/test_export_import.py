@@ -1,4 +1,4 @@
-"""A VM out of one daemon and into another, over each wire."""
+"""Exporting a VM from one daemon and importing the VM into another, over each transport."""
 
 from __future__ import annotations
 
@@ -20,20 +20,22 @@ from tests.support.vm.ovf import disk_item, ovf_text
 W = WaitCondition
 
 
-def endpoint(daemon: DaemonProcess, wire: str) -> str:
-    return daemon.endpoint if wire == "http" else daemon.grpc_endpoint
+def endpoint(daemon: DaemonProcess, transport: str) -> str:
+    return daemon.endpoint if transport == "http" else daemon.grpc_endpoint
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("wire", ["http", "grpc"])
-async def test_a_vm_moves_as_one_file(daemons: Daemons, tmp_path: Path, wire: str) -> None:
+@pytest.mark.parametrize("transport", ["http", "grpc"])
+async def test_vm_is_exported_and_imported_as_one_archive(
+    daemons: Daemons, tmp_path: Path, transport: str
+) -> None:
     image = tmp_path / "base.raw"
     image.write_bytes(b"boot" * 1024)
     source, target = daemons(), daemons()
     for daemon in (source, target):
         await asyncio.to_thread(daemon.start)
     archive = tmp_path / "web1.tar"
-    async with AsyncClient(endpoint(source, wire)) as client:
+    async with AsyncClient(endpoint(source, transport)) as client:
         await client.upload_image(image, "base", "1")
         spec = VmSpec(
             name="web1", image="base", vcpus=3, disk_mib=100, user_data="#!/bin/sh\necho secret\n"
@@ -45,7 +47,7 @@ async def test_a_vm_moves_as_one_file(daemons: Daemons, tmp_path: Path, wire: st
             file.write(b"x" * (3 << 20) + bytes(64 << 20) + b"y" * 777)
         size = await client.export_vm("web1", archive)
         assert size == archive.stat().st_size
-        assert archive.stat().st_blocks * 512 < size // 2, "zeros are holes"
+        assert archive.stat().st_blocks * 512 < size // 2, "the archive is sparse"
         await client.start_vm("web1")
         await client.wait_vm("web1", [W.RUNNING])
         with pytest.raises(BlixardError) as caught:
@@ -56,7 +58,7 @@ async def test_a_vm_moves_as_one_file(daemons: Daemons, tmp_path: Path, wire: st
         member = tar.extractfile("disk.raw")
         assert member is not None and member.read() == disk.read_bytes()
     assert b"secret" not in archive.read_bytes()
-    async with AsyncClient(endpoint(target, wire)) as client:
+    async with AsyncClient(endpoint(target, transport)) as client:
         vm = await client.import_vm(archive, name="shop", power=Power.RUNNING)
         await client.wait_vm("shop", [W.RUNNING], timeout_seconds=60)
         assert (vm.spec.vcpus, vm.spec.name) == (3, "shop")
@@ -67,21 +69,21 @@ async def test_a_vm_moves_as_one_file(daemons: Daemons, tmp_path: Path, wire: st
         assert kept.used_by == 1
     assert {path.name for path in tmp_path.iterdir()} == {"base.raw", "web1.tar"}
     for daemon in (source, target):
-        assert len(list((daemon.data_dir / "vms").iterdir())) == 1, "no scratch file stays"
+        assert len(list((daemon.data_dir / "vms").iterdir())) == 1, "no temporary file remains"
         assert await asyncio.to_thread(daemon.stop) == 0
 
 
 @pytest.mark.slow
-async def test_an_ova_arrives_over_each_transport(daemons: Daemons, tmp_path: Path) -> None:
+async def test_ova_is_imported_over_each_transport(daemons: Daemons, tmp_path: Path) -> None:
     daemon = daemons()
     await asyncio.to_thread(daemon.start)
     description = ovf_text(disk_item("d2", 1), disks=("d2",)).encode()
     ova = pack_tar(("a.ovf", description), ("d1.img", b"1" * 512), ("d2.img", b"2" * (2 << 20)))
-    for wire, data in (("http", ova), ("grpc", ova), ("grpc", gzip.compress(ova))):
+    for transport, data in (("http", ova), ("grpc", ova), ("grpc", gzip.compress(ova))):
         (tmp_path / "a.ova").write_bytes(data)
-        async with AsyncClient(endpoint(daemon, wire)) as client:
+        async with AsyncClient(endpoint(daemon, transport)) as client:
             for dry_run in (True, False):
-                name = f"{wire}-{len(data)}"
+                name = f"{transport}-{len(data)}"
                 vm = await client.import_vm(
                     tmp_path / "a.ova", name=name, root_disk="d2", dry_run=dry_run
                 )

@@ -1,4 +1,4 @@
-"""Where VMs go, on two daemons and from the command line."""
+"""VM placement with two daemons and the CLI."""
 
 from __future__ import annotations
 
@@ -13,10 +13,10 @@ pytestmark = pytest.mark.slow
 __all__ = ["root"]
 
 
-async def test_vms_that_are_apart(root: Path) -> None:
-    async def run(*words: str) -> tuple[int, str]:
-        ran = await asyncio.to_thread(command, f"unix://{root}/node2/api.sock", *words)
-        return ran.returncode, ran.stdout + ran.stderr
+async def test_anti_affinity_places_vms_on_different_nodes(root: Path) -> None:
+    async def run(*arguments: str) -> tuple[int, str]:
+        result = await asyncio.to_thread(command, f"unix://{root}/node2/api.sock", *arguments)
+        return result.returncode, result.stdout + result.stderr
 
     disk = root / "disk.img"
     disk.write_bytes(b"x" * MIB)
@@ -25,19 +25,19 @@ async def test_vms_that_are_apart(root: Path) -> None:
     for name in ("web1", "web2"):
         assert (await run(*create, name))[0] == 0
     nodes = {name: await run("vm", "show", name) for name in ("web1", "web2")}
-    assert sorted(one for _, out in nodes.values() for one in _field(out, "node")) == [
+    assert sorted(item for _, out in nodes.values() for item in _field(out, "node")) == [
         "node1",
         "node2",
     ]
-    code, said = await run(*create, "web3", "--dry-run")
-    assert (code, "placement.apart web keeps VM web3 off node node1, which has web" in said) == (
+    code, output = await run(*create, "web3", "--dry-run")
+    assert (code, "placement.apart web keeps VM web3 off node node1, which has web" in output) == (
         1,
         True,
     )
-    code, said = await run(*create[:-2], "web3", "--dry-run", "--node", "node1")
-    assert (code, said.splitlines()[0]) == (0, "web3 would be created on node1")
-    code, said = await run("vm", "migrate", "web1")
-    assert (code, "placement.apart web keeps VM web1 off node" in said) == (1, True)
+    code, output = await run(*create[:-2], "web3", "--dry-run", "--node", "node1")
+    assert (code, output.splitlines()[0]) == (0, "web3 would be created on node1")
+    code, output = await run("vm", "migrate", "web1")
+    assert (code, "placement.apart web keeps VM web1 off node" in output) == (1, True)
     assert (await run("vm", "update", "web1", "--anywhere", "--home", "node2"))[0] == 0
     assert _field((await run("vm", "show", "web1"))[1], "home") == ["node2"]
 

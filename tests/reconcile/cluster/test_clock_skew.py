@@ -1,4 +1,4 @@
-"""Whose clock is wrong, and what a node with a wrong one does."""
+"""Detecting a wrong clock, and the behaviour of a node whose clock is wrong."""
 
 from __future__ import annotations
 
@@ -26,32 +26,32 @@ HOUR = 3_600_000
 START = 10_000 * 24 * HOUR
 
 
-class Times:
-    """The time that passes, and how far each member's clock is ahead."""
+class SimulatedTime:
+    """Elapsed time, and the offset of each member's clock."""
 
     def __init__(self, *ahead_ms: int) -> None:
         self.seconds = 1000.0
         self.ahead_ms = dict(enumerate(ahead_ms, start=1))
 
-    def of(self, member: int) -> int:
+    def clock_ms(self, member: int) -> int:
         return START + int(self.seconds * 1000) + self.ahead_ms[member]
 
-    def clocks(self, here: int = 1) -> Clocks:
+    def clocks(self, local: int = 1) -> Clocks:
         return Clocks(
-            f"n{here}",
-            lambda: self.of(here),
+            f"n{local}",
+            lambda: self.clock_ms(local),
             monotonic=lambda: self.seconds,
             voters=lambda: tuple(self.ahead_ms),
-            local_id=lambda: here,
+            local_id=lambda: local,
         )
 
-    def heard(self, clocks: Clocks, *members: int) -> None:
+    def record_readings(self, clocks: Clocks, *members: int) -> None:
         for member in members:
-            clocks.record_reading(member, self.of(member), self.seconds)
+            clocks.record_reading(member, self.clock_ms(member), self.seconds)
 
 
 @pytest.mark.parametrize(
-    ("known", "voters", "agreed"),
+    ("readings", "voters", "agreed"),
     [
         ((0,), 1, 0),
         ((0, 6 * HOUR), 2, None),
@@ -64,64 +64,66 @@ class Times:
         ((), 3, None),
     ],
 )
-def test_a_majority_of_the_voters_has_to_agree(
-    known: tuple[int, ...], voters: int, agreed: int | None
+def test_quorum_time_needs_agreement_of_a_quorum(
+    readings: tuple[int, ...], voters: int, agreed: int | None
 ) -> None:
-    assert quorum_time_ms(known, voters) == agreed
-    assert quorum_time_ms(reversed(known), voters) == agreed
+    assert quorum_time_ms(readings, voters) == agreed
+    assert quorum_time_ms(reversed(readings), voters) == agreed
 
 
-def test_who_differs_from_the_majority_is_wrong_and_goes_by_its_time() -> None:
-    times = Times(6 * HOUR, 0, 1000)
+def test_node_that_differs_from_the_quorum_is_skewed_and_uses_the_quorum_time() -> None:
+    times = SimulatedTime(6 * HOUR, 0, 1000)
     clocks = times.clocks()
     assert clocks.skew_error == ""
-    times.heard(clocks, 2)
-    assert clocks.skew_error == "", "one against one"
+    times.record_readings(clocks, 2)
+    assert clocks.skew_error == "", "two differing clocks are not a quorum"
     assert not clocks.is_certain
-    times.heard(clocks, 3)
-    assert "n1 is 6 h ahead of those of most voters" in clocks.skew_error
-    assert abs(clocks.now_ms() - times.of(2)) <= 1000
+    times.record_readings(clocks, 3)
+    assert "n1 is 6 h ahead of a quorum of voters" in clocks.skew_error
+    assert abs(clocks.now_ms() - times.clock_ms(2)) <= 1000
     assert [clocks.is_skewed(member) for member in (1, 2, 3)] == [True, False, False]
-    right = times.clocks(2)
-    times.heard(right, 1, 3)
-    assert (right.skew_error, right.now_ms()) == ("", times.of(2))
-    assert right.is_skewed(1)
-    assert right.ahead_ms(1) == 6 * HOUR - 1000, "of those that agree, the one in the middle counts"
+    correct = times.clocks(2)
+    times.record_readings(correct, 1, 3)
+    assert (correct.skew_error, correct.now_ms()) == ("", times.clock_ms(2))
+    assert correct.is_skewed(1)
+    assert correct.ahead_ms(1) == 6 * HOUR - 1000, (
+        "the quorum time is the median of the agreeing clocks"
+    )
 
 
-def test_a_clock_that_is_set_right_is_right_without_asking_anybody() -> None:
-    times = Times(-6 * HOUR, 0, 0)
+def test_corrected_clock_is_accepted_without_new_readings() -> None:
+    times = SimulatedTime(-6 * HOUR, 0, 0)
     clocks = times.clocks()
-    times.heard(clocks, 2, 3)
+    times.record_readings(clocks, 2, 3)
     assert "6 h behind" in clocks.skew_error
     times.ahead_ms[1] = 0
     assert clocks.skew_error == ""
 
 
-def test_differences_within_the_tolerance_are_nobodys_fault() -> None:
-    times = Times(TOLERANCE_MS, 0, -2000)
+def test_offsets_within_the_tolerance_are_not_skew() -> None:
+    times = SimulatedTime(TOLERANCE_MS, 0, -2000)
     clocks = times.clocks()
-    times.heard(clocks, 2, 3)
-    assert (clocks.skew_error, clocks.now_ms()) == ("", times.of(1))
+    times.record_readings(clocks, 2, 3)
+    assert (clocks.skew_error, clocks.now_ms()) == ("", times.clock_ms(1))
     assert [clocks.ahead_ms(member) for member in (1, 2, 3)] == [TOLERANCE_MS, 0, -2000]
     assert not any(map(clocks.is_skewed, (1, 2, 3)))
 
 
-def test_of_two_nobody_is_wrong_and_both_times_are_taken() -> None:
-    times = Times(0, 6 * HOUR)
+def test_with_two_voters_neither_is_skewed_and_both_times_are_accepted() -> None:
+    times = SimulatedTime(0, 6 * HOUR)
     clocks = times.clocks()
-    times.heard(clocks, 2)
+    times.record_readings(clocks, 2)
     assert clocks.skew_error == ""
     assert not clocks.is_skewed(2)
     assert clocks.ahead_ms(2) == 6 * HOUR
-    assert clocks.acceptable_times_ms() == (times.of(1), times.of(2))
+    assert clocks.acceptable_times_ms() == (times.clock_ms(1), times.clock_ms(2))
     assert clocks.is_certain
 
 
-def test_a_member_that_says_nothing_is_believed_for_a_while() -> None:
-    times = Times(6 * HOUR, 0, 0)
+def test_reading_expires_after_its_ttl() -> None:
+    times = SimulatedTime(6 * HOUR, 0, 0)
     clocks = times.clocks()
-    times.heard(clocks, 2, 3)
+    times.record_readings(clocks, 2, 3)
     times.seconds += READING_TTL_SECONDS
     assert clocks.skew_error
     times.seconds += 1
@@ -129,10 +131,10 @@ def test_a_member_that_says_nothing_is_believed_for_a_while() -> None:
     assert clocks.ahead_ms(2) is None
 
 
-def test_the_state_ages_with_the_time_that_passes_here_and_elsewhere() -> None:
-    times = Times(0)
+def test_state_age_advances_with_local_and_replicated_time() -> None:
+    times = SimulatedTime(0)
     clocks = times.clocks()
-    assert clocks.age_ms(0) == 0, "what passed before the state's age was counted is not in it"
+    assert clocks.age_ms(0) == 0, "the age starts at the first call"
     times.seconds += 60
     times.ahead_ms[1] = 6 * HOUR
     assert clocks.age_ms(0) == 60_000
@@ -141,21 +143,21 @@ def test_the_state_ages_with_the_time_that_passes_here_and_elsewhere() -> None:
     assert clocks.age_ms(100_000) == 101_000
 
 
-def test_results_are_kept_for_longer_while_two_clocks_differ() -> None:
-    times = Times(0, HOUR)
+def test_results_are_kept_longer_while_two_clocks_differ() -> None:
+    times = SimulatedTime(0, HOUR)
     clocks = times.clocks()
     clocks.age_ms(0)
     times.seconds += 3600
-    times.heard(clocks, 2)
+    times.record_readings(clocks, 2)
     assert clocks.age_ms(0) == 0
     times.seconds += 60
     assert clocks.age_ms(0) == 60_000
 
 
 class Loops:
-    """The clock loops of three voters over one log."""
+    """A clock loop for each voter, on a shared log."""
 
-    def __init__(self, times: Times, monkeypatch: pytest.MonkeyPatch) -> None:
+    def __init__(self, times: SimulatedTime, monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(clock_loop, "POLL_SECONDS", 0.01)
         self.times, self.log = times, MemoryLog()
         members = {
@@ -164,22 +166,22 @@ class Loops:
         }
         self.log.machine.state = ClusterState(cluster_id="c", members=HashTrieMap(members))
         self.log.configuration = ConfState(voters=tuple(times.ahead_ms))
-        self.silent: set[int] = set()
+        self.unreachable: set[int] = set()
         self.defects: list[BaseException] = []
         self.clocks = {member.id: times.clocks(member.id) for member in members.values()}
         self.loops = [self._loop(member) for member in members.values()]
 
     def _loop(self, member: MemberRecord) -> ClockLoop:
-        async def ask(other: MemberRecord) -> int:
-            if other.id in self.silent:
+        async def read_clock(other: MemberRecord) -> int:
+            if other.id in self.unreachable:
                 raise BlixardError(Code.UNAVAILABLE, "cannot be reached")
-            return self.times.of(other.id)
+            return self.times.clock_ms(other.id)
 
         ports = ClockPorts(
             node=member.name,
             clocks=self.clocks[member.id],
             state=lambda: self.log.state,
-            read_clock=ask,
+            read_clock=read_clock,
             membership=MemoryMember(self.log, member.id),
         )
         return ClockLoop(ports, on_failure=self.defects.append)
@@ -197,10 +199,10 @@ class Loops:
         assert not self.defects
 
 
-async def test_a_leader_with_a_wrong_clock_hands_over_to_one_whose_clock_is_right(
+async def test_skewed_leader_transfers_leadership_to_a_node_with_a_correct_clock(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    loops = Loops(Times(6 * HOUR, 6 * HOUR, 0, 0, 0), monkeypatch)
+    loops = Loops(SimulatedTime(6 * HOUR, 6 * HOUR, 0, 0, 0), monkeypatch)
     await loops.run(lambda: loops.log.leader == 5)
     assert [bool(clocks.skew_error) for clocks in loops.clocks.values()] == [
         True,
@@ -212,23 +214,23 @@ async def test_a_leader_with_a_wrong_clock_hands_over_to_one_whose_clock_is_righ
     await loops.run(lambda: loops.log.leader == 4)
 
 
-async def test_of_two_the_leader_stays(monkeypatch: pytest.MonkeyPatch) -> None:
-    loops = Loops(Times(6 * HOUR, 0), monkeypatch)
+async def test_leader_of_two_voters_keeps_its_leadership(monkeypatch: pytest.MonkeyPatch) -> None:
+    loops = Loops(SimulatedTime(6 * HOUR, 0), monkeypatch)
     await loops.run(lambda: loops.clocks[1].ahead_ms(2) == -6 * HOUR)
     assert loops.log.leader == 1
 
 
-async def test_a_member_that_cannot_be_asked_holds_up_nobody(
+async def test_unreachable_member_does_not_block_skew_detection(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    loops = Loops(Times(6 * HOUR, 0, 0, 0, 0), monkeypatch)
-    loops.silent = {2}
+    loops = Loops(SimulatedTime(6 * HOUR, 0, 0, 0, 0), monkeypatch)
+    loops.unreachable = {2}
     await loops.run(lambda: loops.log.leader == 5)
     assert loops.clocks[1].ahead_ms(2) is None
 
 
 @pytest.mark.parametrize(
-    ("ahead_ms", "heard", "trusted"),
+    ("ahead_ms", "record_readings", "trusted"),
     [
         ((0,), (), True),
         ((0, 0, 6 * HOUR), (2, 3), True),
@@ -237,12 +239,12 @@ async def test_a_member_that_cannot_be_asked_holds_up_nobody(
         ((6 * HOUR, 0), (2,), False),
         ((6 * HOUR, 0, 0), (), False),
     ],
-    ids=["alone", "another is wrong", "one is down", "outvoted", "two disagree", "nobody heard"],
+    ids=["single node", "peer is wrong", "one is down", "outvoted", "two disagree", "no readings"],
 )
 def test_guests_get_the_time_only_from_a_confirmed_clock(
-    ahead_ms: tuple[int, ...], heard: tuple[int, ...], trusted: bool
+    ahead_ms: tuple[int, ...], record_readings: tuple[int, ...], trusted: bool
 ) -> None:
-    times = Times(*ahead_ms)
+    times = SimulatedTime(*ahead_ms)
     clocks = times.clocks()
-    times.heard(clocks, *heard)
+    times.record_readings(clocks, *record_readings)
     assert clocks.is_trusted is trusted

@@ -1,4 +1,4 @@
-"""The loops of several members over one log: whoever leads brings it to what the table says."""
+"""Member loops on a shared log: the leader reconciles the Raft configuration with the records."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ VOTER, LEARNER = MemberRole.VOTER, MemberRole.LEARNER
 
 
 class Members:
-    """A log and a loop at each of three nodes."""
+    """A shared log and a member loop for each of three nodes."""
 
     def __init__(self) -> None:
         self.log = MemoryLog()
@@ -47,7 +47,7 @@ class Members:
             outcome = await self.log.propose(body)
             assert outcome.code is None, outcome
 
-    async def found(self) -> None:
+    async def bootstrap(self) -> None:
         await self.propose(c.Initialise(cluster_id="c", result_window_ms=1))
         await self.until(lambda: "n1" in self.log.state.members)
 
@@ -64,13 +64,15 @@ class Members:
         admitted = c.AdmitMember(member=member, enrolment=token.id, level=c.FEATURE_LEVEL)
         await self.propose(c.CreateEnrolment(enrolment=token), admitted)
 
-    async def until(self, holds: Callable[[], bool]) -> None:
+    async def until(self, condition: Callable[[], bool]) -> None:
         async with asyncio.timeout(60):
-            while not holds():
+            while not condition():
                 await asyncio.sleep(0.005)
 
-    async def becomes(self, voters: tuple[int, ...], learners: tuple[int, ...] = ()) -> None:
-        await self.log.until(lambda now: now == ConfState(voters, learners))
+    async def wait_for_configuration(
+        self, voters: tuple[int, ...], learners: tuple[int, ...] = ()
+    ) -> None:
+        await self.log.until(lambda current: current == ConfState(voters, learners))
 
 
 @pytest.fixture
@@ -85,44 +87,46 @@ async def members(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Members]:
     assert not members.defects
 
 
-async def test_hosts_join_one_after_the_other_and_say_where_they_are(members: Members) -> None:
-    await members.found()
+async def test_nodes_join_one_at_a_time_and_record_their_addresses(members: Members) -> None:
+    await members.bootstrap()
     await members.join(2, VOTER)
     await members.join(3, LEARNER)
-    await members.becomes((1, 2), (3,))
+    await members.wait_for_configuration((1, 2), (3,))
     state = members.log.state
-    await members.until(lambda: all(one.address for one in members.log.state.members.values()))
+    await members.until(
+        lambda: all(member.address for member in members.log.state.members.values())
+    )
     assert state.members["n1"].role is VOTER
-    # No step changed more than one of them.
-    nodes = [{*one.voters, *one.learners} for one in members.log.history]
+    # No step removed a node from the configuration.
+    nodes = [{*member.voters, *member.learners} for member in members.log.history]
     assert nodes == sorted(nodes, key=len)
 
 
-async def test_a_leader_without_a_vote_hands_over_and_the_next_one_goes_on(
+async def test_demoted_leader_transfers_leadership_and_its_successor_continues(
     members: Members,
 ) -> None:
-    await members.found()
+    await members.bootstrap()
     await members.join(2, VOTER)
-    await members.becomes((1, 2))
+    await members.wait_for_configuration((1, 2))
     await members.propose(c.ChangeMember(name="n1", role=LEARNER))
-    await members.becomes((2,), (1,))
+    await members.wait_for_configuration((2,), (1,))
     assert members.log.leader == 2
     await members.propose(c.RemoveMember(name="n1", id=1))
-    await members.becomes((2,))
+    await members.wait_for_configuration((2,))
 
 
-async def test_a_change_waits_for_a_member_that_does_not_answer(members: Members) -> None:
-    await members.found()
+async def test_promotion_waits_for_an_unreachable_member(members: Members) -> None:
+    await members.bootstrap()
     members.log.down = {2}
     await members.join(2, VOTER)
-    await members.becomes((1,), (2,))
+    await members.wait_for_configuration((1,), (2,))
     members.log.lead(0)
     members.log.down = set()
     members.log.lead(1)
-    await members.becomes((1, 2))
+    await members.wait_for_configuration((1, 2))
 
 
-async def test_an_old_log_gets_the_newest_level_once_its_node_tells_that_it_knows_it(
+async def test_old_log_gets_the_newest_feature_level_once_its_node_supports_it(
     members: Members,
 ) -> None:
     command = c.Command(

@@ -1,4 +1,4 @@
-"""The membership loop over real engines: a cluster grows, loses its leader, and shrinks."""
+"""The member loop on real Raft engines: a cluster grows, loses its leader, and shrinks."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ VOTER, LEARNER = MemberRole.VOTER, MemberRole.LEARNER
 
 
 class Hosts(Cluster):
-    """Members with the cluster's own state, each with its loop."""
+    """Raft members that each run the cluster state machine and a member loop."""
 
     def __init__(self, root: Path) -> None:
         super().__init__(root)
@@ -77,7 +77,7 @@ class Hosts(Cluster):
         return outcome
 
     async def commit(self, *bodies: c.Body) -> None:
-        """Have the leader propose, whoever that is, until it is done."""
+        """Propose each command on the current leader, retrying while the leader is unavailable."""
         for body in bodies:
             async with asyncio.timeout(SECONDS):
                 while True:
@@ -90,7 +90,7 @@ class Hosts(Cluster):
                     break
 
     async def admit(self, number: int, role: MemberRole) -> None:
-        """What joining does: a token, and the member that came by it."""
+        """Commit the commands of a join: create a token, then admit the member."""
         token = EnrolmentRecord(
             id=f"t{number}",
             secret_sha256="",
@@ -104,7 +104,7 @@ class Hosts(Cluster):
         await self.commit(c.CreateEnrolment(enrolment=token), admitted)
 
     async def agree_on_state(self) -> None:
-        """Wait until all members have applied what the leader has."""
+        """Wait until all members have applied the leader's entries."""
         async with asyncio.timeout(SECONDS):
             index = await self.engines[await self.leader()].read_index()
             for engine in self.engines.values():
@@ -113,8 +113,8 @@ class Hosts(Cluster):
     async def becomes(self, voters: tuple[int, ...], learners: tuple[int, ...] = ()) -> None:
         async with asyncio.timeout(SECONDS):
             engine = next(self.engines[number] for number in voters if number in self.engines)
-            async for standing in engine.watch_status():
-                if standing.configuration == ConfState(voters, learners):
+            async for status in engine.watch_status():
+                if status.configuration == ConfState(voters, learners):
                     return
 
 
@@ -138,32 +138,32 @@ async def test_a_cluster_grows_loses_its_leader_and_shrinks(hosts: Hosts) -> Non
         await hosts.join(number)
     await hosts.becomes((1, 2, 3))
 
-    # The one that leads dies while a fourth one joins: whoever leads next takes it in.
+    # The leader dies while a fourth node joins. The next leader completes the join.
     await hosts.admit(4, VOTER)
     lost = await hosts.leader()
     await hosts.crash(lost)
     await hosts.join(4)
-    left = tuple(number for number in (1, 2, 3) if number != lost)
-    await hosts.becomes(tuple(sorted((*left, 4, lost))))
+    survivors = tuple(number for number in (1, 2, 3) if number != lost)
+    await hosts.becomes(tuple(sorted((*survivors, 4, lost))))
 
-    # It never comes back.
+    # The lost node never returns.
     name = f"n{lost}"
     await hosts.commit(c.ChangeMember(name=name, role=LEARNER), c.RemoveMember(name=name, id=lost))
-    await hosts.becomes((*left, 4))
+    await hosts.becomes((*survivors, 4))
 
-    # The leader itself is to go.
+    # Demote the leader itself.
     leader = await hosts.leader()
     await hosts.commit(c.ChangeMember(name=f"n{leader}", role=LEARNER))
-    stay = tuple(number for number in (*left, 4) if number != leader)
-    await hosts.becomes(stay, (leader,))
-    assert await hosts.leader() in stay
+    remaining = tuple(number for number in (*survivors, 4) if number != leader)
+    await hosts.becomes(remaining, (leader,))
+    assert await hosts.leader() in remaining
 
 
-async def test_a_level_waits_until_every_member_knows_it(hosts: Hosts) -> None:
+async def test_feature_level_is_refused_until_every_member_supports_it(hosts: Hosts) -> None:
     await hosts.admit(2, LEARNER)
     await hosts.join(2)
     await hosts.becomes((1,), (2,))
     record = NodeRecord(name="n1", level=c.FEATURE_LEVEL + 1)
     await hosts.propose(c.PutNode(node=record), at=1)
     refused = await hosts.propose(c.ActivateLevel(level=c.FEATURE_LEVEL + 1), at=1)
-    assert refused.message.startswith(f"feature level {c.FEATURE_LEVEL + 1} is unknown to n2")
+    assert refused.message.startswith(f"feature level {c.FEATURE_LEVEL + 1} is not supported by n2")

@@ -1,4 +1,4 @@
-"""What is planned for a node's VMs is carried out as it was planned, there and back."""
+"""A drain and a return migrate the VMs as planned."""
 
 from __future__ import annotations
 
@@ -28,34 +28,34 @@ async def hosts(tmp_path: Path) -> AsyncIterator[Hosts]:
     await hosts.stop()
 
 
-async def carried_out(hosts: Hosts, planned: BatchPlan) -> tuple[OperationRecord, dict[str, str]]:
-    """The operation once it is over, and the targets that were planned, by the VM."""
+async def run_batch(hosts: Hosts, planned: BatchPlan) -> tuple[OperationRecord, dict[str, str]]:
+    """Run the batch. Return the finished operation and the planned target of each VM."""
     assert isinstance(planned.body, c.BeginPlan)
     key = f"{len(hosts.state.operations) + 1:08x}"
-    one = replace(planned.body.operation, id=key)
-    assert one.plan
-    hosts.commit(c.BeginPlan(operation=one))
-    return await hosts.wait_finished(key), {step.vm: step.target for step in one.plan.steps}
+    operation = replace(planned.body.operation, id=key)
+    assert operation.plan
+    hosts.commit(c.BeginPlan(operation=operation))
+    return await hosts.wait_finished(key), {step.vm: step.target for step in operation.plan.steps}
 
 
-async def test_vms_go_where_it_was_planned_and_come_back(hosts: Hosts) -> None:
+async def test_vms_migrate_to_their_planned_targets_and_return(hosts: Hosts) -> None:
     vms = [await hosts.vm(f"web{number}") for number in range(5)]
     reason = "new kernel"
-    one, planned = await carried_out(
+    operation, planned = await run_batch(
         hosts, plan_drain(hosts.state, "n1", BatchOptions(), reason=reason)
     )
-    assert one.state is OperationState.COMPLETED, one
+    assert operation.state is OperationState.COMPLETED, operation
     assert {vm.uuid: hosts.state.vms[vm.uuid].node for vm in vms} == planned
     assert set(planned.values()) == {"n2", "n3"}
     assert node_state(hosts.state, "n1") is NodeState.DRAINED
     assert hosts.state.cordons["n1"].reason == reason
     hosts.commit(c.UncordonNode(node="n1"))
-    back = plan_return(hosts.state, "n1", BatchOptions(), Returning.ALL)
-    one, _ = await carried_out(hosts, back)
-    assert one.state is OperationState.COMPLETED, one
-    seen = operation_view(one, hosts.state)
-    assert {step.state for step in seen.steps} == {StepState.DONE}
-    assert seen.progress.bytes_done == seen.progress.bytes_total
+    return_plan = plan_return(hosts.state, "n1", BatchOptions(), Returning.ALL)
+    operation, _ = await run_batch(hosts, return_plan)
+    assert operation.state is OperationState.COMPLETED, operation
+    view = operation_view(operation, hosts.state)
+    assert {step.state for step in view.steps} == {StepState.DONE}
+    assert view.progress.bytes_done == view.progress.bytes_total
     for vm in vms:
         assert await hosts.running(vm.uuid) == ["n1"]
     assert plan_return(hosts.state, "n1", BatchOptions(), Returning.ALL) == BatchPlan(None)

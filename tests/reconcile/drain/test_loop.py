@@ -1,4 +1,4 @@
-"""Operations with several VMs between hosts with fake hypervisors, driven by whoever leads."""
+"""The leader runs batch operations across hosts with fake hypervisors."""
 
 from __future__ import annotations
 
@@ -38,57 +38,62 @@ async def hosts(tmp_path: Path) -> AsyncIterator[Hosts]:
     await hosts.stop()
 
 
-def states(one: OperationRecord) -> list[StepState]:
-    """How far its steps are."""
-    return [step.state for step in one.plan.steps] if one.plan else []
+def step_states(operation: OperationRecord) -> list[StepState]:
+    return [step.state for step in operation.plan.steps] if operation.plan else []
 
 
-async def test_a_node_is_emptied(hosts: Hosts) -> None:
+async def test_drain_migrates_all_vms_off_the_node(hosts: Hosts) -> None:
     vms = [await hosts.vm(f"web{number}") for number in range(5)]
-    one = await hosts.wait_finished(hosts.drain("n1"))
-    assert one.state is _S.COMPLETED, one
-    assert one.message == "5 VMs moved"
-    assert states(one) == [StepState.DONE] * 5
+    operation = await hosts.wait_finished(hosts.drain("n1"))
+    assert operation.state is _S.COMPLETED, operation
+    assert operation.message == "5 VMs migrated"
+    assert step_states(operation) == [StepState.DONE] * 5
     for vm in vms:
         assert await hosts.running(vm.uuid) in (["n2"], ["n3"])
     assert not hosts.state.vms_on("n1")
     assert node_state(hosts.state, "n1") is NodeState.DRAINED
 
 
-async def test_it_goes_on_under_another_leader(hosts: Hosts) -> None:
+async def test_drain_continues_under_a_new_leader(hosts: Hosts) -> None:
     vms = [await hosts.vm(f"web{number}") for number in range(5)]
     key = hosts.drain("n1", at_once=1)
-    await hosts.until(lambda: StepState.DONE in states(hosts.state.operations[key]))
+    await hosts.until(lambda: StepState.DONE in step_states(hosts.state.operations[key]))
     await hosts["n1"].plans.close()
     hosts.set_leader("n3")
-    one = await hosts.wait_finished(key)
-    assert one.state is _S.COMPLETED, one
-    moves = [move for move in hosts.state.operations.values() if move.part_of == key]
-    assert sorted(move.name for move in moves) == [vm.name for vm in vms], "each moves once"
+    operation = await hosts.wait_finished(key)
+    assert operation.state is _S.COMPLETED, operation
+    migrations = [
+        migration for migration in hosts.state.operations.values() if migration.part_of == key
+    ]
+    assert sorted(migration.name for migration in migrations) == [vm.name for vm in vms], (
+        "each VM migrates once"
+    )
 
 
-async def test_a_drain_that_is_cancelled_leaves_the_node_as_it_was(hosts: Hosts) -> None:
+async def test_cancelled_drain_uncordons_the_node_and_starts_no_more_migrations(
+    hosts: Hosts,
+) -> None:
     for number in range(4):
         await hosts.vm(f"web{number}")
     key = hosts.drain("n1", at_once=1)
-    await hosts.until(lambda: StepState.DONE in states(hosts.state.operations[key]))
+    await hosts.until(lambda: StepState.DONE in step_states(hosts.state.operations[key]))
     hosts.commit(c.CancelOperation(id=key))
-    one = await hosts.wait_finished(key)
-    assert (one.state, one.message) == (_S.CANCELLED, "cancelled by order")
-    assert hosts.state.vms_on("n1"), "nothing new has begun"
+    operation = await hosts.wait_finished(key)
+    assert (operation.state, operation.message) == (_S.CANCELLED, "cancelled on request")
+    assert hosts.state.vms_on("n1"), "no further migration started"
     assert node_state(hosts.state, "n1") is NodeState.ACTIVE
     assert all(vm.moving is not None and not vm.moving for vm in hosts.state.vms.values())
 
 
-async def test_a_guest_that_is_shut_down_starts_with_its_node(hosts: Hosts) -> None:
+async def test_vm_stopped_by_a_drain_starts_when_the_node_is_uncordoned(hosts: Hosts) -> None:
     vm = await hosts.vm()
     step = StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.SHUT_DOWN)
-    one = await hosts.wait_finished(
+    operation = await hosts.wait_finished(
         hosts.start_operation(OperationKind.DRAIN_NODE, step, source="n1")
     )
-    assert (one.state, one.message) == (
+    assert (operation.state, operation.message) == (
         _S.COMPLETED,
-        "0 VMs moved; web1 is off until n1 takes VMs again",
+        "0 VMs migrated; web1 is stopped until n1 is uncordoned",
     )
     assert await hosts.domain_states(vm.uuid) == {"n1": DomainState.STOPPED}
     hosts.commit(c.UncordonNode(node="n1"))
@@ -96,7 +101,7 @@ async def test_a_guest_that_is_shut_down_starts_with_its_node(hosts: Hosts) -> N
     assert await hosts.running(vm.uuid) == ["n1"]
 
 
-async def test_a_guest_that_is_just_being_shut_down_starts_again_where_that_is_cancelled(
+async def test_vm_being_stopped_by_a_drain_restarts_when_the_drain_is_cancelled(
     hosts: Hosts,
 ) -> None:
     vm = await hosts.vm()
@@ -109,7 +114,7 @@ async def test_a_guest_that_is_just_being_shut_down_starts_again_where_that_is_c
     assert await hosts.running(vm.uuid) == ["n1"]
 
 
-async def test_a_leader_rests_after_a_drain_in_which_a_move_was_refused(
+async def test_leader_is_idle_after_a_drain_with_a_refused_migration(
     hosts: Hosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     propose = SharedLog.propose
@@ -123,28 +128,28 @@ async def test_a_leader_rests_after_a_drain_in_which_a_move_was_refused(
     monkeypatch.setattr(drain_loop, "REFUSAL_BACKOFF_SECONDS", 0.3)
     monkeypatch.setattr(SharedLog, "propose", refuse)
     key = hosts.drain("n1")
-    await hosts.until(lambda: hosts.state.operations[key].message == "waits: no")
+    await hosts.until(lambda: hosts.state.operations[key].message == "waiting: no")
     hosts.commit(c.CancelOperation(id=key))
     assert (await hosts.wait_finished(key)).state is _S.CANCELLED
-    await asyncio.sleep(drain_loop.REFUSAL_BACKOFF_SECONDS)  # it could be tried again now
-    looks = 0
+    await asyncio.sleep(drain_loop.REFUSAL_BACKOFF_SECONDS)  # let the backoff expire
+    passes = 0
 
-    def look(state: ClusterState) -> None:
-        nonlocal looks
-        looks += 1
+    def count_pass(state: ClusterState) -> None:
+        nonlocal passes
+        passes += 1
 
-    monkeypatch.setattr(drain_loop, "active_batch", look)
+    monkeypatch.setattr(drain_loop, "active_batch", count_pass)
     for _ in range(1000):
         await asyncio.sleep(0)
-    assert looks < 10
+    assert passes < 10
 
 
-async def test_a_vm_on_its_way_to_the_node_is_sent_on(hosts: Hosts) -> None:
+async def test_vm_migrating_to_the_drained_node_is_migrated_away_again(hosts: Hosts) -> None:
     vm = await hosts.vm(node="n2")
     hosts.migrate("web1", "n1")
     step = StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.LIVE)
-    one = await hosts.wait_finished(
+    operation = await hosts.wait_finished(
         hosts.start_operation(OperationKind.DRAIN_NODE, step, source="n1")
     )
-    assert one.state is _S.COMPLETED
+    assert operation.state is _S.COMPLETED
     assert await hosts.running(vm.uuid) != ["n1"]

@@ -1,4 +1,4 @@
-"""What was on is on again after a boot of the host, wherever the daemon ends meanwhile."""
+"""Running VMs restart after a host boot, even if the daemon crashes during the autostart."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ from tests.support.migration.operations import advance_migration, begin_migratio
 STARTED = DesiredState.STARTED
 
 
-class Boots:
-    """Boots the host of a node: its guests are off, and its files in memory are gone."""
+class HostRebooter:
+    """Simulates a host reboot: the guests are powered off and the boot ID changes."""
 
     def __init__(self, node: InProcessNode, monkeypatch: pytest.MonkeyPatch) -> None:
         self.node = node
@@ -34,72 +34,74 @@ class Boots:
 
     async def __call__(self) -> None:
         await self.node.stop()
-        await self.off()
+        await self.power_off_guests()
         self._number += 1
 
-    async def off(self) -> None:
-        """Take the power away from all guests, which nobody reports."""
+    async def power_off_guests(self) -> None:
+        """Power off all guests while no daemon is running to report the change."""
         await self.node.backend.open()
-        for seen in await self.node.backend.observe_all():
-            await self.node.backend.force_off_externally(seen.uuid)
+        for starts in await self.node.backend.observe_all():
+            await self.node.backend.force_off_externally(starts.uuid)
         await self.node.backend.close()
 
 
 @pytest.fixture
-async def boot(empty: InProcessNode, monkeypatch: pytest.MonkeyPatch) -> Boots:
+async def boot(empty: InProcessNode, monkeypatch: pytest.MonkeyPatch) -> HostRebooter:
     await empty.stop()
-    boots = Boots(empty, monkeypatch)
+    boots = HostRebooter(empty, monkeypatch)
     await empty.start()
     await empty.upload(b"boot" * 1024)
     return boots
 
 
-async def comes_to(node: InProcessNode, **states: VmState) -> None:
-    def there() -> bool:
+async def wait_for_states(node: InProcessNode, **states: VmState) -> None:
+    def reached() -> bool:
         return all(node.vm(name).settled and node.vm(name).state is states[name] for name in states)
 
-    await node.until(there)
+    await node.until(reached)
 
 
-async def test_what_was_on_is_on_again(boot: Boots) -> None:
+async def test_vms_start_after_a_boot_according_to_their_autostart_setting(
+    boot: HostRebooter,
+) -> None:
     node = boot.node
     for name in ("on", "off", "never", "always"):
         await node.apply(name, image="tiny", state=STARTED if name in {"on", "never"} else None)
     await node.apply("never", autostart=Autostart.NEVER)
     await node.apply("always", autostart=Autostart.ALWAYS)
-    now = {"on": VmState.RUNNING, "off": VmState.STOPPED}
-    await comes_to(node, **now, never=VmState.RUNNING, always=VmState.STOPPED)
-    seen = node.calls["start"]
+    expected = {"on": VmState.RUNNING, "off": VmState.STOPPED}
+    await wait_for_states(node, **expected, never=VmState.RUNNING, always=VmState.STOPPED)
+    starts = node.calls["start"]
     await node.stop()
     await node.start()
-    await comes_to(node, **now, never=VmState.RUNNING, always=VmState.STOPPED)
-    assert node.calls["start"] == seen, "the daemon alone was started anew"
+    await wait_for_states(node, **expected, never=VmState.RUNNING, always=VmState.STOPPED)
+    assert node.calls["start"] == starts, "only the daemon restarted"
     await boot()
     await node.start()
-    await comes_to(node, **now, never=VmState.STOPPED, always=VmState.RUNNING)
+    await wait_for_states(node, **expected, never=VmState.STOPPED, always=VmState.RUNNING)
 
 
-async def test_no_vm_starts_on_a_cordoned_node(boot: Boots) -> None:
+async def test_no_vm_starts_on_a_cordoned_node(boot: HostRebooter) -> None:
     node = boot.node
     await node.apply("on", image="tiny", state=STARTED)
-    await comes_to(node, on=VmState.RUNNING)
+    await wait_for_states(node, on=VmState.RUNNING)
     await node.propose(c.CordonNode(node="n1"))
-    for _ in range(2):  # the second boot finds it off, and due since the first
+    for _ in range(2):  # the VM remains due across the second boot
         await boot()
         await node.start()
-        await comes_to(node, on=VmState.STOPPED)
+        await wait_for_states(node, on=VmState.STOPPED)
     before = node.calls["start"]
     full = replace(node.state.placement_rules, memory_per_mille=1, enforced=True)
-    await node.propose(c.SetPlacementRules(rules=full))  # it was on before: no limit keeps it off
+    await node.propose(c.SetPlacementRules(rules=full))  # autostart ignores capacity limits
     await node.propose(c.UncordonNode(node="n1"))
-    await comes_to(node, on=VmState.RUNNING)
+    await wait_for_states(node, on=VmState.RUNNING)
     assert node.calls["start"] == before + 1
 
 
-async def test_a_vm_that_was_moved_before_its_order_starts_at_its_new_node(boot: Boots) -> None:
+async def test_vm_migrated_before_its_autostart_starts_on_its_new_node(boot: HostRebooter) -> None:
     node, step = boot.node, OperationState
     await node.apply("on", image="tiny", state=STARTED)
-    await comes_to(node, on=VmState.RUNNING)
+    await wait_for_states(node, on=VmState.RUNNING)
     vm = node.vm("on")
     await node.join(5)
     await boot()
@@ -117,22 +119,22 @@ async def test_a_vm_that_was_moved_before_its_order_starts_at_its_new_node(boot:
     await node.until(lambda: node.vm("on").power_generation > vm.power_generation)
 
 
-async def test_a_guest_that_went_off_before_stays_off(boot: Boots) -> None:
+async def test_guest_that_stopped_before_the_boot_stays_stopped(boot: HostRebooter) -> None:
     node = boot.node
     await node.apply("on", image="tiny", state=STARTED)
-    await comes_to(node, on=VmState.RUNNING)
+    await wait_for_states(node, on=VmState.RUNNING)
     await node.backend.force_off_externally(node.vm("on").uuid)
-    await comes_to(node, on=VmState.STOPPED)
+    await wait_for_states(node, on=VmState.STOPPED)
     await boot()
     before = node.calls["observe"]
     await node.start()
     await node.wait_called("observe", before + 1)
     await node.apply("other", image="tiny", state=STARTED)
-    await comes_to(node, on=VmState.STOPPED, other=VmState.RUNNING)
+    await wait_for_states(node, on=VmState.STOPPED, other=VmState.RUNNING)
 
 
-class Crash:
-    """Ends what passes it for the `at`-th time; `passed` says how often that was."""
+class CrashInjector:
+    """Blocks forever at crash point number `at`. `passed` counts the points reached."""
 
     def __init__(self) -> None:
         self.at = -1
@@ -147,91 +149,91 @@ class Crash:
 
     def around(self, call: Callable[..., Awaitable[Any]]) -> Callable[..., Awaitable[Any]]:
         @wraps(call)
-        async def passing(*arguments: Any) -> Any:
+        async def wrapper(*arguments: Any) -> Any:
             await self.point()
             result = await call(*arguments)
             await self.point()
             return result
 
-        return passing
+        return wrapper
 
 
 async def test_a_crash_at_any_step_neither_loses_nor_repeats_a_start(
-    boot: Boots, monkeypatch: pytest.MonkeyPatch
+    boot: HostRebooter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    node, crash = boot.node, Crash()
+    node, crash = boot.node, CrashInjector()
     await node.apply("off", image="tiny")
     await node.apply("first", image="tiny", state=STARTED)
     await node.apply("second", image="tiny", state=STARTED, autostart_order=1)
     goal = {"off": VmState.STOPPED, "first": VmState.RUNNING, "second": VmState.RUNNING}
-    await comes_to(node, **goal)
-    for step in ("_keep", "_is_refused"):
+    await wait_for_states(node, **goal)
+    for step in ("_save_record", "_propose_start_is_refused"):
         monkeypatch.setattr(AutostartLoop, step, crash.around(getattr(AutostartLoop, step)))
 
-    async def on_again(starts: int) -> None:
+    async def wait_for_restart(starts: int) -> None:
         await node.wait_called("start", starts + 2)
-        await comes_to(node, **goal)
+        await wait_for_states(node, **goal)
 
     async def crashed() -> None:
         await crash.reached.wait()
 
-    while crash.at < crash.passed:  # so that the last round passes all points
+    while crash.at < crash.passed:  # the last round passes all points
         crash.at, crash.passed = crash.at + 1, 0
         crash.reached.clear()
         await boot()
         starts = node.calls["start"]
         await node.start()
-        done = spawn(on_again(starts), name="done", on_failure=node.defects.append)
+        done = spawn(wait_for_restart(starts), name="done", on_failure=node.defects.append)
         ended = spawn(crashed(), name="ended", on_failure=node.defects.append)
         await asyncio.wait({done, ended}, return_when=asyncio.FIRST_COMPLETED)
         if ended.done():
             done.cancel()
             await node.stop()
             await node.start()
-            await on_again(starts)
+            await wait_for_restart(starts)
         ended.cancel()
         assert node.calls["start"] == starts + 2, f"after a crash at point {crash.at}"
     assert crash.at >= 8
 
 
-async def test_who_waits_says_so_and_can_be_told_otherwise(boot: Boots) -> None:
+async def test_waiting_vm_reports_the_wait_and_can_be_stopped(boot: HostRebooter) -> None:
     node = boot.node
     await node.apply("db", image="tiny", state=STARTED, autostart_delay_seconds=3600)
     for name in ("app", "other"):
         await node.apply(name, image="tiny", state=STARTED, autostart_order=1)
-    await comes_to(node, db=VmState.RUNNING, app=VmState.RUNNING, other=VmState.RUNNING)
+    await wait_for_states(node, db=VmState.RUNNING, app=VmState.RUNNING, other=VmState.RUNNING)
     await boot()
-    for _ in range(2):  # after the boot, and again when the daemon alone starts anew
+    for _ in range(2):  # after the boot, and after a restart of only the daemon
         await node.start()
-        await comes_to(node, db=VmState.RUNNING)
+        await wait_for_states(node, db=VmState.RUNNING)
         await node.until(lambda: node.vm("app").report.message == AUTOSTART_WAIT_MESSAGE)
         assert node.vm("app").state is VmState.STARTING
         await node.stop()
     await node.start()
     await node.apply("app", state=DesiredState.STOPPED, force=True)
-    await comes_to(node, app=VmState.STOPPED)
+    await wait_for_states(node, app=VmState.STOPPED)
     await node.apply("db", autostart_delay_seconds=0, update_mask=("autostart_delay_seconds",))
-    await comes_to(node, db=VmState.RUNNING, app=VmState.STOPPED, other=VmState.RUNNING)
+    await wait_for_states(node, db=VmState.RUNNING, app=VmState.STOPPED, other=VmState.RUNNING)
 
 
 async def test_a_change_while_the_loop_decides_is_not_missed(
-    boot: Boots, monkeypatch: pytest.MonkeyPatch
+    boot: HostRebooter, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node, real = boot.node, AutostartLoop._advance
     await node.apply("db", image="tiny", state=STARTED, autostart_delay_seconds=3600)
     await node.apply("app", image="tiny", state=STARTED, autostart_order=1)
-    await comes_to(node, db=VmState.RUNNING, app=VmState.RUNNING)
+    await wait_for_states(node, db=VmState.RUNNING, app=VmState.RUNNING)
     await boot()
 
-    async def go_on(loop: AutostartLoop, due: BootRecord) -> tuple[BootRecord, float | None]:
-        left, wait = await real(loop, due)
+    async def advance(loop: AutostartLoop, due: BootRecord) -> tuple[BootRecord, float | None]:
+        remaining, wait = await real(loop, due)
         if wait is not None and wait > 3000:  # app waits an hour for db
             await node.until(lambda: node.vm("app").report.message == AUTOSTART_WAIT_MESSAGE)
             await node.apply("db", update_mask=("autostart_delay_seconds",))
-            await comes_to(node, db=VmState.RUNNING)
-        return left, wait
+            await wait_for_states(node, db=VmState.RUNNING)
+        return remaining, wait
 
-    monkeypatch.setattr(AutostartLoop, "_advance", go_on)
+    monkeypatch.setattr(AutostartLoop, "_advance", advance)
     before = node.calls["start"]
     await node.start()
     await node.wait_called("start", before + 2)

@@ -1,4 +1,4 @@
-"""What a node tells of its disk, and when."""
+"""When and how a node reports its disk space."""
 
 from __future__ import annotations
 
@@ -32,13 +32,13 @@ __all__ = ["small_disk"]
 NOW = RoomRecord(node="n1", disk_mib=100_000, free_mib=50_000)
 
 
-def knowing(*rooms: RoomRecord, level: int = c.PLACEMENT_LEVEL) -> ClusterState:
+def state_with(*rooms: RoomRecord, level: int = c.PLACEMENT_LEVEL) -> ClusterState:
     state = ClusterState(level=level)
-    return replace(state, rooms=state.rooms.update({one.node: one for one in rooms}))
+    return replace(state, rooms=state.rooms.update({room.node: room for room in rooms}))
 
 
 @pytest.mark.parametrize(
-    ("said", "tells"),
+    ("previous", "is_reported"),
     [
         (replace(NOW, node="n2"), True),
         (NOW, False),
@@ -48,43 +48,48 @@ def knowing(*rooms: RoomRecord, level: int = c.PLACEMENT_LEVEL) -> ClusterState:
         (replace(NOW, disk_mib=100_001), True),
     ],
 )
-def test_a_noticeable_change_is_told(said: RoomRecord, tells: bool) -> None:
-    assert pending_space_report(knowing(said), NOW) == (c.ReportRoom(room=NOW) if tells else None)
+def test_significant_change_is_reported(previous: RoomRecord, is_reported: bool) -> None:
+    assert pending_space_report(state_with(previous), NOW) == (
+        c.ReportRoom(room=NOW) if is_reported else None
+    )
 
 
-def test_older_members_would_not_know_of_it() -> None:
-    assert pending_space_report(knowing(level=c.PLACEMENT_LEVEL - 1), NOW) is None
+def test_nothing_is_reported_below_the_required_feature_level() -> None:
+    assert pending_space_report(state_with(level=c.PLACEMENT_LEVEL - 1), NOW) is None
 
 
-def test_a_separate_replica_disk_is_measured_and_told(small_disk: Path) -> None:
+def test_separate_replica_disk_is_measured_and_reported(small_disk: Path) -> None:
     data = small_disk.parent
     assert disk_space_loop.measure_replica_disk(data) is UNSET
     (data / "standby").symlink_to(small_disk)
     assert disk_space_loop.measure_replica_disk(data) == (4, 4)
     empty, full = (replace(NOW, replica_disk=(4, free)) for free in (4, 0))
-    assert pending_space_report(knowing(empty, level=c.INTEGRITY_LEVEL), empty) is None
-    assert pending_space_report(knowing(empty, level=c.INTEGRITY_LEVEL), full) == c.ReportRoom(
+    assert pending_space_report(state_with(empty, level=c.INTEGRITY_LEVEL), empty) is None
+    assert pending_space_report(state_with(empty, level=c.INTEGRITY_LEVEL), full) == c.ReportRoom(
         room=full
     )
-    assert pending_space_report(knowing(level=c.INTEGRITY_LEVEL - 1), full) == c.ReportRoom(
+    assert pending_space_report(state_with(level=c.INTEGRITY_LEVEL - 1), full) == c.ReportRoom(
         room=NOW
     )
 
 
-def test_what_may_go_counts_as_free(tmp_path: Path) -> None:
-    bare, more = (
-        measure_disk_space("n1", tmp_path, tmp_path, spare << 20) for spare in (0, 5_000_000)
+def test_evictable_images_count_as_free_space(tmp_path: Path) -> None:
+    bare, with_evictable = (
+        measure_disk_space("n1", tmp_path, tmp_path, evictable << 20)
+        for evictable in (0, 5_000_000)
     )
     assert 0 <= bare.free_mib < bare.disk_mib
-    assert more.free_mib == more.disk_mib == bare.disk_mib, "never more than there is"
+    assert with_evictable.free_mib == with_evictable.disk_mib == bare.disk_mib, (
+        "free space never exceeds the disk size"
+    )
 
 
-async def test_a_node_tells_once_and_again_when_files_have_come(
+async def test_node_reports_at_startup_and_when_its_usage_changes(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rooms = iter([7000, 7001, 6000])
 
-    def measure(node: str, files: Path, images: Path, spare: int) -> RoomRecord:
+    def measure(node: str, files: Path, images: Path, evictable: int) -> RoomRecord:
         return RoomRecord(node=node, disk_mib=10_000, free_mib=next(rooms, 6000))
 
     monkeypatch.setattr(disk_space_loop, "measure_disk_space", measure)
@@ -100,34 +105,36 @@ async def test_a_node_tells_once_and_again_when_files_have_come(
     await node.until(lambda: node.state.rooms["n1"].free_mib == 6000)
     (image,) = node.state.images.values()
     stored = {image.sha256: 512, "00" * 32: 512}
-    assert evictable_bytes(node.state, "n1", stored) == 0, "its only copy, and one without a name"
-    far = replace(image, holders=("n1", "n2"))
-    state = replace(node.state, images=node.state.images.insert(image.key, far))
+    assert evictable_bytes(node.state, "n1", stored) == 0, (
+        "neither the only replica nor an unrecorded file is evictable"
+    )
+    replicated = replace(image, holders=("n1", "n2"))
+    state = replace(node.state, images=node.state.images.insert(image.key, replicated))
     state = replace(state, nodes=state.nodes.insert("n2", replace(state.nodes["n1"], name="n2")))
-    assert evictable_bytes(state, "n1", stored) == 0, "VMs here need it"
+    assert evictable_bytes(state, "n1", stored) == 0, "local VMs need the image"
     assert evictable_bytes(state, "n2", stored) == 512
     await node.stop()
 
 
-async def test_a_node_tells_as_soon_as_an_upgrade_lets_it(
+async def test_node_reports_as_soon_as_the_feature_level_rises(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(disk_space_loop, "MIN_INTERVAL_SECONDS", 0.0)
     node = InProcessNode(tmp_path)
     await node.start(serve=False)
-    state, told = knowing(level=c.PLACEMENT_LEVEL - 1), asyncio.Queue[c.Body]()
+    state, proposals = state_with(level=c.PLACEMENT_LEVEL - 1), asyncio.Queue[c.Body]()
 
     applied = Watermark()
 
-    async def upgrade(minded: WatchedValues | None = None) -> AsyncIterator[int]:
+    async def upgrade(watched: WatchedValues | None = None) -> AsyncIterator[int]:
         nonlocal state
-        async for index in applied.watch(minded):
+        async for index in applied.watch(watched):
             yield index
             state = replace(state, level=c.PLACEMENT_LEVEL)
             applied.advance(index + 1)
 
     async def propose(body: c.Body) -> Outcome:
-        told.put_nowait(body)
+        proposals.put_nowait(body)
         return await asyncio.Future()
 
     ports = DiskSpacePorts(
@@ -141,6 +148,6 @@ async def test_a_node_tells_as_soon_as_an_upgrade_lets_it(
     loop = DiskSpaceLoop(ports, on_failure=node.defects.append)
     loop.start()
     async with asyncio.timeout(disk_space_loop.MAX_INTERVAL_SECONDS / 2):
-        assert isinstance(await told.get(), c.ReportRoom)
+        assert isinstance(await proposals.get(), c.ReportRoom)
     await loop.close()
     await node.stop()

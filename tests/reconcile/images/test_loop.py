@@ -1,4 +1,4 @@
-"""Images come to nodes and go from them by themselves: real stores, one log."""
+"""Automatic image replication and eviction, with real stores and a shared log."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ def quick(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 async def nodes(node: InProcessNode) -> AsyncIterator[dict[str, ImageNode]]:
-    async with image_nodes(node, "n2", "n3") as made:
-        yield made
+    async with image_nodes(node, "n2", "n3") as created:
+        yield created
 
 
-def holders(node: InProcessNode) -> tuple[str, ...]:
+def replica_nodes(node: InProcessNode) -> tuple[str, ...]:
     return node.state.images["tiny:1"].holders
 
 
@@ -41,29 +41,29 @@ async def place(node: InProcessNode, after: Placing) -> None:
     assert (await node.propose(body)).code is None
 
 
-async def held_by(node: InProcessNode, *names: str) -> None:
-    await node.until(lambda: holders(node) == names)
+async def wait_for_replicas(node: InProcessNode, *names: str) -> None:
+    await node.until(lambda: replica_nodes(node) == names)
 
 
-async def test_as_many_copies_are_made_as_the_rules_say(
+async def test_image_is_replicated_to_the_configured_count(
     node: InProcessNode, nodes: dict[str, ImageNode]
 ) -> None:
     await node.propose(c.SetImageRules(rules=ImageRules(replicas=3)))
-    await held_by(node, "n1", "n2", "n3")
-    for one in nodes.values():
-        assert one.store.path(SHA).read_bytes() == CONTENT
-        assert [order.priority for order in one.mover.orders] == [Priority.REPLICA]
+    await wait_for_replicas(node, "n1", "n2", "n3")
+    for peer in nodes.values():
+        assert peer.store.path(SHA).read_bytes() == CONTENT
+        assert [order.priority for order in peer.mover.orders] == [Priority.REPLICA]
 
 
-async def test_an_order_to_prefetch_is_forgotten_once_it_is_done(
+async def test_prefetch_request_is_cleared_when_done(
     node: InProcessNode, nodes: dict[str, ImageNode]
 ) -> None:
     await place(node, Placing(prefetch=("n3",)))
-    await held_by(node, "n1", "n3")
+    await wait_for_replicas(node, "n1", "n3")
     assert node.state.images["tiny:1"].placed == Placing()
 
 
-async def test_who_has_no_room_for_it_leaves_it(
+async def test_node_without_free_space_does_not_fetch_the_image(
     node: InProcessNode, nodes: dict[str, ImageNode], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def full() -> tuple[int, int]:
@@ -71,21 +71,19 @@ async def test_who_has_no_room_for_it_leaves_it(
 
     monkeypatch.setattr(nodes["n2"].store, "usage", full)
     await place(node, Placing(pins=("n2", "n3")))
-    await held_by(node, "n1", "n3")
+    await wait_for_replicas(node, "n1", "n3")
     assert not nodes["n2"].mover.orders
 
 
-async def test_a_transfer_that_fails_is_tried_again(
-    node: InProcessNode, nodes: dict[str, ImageNode]
-) -> None:
+async def test_failed_transfer_is_retried(node: InProcessNode, nodes: dict[str, ImageNode]) -> None:
     nodes["n2"].mover.unreachable = {"n1"}
     await place(node, Placing(pins=("n2",)))
     await until(lambda: len(nodes["n2"].mover.orders) > 2)
     nodes["n2"].mover.unreachable = set()
-    await held_by(node, "n1", "n2")
+    await wait_for_replicas(node, "n1", "n2")
 
 
-async def test_what_a_person_cancels_is_not_begun_again(
+async def test_cancelled_transfer_is_not_restarted_until_requested_again(
     node: InProcessNode, nodes: dict[str, ImageNode]
 ) -> None:
     mover = nodes["n2"].mover
@@ -94,58 +92,62 @@ async def test_what_a_person_cancels_is_not_begun_again(
     await until(lambda: bool(mover.transfers()))
     await mover.cancel(SHA)
     await until(lambda: not mover.transfers())
-    await place(node, Placing(pins=("n2", "n3")))  # somebody asks again
-    await held_by(node, "n1", "n2", "n3")
+    await place(node, Placing(pins=("n2", "n3")))  # a new request
+    await wait_for_replicas(node, "n1", "n2", "n3")
     assert len(mover.orders) == 2
 
 
-async def test_a_copy_that_nobody_knows_of_is_made_known(
+async def test_unrecorded_replica_is_recorded(
     node: InProcessNode, nodes: dict[str, ImageNode]
 ) -> None:
-    """As after a crash between the two."""
+    """This state results from a crash between storing and recording a replica."""
     upload = await nodes["n2"].store.begin(size=None)
     async with upload:
         await upload.write(CONTENT)
         await upload.commit()
-    await place(node, Placing(replicas=1))  # anything that makes it look
-    await held_by(node, "n1", "n2")
+    await place(node, Placing(replicas=1))  # any change wakes the loop
+    await wait_for_replicas(node, "n1", "n2")
     assert not nodes["n2"].mover.orders
 
 
-async def test_two_holders_that_go_at_once_leave_one_copy(
+async def test_drop_is_refused_when_no_other_replica_is_reachable(
     node: InProcessNode, nodes: dict[str, ImageNode]
 ) -> None:
     await place(node, Placing(pins=("*",)))
-    await held_by(node, "n1", "n2", "n3")
+    await wait_for_replicas(node, "n1", "n2", "n3")
     await place(node, Placing())
-    await given_up(nodes["n2"])
+    await drop_when_unused(nodes["n2"])
     assert not await nodes["n2"].store.is_intact(SHA)
     nodes["n3"].mover.unreachable = {"n1"}
-    with pytest.raises(BlixardError, match="nodes that share one and answer: none") as refusal:
-        await given_up(nodes["n3"])
+    with pytest.raises(BlixardError, match="reachable nodes that share a replica: none") as refusal:
+        await drop_when_unused(nodes["n3"])
     assert refusal.value.code is Code.FAILED_PRECONDITION
     assert await nodes["n3"].store.is_intact(SHA)
-    await held_by(node, "n1", "n3")
+    await wait_for_replicas(node, "n1", "n3")
 
 
-async def test_a_copy_in_use_stays(node: InProcessNode, nodes: dict[str, ImageNode]) -> None:
+async def test_replica_in_use_cannot_be_dropped(
+    node: InProcessNode, nodes: dict[str, ImageNode]
+) -> None:
     async with nodes["n2"].replicas.hold(SHA) as path:
         assert path.read_bytes() == CONTENT
         with pytest.raises(BlixardError, match="is in use on n2"):
             await nodes["n2"].replicas.drop(SHA)
-    await given_up(nodes["n2"])
-    assert holders(node) == ("n1",)
+    await drop_when_unused(nodes["n2"])
+    assert replica_nodes(node) == ("n1",)
 
 
-async def test_old_copies_go_by_the_rules(node: InProcessNode, nodes: dict[str, ImageNode]) -> None:
+async def test_old_versions_are_evicted_by_the_image_rules(
+    node: InProcessNode, nodes: dict[str, ImageNode]
+) -> None:
     await nodes["n2"].replicas.fetch_and_record(SHA, Priority.PREFETCH)
     await node.upload(CONTENT + b"2", version="2")
     await node.propose(c.SetImageRules(rules=ImageRules(versions=1, predict=False)))
-    await until(lambda: len(holders(node)) == 1)
+    await until(lambda: len(replica_nodes(node)) == 1)
 
 
-async def given_up(node: ImageNode) -> None:
-    """A copy that has just come is held a moment longer than the cluster knows of it."""
+async def drop_when_unused(node: ImageNode) -> None:
+    """Drop the replica, with retries: a new replica stays in use briefly after it is recorded."""
     async with asyncio.timeout(30):
         while True:
             try:
@@ -156,31 +158,31 @@ async def given_up(node: ImageNode) -> None:
             await asyncio.sleep(0.01)
 
 
-async def until(holds: Callable[[], bool]) -> None:
-    """No event says how a mover stands."""
+async def until(condition: Callable[[], bool]) -> None:
+    """Poll, because the transfer status has no change event."""
     async with asyncio.timeout(30):
-        while not holds():
+        while not condition():
             await asyncio.sleep(0.01)
 
 
-async def test_a_copy_that_has_just_gone_is_not_fetched_again(
+async def test_replica_that_was_just_dropped_is_not_fetched_again(
     node: InProcessNode, nodes: dict[str, ImageNode], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The state says first that it is no copy any more, and then its file goes."""
+    """The record of a replica is removed before its file, so a file listing can be stale."""
     n2 = nodes["n2"]
     await n2.replicas.fetch_and_record(SHA, Priority.REPLICA)
-    before, looks = await n2.store.list(), asyncio.Semaphore(0)
+    before, passes = await n2.store.list(), asyncio.Semaphore(0)
     await n2.replicas.drop(SHA)
     n2.mover.orders.clear()
 
-    async def as_before() -> tuple[StoredImage, ...]:
-        looks.release()
+    async def stale_list() -> tuple[StoredImage, ...]:
+        passes.release()
         return before
 
-    monkeypatch.setattr(n2.store, "list", as_before)
-    for days in (1, 2):  # the second look begins after the end of the first
+    monkeypatch.setattr(n2.store, "list", stale_list)
+    for days in (1, 2):  # the second pass starts after the first has ended
         await node.propose(c.SetImageRules(rules=ImageRules(unused_days=days)))
         async with asyncio.timeout(30):
-            await looks.acquire()
+            await passes.acquire()
     assert not n2.mover.orders
-    assert holders(node) == ("n1",)
+    assert replica_nodes(node) == ("n1",)

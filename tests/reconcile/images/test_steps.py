@@ -1,4 +1,4 @@
-"""Copies of images come and go in every order: none is lost that is needed."""
+"""No interleaving of image replica operations loses a replica that is needed."""
 
 from __future__ import annotations
 
@@ -15,7 +15,15 @@ from blixard.reconcile.images import steps as s
 from blixard.state.cluster import ClusterState
 from blixard.state.images.replicas import records_with_sha256
 from blixard.state.images.sources import source_nodes
-from tests.reconcile.interleavings import Actor, Broken, Build, Program, World, Write, explore
+from tests.reconcile.interleavings import (
+    Actor,
+    Build,
+    InvariantViolation,
+    Program,
+    World,
+    Write,
+    explore,
+)
 from tests.state.images.test_replicas import spread, tell
 from tests.state.test_apply import SHA, image, vm
 
@@ -30,12 +38,12 @@ def prefetch(node: str) -> Actor:
     return Actor(f"prefetch to {node}", node, lambda: s.add_replica(node, SHA, Priority.PREFETCH))
 
 
-def look(node: str) -> Actor:
-    return Actor(f"look on {node}", node, lambda: s.record_replica(node, SHA))
+def record(node: str) -> Actor:
+    return Actor(f"record on {node}", node, lambda: s.record_replica(node, SHA))
 
 
 def boot(node: str) -> Actor:
-    """CreateVm, and what the VM's worker does then."""
+    """CreateVm, followed by the steps of the VM's worker."""
 
     def steps() -> Generator[Any, Any, None]:
         outcome = yield s.Propose(c.CreateVm(vm=replace(vm(), node=node)))
@@ -58,7 +66,7 @@ def upload(node: str) -> Actor:
 
 
 def delete(node: str) -> Actor:
-    """DeleteVmImage, and the removal of bytes that nobody names."""
+    """DeleteVmImage, followed by the removal of the unreferenced file."""
 
     def steps() -> Generator[Any, Any, None]:
         yield s.Propose(c.DropImage(name="tiny", version="1"))
@@ -69,10 +77,10 @@ def delete(node: str) -> Actor:
 
 
 RACES: dict[str, tuple[Callable[[], Actor], ...]] = {
-    "three holders drop at once": tuple(lambda n=n: drop(n) for n in ("n1", "n2", "n3")),
+    "three nodes drop at once": tuple(lambda n=n: drop(n) for n in ("n1", "n2", "n3")),
     "a drop and a boot": (lambda: drop("n1"), lambda: boot("n1"), lambda: drop("n2")),
     "a drop and a prefetch": (lambda: drop("n1"), lambda: prefetch("n1"), lambda: drop("n2")),
-    "a drop and a look": (lambda: drop("n1"), lambda: look("n1"), lambda: drop("n2")),
+    "a drop and a record": (lambda: drop("n1"), lambda: record("n1"), lambda: drop("n2")),
     "a drop and an import": (lambda: drop("n1"), lambda: upload("n1"), lambda: drop("n2")),
     "a drop, a boot and an import": (
         lambda: drop("n1"), lambda: boot("n1"), lambda: upload("n1"),
@@ -85,53 +93,55 @@ RACES: dict[str, tuple[Callable[[], Actor], ...]] = {
 
 @pytest.mark.parametrize("race", RACES)
 @pytest.mark.slow
-def test_no_copy_is_lost_that_is_needed(spread: ClusterState, race: str) -> None:
+def test_no_interleaving_loses_a_needed_replica(spread: ClusterState, race: str) -> None:
     actors = tuple(make() for make in RACES[race])
     worlds, ends = explore(World(spread, frozenset({"n1", "n2", "n3"}), actors))
     assert worlds > 100
     assert ends
     for end in ends:
-        # What a crash leaves, the next look puts right.
+        # After a crash, the next reconciliation can record a leftover file.
         for node in end.files - source_nodes(records_with_sha256(end.state, SHA)):
             if records_with_sha256(end.state, SHA):
                 tell(end.state, node, c.HoldImage(sha256=SHA, node=node))
 
 
-def test_as_many_copies_stay_as_the_rules_ask_for(spread: ClusterState) -> None:
+def test_concurrent_drops_keep_the_configured_replica_count(spread: ClusterState) -> None:
     state = tell(spread, "n1", c.SetImageRules(rules=ImageRules(replicas=2)))
     actors = tuple(drop(node) for node in ("n1", "n2", "n3"))
     _, ends = explore(World(state, frozenset({"n1", "n2", "n3"}), actors), nodes_wanted=2)
     assert {len(end.files) for end in ends} == {2, 3}
 
 
-def test_a_boot_always_comes_to_its_disk(spread: ClusterState) -> None:
-    """Unless it crashes itself, whatever goes at the same time."""
+def test_boot_always_gets_its_disk(spread: ClusterState) -> None:
+    """This holds for any concurrent drop, as long as the boot does not crash."""
     world = World(spread, frozenset({"n1", "n2", "n3"}), (drop("n1"), boot("n1"), drop("n2")))
     _, ends = explore(world, crashes=0)
     assert all("n1" in end.disks for end in ends)
 
 
-def without(steps: Callable[[], Generator[Any, Any, None]], left_out: type, answer: Any) -> Program:
-    """The steps without those of one kind, which are answered as if they were done."""
+def without_step(
+    steps: Callable[[], Generator[Any, Any, None]], skipped: type, answer: Any
+) -> Program:
+    """Skip the steps of one type, and answer them as if they had succeeded."""
 
-    def fewer() -> Generator[Any, Any, None]:
+    def filtered() -> Generator[Any, Any, None]:
         program = steps()
         try:
             step = next(program)
             while True:
-                step = program.send(answer if isinstance(step, left_out) else (yield step))
+                step = program.send(answer if isinstance(step, skipped) else (yield step))
         except StopIteration:
             return
 
-    return fewer
+    return filtered
 
 
-def careless(actor: Actor, left_out: type, answer: Any) -> Actor:
-    return Actor(actor.name, actor.node, without(actor.program, left_out, answer))
+def skipping(actor: Actor, skipped: type, answer: Any) -> Actor:
+    return Actor(actor.name, actor.node, without_step(actor.program, skipped, answer))
 
 
-def trusting(actor: Actor) -> Actor:
-    """Takes the others' copies for whole without asking, and removes its own before it may."""
+def unconfirmed_drop(actor: Actor) -> Actor:
+    """Assume that the other replicas are intact, and remove the file before the drop commits."""
 
     def steps() -> Generator[Any, Any, None]:
         yield s.Claim(SHA)
@@ -144,16 +154,16 @@ def trusting(actor: Actor) -> Actor:
 @pytest.mark.parametrize(
     "actors",
     [
-        (careless(drop("n1"), s.Claim, True), boot("n1")),
-        (careless(drop("n1"), s.Claim, True), prefetch("n1")),
-        (drop("n1"), careless(prefetch("n1"), s.Hold, "")),
-        (drop("n1"), careless(upload("n1"), s.Hold, "")),
-        (trusting(drop("n1")), trusting(drop("n2"))),
+        (skipping(drop("n1"), s.Claim, True), boot("n1")),
+        (skipping(drop("n1"), s.Claim, True), prefetch("n1")),
+        (drop("n1"), skipping(prefetch("n1"), s.Hold, "")),
+        (drop("n1"), skipping(upload("n1"), s.Hold, "")),
+        (unconfirmed_drop(drop("n1")), unconfirmed_drop(drop("n2"))),
     ],
     ids=["drop without claim, boot", "drop without claim, prefetch", "prefetch without hold",
          "import without hold", "removed before it is allowed"],
 )  # fmt: skip
-def test_each_precaution_is_needed(spread: ClusterState, actors: tuple[Actor, ...]) -> None:
-    """The search finds what goes wrong without it."""
-    with pytest.raises(Broken):
+def test_each_safeguard_is_needed(spread: ClusterState, actors: tuple[Actor, ...]) -> None:
+    """The search finds a violation when a safeguard is left out."""
+    with pytest.raises(InvariantViolation):
         explore(World(spread, frozenset({"n1", "n2", "n3"}), actors))

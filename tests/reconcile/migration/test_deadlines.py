@@ -1,4 +1,4 @@
-"""Deadlines of migrations: which ones the leader ends, and what the others say while they wait."""
+"""Migration deadlines: which migrations the leader ends, and what waiting migrations report."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ from tests.state.placement.test_cordons import cluster, ordered, record
 S = OperationState
 PHASES = ("preparing", "ready", "sending", "switching", "arrived", "completing")
 BEFORE_SENDING = PHASES[:2]
-FOR_EVER = Elapsed(progress=inf, obstacle=inf)
+FOREVER = Elapsed(progress=inf, obstacle=inf)
 
 
 def migrating(phase: str, way: MigrationWay = MigrationWay.LIVE) -> ClusterState:
@@ -47,8 +47,8 @@ def migrating(phase: str, way: MigrationWay = MigrationWay.LIVE) -> ClusterState
         ("n2", S.SWITCHING, {"arrived": True}),
         ("n1", S.COMPLETING, {}),
     )
-    for node, to, more in reports[: PHASES.index(phase)]:
-        state = told(state, step(state, to, **more), proposer=node)
+    for node, to, fields in reports[: PHASES.index(phase)]:
+        state = told(state, step(state, to, **fields), proposer=node)
     return state
 
 
@@ -56,17 +56,17 @@ def migration(state: ClusterState) -> OperationRecord:
     return state.operations["o1"]
 
 
-def silent(state: ClusterState, node: str) -> ClusterState:
+def mark_unreachable(state: ClusterState, node: str) -> ClusterState:
     return told(state, c.NoteSilence(node=node, silent=True))
 
 
-def after(state: ClusterState, elapsed: Elapsed) -> ClusterState:
-    """The state once the leader has done what is due."""
+def after_deadline_check(state: ClusterState, elapsed: Elapsed) -> ClusterState:
+    """Return the state after the leader has checked the migration's deadlines."""
     command = expiry_command(state, migration(state), elapsed, 60)
     return state if command is None else told(state, command, proposer="n3")
 
 
-def shown(state: ClusterState) -> str:
+def status_message(state: ClusterState) -> str:
     return operation_view(migration(state), state).message
 
 
@@ -80,41 +80,49 @@ def test_a_stalled_migration_ends_or_names_the_node_it_waits_for(
     phase: str, way: MigrationWay
 ) -> None:
     before = migrating(phase, way)
-    assert after(before, Elapsed(progress=59, obstacle=inf)) is before
-    state = after(before, FOR_EVER)
+    assert after_deadline_check(before, Elapsed(progress=59, obstacle=inf)) is before
+    state = after_deadline_check(before, FOREVER)
     found, vm = migration(state), state.vms["a"]
     assert vm.node == before.vms["a"].node, "a deadline never moves the run permit"
     if phase in BEFORE_SENDING:
         assert (found.state, found.leftovers, vm.moving) == (S.FAILED, ("n2",), UNSET)
         return
     assert not found.ended
-    assert shown(state).startswith(f"waits for {vm.node} to ")
-    assert shown(state).endswith("blixard vm stop a --force")
+    assert status_message(state).startswith(f"waiting for {vm.node} to ")
+    assert status_message(state).endswith("blixard vm stop a --force")
     assert (abort_reason(found, vm), aborted_state(found, vm)) == (found.overdue, S.FAILED)
-    assert after(state, FOR_EVER) is state, "the leader says so once"
+    assert after_deadline_check(state, FOREVER) is state, (
+        "the leader marks a migration as overdue only once"
+    )
 
 
 def test_qemu_gets_time_to_scan_large_disks() -> None:
     state = migrating("sending")
     state = vm_table.put(state, replace(state.vms["a"], disk_bytes=8 * 2**40))
-    assert after(state, Elapsed(120 + 1023, 0)) is state
-    assert migration(after(state, Elapsed(120 + 1024, 0))).overdue
+    assert after_deadline_check(state, Elapsed(120 + 1023, 0)) is state
+    assert migration(after_deadline_check(state, Elapsed(120 + 1024, 0))).overdue
 
 
-def test_a_guest_that_is_shut_down_first_gets_that_time_too() -> None:
+def test_restart_migration_gets_extra_time_for_the_shutdown() -> None:
     state = migrating("sending", MigrationWay.RESTART)
-    assert after(state, Elapsed(deadlines.OFFLINE_SECONDS + 59, 0)) is state
-    assert migration(after(state, Elapsed(deadlines.OFFLINE_SECONDS + 60, 0))).overdue
+    assert after_deadline_check(state, Elapsed(deadlines.OFFLINE_SECONDS + 59, 0)) is state
+    assert migration(
+        after_deadline_check(state, Elapsed(deadlines.OFFLINE_SECONDS + 60, 0))
+    ).overdue
 
 
 @pytest.mark.parametrize("node", ["n1", "n2"])
 @pytest.mark.parametrize("phase", BEFORE_SENDING)
-def test_a_silent_node_fails_a_migration_that_sends_nothing(phase: str, node: str) -> None:
-    state = silent(migrating(phase), node)
-    assert f"node {node} has not answered" in shown(state)
-    assert after(state, Elapsed(progress=0, obstacle=0)) is state
-    ended = migration(after(state, Elapsed(progress=0, obstacle=deadlines.UNREACHABLE_SECONDS)))
-    assert (ended.state, f"node {node} has not answered" in ended.message) == (S.FAILED, True)
+def test_unreachable_node_fails_a_migration_that_has_not_started_sending(
+    phase: str, node: str
+) -> None:
+    state = mark_unreachable(migrating(phase), node)
+    assert f"node {node} has been unreachable" in status_message(state)
+    assert after_deadline_check(state, Elapsed(progress=0, obstacle=0)) is state
+    ended = migration(
+        after_deadline_check(state, Elapsed(progress=0, obstacle=deadlines.UNREACHABLE_SECONDS))
+    )
+    assert (ended.state, f"node {node} has been unreachable" in ended.message) == (S.FAILED, True)
 
 
 @pytest.mark.parametrize(
@@ -126,30 +134,33 @@ def test_a_silent_node_fails_a_migration_that_sends_nothing(phase: str, node: st
         ("completing", "n2", True, "blixard vm recover a --host-is-off"),
     ],
 )
-def test_a_migration_that_cannot_end_safely_says_what_to_do(
+def test_migration_that_cannot_end_safely_reports_a_remedy(
     phase: str, node: str, replica: bool, remedy: str
 ) -> None:
-    state = silent(migrating(phase), node)
+    state = mark_unreachable(migrating(phase), node)
     if replica:
         replicas = (StandbyRecord(node="n3", checkpoint="c"),)
         state = vm_table.put(state, replace(state.vms["a"], standbys=replicas))
-    state = after(state, FOR_EVER)
+    state = after_deadline_check(state, FOREVER)
     assert not migration(state).ended
-    assert f"waits for {node}" in shown(state)
+    assert f"waiting for {node}" in status_message(state)
     assert operation_view(migration(state), state).waits_for == node
-    assert remedy in shown(state)
+    assert remedy in status_message(state)
 
 
-def test_a_silent_source_does_not_matter_once_the_target_has_the_permit() -> None:
-    state = silent(migrating("completing"), "n1")
-    assert after(state, Elapsed(progress=0, obstacle=inf)) is state
+def test_unreachable_source_is_irrelevant_once_the_target_has_the_permit() -> None:
+    state = mark_unreachable(migrating("completing"), "n1")
+    assert after_deadline_check(state, Elapsed(progress=0, obstacle=inf)) is state
 
 
 @pytest.mark.parametrize("phase", BEFORE_SENDING)
-def test_the_leader_confirms_a_cancel_that_the_source_does_not(phase: str) -> None:
+def test_leader_completes_a_cancel_that_the_source_does_not_confirm(phase: str) -> None:
     state = migrating(phase)
-    for order in (c.CancelOperation(id="o1"), ordered(state, "a", Power.STOPPED, stop_force=True)):
-        ended = after(told(state, order), Elapsed(0, deadlines.CANCEL_SECONDS))
+    for command in (
+        c.CancelOperation(id="o1"),
+        ordered(state, "a", Power.STOPPED, stop_force=True),
+    ):
+        ended = after_deadline_check(told(state, command), Elapsed(0, deadlines.CANCEL_SECONDS))
         assert (migration(ended).state, ended.vms["a"].moving) == (S.CANCELLED, UNSET)
 
 
@@ -159,24 +170,24 @@ def test_a_forced_stop_ends_every_kind_of_migration(way: MigrationWay) -> None:
     state = told(state, ordered(state, "a", Power.STOPPED, stop_force=True))
     assert abort_reason(migration(state), state.vms["a"])
     assert not should_run_on_target(migration(state), state.vms["a"]), (
-        "a target need not resume it first"
+        "the target does not resume the guest first"
     )
 
 
 def test_an_expiry_that_is_overtaken_by_progress_is_refused() -> None:
     state = migrating("ready")
-    late = expiry_command(state, migration(state), FOR_EVER, 0)
+    late = expiry_command(state, migration(state), FOREVER, 0)
     assert late is not None
     assert refused(migrating("sending"), late).code is Code.CONFLICT
 
 
-def test_a_migration_that_gets_through_is_not_overdue_any_more() -> None:
-    state = after(migrating("switching"), FOR_EVER)
+def test_migration_that_completes_is_no_longer_overdue() -> None:
+    state = after_deadline_check(migrating("switching"), FOREVER)
     state = told(state, step(state, S.COMPLETING))
     assert (migration(state).overdue, state.vms["a"].node) == (UNSET, "n2")
 
 
-def test_bytes_are_progress_and_excuses_are_not() -> None:
+def test_transferred_bytes_count_as_progress_but_retry_messages_do_not() -> None:
     sending = migration(migrating("sending"))
     assert progress_key(replace(sending, message="n1 tries again")) == progress_key(sending)
     assert progress_key(replace(sending, progress=Progress(bytes_done=1))) != progress_key(sending)
@@ -194,27 +205,28 @@ def test_a_queued_migration_progresses_with_the_one_ahead(
 ) -> None:
     queued = migration(migrating("preparing"))
     ahead = replace(migration(migrating("sending")), id="o0", target=target)
-    marks = {
+    keys = {
         queued_progress_key(queued, (other, queued), cluster_limit=cluster_limit)
         for other in (ahead, replace(ahead, progress=Progress(bytes_done=1)))
     }
-    assert (len(marks) == 2) is counts
+    assert (len(keys) == 2) is counts
 
 
 def test_a_queued_migration_progresses_with_a_younger_one_that_got_the_slot() -> None:
     queued = migration(migrating("preparing"))
     younger = replace(queued, id="o2", created_at_ms=queued.created_at_ms + 1)
-    marks = {
+    keys = {
         queued_progress_key(
             queued, (queued, replace(younger, message=message)), cluster_limit=False
         )
         for message in ("fetches 10%", "fetches 90%")
     }
-    assert len(marks) == 2
+    assert len(keys) == 2
 
 
-def test_not_even_force_migrates_to_a_silent_node() -> None:
-    with pytest.raises(BlixardError, match="node n2 has not answered"):
+def test_migration_to_an_unreachable_node_is_refused_even_with_force() -> None:
+    with pytest.raises(BlixardError, match="node n2 has been unreachable"):
         plan_migration(
-            silent(cluster(record("a")), "n2"), MigrationRequest(vm="a", target="n2", force=True)
+            mark_unreachable(cluster(record("a")), "n2"),
+            MigrationRequest(vm="a", target="n2", force=True),
         )

@@ -1,4 +1,4 @@
-"""VMs that move between hosts with fake hypervisors: at most one copy runs, and none is lost."""
+"""Migration between hosts with fake hypervisors: no VM runs twice, and no VM is lost."""
 
 from __future__ import annotations
 
@@ -29,21 +29,23 @@ async def hosts(tmp_path: Path) -> AsyncIterator[Hosts]:
     await hosts.stop()
 
 
-async def test_a_guest_moves_and_nothing_of_it_stays(hosts: Hosts) -> None:
+async def test_live_migration_leaves_nothing_on_the_source(hosts: Hosts) -> None:
     vm = await hosts.vm()
-    one = await hosts.wait_finished(hosts.migrate("web1", "n2"))
-    assert one.state is OperationState.COMPLETED, one
-    moved = hosts.state.vms[vm.uuid]
-    assert (moved.node, moved.epoch) == ("n2", 1)
+    operation = await hosts.wait_finished(hosts.migrate("web1", "n2"))
+    assert operation.state is OperationState.COMPLETED, operation
+    migrated = hosts.state.vms[vm.uuid]
+    assert (migrated.node, migrated.epoch) == ("n2", 1)
     assert await hosts.running(vm.uuid) == ["n2"]
     assert (hosts["n1"].permits.epochs, hosts["n2"].permits.epochs) == ({}, {vm.uuid: 1})
-    assert [one.name for one in (hosts["n2"].root / "permits").iterdir()] == [vm.uuid]
+    assert [permit.name for permit in (hosts["n2"].root / "permits").iterdir()] == [vm.uuid]
     assert not hosts["n1"].layout.vm(vm.uuid).directory.exists()
     assert await hosts["n1"].domain_state(vm.uuid) is None
     assert await hosts["n2"].domain_state(vm.uuid) is DomainState.RUNNING
 
 
-async def test_a_guest_moves_to_a_node_where_a_renamed_vm_has_its_domain_name(hosts: Hosts) -> None:
+async def test_migration_succeeds_when_a_renamed_vm_uses_the_domain_name_on_the_target(
+    hosts: Hosts,
+) -> None:
     renamed = await hosts.vm("web1", node="n2")
     hosts.commit(
         ChangeVm(
@@ -58,85 +60,90 @@ async def test_a_guest_moves_to_a_node_where_a_renamed_vm_has_its_domain_name(ho
     assert names == {"web1", f"web1.{vm.uuid[:8]}"}
 
 
-async def test_both_ends_get_ready_while_the_target_prepares(hosts: Hosts) -> None:
+async def test_both_tunnel_ends_start_while_the_target_prepares(hosts: Hosts) -> None:
     await hosts.vm()
     await hosts.wait_finished(hosts.migrate("web1", "n2"))
     assert [hosts[name].tunnels.ready for name in ("n1", "n2", "n3")] == [1, 1, 0]
 
 
-async def test_sockets_that_a_killed_daemon_has_left_are_removed(
+async def test_sockets_left_by_a_killed_daemon_are_removed(
     hosts: Hosts, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(migration_sockets, "ROOT", tmp_path)
     await hosts.vm()
     key = hosts.migrate("web1", "n2")
-    left = Path(migration_sockets.socket_paths("web1", key).control)
-    left.parent.mkdir()
-    left.touch()
+    leftover = Path(migration_sockets.socket_paths("web1", key).control)
+    leftover.parent.mkdir()
+    leftover.touch()
     await hosts.wait_finished(key)
-    assert not left.parent.exists()
+    assert not leftover.parent.exists()
 
 
-async def test_nothing_moves_before_every_member_knows_how(hosts: Hosts) -> None:
-    """What is missing is a version, not what its nodes have not said yet."""
+async def test_migration_is_refused_below_the_required_feature_level(hosts: Hosts) -> None:
+    """The error names the old version, not the host properties that old nodes do not report."""
     await hosts.vm()
-    silent = {name: replace(node, offer=UNSET) for name, node in hosts.state.nodes.items()}
-    state = replace(hosts.state, level=8, nodes=silent)
-    with pytest.raises(BlixardError, match="install this version on each of them"):
+    without_offers = {name: replace(node, offer=UNSET) for name, node in hosts.state.nodes.items()}
+    state = replace(hosts.state, level=8, nodes=without_offers)
+    with pytest.raises(BlixardError, match="install this version on each node"):
         plan_migration(state, MigrationRequest(vm="web1", target="n2"))
 
 
-async def test_a_vm_that_is_off_moves_as_it_is(hosts: Hosts) -> None:
+async def test_stopped_vm_is_migrated_offline(hosts: Hosts) -> None:
     vm = await hosts.vm(on=False)
-    one = await hosts.wait_finished(hosts.migrate("web1", "n3"))
-    assert (one.state, one.way) == (OperationState.COMPLETED, MigrationWay.OFFLINE), one
+    operation = await hosts.wait_finished(hosts.migrate("web1", "n3"))
+    assert (operation.state, operation.way) == (OperationState.COMPLETED, MigrationWay.OFFLINE), (
+        operation
+    )
     assert hosts.state.vms[vm.uuid].node == "n3"
     assert await hosts.domain_states(vm.uuid) == {"n3": DomainState.STOPPED}
 
 
-async def test_a_guest_is_shut_down_for_its_move_where_that_is_wanted(hosts: Hosts) -> None:
+async def test_offline_migration_restarts_a_running_guest_on_the_target(hosts: Hosts) -> None:
     vm = await hosts.vm()
-    one = await hosts.wait_finished(hosts.migrate("web1", "n2", offline=True))
-    assert (one.state, one.way) == (OperationState.COMPLETED, MigrationWay.RESTART), one
+    operation = await hosts.wait_finished(hosts.migrate("web1", "n2", offline=True))
+    assert (operation.state, operation.way) == (OperationState.COMPLETED, MigrationWay.RESTART), (
+        operation
+    )
     assert await hosts.domain_states(vm.uuid) == {"n2": DomainState.RUNNING}
 
 
-async def test_a_guest_that_does_not_shut_down_stays(hosts: Hosts) -> None:
+async def test_offline_migration_fails_when_the_guest_does_not_shut_down(hosts: Hosts) -> None:
     await hosts["n1"].stop()
     hosts["n1"].timeout_seconds = 0
     await hosts["n1"].start()
     vm = await hosts.vm()
     hosts["n1"].faults.ignores_power_button = lambda uuid: True
-    one = await hosts.wait_finished(hosts.migrate("web1", "n2", offline=True))
-    assert one.state is OperationState.FAILED
-    assert "has not shut down within 0 s" in one.message
+    operation = await hosts.wait_finished(hosts.migrate("web1", "n2", offline=True))
+    assert operation.state is OperationState.FAILED
+    assert "did not shut down within 0 s" in operation.message
     assert await hosts.domain_states(vm.uuid) == {"n1": DomainState.RUNNING}
 
 
-async def test_no_more_vms_move_at_a_time_than_the_cluster_is_to_bear(hosts: Hosts) -> None:
+async def test_cluster_concurrency_limit_is_respected(hosts: Hosts) -> None:
     for host in hosts.by_name.values():
         await host.stop()
         host.cluster_concurrency = 1
         await host.start()
     vms = [await hosts.vm(f"web{number}") for number in range(4)]
     keys = [hosts.migrate(vm.name, "n2" if number % 2 else "n3") for number, vm in enumerate(vms)]
-    most = 0
+    peak = 0
 
-    def moving() -> int:
+    def active_count() -> int:
         waiting = OperationState.PREPARING
         return sum(
-            not one.ended and one.state is not waiting for one in hosts.state.operations.values()
+            not operation.ended and operation.state is not waiting
+            for operation in hosts.state.operations.values()
         )
 
     async for _ in hosts.log.applied.watch():
-        most = max(most, moving())
+        peak = max(peak, active_count())
         if all(hosts.state.operations[key].ended for key in keys):
             break
     assert {hosts.state.operations[key].state for key in keys} == {OperationState.COMPLETED}
-    assert most == 1
+    assert peak == 1
 
 
-async def test_what_holds_up_a_guest_that_has_arrived_is_said(
+async def test_failure_to_resume_on_the_target_is_reported_and_retried(
     hosts: Hosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("blixard.reconcile.migration.loop.RETRY_SECONDS", (0.0,))
@@ -152,11 +159,11 @@ async def test_what_holds_up_a_guest_that_has_arrived_is_said(
     assert await hosts.domain_states(vm.uuid) == {"n2": DomainState.RUNNING}
 
 
-@pytest.mark.parametrize("went_on", [False, True])
-async def test_a_source_that_lost_its_power_keeps_only_what_is_newer(
-    hosts: Hosts, *, went_on: bool
+@pytest.mark.parametrize("source_has_newer_writes", [False, True])
+async def test_source_that_lost_power_keeps_the_vm_only_if_its_disk_is_newer(
+    hosts: Hosts, *, source_has_newer_writes: bool
 ) -> None:
-    """The target had the guest whole, and the source did not hear so."""
+    """The target received the complete guest, but the source never got the confirmation."""
     vm = await hosts.vm()
     source = hosts["n1"]
     await source.migration_loop.close()
@@ -177,10 +184,14 @@ async def test_a_source_that_lost_its_power_keeps_only_what_is_newer(
     source.faults.failure = lambda call, _: None
     hosts["n2"].migration_loop.on_domain_event(vm.uuid)
     await hosts.until(lambda: hosts.state.operations[key].arrived is True)
-    if not went_on:  # the state's clock is at the beginning of all time
+    if not source_has_newer_writes:  # the state's clock is close to the epoch
         os.utime(source.layout.vm(vm.uuid).disk, (0, 0))
     await source.stop()
     await source.start()
-    one = await hosts.wait_finished(key)
-    wanted = (OperationState.FAILED, "n1") if went_on else (OperationState.COMPLETED, "n2")
-    assert (one.state, *await hosts.running(vm.uuid)) == wanted
+    operation = await hosts.wait_finished(key)
+    wanted = (
+        (OperationState.FAILED, "n1")
+        if source_has_newer_writes
+        else (OperationState.COMPLETED, "n2")
+    )
+    assert (operation.state, *await hosts.running(vm.uuid)) == wanted

@@ -1,4 +1,4 @@
-"""Addresses on network nat when their VMs move, between hosts with fake hypervisors."""
+"""Addresses on the nat network during migrations between hosts with fake hypervisors."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ async def hosts(tmp_path: Path) -> AsyncIterator[Hosts]:
 
 
 async def on_nat(hosts: Hosts, name: str, node: str, mac: str) -> VmRecord:
-    """A VM that runs, and has X: its node gave that out before others knew of it."""
+    """Create a running VM with address X, which its node assigned without a cluster-wide check."""
     vm = await hosts.vm(name, node=node)
     spec = replace(vm.spec, nics=(NicSpec(network="nat", mac=mac),))
     hosts.commit(c.ChangeVm(uuid=vm.uuid, expect_revision=vm.revision, spec=spec))
@@ -43,10 +43,10 @@ async def on_nat(hosts: Hosts, name: str, node: str, mac: str) -> VmRecord:
     return hosts.state.vms[vm.uuid]
 
 
-async def moved(hosts: Hosts, vm: VmRecord, target: str) -> tuple[tuple[str, ...], str]:
-    """What was said of the move, and the address that the guest has after it."""
-    one = await hosts.wait_finished(hosts.migrate(vm.name, target))
-    assert hosts.state.vms[vm.uuid].node == target, one
+async def migrate(hosts: Hosts, vm: VmRecord, target: str) -> tuple[tuple[str, ...], str]:
+    """Migrate the VM. Return the migration's notes and the guest's address afterwards."""
+    operation = await hosts.wait_finished(hosts.migrate(vm.name, target))
+    assert hosts.state.vms[vm.uuid].node == target, operation
 
     def is_settled() -> bool:
         new = hosts.state.vms[vm.uuid]
@@ -57,22 +57,25 @@ async def moved(hosts: Hosts, vm: VmRecord, target: str) -> tuple[tuple[str, ...
     await hosts.until(is_settled)
     assert await hosts.running(vm.uuid) == [target]
     (address,) = hosts.state.vms[vm.uuid].report.addresses
-    return one.notes, address
+    return operation.notes, address
 
 
-async def test_an_address_goes_along_where_it_can(hosts: Hosts) -> None:
+async def test_address_is_kept_unless_the_target_has_another_subnet(hosts: Hosts) -> None:
     vm = await on_nat(hosts, "web1", "n1", A)
-    ends = "open connections on network nat end"
-    assert await moved(hosts, vm, "n2") == ((ends,), X)
-    notes, address = await moved(hosts, vm, "n3")
-    assert notes == (ends, f"the address {X} changes: on node n3, network nat is 10.77.0.0/24")
+    connections_note = "open connections on network nat will be dropped"
+    assert await migrate(hosts, vm, "n2") == ((connections_note,), X)
+    notes, address = await migrate(hosts, vm, "n3")
+    assert notes == (
+        connections_note,
+        f"the address {X} will change: network nat uses subnet 10.77.0.0/24 on node n3",
+    )
     assert is_guests(SUBNETS["n3"], address)
     assert dict(hosts.state.addresses) == {address: (vm.uuid,)}
 
 
-async def test_who_comes_gives_way_to_who_is_there(hosts: Hosts) -> None:
-    comes, there = await on_nat(hosts, "web1", "n1", A), await on_nat(hosts, "web2", "n2", B)
-    notes, address = await moved(hosts, comes, "n2")
-    assert notes[1:] == (f"the address {X} changes: another VM has it on node n2",)
+async def test_incoming_vm_gets_a_new_address_on_a_conflict(hosts: Hosts) -> None:
+    incoming, resident = await on_nat(hosts, "web1", "n1", A), await on_nat(hosts, "web2", "n2", B)
+    notes, address = await migrate(hosts, incoming, "n2")
+    assert notes[1:] == (f"the address {X} will change: another VM uses it on node n2",)
     assert address != X
-    assert hosts.state.vms[there.uuid].report.addresses == (X,)
+    assert hosts.state.vms[resident.uuid].report.addresses == (X,)

@@ -1,4 +1,4 @@
-"""What a node does next for an operation, as the state says it."""
+"""The next step of each node in a migration, derived from the cluster state."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from blixard.reconcile.migration.plan import Step, abort_reason, next_step, shou
 from tests.state.test_apply import vm
 
 S = OperationState
-MOVE = OperationRecord(
+MIGRATION = OperationRecord(
     id="o1",
     kind=OperationKind.MIGRATE_VM,
     vm="u1",
@@ -38,9 +38,11 @@ VM = vm(moving="o1")
         (S.COMPLETING, Step.NOTHING, Step.RESUME),
     ],
 )
-def test_each_end_has_its_part(state: OperationState, source: Step, target: Step) -> None:
-    one = replace(MOVE, state=state)
-    assert [next_step(one, VM, node) for node in ("n1", "n2", "n3")] == [
+def test_next_step_of_the_source_and_the_target(
+    state: OperationState, source: Step, target: Step
+) -> None:
+    operation = replace(MIGRATION, state=state)
+    assert [next_step(operation, VM, node) for node in ("n1", "n2", "n3")] == [
         source,
         target,
         Step.NOTHING,
@@ -48,44 +50,50 @@ def test_each_end_has_its_part(state: OperationState, source: Step, target: Step
 
 
 @pytest.mark.parametrize("state", sorted(ENDED))
-def test_who_has_something_left_removes_it(state: OperationState) -> None:
-    one = replace(MOVE, state=state, left_on=("n2",))
-    steps = [next_step(one, gone, node) for gone in (VM, None) for node in ("n1", "n2")]
+def test_node_with_leftovers_cleans_up(state: OperationState) -> None:
+    operation = replace(MIGRATION, state=state, left_on=("n2",))
+    steps = [next_step(operation, record, node) for record in (VM, None) for node in ("n1", "n2")]
     assert steps == [Step.NOTHING, Step.CLEAN_UP] * 2
 
 
-def test_what_is_cancelled_before_it_begins_is_given_up() -> None:
-    one = replace(MOVE, cancel=True)
-    assert next_step(one, VM, "n1") is Step.GIVE_UP
-    assert next_step(one, VM, "n2") is Step.NOTHING
-    # The source finds out first where the guest is.
-    assert next_step(replace(one, state=S.TRANSFERRING), VM, "n1") is Step.SEND
+def test_migration_cancelled_before_the_transfer_is_abandoned() -> None:
+    operation = replace(MIGRATION, cancel=True)
+    assert next_step(operation, VM, "n1") is Step.GIVE_UP
+    assert next_step(operation, VM, "n2") is Step.NOTHING
+    # During a transfer, the source must first find out where the guest is.
+    assert next_step(replace(operation, state=S.TRANSFERRING), VM, "n1") is Step.SEND
 
 
-def test_why_a_vm_stays() -> None:
-    assert abort_reason(MOVE, VM) == ""
-    assert abort_reason(replace(MOVE, cancel=True), VM) == "cancelled by order"
-    assert abort_reason(MOVE, replace(VM, deleting=True)) == "VM web1 is to be deleted"
-    ordered = replace(VM, power=Power.RUNNING, power_generation=1)
-    assert abort_reason(MOVE, ordered) == "VM web1 got another order meanwhile: running"
-    reset = replace(ordered, action=PowerAction.RESET)
-    assert abort_reason(MOVE, reset) == "VM web1 got another order meanwhile: reset"
-    assert abort_reason(replace(MOVE, way=MigrationWay.OFFLINE), ordered) == ""
+def test_abort_reasons() -> None:
+    assert abort_reason(MIGRATION, VM) == ""
+    assert abort_reason(replace(MIGRATION, cancel=True), VM) == "cancelled on request"
+    assert abort_reason(MIGRATION, replace(VM, deleting=True)) == "VM web1 is being deleted"
+    start_requested = replace(VM, power=Power.RUNNING, power_generation=1)
+    assert (
+        abort_reason(MIGRATION, start_requested)
+        == "VM web1 received another power request during the migration: running"
+    )
+    reset = replace(start_requested, action=PowerAction.RESET)
+    assert (
+        abort_reason(MIGRATION, reset)
+        == "VM web1 received another power request during the migration: reset"
+    )
+    assert abort_reason(replace(MIGRATION, way=MigrationWay.OFFLINE), start_requested) == ""
 
 
 @pytest.mark.parametrize(
-    ("way", "runs", "stands", "off"),
+    ("way", "if_running", "if_paused", "if_stopped"),
     [
-        (MigrationWay.LIVE, True, False, True),  # its worker switches it off, as was ordered
+        (MigrationWay.LIVE, True, False, True),  # the VM's worker then stops the guest
         (MigrationWay.RESTART, True, False, False),
         (MigrationWay.OFFLINE, False, False, False),
     ],
 )
-def test_what_the_target_lets_run(
-    way: MigrationWay, *, runs: bool, stands: bool, off: bool
+def test_whether_the_target_runs_the_guest(
+    way: MigrationWay, *, if_running: bool, if_paused: bool, if_stopped: bool
 ) -> None:
-    one = replace(MOVE, way=way)
+    operation = replace(MIGRATION, way=way)
     powers = (Power.RUNNING, Power.PAUSED, Power.STOPPED)
-    found = [should_run_on_target(one, replace(VM, power=power)) for power in powers]
-    assert found == [runs, stands, off]
-    assert not should_run_on_target(one, replace(VM, power=Power.RUNNING, deleting=True))
+    found = [should_run_on_target(operation, replace(VM, power=power)) for power in powers]
+    assert found == [if_running, if_paused, if_stopped]
+    assert not should_run_on_target(operation, replace(VM, power=Power.RUNNING, deleting=True))

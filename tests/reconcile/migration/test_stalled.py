@@ -1,4 +1,4 @@
-"""The real loops with a participant that is gone or hangs: migrations and drains still end."""
+"""Migrations and drains end even if a participating node is lost or hangs."""
 
 from __future__ import annotations
 
@@ -42,36 +42,36 @@ async def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterato
     await hosts.stop()
 
 
-async def lose(hosts: Hosts, node: str) -> None:
-    """A node does nothing for migrations any more, and the leader notices."""
+async def lose_node(hosts: Hosts, node: str) -> None:
+    """Stop a node's migration loop, and mark the node as unreachable."""
     await hosts[node].migration_loop.close()
     hosts.commit(c.NoteSilence(node=node, silent=True))
 
 
 def hang_transfers(host: Host, monkeypatch: pytest.MonkeyPatch) -> asyncio.Event:
-    """A hypervisor whose transfers send nothing and ignore an abort; the event is set at one."""
-    began = asyncio.Event()
+    """Make transfers send nothing and ignore aborts. The event is set when a transfer starts."""
+    started = asyncio.Event()
 
     async def send(
-        *arguments: object, told: Callable[[MigrationProgress], None], **more: object
+        *arguments: object, on_progress: Callable[[MigrationProgress], None], **options: object
     ) -> None:
-        told(MigrationProgress(stage=MigrationStage.MEMORY, bytes_total=9))
-        began.set()
+        on_progress(MigrationProgress(stage=MigrationStage.MEMORY, bytes_total=9))
+        started.set()
         await asyncio.Event().wait()
 
     monkeypatch.setattr(host.backend, "send", send)
-    return began
+    return started
 
 
 async def force_stop(hosts: Hosts, vm: VmRecord) -> None:
-    """Returns once the VM is reported as stopped."""
+    """Request a forced stop, and wait until the VM is reported as stopped."""
     revision = hosts.state.vms[vm.uuid].revision
     off: dict[str, Any] = {"power": Power.STOPPED, "stop_force": True}
     hosts.commit(c.ChangeVm(uuid=vm.uuid, expect_revision=revision, spec=vm.spec, **off))
     await hosts.until(lambda: hosts.state.vms[vm.uuid].state is VmState.STOPPED)
 
 
-async def test_a_drain_whose_target_is_lost_takes_another_node(hosts: Hosts) -> None:
+async def test_drain_picks_another_node_when_its_target_is_lost(hosts: Hosts) -> None:
     vm = await hosts.vm()
     for node in ("n2", "n3"):
         await hosts[node].migration_loop.close()
@@ -81,24 +81,30 @@ async def test_a_drain_whose_target_is_lost_takes_another_node(hosts: Hosts) -> 
     (other,) = {"n2", "n3"} - {first.target}
     await hosts[other].stop()
     await hosts[other].start()
-    await lose(hosts, first.target)
+    await lose_node(hosts, first.target)
     assert (await hosts.wait_finished(drain)).state is S.COMPLETED
     assert await hosts.running(vm.uuid) == [other]
     failed = hosts.state.operations[first.id]
-    assert (failed.state, f"node {first.target} has not" in failed.message) == (S.FAILED, True)
+    assert (failed.state, f"node {first.target} has been unreachable" in failed.message) == (
+        S.FAILED,
+        True,
+    )
 
 
-async def test_a_transfer_that_sends_nothing_says_so_and_fails(
+async def test_transfer_without_progress_is_reported_and_fails(
     hosts: Hosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(migration_source, "STALLED_SECONDS", 0.0)
     vm = await hosts.vm()
     hang_transfers(hosts["n1"], monkeypatch)
     key = hosts.migrate("web1", "n2")
-    await hosts.until(lambda: "no data went to n2" in hosts.state.operations[key].message)
+    await hosts.until(lambda: "no data was sent to n2" in hosts.state.operations[key].message)
     monkeypatch.setitem(deadlines.PROGRESS_SECONDS, S.TRANSFERRING, 0.0)
     ended = await hosts.wait_finished(key)
-    assert (ended.state, "no data went from n1 to n2" in ended.message) == (S.FAILED, True)
+    assert (ended.state, "no data was transferred from n1 to n2" in ended.message) == (
+        S.FAILED,
+        True,
+    )
     assert await hosts.domain_states(vm.uuid) == {"n1": DomainState.RUNNING}
 
 
@@ -106,9 +112,9 @@ async def test_a_cancel_ends_a_transfer_that_ignores_the_abort(
     hosts: Hosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     vm = await hosts.vm()
-    began = hang_transfers(hosts["n1"], monkeypatch)
+    started = hang_transfers(hosts["n1"], monkeypatch)
     key = hosts.migrate("web1", "n2")
-    await began.wait()
+    await started.wait()
     hosts.commit(c.CancelOperation(id=key))
     assert (await hosts.wait_finished(key)).state is S.CANCELLED
     assert await hosts.domain_states(vm.uuid) == {"n1": DomainState.RUNNING}
@@ -118,16 +124,16 @@ async def test_a_forced_stop_kills_a_guest_that_hangs_at_the_switchover(
     hosts: Hosts, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     vm, source = await hosts.vm(), hosts["n1"]
-    began = hang_transfers(source, monkeypatch)
+    started = hang_transfers(source, monkeypatch)
     key = hosts.migrate("web1", "n2")
-    await began.wait()
+    await started.wait()
 
-    async def recall(uuid: str) -> bool:
+    async def reclaim_guest(uuid: str) -> bool:
         if await source.domain_state(uuid) is not DomainState.STOPPED:
             raise unresponsive_error("its QEMU process does not respond")
         return True
 
-    monkeypatch.setattr(source.backend, "reclaim_guest", recall)
+    monkeypatch.setattr(source.backend, "reclaim_guest", reclaim_guest)
     hosts.commit(c.CancelOperation(id=key))
     await hosts.until(lambda: "stop the VM with --force" in hosts.state.operations[key].message)
     await force_stop(hosts, vm)
@@ -141,7 +147,7 @@ async def test_a_forced_stop_does_not_wait_for_the_shutdown_of_an_offline_migrat
     vm = await hosts.vm()
     hosts["n1"].faults.ignores_power_button = lambda uuid: True
     key = hosts.migrate("web1", "n2", offline=True)
-    await hosts.until(lambda: "shuts its guest down" in hosts.state.operations[key].message)
+    await hosts.until(lambda: "shutting down the guest" in hosts.state.operations[key].message)
     await force_stop(hosts, vm)
     assert (await hosts.wait_finished(key)).state is S.CANCELLED
 
@@ -171,10 +177,10 @@ async def test_a_guest_that_powers_off_during_its_migration_is_named_as_the_caus
     await hosts.vm()
     backend = hosts["n1"].backend
 
-    async def send(uuid: str, *arguments: object, **more: object) -> None:
+    async def send(uuid: str, *arguments: object, **options: object) -> None:
         await backend.destroy(uuid)
         raise BlixardError(Code.UNAVAILABLE, "Unable to read from monitor")
 
     monkeypatch.setattr(backend, "send", send)
     ended = await hosts.wait_finished(hosts.migrate("web1", "n2"))
-    assert (ended.state, ended.message) == (S.FAILED, "its guest shut down during the migration")
+    assert (ended.state, ended.message) == (S.FAILED, "the guest shut down during the migration")

@@ -1,4 +1,4 @@
-"""A VM on a node that does not have its image: the image comes, and then the VM."""
+"""A VM on a node that lacks its image starts after the image has been fetched."""
 
 from __future__ import annotations
 
@@ -22,13 +22,13 @@ SHA = hashlib.sha256(CONTENT).hexdigest()
 
 
 @pytest.fixture
-async def far(node: InProcessNode) -> AsyncIterator[ImageNode]:
-    """n2, which alone has the image."""
-    async with image_nodes(node, "n2") as made:
-        await made["n2"].replicas.fetch_and_record(SHA, Priority.REPLICA)
+async def image_source(node: InProcessNode) -> AsyncIterator[ImageNode]:
+    """Return n2, the only node that has the image."""
+    async with image_nodes(node, "n2") as created:
+        await created["n2"].replicas.fetch_and_record(SHA, Priority.REPLICA)
         await node.runtime.node_ctx.image_ports.image_replicas.drop(SHA)
         assert node.state.images["tiny:1"].holders == ("n2",)
-        yield made["n2"]
+        yield created["n2"]
 
 
 def mover(node: InProcessNode) -> StoreMover:
@@ -38,17 +38,17 @@ def mover(node: InProcessNode) -> StoreMover:
 
 
 async def create(node: InProcessNode, on_node: str = "n1", **spec: object) -> r.VmReply:
-    wanted = VmSpec(name="web1", image="tiny:1", memory_mib=64, **spec)  # type: ignore[arg-type]
-    request = r.CreateVmRequest(spec=wanted, power=Power.RUNNING, on_node=on_node)
+    vm_spec = VmSpec(name="web1", image="tiny:1", memory_mib=64, **spec)  # type: ignore[arg-type]
+    request = r.CreateVmRequest(spec=vm_spec, power=Power.RUNNING, on_node=on_node)
     reply: r.VmReply = await node.call("VmService/CreateVm", request)
     return reply
 
 
-async def test_the_image_is_fetched_first(node: InProcessNode, far: ImageNode) -> None:
+async def test_the_image_is_fetched_first(node: InProcessNode, image_source: ImageNode) -> None:
     mover(node).gate.clear()
     await create(node)
-    how = "from n2: 4.0 KiB of 4.0 KiB"
-    await node.until(lambda: node.vm("web1").report.message.endswith(how))
+    progress = "from n2: 4.0 KiB of 4.0 KiB"
+    await node.until(lambda: node.vm("web1").report.message.endswith(progress))
     assert "fetching image tiny:1" in node.vm("web1").report.message
     assert node.vm("web1").state is VmState.CREATING
     mover(node).gate.set()
@@ -59,8 +59,8 @@ async def test_the_image_is_fetched_first(node: InProcessNode, far: ImageNode) -
     assert node.state.images["tiny:1"].holders == ("n1", "n2")
 
 
-async def test_what_cannot_be_had_now_is_said_and_tried_again(
-    node: InProcessNode, far: ImageNode
+async def test_unavailable_image_is_reported_and_retried(
+    node: InProcessNode, image_source: ImageNode
 ) -> None:
     mover(node).unreachable = {"n2"}
     await create(node)
@@ -70,7 +70,7 @@ async def test_what_cannot_be_had_now_is_said_and_tried_again(
 
 
 async def test_a_cancelled_transfer_fails_the_vm_until_it_is_started_again(
-    node: InProcessNode, far: ImageNode
+    node: InProcessNode, image_source: ImageNode
 ) -> None:
     mover(node).gate.clear()
     await create(node)
@@ -82,8 +82,8 @@ async def test_a_cancelled_transfer_fails_the_vm_until_it_is_started_again(
     await node.wait("web1", WaitCondition.RUNNING)
 
 
-async def test_a_vm_whose_image_is_gone_gets_it_back_to_start(
-    node: InProcessNode, far: ImageNode
+async def test_missing_image_file_is_fetched_again_at_start(
+    node: InProcessNode, image_source: ImageNode
 ) -> None:
     await create(node)
     await node.wait("web1", WaitCondition.RUNNING)
@@ -96,7 +96,7 @@ async def test_a_vm_whose_image_is_gone_gets_it_back_to_start(
     assert path.read_bytes() == CONTENT
 
 
-async def test_a_disc_is_fetched_too(node: InProcessNode, far: ImageNode) -> None:
+async def test_cdrom_image_is_fetched_too(node: InProcessNode, image_source: ImageNode) -> None:
     await node.upload(b"disk" * 512, name="root")
     on = DesiredState.STARTED
     await node.apply("web2", image="root", cdrom="tiny:1", memory_mib=64, state=on)
@@ -104,22 +104,24 @@ async def test_a_disc_is_fetched_too(node: InProcessNode, far: ImageNode) -> Non
     assert [order.sha256 for order in mover(node).orders] == [SHA]
 
 
-async def test_a_node_is_named_that_cannot_be(node: InProcessNode, far: ImageNode) -> None:
+async def test_unknown_node_is_refused(node: InProcessNode, image_source: ImageNode) -> None:
     with pytest.raises(BlixardError, match=r"there is no node n9 \(nodes: n1, n2\)") as refusal:
         await create(node, "n9")
     assert (refusal.value.code, refusal.value.field) == (Code.NOT_FOUND, "on_node")
 
 
-async def test_where_the_image_is_comes_first(node: InProcessNode, far: ImageNode) -> None:
+async def test_placement_prefers_the_node_that_has_the_image(
+    node: InProcessNode, image_source: ImageNode
+) -> None:
     reply = await create(node, "")
     assert reply.vm is not None
     assert reply.vm.node == "n2"
 
 
 async def test_an_import_keeps_its_file_until_it_is_recorded(
-    node: InProcessNode, far: ImageNode, monkeypatch: pytest.MonkeyPatch
+    node: InProcessNode, image_source: ImageNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """The drop that comes at the same time is refused, and asks nobody."""
+    """A concurrent drop is refused locally, without asking other nodes."""
     ports: ImageReplicaPorts = node.runtime.node_ctx.image_ports.image_replicas._ports
     refusals = []
     commit = node.node.consensus.propose

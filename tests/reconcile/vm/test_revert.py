@@ -1,4 +1,4 @@
-"""The steps of a revert, and that any interruption takes the VM back exactly once."""
+"""The steps of a snapshot revert, which happens exactly once despite any interruption."""
 
 from __future__ import annotations
 
@@ -22,12 +22,13 @@ from blixard.reconcile.vm.revert import (
 
 D = DomainState
 ON, OFF, PAUSED = Power.RUNNING, Power.STOPPED, Power.PAUSED
-THEN, NOW = 1, 3
-"""The config revision in the snapshot and the present one."""
+SNAPSHOT_REVISION, CURRENT_REVISION = 1, 3
 
 
-def ordered(power: Power = ON, *, memory: bool = True, phase: int = 0, **more: object) -> VmRecord:
-    """A VM with a revert (orders 5 and 6) of which `phase` orders are carried out."""
+def reverting(
+    power: Power = ON, *, memory: bool = True, phase: int = 0, **fields: object
+) -> VmRecord:
+    """Return a VM with a revert (power generations 5 and 6) that has completed `phase` of them."""
     base = VmRecord(
         name="web1",
         uuid="u1",
@@ -39,77 +40,95 @@ def ordered(power: Power = ON, *, memory: bool = True, phase: int = 0, **more: o
         disk_bytes=1024,
         power=power,
         power_generation=6,
-        config_revision=NOW,
-        report=VmReport(state=VmState.RUNNING, power_generation=4 + phase, boot_revision=NOW),
+        config_revision=CURRENT_REVISION,
+        report=VmReport(
+            state=VmState.RUNNING, power_generation=4 + phase, boot_revision=CURRENT_REVISION
+        ),
         action=PowerAction.REVERT,
-        revert=RevertOrder(snapshot="s1", memory=memory, boot_revision=THEN if memory else 0),
+        revert=RevertOrder(
+            snapshot="s1", memory=memory, boot_revision=SNAPSHOT_REVISION if memory else 0
+        ),
     )
-    return replace(base, **more)
+    return replace(base, **fields)
 
 
-def seen(state: DomainState = D.RUNNING, **more: object) -> Observation:
-    base = Observation(uuid="u1", name="web1", state=state, reason="", revision=NOW)
-    return replace(base, **more)  # type: ignore[type-var]
+def observation(state: DomainState = D.RUNNING, **fields: object) -> Observation:
+    base = Observation(uuid="u1", name="web1", state=state, reason="", revision=CURRENT_REVISION)
+    return replace(base, **fields)  # type: ignore[type-var]
 
 
 @pytest.mark.parametrize(
     ("vm", "domain", "step"),
     [
-        (ordered(), seen(), Step.MARK_REVERT),
-        (ordered(), seen(reverting=4), Step.MARK_REVERT),
-        (ordered(), seen(reverting=6), Step.REPORT_REVERT),
-        (ordered(), seen(D.STOPPED), Step.MARK_REVERT),
-        (ordered(), seen(revision=0), None),
-        (ordered(phase=1), seen(reverting=6), Step.REVERT),
-        (ordered(phase=1), seen(revision=THEN, reverting=6), Step.REVERT),
-        (ordered(phase=1), seen(revision=THEN), Step.REPORT_REVERTED),
-        (ordered(phase=1), seen(D.STOPPED, revision=THEN), Step.REPORT_REVERTED),
-        (ordered(OFF, phase=1), seen(revision=THEN), Step.DESTROY),
-        (ordered(OFF, phase=1), seen(D.STOPPED, revision=THEN), Step.REPORT_REVERTED),
-        (ordered(PAUSED, phase=1), seen(D.PAUSED, revision=THEN), Step.REPORT_REVERTED),
-        (ordered(OFF, memory=False, phase=1), seen(D.STOPPED), None),
-        (ordered(phase=2), seen(), None),
-        (ordered(), None, None),
-        (ordered(deleting=True), seen(), None),
-        (ordered(action=PowerAction.RESET), seen(), None),
+        (reverting(), observation(), Step.MARK_REVERT),
+        (reverting(), observation(reverting=4), Step.MARK_REVERT),
+        (reverting(), observation(reverting=6), Step.REPORT_REVERT),
+        (reverting(), observation(D.STOPPED), Step.MARK_REVERT),
+        (reverting(), observation(revision=0), None),
+        (reverting(phase=1), observation(reverting=6), Step.REVERT),
+        (reverting(phase=1), observation(revision=SNAPSHOT_REVISION, reverting=6), Step.REVERT),
+        (reverting(phase=1), observation(revision=SNAPSHOT_REVISION), Step.REPORT_REVERTED),
+        (
+            reverting(phase=1),
+            observation(D.STOPPED, revision=SNAPSHOT_REVISION),
+            Step.REPORT_REVERTED,
+        ),
+        (reverting(OFF, phase=1), observation(revision=SNAPSHOT_REVISION), Step.DESTROY),
+        (
+            reverting(OFF, phase=1),
+            observation(D.STOPPED, revision=SNAPSHOT_REVISION),
+            Step.REPORT_REVERTED,
+        ),
+        (
+            reverting(PAUSED, phase=1),
+            observation(D.PAUSED, revision=SNAPSHOT_REVISION),
+            Step.REPORT_REVERTED,
+        ),
+        (reverting(OFF, memory=False, phase=1), observation(D.STOPPED), None),
+        (reverting(phase=2), observation(), None),
+        (reverting(), None, None),
+        (reverting(deleting=True), observation(), None),
+        (reverting(action=PowerAction.RESET), observation(), None),
     ],
 )
-def test_the_next_step(vm: VmRecord, domain: Observation | None, step: Step | None) -> None:
+def test_next_revert_step(vm: VmRecord, domain: Observation | None, step: Step | None) -> None:
     planned = plan_revert(vm, domain)
     assert (None if planned is None else planned.step) is step
 
 
-def test_the_first_order_is_not_the_end_of_it() -> None:
-    new = marked_report(ordered(), seen(reverting=6), 99)
+def test_revert_is_not_settled_after_its_first_phase() -> None:
+    new = marked_report(reverting(), observation(reverting=6), 99)
     assert (new.power_generation, new.console_offset) == (5, 99)
     assert "s1" in new.message
-    assert not replace(ordered(), report=new).settled
+    assert not replace(reverting(), report=new).settled
 
 
 def test_a_guest_from_an_older_config_needs_a_reboot() -> None:
-    vm = ordered(phase=1)
-    done = replace(vm, report=reverted_report(vm, seen(revision=THEN)))
-    assert (done.settled, done.report.boot_revision, done.reboot_required) == (True, THEN, True)
-    off = reverted_report(vm, seen(D.STOPPED))
+    vm = reverting(phase=1)
+    done = replace(vm, report=reverted_report(vm, observation(revision=SNAPSHOT_REVISION)))
+    assert (done.settled, done.report.boot_revision, done.reboot_required) == (
+        True,
+        SNAPSHOT_REVISION,
+        True,
+    )
+    off = reverted_report(vm, observation(D.STOPPED))
     assert (off.boot_revision, off.power_generation) == (0, 6)
 
 
-def test_what_cannot_be_done_is_given_up() -> None:
-    new = revert_failed_report(ordered(phase=1), "damaged")
+def test_failed_revert_is_reported_and_not_retried() -> None:
+    new = revert_failed_report(reverting(phase=1), "damaged")
     assert (new.power_generation, new.message, new.state) == (6, "damaged", VmState.RUNNING)
 
 
 class World:
-    """A domain with a snapshot and a worker that may die before it tells; `work` is what the
-    guest did since the snapshot.
-    """
+    """A domain with a snapshot, and a worker that may crash before it reports."""
 
     def __init__(self, vm: VmRecord, domain: Observation, memory_was: DomainState) -> None:
         self.vm, self.domain, self.memory_was = vm, domain, memory_was
         self.reverts = self.starts = 0
 
-    def step(self, *, tells: bool = True) -> bool:
-        """One look and step; False at rest."""
+    def step(self, *, reports: bool = True) -> bool:
+        """Run one round and return False when idle."""
         vm, domain = self.vm, self.domain
         planned = plan_revert(vm, domain) or plan_step(vm, domain, None, 0.0)
         new: VmReport | None = None
@@ -125,8 +144,10 @@ class World:
                 state = self.memory_was
                 if vm.revert.memory and vm.power is ON:  # type: ignore[union-attr]
                     state = D.RUNNING
-                running = THEN if state is not D.STOPPED else None
-                self.domain = seen(state, revision=THEN, running_revision=running, disk_bytes=512)
+                running = SNAPSHOT_REVISION if state is not D.STOPPED else None
+                self.domain = observation(
+                    state, revision=SNAPSHOT_REVISION, running_revision=running, disk_bytes=512
+                )
             case Step.REPORT_REVERTED:
                 new = reverted_report(vm, domain)
             case Step.DESTROY:
@@ -143,15 +164,15 @@ class World:
                 new = boot_report(vm, self.domain, 0)
             case other:
                 raise AssertionError(other)
-        if new is not None and tells:
+        if new is not None and reports:
             self.vm = replace(vm, report=new)
-        return not (planned.step is Step.NOTHING and self.vm == vm and tells)
+        return not (planned.step is Step.NOTHING and self.vm == vm and reports)
 
     def settle(self) -> None:
         for _ in range(50):
             if not self.step():
                 return
-        raise AssertionError(f"never at rest: {self.vm}, {self.domain}")
+        raise AssertionError(f"did not converge: {self.vm}, {self.domain}")
 
 
 @given(
@@ -163,25 +184,27 @@ class World:
         ]
     ),
     state=st.sampled_from([D.RUNNING, D.PAUSED, D.STOPPED, D.FAILED]),
-    cut=st.integers(0, 12),
-    tells=st.booleans(),
+    crash_after=st.integers(0, 12),
+    reports=st.booleans(),
 )
-def test_interrupted_after_any_step_it_is_reverted_once(
-    case: tuple[DomainState, Power], state: DomainState, cut: int, tells: bool
+def test_vm_is_reverted_once_after_an_interruption_at_any_step(
+    case: tuple[DomainState, Power], state: DomainState, crash_after: int, reports: bool
 ) -> None:
     memory_was, power = case
-    vm = ordered(power, memory=memory_was is not D.STOPPED)
+    vm = reverting(power, memory=memory_was is not D.STOPPED)
     on = state not in {D.STOPPED, D.FAILED}
     world = World(
-        vm, seen(state, disk_bytes=1024, running_revision=NOW if on else None), memory_was
+        vm,
+        observation(state, disk_bytes=1024, running_revision=CURRENT_REVISION if on else None),
+        memory_was,
     )
-    for at in range(cut):
-        if not world.step(tells=tells or at < cut - 1):
+    for at in range(crash_after):
+        if not world.step(reports=reports or at < crash_after - 1):
             break
     world.settle()
     assert world.reverts == 1
     assert world.vm.settled
-    assert world.domain.revision == NOW
+    assert world.domain.revision == CURRENT_REVISION
     assert world.domain.disk_bytes == 1024
     assert world.starts <= 1
     wanted = {ON: D.RUNNING, OFF: D.STOPPED, PAUSED: D.PAUSED}[power]

@@ -1,4 +1,4 @@
-"""The state and the message of a VM after a look."""
+"""The state and message that are derived from an observation of a VM."""
 
 from __future__ import annotations
 
@@ -8,10 +8,10 @@ from blixard.hypervisor.contract.backend import DomainState
 from blixard.model.record import VmReport
 from blixard.model.vm import VmState
 from blixard.reconcile.vm.status import derive_status
-from tests.reconcile.vm.test_plan import OFF, ON, record, seen
+from tests.reconcile.vm.test_plan import OFF, ON, observation, record
 
 D = DomainState
-GONE = "its process was gone when libvirtd came back"
+PROCESS_EXITED = "its process had exited when libvirtd restarted"
 
 
 def settled(state: VmState, message: str = "") -> VmReport:
@@ -21,38 +21,42 @@ def settled(state: VmState, message: str = "") -> VmReport:
 @pytest.mark.parametrize(
     ("vm", "observed", "wanted"),
     [
-        (record(ON, settled=True), seen(D.RUNNING), (VmState.RUNNING, "")),
-        (record(ON, settled=True), seen(D.PAUSED, reason="disk"), (VmState.PAUSED, "disk")),
-        # Switched off by order while libvirtd still found its guests again: it did not fail.
-        (record(OFF, stop_force=True), seen(D.FAILED, reason=GONE), (VmState.STOPPED, "")),
+        (record(ON, settled=True), observation(D.RUNNING), (VmState.RUNNING, "")),
+        (record(ON, settled=True), observation(D.PAUSED, reason="disk"), (VmState.PAUSED, "disk")),
+        # A forced stop while libvirtd reconnects to its guests is not a failure.
         (
-            record(OFF, reported=settled(VmState.STOPPED)),
-            seen(D.FAILED, reason=GONE),
+            record(OFF, stop_force=True),
+            observation(D.FAILED, reason=PROCESS_EXITED),
             (VmState.STOPPED, ""),
         ),
-        # One that was asked to power off may fail on the way, and one that runs at any time.
-        (record(OFF), seen(D.FAILED, reason="crashed"), (VmState.FAILED, "crashed")),
+        (
+            record(OFF, reported=settled(VmState.STOPPED)),
+            observation(D.FAILED, reason=PROCESS_EXITED),
+            (VmState.STOPPED, ""),
+        ),
+        # A guest can fail during a graceful stop, or at any time while it runs.
+        (record(OFF), observation(D.FAILED, reason="crashed"), (VmState.FAILED, "crashed")),
         (
             record(ON, reported=settled(VmState.RUNNING)),
-            seen(D.FAILED, reason=GONE),
-            (VmState.FAILED, GONE),
+            observation(D.FAILED, reason=PROCESS_EXITED),
+            (VmState.FAILED, PROCESS_EXITED),
         ),
-        # libvirt forgets why a guest is off when it is restarted.
+        # A restarted libvirtd forgets why a guest stopped.
         (
             record(ON, reported=settled(VmState.FAILED, "crashed")),
-            seen(D.STOPPED),
+            observation(D.STOPPED),
             (VmState.FAILED, "crashed"),
         ),
-        (record(ON, stop_force=True), seen(D.FAILED, reason="x"), (VmState.FAILED, "x")),
+        (record(ON, stop_force=True), observation(D.FAILED, reason="x"), (VmState.FAILED, "x")),
     ],
 )
-def test_told(vm, observed, wanted) -> None:
+def test_derived_status(vm, observed, wanted) -> None:
     assert derive_status(vm, observed) == wanted
 
 
-def test_changes_by_others_are_told_beside_the_reason() -> None:
-    note = "its definition was changed outside Blixard (memory, vCPUs)"
+def test_drift_is_reported_together_with_the_reason() -> None:
+    note = "the domain definition was changed outside Blixard (memory, vCPUs)"
     vm, changed = record(ON, settled=True), ("memory", "vcpus")
-    assert derive_status(vm, seen(D.RUNNING, changed=changed)) == (VmState.RUNNING, note)
-    paused = seen(D.PAUSED, changed=changed, reason="disk error")
+    assert derive_status(vm, observation(D.RUNNING, changed=changed)) == (VmState.RUNNING, note)
+    paused = observation(D.PAUSED, changed=changed, reason="disk error")
     assert derive_status(vm, paused) == (VmState.PAUSED, f"disk error; {note}")

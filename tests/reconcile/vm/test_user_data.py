@@ -1,4 +1,4 @@
-"""User-data on its way to the seed: from logs of 0.1.0, and from a box that does not open."""
+"""User data for the cloud-init seed: plaintext in 0.1.0 logs, and decryption failures."""
 
 from __future__ import annotations
 
@@ -19,10 +19,10 @@ from tests.support.clusters.in_process_node import InProcessNode
 SECRET = "#cloud-config\npassword: correct horse\n"
 
 
-def record(node: InProcessNode, **more: object) -> VmRecord:
+def record(node: InProcessNode, **fields: object) -> VmRecord:
     image = node.state.newest_image("tiny")
     assert image is not None
-    made = VmRecord(
+    created = VmRecord(
         name="old1",
         uuid="9f1c0000-0000-4000-8000-000000000001",
         spec=VmSpec(
@@ -36,7 +36,7 @@ def record(node: InProcessNode, **more: object) -> VmRecord:
         power=Power.RUNNING,
         power_generation=1,
     )
-    return replace(made, **more)
+    return replace(created, **fields)
 
 
 async def propose(node: InProcessNode, body: c.Body) -> None:
@@ -50,7 +50,7 @@ def seed(node: InProcessNode) -> bytes:
     return path.read_bytes()
 
 
-async def test_text_in_an_old_log_is_sealed_at_the_next_start(tmp_path: Path) -> None:
+async def test_plaintext_in_an_old_log_is_encrypted_at_the_next_start(tmp_path: Path) -> None:
     node = InProcessNode(tmp_path)
     await node.start()
     await node.upload(CONTENT)
@@ -58,7 +58,7 @@ async def test_text_in_an_old_log_is_sealed_at_the_next_start(tmp_path: Path) ->
     await node.start(serve=False)
     plain = record(node)
     await propose(node, CreateVm(vm=replace(plain, spec=replace(plain.spec, user_data=SECRET))))
-    assert node.vm("old1").spec.user_data == SECRET  # as 0.1.0 had it
+    assert node.vm("old1").spec.user_data == SECRET  # as stored by 0.1.0
     await node.stop()
     await node.start()
     try:
@@ -77,18 +77,18 @@ async def test_text_in_an_old_log_is_sealed_at_the_next_start(tmp_path: Path) ->
         await node.stop()
 
 
-async def test_a_box_that_does_not_open_fails_the_vm_and_says_why(node: InProcessNode) -> None:
+async def test_undecryptable_user_data_fails_the_vm_with_a_reason(node: InProcessNode) -> None:
     box = node.pipeline._node_ctx.secrets
     elsewhere = box.seal(SECRET, "vm/another/user_data")
     await propose(node, CreateVm(vm=record(node, sealed_user_data=elsewhere)))
     await node.until(lambda: node.vm("old1").state is VmState.FAILED)
     message = node.vm("old1").report.message
-    assert Code.FAILED_PRECONDITION.value in message or "cannot be opened" in message
+    assert Code.FAILED_PRECONDITION.value in message or "cannot decrypt" in message
     assert "horse" not in message
     assert not list(node.root.glob("vms/*/seed.iso"))
 
 
-async def test_only_the_owning_node_seals_and_only_once(node: InProcessNode) -> None:
+async def test_only_the_owning_node_encrypts_and_only_once(node: InProcessNode) -> None:
     await propose(node, CreateVm(vm=record(node, power=Power.STOPPED, power_generation=0)))
     sealed = node.pipeline._node_ctx.secrets.seal(SECRET, "vm/x/user_data")
     body = c.SealVm(uuid=record(node).uuid, user_data=sealed)

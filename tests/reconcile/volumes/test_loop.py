@@ -1,4 +1,4 @@
-"""The loop of the volumes: what it does behind closed doors, and at rest."""
+"""The volume loop: retries, restarts and idle behaviour."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ async def create(node: InProcessNode, name: str = "data") -> None:
     await node.call("VolumeService/CreateVolume", request)
 
 
-async def ready(node: InProcessNode, name: str = "data") -> VolumeRecord:
+async def wait_ready(node: InProcessNode, name: str = "data") -> VolumeRecord:
     await node.until(lambda: node.state.volumes[name].state is VolumeState.READY)
     return node.state.volumes[name]
 
@@ -28,19 +28,19 @@ def calls(node: InProcessNode) -> int:
     return sum(node.calls[name] for name in FILE_CALLS)
 
 
-async def test_at_rest_nothing_is_asked(node: InProcessNode) -> None:
+async def test_idle_loop_makes_no_backend_calls(node: InProcessNode) -> None:
     for name in ("a", "b"):
         await create(node, name)
-        await ready(node, name)
+        await wait_ready(node, name)
     before, applied = calls(node), node.node.consensus.applied_index
-    await asyncio.sleep(0.2)  # longer than a retry takes here
+    await asyncio.sleep(0.2)  # longer than the retry interval
     assert (calls(node), node.node.consensus.applied_index) == (before, applied)
     await create(node, "c")
-    await ready(node, "c")
-    assert calls(node) == before + 2, "others are not looked at"
+    await wait_ready(node, "c")
+    assert calls(node) == before + 2, "other volumes are not checked"
 
 
-async def test_another_nodes_volumes_are_left_alone(node: InProcessNode) -> None:
+async def test_volumes_of_other_nodes_are_ignored(node: InProcessNode) -> None:
     other = VolumeRecord(name="far", uuid="v-far", node="n2", size_mib=8)
     await node.node.consensus.propose(
         c.encode(
@@ -49,12 +49,12 @@ async def test_another_nodes_volumes_are_left_alone(node: InProcessNode) -> None
     )
     await node.node.propose(c.CreateVolume(volume=other))
     await create(node)
-    await ready(node)
+    await wait_ready(node)
     assert node.state.volumes["far"].state is VolumeState.CREATING
     assert len([*(node.root / "volumes").iterdir()]) == 1
 
 
-async def test_what_cannot_be_reached_now_is_no_failure(node: InProcessNode) -> None:
+async def test_transient_error_is_retried_without_failing_the_volume(node: InProcessNode) -> None:
     node.fail = lambda op, _: (
         BlixardError(Code.UNAVAILABLE, "away") if op == "create_volume" else None
     )
@@ -62,10 +62,10 @@ async def test_what_cannot_be_reached_now_is_no_failure(node: InProcessNode) -> 
     await node.until(lambda: "away" in node.state.volumes["data"].report.message)
     assert node.state.volumes["data"].state is VolumeState.CREATING
     node.fail = lambda op, _: None
-    assert (await ready(node)).report.message == ""
+    assert (await wait_ready(node)).report.message == ""
 
 
-async def test_a_report_that_cannot_be_made_is_made_later(node: InProcessNode) -> None:
+async def test_failed_report_is_retried(node: InProcessNode) -> None:
     consensus, refusals = node.node.consensus, 0
     propose = consensus.propose
 
@@ -78,31 +78,31 @@ async def test_a_report_that_cannot_be_made_is_made_later(node: InProcessNode) -
 
     consensus.propose = full  # type: ignore[method-assign]
     await create(node)
-    await ready(node)
+    await wait_ready(node)
     assert refusals == 3
-    assert node.calls["create_volume"] == 1, "the file that was made is found again"
+    assert node.calls["create_volume"] == 1, "the existing file is reused"
 
 
-async def test_a_removal_cut_off_is_finished(node: InProcessNode) -> None:
+async def test_interrupted_deletion_is_completed(node: InProcessNode) -> None:
     await create(node)
-    volume = await ready(node)
+    volume = await wait_ready(node)
     (file,) = (node.root / "volumes").iterdir()
     await node.stop()
     await node.start(serve=False)
     await node.node.propose(c.DeleteVolume(name="data", expect_revision=volume.revision))
-    file.unlink()  # removed, and killed before that was said
+    file.unlink()  # as if killed before the report
     await node.stop()
     await node.start()
     await node.until(lambda: "data" not in node.state.volumes)
 
 
-async def test_a_namesake_made_at_once_has_a_file_of_its_own(node: InProcessNode) -> None:
+async def test_recreated_volume_gets_a_new_file(node: InProcessNode) -> None:
     await create(node)
-    first = await ready(node)
+    first = await wait_ready(node)
     await node.call("VolumeService/DeleteVolume", r.DeleteVolumeRequest(name="data"))
     await node.until(lambda: "data" not in node.state.volumes)
     await create(node)
-    second = await ready(node)
+    second = await wait_ready(node)
     assert first.uuid != second.uuid
     assert [path.stem for path in (node.root / "volumes").iterdir()] == [second.uuid]
     stale = c.RemoveVolume(name="data", uuid=first.uuid)

@@ -16,20 +16,20 @@ def ms(text: str) -> int:
     return int(datetime.fromisoformat(text).replace(tzinfo=UTC).timestamp()) * 1000
 
 
-def stay(texts: list[str], now: str, zone: tzinfo = UTC, **keep: int) -> dict[str, str]:
+def retained(texts: list[str], now: str, zone: tzinfo = UTC, **keep: int) -> dict[str, str]:
     found = select_retained(
         [BackupSummary(text, ms(text)) for text in texts], Retention(**keep), ms(now), zone
     )
     return {key: " ".join(rules) for key, rules in found.items()}
 
 
-def test_a_year_of_nights() -> None:
-    """Pruned after each backup, as a node does."""
-    keep, there = Retention(last=1, daily=3, weekly=2, monthly=3), list[BackupSummary]()
+def test_retention_over_a_year_of_nightly_backups() -> None:
+    """Backups are pruned after each backup, as a node does."""
+    keep, backups = Retention(last=1, daily=3, weekly=2, monthly=3), list[BackupSummary]()
     for at in range(ms("2026-01-01 02:00"), ms("2027-01-08"), DAY):
-        there.append(BackupSummary(f"{datetime.fromtimestamp(at / 1000, UTC):%F}", at))
-        found = select_retained(there, keep, at, UTC)
-        there = [one for one in there if one.id in found]
+        backups.append(BackupSummary(f"{datetime.fromtimestamp(at / 1000, UTC):%F}", at))
+        found = select_retained(backups, keep, at, UTC)
+        backups = [item for item in backups if item.id in found]
     assert found == {
         "2027-01-07": ("last", "daily", "weekly", "monthly"),
         "2027-01-06": ("daily",),
@@ -40,19 +40,19 @@ def test_a_year_of_nights() -> None:
     }
 
 
-def test_days_are_those_of_the_zone() -> None:
+def test_days_follow_the_time_zone() -> None:
     taken = ["2026-06-01 12:00", "2026-06-01 22:30"]
-    assert set(stay(taken, "2026-06-02", daily=2)) == {taken[1]}
-    assert set(stay(taken, "2026-06-02", ZoneInfo("Europe/Berlin"), daily=2)) == set(taken)
+    assert set(retained(taken, "2026-06-02", daily=2)) == {taken[1]}
+    assert set(retained(taken, "2026-06-02", ZoneInfo("Europe/Berlin"), daily=2)) == set(taken)
 
 
-def test_time_alone_takes_none_away() -> None:
+def test_backups_do_not_expire_by_age_alone() -> None:
     taken = ["2026-01-01", "2026-01-02", "2026-03-09"]
-    assert set(stay(taken, "2036-01-01", daily=3)) == set(taken)
+    assert set(retained(taken, "2036-01-01", daily=3)) == set(taken)
 
 
-def test_one_that_a_wrong_clock_dated_takes_no_place() -> None:
-    assert stay(["2036-01-01", "2026-01-01", "2026-01-02"], "2026-01-02", last=1) == {
+def test_future_dated_backup_uses_no_retention_slot() -> None:
+    assert retained(["2036-01-01", "2026-01-01", "2026-01-02"], "2026-01-02", last=1) == {
         "2036-01-01": "dated in the future",
         "2026-01-02": "last",
     }
@@ -60,22 +60,24 @@ def test_one_that_a_wrong_clock_dated_takes_no_place() -> None:
 
 def test_a_clock_that_is_behind_removes_nothing() -> None:
     taken = ["2026-01-01", "2026-01-02", "1970-01-02"]
-    assert set(stay(taken, "1970-01-02", last=1)) == set(taken)
+    assert set(retained(taken, "1970-01-02", last=1)) == set(taken)
 
 
-def test_without_rules_all_stay() -> None:
-    assert len(stay(["2026-01-01", "2026-01-02"], "2026-02-01")) == 2
+def test_all_backups_are_kept_without_rules() -> None:
+    assert len(retained(["2026-01-01", "2026-01-02"], "2026-02-01")) == 2
 
 
 def test_the_newest_always_stays_and_a_second_pruning_removes_nothing() -> None:
-    draw = random.Random(19)
+    rng = random.Random(19)
     for _ in range(200):
-        keep = Retention(**{rule: draw.randrange(3) for rule in Retention.__struct_fields__})
-        times = draw.sample(range(0, 90 * DAY, HOUR), draw.randrange(1, 30))
+        keep = Retention(**{rule: rng.randrange(3) for rule in Retention.__struct_fields__})
+        times = rng.sample(range(0, 90 * DAY, HOUR), rng.randrange(1, 30))
         backups = [BackupSummary(str(at), at) for at in times]
         found = select_retained(backups, keep, 90 * DAY, UTC)
         assert str(max(times)) in found
         assert (
-            select_retained([one for one in backups if one.id in found], keep, 90 * DAY, UTC)
+            select_retained(
+                [backup for backup in backups if backup.id in found], keep, 90 * DAY, UTC
+            )
             == found
         )

@@ -1,4 +1,4 @@
-"""Moves that even out the load: few, worth it, and against no rule."""
+"""Rebalancing plans few migrations, each of which is worthwhile and violates no rule."""
 
 from __future__ import annotations
 
@@ -22,57 +22,60 @@ from blixard.state.cluster import ClusterState
 from blixard.state.placement.capacity import node_capacity
 from blixard.state.tables import vms as vm_table
 from tests.scheduler.placement import test_placement
-from tests.scheduler.placement.test_placement import having
+from tests.scheduler.placement.test_placement import with_vms
 from tests.scheduler.placement.test_platform import OLD
 
 WEB = PlacementSpec(apart=("web",))
 
 
-def cluster(*nodes: str, **more: Any) -> ClusterState:
-    """Nodes of 8 GiB between which guests can move while they run."""
-    return test_placement.cluster(*nodes, accelerator="kvm", offer=OLD.offer, **more)
+def cluster(*nodes: str, **options: Any) -> ClusterState:
+    """Return nodes of 8 GiB that support live migration between each other."""
+    return test_placement.cluster(*nodes, accelerator="kvm", offer=OLD.offer, **options)
 
 
-def moves(state: ClusterState, **more: Any) -> dict[str, str]:
-    return {step.name: step.target for step in select_rebalance_steps(state, **more)}
+def targets(state: ClusterState, **options: Any) -> dict[str, str]:
+    return {step.name: step.target for step in select_rebalance_steps(state, **options)}
 
 
-def test_the_fullest_node_gives_to_the_emptiest() -> None:
-    state = having(cluster("a", "b", "c"), {f"a{at}": "a" for at in range(6)})
-    state = having(state, {"b1": "b"})
+def test_vms_migrate_from_the_fullest_node_to_the_emptiest() -> None:
+    state = with_vms(cluster("a", "b", "c"), {f"a{at}": "a" for at in range(6)})
+    state = with_vms(state, {"b1": "b"})
     steps = select_rebalance_steps(state)
     assert sorted(step.target for step in steps) == ["b", "c", "c"]
     assert steps[0].reason == (
-        "node a goes from 82.2 % of its memory to 68.5 %, node c from 0.0 % to 13.7 %"
+        "memory use of node a goes from 82.2 % to 68.5 %, and of node c from 0.0 % to 13.7 %"
     )
     assert {step.way for step in steps} == {PlannedWay.LIVE}
     assert len(select_rebalance_steps(state, max_migrations=1)) == 1
 
 
-def test_what_is_as_good_as_even_stays() -> None:
-    state = having(cluster("a", "b"), {"a1": "a", "a2": "a", "b1": "b"})
-    assert moves(state) == {}, "it would be as full elsewhere"
-    assert moves(having(cluster("a", "b"), {"a1": "a"})) == {}, "not worth a copy of its disk"
+def test_nearly_balanced_cluster_is_left_unchanged() -> None:
+    state = with_vms(cluster("a", "b"), {"a1": "a", "a2": "a", "b1": "b"})
+    assert targets(state) == {}, "the target would become just as full"
+    assert targets(with_vms(cluster("a", "b"), {"a1": "a"})) == {}, (
+        "the gain does not justify copying a disk"
+    )
 
 
-def test_small_vms_even_out_large_nodes_too() -> None:
-    state = having(cluster("a", "b"), {f"a{at}": "a" for at in range(40)}, memory_mib=64)
-    assert len(moves(state)) == 15, "until the two are nearly even"
+def test_small_vms_are_rebalanced_too() -> None:
+    state = with_vms(cluster("a", "b"), {f"a{at}": "a" for at in range(40)}, memory_mib=64)
+    assert len(targets(state)) == 15, "until the nodes are nearly balanced"
 
 
-def test_rules_are_mended_first_and_never_broken() -> None:
-    state = having(cluster("a", "b", "c"), {"web1": "a", "web2": "a"}, placement=WEB)
-    state = having(state, {"web3": "b"}, placement=WEB)
+def test_rule_violations_are_repaired_first_and_never_introduced() -> None:
+    state = with_vms(cluster("a", "b", "c"), {"web1": "a", "web2": "a"}, placement=WEB)
+    state = with_vms(state, {"web3": "b"}, placement=WEB)
     (step,) = select_rebalance_steps(state)
     assert (step.name, step.target) == ("web1", "c")
     assert step.reason == (
-        "placement.apart web keeps VM web1 off node a, which has web2; it can on node c"
+        "placement.apart web keeps VM web1 off node a, which has web2; node c satisfies the "
+        "placement rules"
     )
-    full = having(cluster("a", "b"), {"web1": "a"}, placement=WEB, memory_mib=6000)
-    assert moves(having(full, {"web2": "b"}, placement=WEB)) == {}
+    full = with_vms(cluster("a", "b"), {"web1": "a"}, placement=WEB, memory_mib=6000)
+    assert targets(with_vms(full, {"web2": "b"}, placement=WEB)) == {}
     near = PlacementSpec(prefer_together=("near",))
-    state = having(cluster("a", "b"), {"x1": "a", "x2": "a"}, placement=near, memory_mib=3000)
-    assert moves(state) == {}, "wishes count, too"
+    state = with_vms(cluster("a", "b"), {"x1": "a", "x2": "a"}, placement=near, memory_mib=3000)
+    assert targets(state) == {}, "soft affinity is respected too"
 
 
 @pytest.mark.parametrize(
@@ -83,20 +86,22 @@ def test_rules_are_mended_first_and_never_broken() -> None:
         {"power_generation": 2},
     ],
 )
-def test_who_is_left_alone(changes: dict[str, Any]) -> None:
-    state = having(cluster("a", "b"), {"a1": "a", "a2": "a"}, memory_mib=3000)
-    assert len(moves(state)) == 1
+def test_pinned_stopped_and_busy_vms_are_not_migrated(changes: dict[str, Any]) -> None:
+    state = with_vms(cluster("a", "b"), {"a1": "a", "a2": "a"}, memory_mib=3000)
+    assert len(targets(state)) == 1
     for vm in list(state.vms.values()):
         state = vm_table.put(state, replace(vm, **changes))
-    assert moves(state) == {}
+    assert targets(state) == {}
 
 
-def test_what_the_caller_rules_out() -> None:
-    state = having(cluster("a", "b"), {"a1": "a", "a2": "a"}, memory_mib=3000)
-    assert moves(state, unmovable_vms={"u-a1"}) == {"a2": "b"}
-    assert moves(state, unmovable_vms={"u-a1"}, excluded_nodes={"u-a2": {"b"}}) == {}
+def test_exclusions_and_the_packing_strategy_are_respected() -> None:
+    state = with_vms(cluster("a", "b"), {"a1": "a", "a2": "a"}, memory_mib=3000)
+    assert targets(state, unmovable_vms={"u-a1"}) == {"a2": "b"}
+    assert targets(state, unmovable_vms={"u-a1"}, excluded_nodes={"u-a2": {"b"}}) == {}
     packed = replace(state.placement_rules, strategy=Strategy.LEAST_FREE)
-    assert moves(replace(state, placement_rules=packed)) == {}, "some nodes are to be full"
+    assert targets(replace(state, placement_rules=packed)) == {}, (
+        "this strategy fills nodes on purpose"
+    )
 
 
 placements = st.sampled_from(
@@ -107,12 +112,12 @@ vms = st.tuples(st.sampled_from("abcd"), st.integers(1, 30), placements, st.bool
 
 @settings(max_examples=200, deadline=None)
 @given(st.lists(vms, max_size=14), st.sets(st.sampled_from("abcd"), max_size=2))
-def test_each_move_is_allowed_and_gains(
-    made: list[tuple[str, int, PlacementSpec, bool]], cordoned: set[str]
+def test_each_migration_is_allowed_and_improves_the_balance(
+    specs: list[tuple[str, int, PlacementSpec, bool]], cordoned: set[str]
 ) -> None:
     state = cluster("a", "b", "c", "d")
-    for at, (node, size, placement, pinned) in enumerate(made):
-        state = having(state, {f"v{at}": node}, memory_mib=size * 100, placement=placement)
+    for at, (node, size, placement, pinned) in enumerate(specs):
+        state = with_vms(state, {f"v{at}": node}, memory_mib=size * 100, placement=placement)
         home = node if pinned else UNSET
         state = vm_table.put(state, replace(state.vms[f"u-v{at}"], home=home))
     cordons = {node: CordonRecord(node=node) for node in cordoned}
@@ -121,11 +126,11 @@ def test_each_move_is_allowed_and_gains(
         steps = select_rebalance_steps(state)
         assert len({step.vm for step in steps}) == len(steps)
         for step in steps:
-            state = moved(state, step, cordoned)
-    assert select_rebalance_steps(state) == [], "it comes to rest"
+            state = check_and_apply(state, step, cordoned)
+    assert select_rebalance_steps(state) == [], "rebalancing converges"
 
 
-def moved(state: ClusterState, step: StepRecord, cordoned: set[str]) -> ClusterState:
+def check_and_apply(state: ClusterState, step: StepRecord, cordoned: set[str]) -> ClusterState:
     vm = state.vms[step.vm]
     assert not {vm.node, step.target} & cordoned
     assert not list(migration_objections(state, vm, step.target, MigrationWay.LIVE))
@@ -139,5 +144,5 @@ def moved(state: ClusterState, step: StepRecord, cordoned: set[str]) -> ClusterS
 
 
 def _percent(state: ClusterState, node: str) -> int:
-    has = node_capacity(state, node)
-    return 100 * has.memory_mib // has.most_memory_mib
+    capacity = node_capacity(state, node)
+    return 100 * capacity.memory_mib // capacity.most_memory_mib

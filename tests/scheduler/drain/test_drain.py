@@ -1,4 +1,4 @@
-"""Where the VMs of a node go, in which order, and what is said before the first one moves."""
+"""Planning drains and returns: targets, order, and the warnings before the first migration."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from blixard.scheduler.drain.move_back import plan_return
 from blixard.state.cluster import ClusterState
 from blixard.state.tables import vms as vm_table
 from tests.scheduler.placement import test_placement
-from tests.scheduler.placement.test_placement import having
+from tests.scheduler.placement.test_placement import with_vms
 
 
 def cluster(*nodes: str) -> ClusterState:
@@ -42,12 +42,12 @@ def cluster(*nodes: str) -> ClusterState:
     return test_placement.cluster(*nodes, offer=FACTS.offer)
 
 
-def on(node: str, count: int) -> dict[str, str]:
-    """So many VMs of a node, named after it."""
+def vm_names(node: str, count: int) -> dict[str, str]:
+    """Map `count` VM names, derived from the node's name, to the node."""
     return {f"{node}{number}": node for number in range(count)}
 
 
-def changed(state: ClusterState, name: str, **fields: Any) -> ClusterState:
+def with_vm_fields(state: ClusterState, name: str, **fields: Any) -> ClusterState:
     vm = state.vm(name)
     assert vm is not None
     return vm_table.put(state, replace(vm, **fields))
@@ -60,26 +60,26 @@ def steps(planned: BatchPlan) -> dict[str, StepRecord]:
     return {step.name: step for step in plan.steps}
 
 
-def test_each_vm_goes_where_the_former_ones_have_left_room() -> None:
-    """A node of 8 GiB has room for 7 VMs of 1 GiB, with what QEMU takes."""
-    state = having(cluster("a", "b", "c"), on("a", 7) | on("b", 4) | on("c", 3))
+def test_each_target_accounts_for_the_vms_planned_earlier() -> None:
+    """A node of 8 GiB fits 7 VMs of 1 GiB, including QEMU's overhead."""
+    state = with_vms(cluster("a", "b", "c"), vm_names("a", 7) | vm_names("b", 4) | vm_names("c", 3))
     planned = plan_drain(state, "a", BatchOptions())
     assert Counter(step.target for step in steps(planned).values()) == {"b": 3, "c": 4}
-    full = having(state, {"x": "b"})
+    full = with_vms(state, {"x": "b"})
     with pytest.raises(BlixardError) as caught:
         plan_drain(full, "a", BatchOptions())
     assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "unmovable")
     message = caught.value.message
-    assert message.startswith("node a cannot be emptied, and nothing has begun: ")
+    assert message.startswith("node a cannot be drained, and no migration was started: ")
     assert message.count("no other node can take VM a") == 1
-    assert "node b gives its guests 8192 MiB" in message
-    assert "node c gives its guests 8192 MiB" in message
+    assert "node b has a capacity of 8192 MiB" in message
+    assert "node c has a capacity of 8192 MiB" in message
 
 
-def test_the_largest_go_first_and_then_those_that_stay_away() -> None:
-    state = having(cluster("a", "b"), {"small": "a", "home": "a", "none": "a"})
-    state = having(state, {"large": "a"}, memory_mib=2048)
-    state = changed(having(state, {"tiny": "a"}, memory_mib=64), "home", home="a")
+def test_largest_vms_migrate_first_and_pinned_vms_after_others_of_their_size() -> None:
+    state = with_vms(cluster("a", "b"), {"small": "a", "home": "a", "none": "a"})
+    state = with_vms(state, {"large": "a"}, memory_mib=2048)
+    state = with_vm_fields(with_vms(state, {"tiny": "a"}, memory_mib=64), "home", home="a")
     assert list(steps(plan_drain(state, "a", BatchOptions()))) == [
         *("large", "none", "small"),
         *("home", "tiny"),
@@ -93,64 +93,69 @@ def test_the_largest_go_first_and_then_those_that_stay_away() -> None:
         (Unmovable.LEAVE, PlannedWay.LEAVE, StepState.DONE),
     ],
 )
-def test_who_cannot_move_is_shut_down_or_left(
+def test_unmigratable_vm_is_shut_down_or_left(
     unmovable: Unmovable, way: PlannedWay, state: StepState
 ) -> None:
-    there = having(cluster("a", "b"), {"free": "a", "held": "a"})
-    terms = BatchOptions(
+    initial = with_vms(cluster("a", "b"), {"free": "a", "held": "a"})
+    options = BatchOptions(
         measurements={"u-held": VmMeasurement(live_blocker="it has a device of its host")}
     )
-    found = steps(plan_drain(there, "a", terms, unmovable=unmovable))
+    found = steps(plan_drain(initial, "a", options, unmovable=unmovable))
     assert (found["free"].way, found["free"].target) == (PlannedWay.LIVE, "b")
-    held = found["held"]
-    assert (held.way, held.state, held.target) == (way, state, "")
-    assert held.reason == "VM held cannot move while it runs: it has a device of its host"
+    blocked = found["held"]
+    assert (blocked.way, blocked.state, blocked.target) == (way, state, "")
+    assert blocked.reason == "VM held cannot be live-migrated: it has a device of its host"
 
 
-def test_the_loss_of_one_more_node_is_thought_of() -> None:
-    state = having(cluster("a", "b", "c"), on("a", 3) | on("b", 3) | on("c", 1))
+def test_drain_warns_if_another_node_failure_would_exceed_capacity() -> None:
+    state = with_vms(cluster("a", "b", "c"), vm_names("a", 3) | vm_names("b", 3) | vm_names("c", 1))
     assert plan_drain(state, "a", BatchOptions()).warnings == ()
-    state = having(cluster("a", "b", "c"), on("a", 3) | on("b", 4) | on("c", 1))
+    state = with_vms(cluster("a", "b", "c"), vm_names("a", 3) | vm_names("b", 4) | vm_names("c", 1))
     (warning,) = plan_drain(state, "a", BatchOptions()).warnings
-    assert warning.startswith("while node a is away, the guests of node c would not fit elsewhere")
-    assert plan_drain(having(cluster("a", "b"), on("a", 1)), "a", BatchOptions()).warnings == ()
+    assert warning.startswith(
+        "while node a is drained, the guests of node c would not fit on other nodes"
+    )
+    assert (
+        plan_drain(with_vms(cluster("a", "b"), vm_names("a", 1)), "a", BatchOptions()).warnings
+        == ()
+    )
 
 
-def test_what_belongs_together_goes_together() -> None:
+def test_vms_with_affinity_get_the_same_target() -> None:
     rule = PlacementSpec(together=("shop",))
-    state = having(cluster("a", "b", "c"), {"web": "a", "db": "a"}, placement=rule)
+    state = with_vms(cluster("a", "b", "c"), {"web": "a", "db": "a"}, placement=rule)
     for planned in (
         plan_drain(state, "a", BatchOptions()),
-        plan_drain(having(state, on("b", 1) | on("c", 2)), "a", BatchOptions()),
+        plan_drain(with_vms(state, vm_names("b", 1) | vm_names("c", 2)), "a", BatchOptions()),
     ):
         assert len({step.target for step in steps(planned).values()}) == 1
 
 
-def test_vms_that_are_off_stay_unless_they_are_wanted_gone() -> None:
-    state = having(cluster("a", "b"), {"on": "a", "off": "a"})
+def test_stopped_vms_stay_unless_all_vms_is_set() -> None:
+    state = with_vms(cluster("a", "b"), {"on": "a", "off": "a"})
     vm = state.vm("off")
     assert vm is not None
     off = replace(vm.report, state=VmState.STOPPED)
-    state = changed(state, "off", power=Power.STOPPED, report=off)
+    state = with_vm_fields(state, "off", power=Power.STOPPED, report=off)
     planned = plan_drain(state, "a", BatchOptions())
     assert (list(steps(planned)), planned.warnings) == (
         ["on"],
-        ("VM off is off, and stays there",),
+        ("VM off is stopped and stays on the node",),
     )
-    gone = plan_drain(state, "a", BatchOptions(), all_vms=True)
-    assert (steps(gone)["off"].way, gone.warnings) == (PlannedWay.OFFLINE, ())
-    state = changed(state, "on", node="b")
+    all_vms = plan_drain(state, "a", BatchOptions(), all_vms=True)
+    assert (steps(all_vms)["off"].way, all_vms.warnings) == (PlannedWay.OFFLINE, ())
+    state = with_vm_fields(state, "on", node="b")
     assert plan_drain(state, "a", BatchOptions(), reason="disk").body == c.CordonNode(
         node="a", reason="disk"
     )
 
 
-def test_a_vm_that_is_busy_now_is_planned_for_as_it_will_be() -> None:
-    """One starts, one comes from b and one goes there: a drain has to see all of them away."""
-    state = having(cluster("a", "b", "c"), {"starts": "a", "comes": "b", "goes": "a"})
-    state = changed(state, "starts", power_generation=2)
+def test_starting_and_migrating_vms_are_included_in_the_plan() -> None:
+    """One VM is starting, one is migrating from b, and one is migrating to b."""
+    state = with_vms(cluster("a", "b", "c"), {"starts": "a", "comes": "b", "goes": "a"})
+    state = with_vm_fields(state, "starts", power_generation=2)
     for name, source, target in (("comes", "b", "a"), ("goes", "a", "b")):
-        move = OperationRecord(
+        migration = OperationRecord(
             id=name,
             kind=OperationKind.MIGRATE_VM,
             vm=f"u-{name}",
@@ -159,21 +164,21 @@ def test_a_vm_that_is_busy_now_is_planned_for_as_it_will_be() -> None:
             target=target,
             way=MigrationWay.LIVE,
         )
-        state = replace(state, operations=state.operations.insert(name, move))
-        state = changed(state, name, moving=name)
+        state = replace(state, operations=state.operations.insert(name, migration))
+        state = with_vm_fields(state, name, moving=name)
     found = steps(plan_drain(state, "a", BatchOptions()))
     assert {name: step.way for name, step in found.items()} == dict.fromkeys(
         ("comes", "goes", "starts"), PlannedWay.LIVE
     )
 
 
-def drained(state: ClusterState, node: str, **moved: str) -> ClusterState:
-    """The state after a drain of a node, which took these VMs to their nodes."""
+def drained(state: ClusterState, node: str, **migrated: str) -> ClusterState:
+    """Return the state after a completed drain that migrated the VMs to the given nodes."""
     done = tuple(
         StepRecord(vm=f"u-{vm}", name=vm, way=PlannedWay.LIVE, target=to, state=StepState.DONE)
-        for vm, to in moved.items()
+        for vm, to in migrated.items()
     )
-    one = OperationRecord(
+    operation = OperationRecord(
         id="old",
         kind=OperationKind.DRAIN_NODE,
         vm="",
@@ -184,12 +189,14 @@ def drained(state: ClusterState, node: str, **moved: str) -> ClusterState:
         state=OperationState.COMPLETED,
         plan=PlanRecord(steps=done),
     )
-    return replace(state, operations=state.operations.insert("old", one))
+    return replace(state, operations=state.operations.insert("old", operation))
 
 
-def test_vms_return_to_where_they_were_put_or_came_from() -> None:
-    state = having(cluster("a", "b", "c"), {"pinned": "b", "moved": "c", "other": "c", "far": "b"})
-    state = changed(changed(state, "pinned", home="a"), "far", home="c")
+def test_vms_return_to_their_home_or_their_original_node() -> None:
+    state = with_vms(
+        cluster("a", "b", "c"), {"pinned": "b", "moved": "c", "other": "c", "far": "b"}
+    )
+    state = with_vm_fields(with_vm_fields(state, "pinned", home="a"), "far", home="c")
     state = drained(state, "a", pinned="b", moved="c", far="b")
     pinned, every = (
         plan_return(state, "a", BatchOptions()),
@@ -203,69 +210,69 @@ def test_vms_return_to_where_they_were_put_or_came_from() -> None:
     assert plan_return(state, "b", BatchOptions()) == BatchPlan(None)
 
 
-def test_who_cannot_return_is_named_and_the_others_do() -> None:
-    state = having(cluster("a", "b"), {"one": "b", "held": "b"})
+def test_return_warns_about_blocked_vms_and_migrates_the_others() -> None:
+    state = with_vms(cluster("a", "b"), {"one": "b", "held": "b"})
     for name in ("one", "held"):
-        state = changed(state, name, home="a")
-    terms = BatchOptions(measurements={"u-held": VmMeasurement(live_blocker="it has a snapshot")})
-    planned = plan_return(state, "a", terms)
+        state = with_vm_fields(state, name, home="a")
+    options = BatchOptions(measurements={"u-held": VmMeasurement(live_blocker="it has a snapshot")})
+    planned = plan_return(state, "a", options)
     found = steps(planned)
     assert (found["one"].target, found["held"].way) == ("a", PlannedWay.LEAVE)
-    why = "VM held cannot move while it runs: it has a snapshot"
-    assert planned.warnings == (f"VM held stays on node b: {why}",)
+    reason = "VM held cannot be live-migrated: it has a snapshot"
+    assert planned.warnings == (f"VM held stays on node b: {reason}",)
     assert isinstance(planned.body, c.BeginPlan)
     assert planned.body.operation.notes == planned.warnings
 
 
-def test_who_returns_first_has_the_room() -> None:
-    state = having(cluster("a", "b", "c"), on("a", 5) | {"one": "b", "two": "b"})
-    state = having(state, {"large": "b"}, memory_mib=4096)
+def test_vm_that_does_not_fit_is_left_out_of_a_return() -> None:
+    state = with_vms(cluster("a", "b", "c"), vm_names("a", 5) | {"one": "b", "two": "b"})
+    state = with_vms(state, {"large": "b"}, memory_mib=4096)
     for name in ("one", "two", "large"):
-        state = changed(state, name, home="a")
+        state = with_vm_fields(state, name, home="a")
     planned = plan_return(state, "a", BatchOptions())
     found = {name: step.way for name, step in steps(planned).items()}
     assert found == {"large": PlannedWay.LEAVE, "one": PlannedWay.LIVE, "two": PlannedWay.LIVE}
-    assert "VM large stays on node b: node a gives its guests 8192 MiB" in planned.warnings[0]
+    assert "VM large stays on node b: node a has a capacity of 8192 MiB" in planned.warnings[0]
 
 
-def test_a_return_can_have_the_node_take_vms_with_the_same_command() -> None:
-    state = changed(having(cluster("a", "b"), {"one": "b"}), "one", home="a")
+def test_return_can_uncordon_the_node_in_the_same_command() -> None:
+    state = with_vm_fields(with_vms(cluster("a", "b"), {"one": "b"}), "one", home="a")
     state = replace(state, cordons=state.cordons.insert("a", CordonRecord(node="a")))
     planned = plan_return(state, "a", BatchOptions(), uncordon=True)
     assert isinstance(planned.body, c.BeginPlan)
     assert (planned.body.uncordon, steps(planned)["one"].target) == (True, "a")
-    there = changed(state, "one", node="a")
-    assert plan_return(there, "a", BatchOptions(), uncordon=True).body == c.UncordonNode(node="a")
+    initial = with_vm_fields(state, "one", node="a")
+    assert plan_return(initial, "a", BatchOptions(), uncordon=True).body == c.UncordonNode(node="a")
 
 
-def test_balancing_waits_for_a_node_that_was_drained() -> None:
-    state = having(cluster("a", "b"), on("a", 6))
+def test_rebalance_is_refused_while_a_node_is_drained() -> None:
+    state = with_vms(cluster("a", "b"), vm_names("a", 6))
     found = steps(plan_rebalance(state, BatchOptions(), 2))
     assert [step.target for step in found.values()] == ["b", "b"]
-    terms = BatchOptions(
+    options = BatchOptions(
         measurements={f"u-a{number}": VmMeasurement(live_blocker="no") for number in range(5)},
         excluded_nodes={"u-a5": frozenset({"b"})},
     )
-    assert plan_rebalance(state, terms) == BatchPlan(None)
-    by_hand = CordonRecord(node="c")
-    state = having(cluster("a", "b", "c"), on("a", 6))
-    state = replace(state, cordons=state.cordons.insert("c", by_hand))
-    assert set(steps(plan_rebalance(state, BatchOptions()))) < set(on("a", 6))
-    drained = replace(by_hand, operation="old")
+    assert plan_rebalance(state, options) == BatchPlan(None)
+    manual_cordon = CordonRecord(node="c")
+    state = with_vms(cluster("a", "b", "c"), vm_names("a", 6))
+    state = replace(state, cordons=state.cordons.insert("c", manual_cordon))
+    assert set(steps(plan_rebalance(state, BatchOptions()))) < set(vm_names("a", 6))
+    drained = replace(manual_cordon, operation="old")
     state = replace(state, cordons=state.cordons.insert("c", drained))
-    with pytest.raises(BlixardError, match="node c was drained, and its VMs are to return"):
+    with pytest.raises(BlixardError, match="node c was drained, and its VMs have yet to return"):
         plan_rebalance(state, BatchOptions())
 
 
-def test_disks_fill_up_as_memory_does() -> None:
-    """Of 25 GiB that are free 5 stay so, and each VM brings 8."""
-    state = having(cluster("a", "b", "c"), on("a", 5))
+def test_drain_accounts_for_disk_space() -> None:
+    """Each target has 25 GiB free and reserves 5 GiB. Each VM needs 8 GiB."""
+    state = with_vms(cluster("a", "b", "c"), vm_names("a", 5))
     rooms = {name: RoomRecord(node=name, disk_mib=100 * 1024, free_mib=25 * 1024) for name in "bc"}
     state = replace(state, rooms=HashTrieMap(rooms))
-    brings = {f"u-a{number}": VmMeasurement(bytes=8 << 30) for number in range(4)}
-    planned = plan_drain(state, "a", BatchOptions(measurements=brings))
+    sizes = {f"u-a{number}": VmMeasurement(bytes=8 << 30) for number in range(4)}
+    planned = plan_drain(state, "a", BatchOptions(measurements=sizes))
     targets = [step.target for name, step in steps(planned).items() if name != "a4"]
     assert Counter(targets) == {"b": 2, "c": 2}
-    more = BatchOptions(measurements={**brings, "u-a4": VmMeasurement(bytes=8 << 30)})
-    with pytest.raises(BlixardError, match=r"VM a4: .*its disk has 4 GiB for more, and the VM bri"):
-        plan_drain(state, "a", more)
+    too_large = BatchOptions(measurements={**sizes, "u-a4": VmMeasurement(bytes=8 << 30)})
+    with pytest.raises(BlixardError, match=r"VM a4: .*has 4 GiB of disk space .* VM needs 8"):
+        plan_drain(state, "a", too_large)

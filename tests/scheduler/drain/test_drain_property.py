@@ -1,4 +1,4 @@
-"""A planned drain has a step for each guest, and breaks no rule on its way."""
+"""A drain plan has a step for each guest, and no step violates a rule."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from blixard.state.placement import capacity
 from blixard.state.placement.affinity import affinity_blocker
 from blixard.state.tables import vms as vm_table
 from tests.scheduler.drain.test_drain import cluster, steps
-from tests.scheduler.placement.test_placement import having
+from tests.scheduler.placement.test_placement import with_vms
 
 NODES = ("a", "b", "c", "d")
 GROUPS = ("", "x", "y")
@@ -31,15 +31,15 @@ VMS = st.lists(
 )
 
 
-def made(vms: list[tuple[str, int, str, str]]) -> ClusterState:
-    """The cluster with those of the VMs that may be where they are to be."""
+def build_cluster(vms: list[tuple[str, int, str, str]]) -> ClusterState:
+    """Return a cluster with those VMs that satisfy the rules on their given node."""
     state = cluster(*NODES)
     for number, (node, memory_mib, apart, together) in enumerate(vms):
         rule = PlacementSpec(
             apart=(apart,) if apart else (), together=(together,) if together else ()
         )
         name = f"vm{number}"
-        new = having(state, {name: node}, memory_mib=memory_mib, placement=rule)
+        new = with_vms(state, {name: node}, memory_mib=memory_mib, placement=rule)
         vm = new.vm(name)
         assert vm is not None
         if not affinity_blocker(state, vm, node) and not capacity.capacity_blocker(state, node, vm):
@@ -47,17 +47,17 @@ def made(vms: list[tuple[str, int, str, str]]) -> ClusterState:
     return state
 
 
-@settings(deadline=None)  # a busy machine is no defect
+@settings(deadline=None)  # a slow machine is not a failure
 @given(vms=VMS)
-def test_each_step_keeps_every_rule_when_its_turn_comes(
+def test_each_step_satisfies_every_rule_when_it_runs(
     vms: list[tuple[str, int, str, str]],
 ) -> None:
-    state = made(vms)
-    there = {vm.name for vm in state.vms_on("a")}
-    if not there:
+    state = build_cluster(vms)
+    on_source = {vm.name for vm in state.vms_on("a")}
+    if not on_source:
         return
     planned = steps(plan_drain(state, "a", BatchOptions(), unmovable=Unmovable.LEAVE))
-    assert planned.keys() == there
+    assert planned.keys() == on_source
     for step in planned.values():
         vm = state.vms[step.vm]
         if step.way is PlannedWay.LEAVE:
@@ -65,6 +65,6 @@ def test_each_step_keeps_every_rule_when_its_turn_comes(
             continue
         assert step.target in set(NODES) - {"a"}
         assert not capacity.capacity_blocker(state, step.target, vm)
-        others = {one.uuid for one in state.vms_on("a")}  # they follow, or cannot
+        others = {vm.uuid for vm in state.vms_on("a")}  # these migrate later, or cannot migrate
         assert not affinity_blocker(state, vm, step.target, others)
         state = vm_table.put(state, replace(vm, node=step.target))

@@ -1,4 +1,4 @@
-"""Guests that are emulated by an old QEMU."""
+"""Migration warnings for guests that an old QEMU emulates."""
 
 from __future__ import annotations
 
@@ -19,6 +19,8 @@ from blixard.scheduler.migration.emulated import lost_writes_warning
         ("tcg", "", False),
     ],
 )
-def test_only_an_old_emulator_loses_writes(accelerator: str, hypervisor: str, risk: bool) -> None:
+def test_only_old_qemu_with_tcg_risks_lost_writes(
+    accelerator: str, hypervisor: str, risk: bool
+) -> None:
     node = NodeRecord(name="n1", accelerator=accelerator, hypervisor=hypervisor)
     assert bool(lost_writes_warning(node)) is risk

@@ -1,4 +1,4 @@
-"""What a dry run says of a move: how much, how fast, how long."""
+"""Dry-run estimates of a migration's size, rate and duration."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from blixard.scheduler.migration.estimate import (
     memory_bytes,
 )
 from blixard.state.cluster import ClusterState
-from tests.scheduler.placement.test_placement import cluster, having, image
+from tests.scheduler.placement.test_placement import cluster, image, with_vms
 from tests.support.migration.operations import migration_record
 
 GIB = 1 << 30
 
 
-def done(name: str, *ends: str, rate: int = 100 * MIB, seconds: int = 15) -> OperationRecord:
-    """A move of a GiB."""
+def completed(name: str, *ends: str, rate: int = 100 * MIB, seconds: int = 15) -> OperationRecord:
+    """Return a completed migration of 1 GiB."""
     return migration_record(
         name,
         "x",
@@ -36,23 +36,23 @@ def done(name: str, *ends: str, rate: int = 100 * MIB, seconds: int = 15) -> Ope
     )
 
 
-def knowing(*old: OperationRecord) -> ClusterState:
-    return replace(cluster(), operations=HashTrieMap({one.id: one for one in old}))
+def with_history(*old: OperationRecord) -> ClusterState:
+    return replace(cluster(), operations=HashTrieMap({item.id: item for item in old}))
 
 
 PLANNED = migration_record("", "u-a0", source="a", target="b")
 
 
-def test_nobody_knows_before_the_first_move() -> None:
-    failed = replace(done("1", "a", "b"), state=OperationState.FAILED)
-    assert estimate_migration(knowing(failed), PLANNED, GIB) == MigrationEstimate()
+def test_there_is_no_estimate_without_a_completed_migration_or_a_rate_limit() -> None:
+    failed = replace(completed("1", "a", "b"), state=OperationState.FAILED)
+    assert estimate_migration(with_history(failed), PLANNED, GIB) == MigrationEstimate()
     limited = replace(PLANNED, mib_per_second=64)
-    assert estimate_migration(knowing(), limited, GIB) == MigrationEstimate(64 * MIB, 16)
+    assert estimate_migration(with_history(), limited, GIB) == MigrationEstimate(64 * MIB, 16)
 
 
-def test_the_time_is_that_of_the_bytes_and_of_what_is_beside_them() -> None:
-    """10.24 s of the 15 went into the GiB."""
-    known = knowing(done("1", "b", "a"))
+def test_duration_is_transfer_time_plus_overhead() -> None:
+    """Transferring 1 GiB took 10.24 s of the 15 s."""
+    known = with_history(completed("1", "b", "a"))
     assert estimate_migration(known, PLANNED, GIB) == MigrationEstimate(100 * MIB, 15)
     assert estimate_migration(known, PLANNED, 0).seconds == 5
     assert estimate_migration(known, replace(PLANNED, mib_per_second=50), GIB) == MigrationEstimate(
@@ -62,30 +62,38 @@ def test_the_time_is_that_of_the_bytes_and_of_what_is_beside_them() -> None:
 
 
 @pytest.mark.parametrize(("ends", "rate"), [(("a", "b"), 100), (("a", "c"), 10)])
-def test_moves_between_the_same_nodes_tell_most(ends: tuple[str, str], rate: int) -> None:
-    known = knowing(done("1", "a", "b"), done("2", "c", "d", rate=10 * MIB, seconds=200))
+def test_migrations_between_the_same_nodes_are_preferred_as_history(
+    ends: tuple[str, str], rate: int
+) -> None:
+    known = with_history(
+        completed("1", "a", "b"), completed("2", "c", "d", rate=10 * MIB, seconds=200)
+    )
     planned = replace(PLANNED, source=ends[0], target=ends[1])
     assert estimate_migration(known, planned, GIB).bytes_per_second == rate * MIB
 
 
-def test_memory_goes_along_where_the_guest_runs_on() -> None:
-    one = having(cluster("a", "b"), {"a0": "a"}, memory_mib=512)
-    assert memory_bytes(one, replace(PLANNED, way=MigrationWay.LIVE)) == 512 * MIB
-    assert memory_bytes(one, PLANNED) == 0
+def test_memory_counts_only_for_live_migration() -> None:
+    state = with_vms(cluster("a", "b"), {"a0": "a"}, memory_mib=512)
+    assert memory_bytes(state, replace(PLANNED, way=MigrationWay.LIVE)) == 512 * MIB
+    assert memory_bytes(state, PLANNED) == 0
 
 
-def test_an_image_that_the_target_lacks_is_said() -> None:
-    one = having(cluster("a", "b"), {"a0": "a"})
-    for holders, said in ((("a",), ("b fetches the image tiny:1 first (1 B)",)), (("a", "b"), ())):
-        held = image(*holders)
-        known = replace(one, images=HashTrieMap({held.key: held}))
-        assert image_fetch_notes(known, PLANNED) == said
+def test_missing_image_on_the_target_is_noted() -> None:
+    state = with_vms(cluster("a", "b"), {"a0": "a"})
+    for holders, notes in ((("a",), ("b must first fetch image tiny:1 (1 B)",)), (("a", "b"), ())):
+        record = image(*holders)
+        known = replace(state, images=HashTrieMap({record.key: record}))
+        assert image_fetch_notes(known, PLANNED) == notes
 
 
-def test_the_time_that_a_migration_waited_is_no_cost_of_the_next() -> None:
-    waited = done("1", "a", "b", seconds=800)
+def test_queue_time_is_excluded_from_the_estimate() -> None:
+    waited = completed("1", "a", "b", seconds=800)
     assert (
-        estimate_migration(knowing(replace(waited, sent_at_ms=786_000)), PLANNED, GIB).seconds == 15
+        estimate_migration(with_history(replace(waited, sent_at_ms=786_000)), PLANNED, GIB).seconds
+        == 15
     )
-    assert estimate_migration(knowing(waited, done("2", "a", "b")), PLANNED, GIB).seconds == 15
-    assert estimate_migration(knowing(waited), PLANNED, 0).seconds == OVERHEAD_SECONDS_MAX
+    assert (
+        estimate_migration(with_history(waited, completed("2", "a", "b")), PLANNED, GIB).seconds
+        == 15
+    )
+    assert estimate_migration(with_history(waited), PLANNED, 0).seconds == OVERHEAD_SECONDS_MAX

@@ -1,4 +1,4 @@
-"""What several hosts have in common, on recorded capabilities of real ones."""
+"""The CPU baseline of several hosts, computed from the recorded capabilities of real hosts."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ INTEL = ("nehalem", "haswell_without_tsx", "haswell_with_tsx", "cascade_lake")
 AMD = ("zen", "zen2", "virtual")
 V2 = {"cx16", "lahf_lm", "popcnt", "pni", "sse4.1", "sse4.2", "ssse3"}
 V3 = V2 | {"avx", "avx2", "bmi1", "bmi2", "f16c", "fma", "abm", "movbe", "xsave"}
-"""What distributions ask of a processor: x86-64-v2 since 2022, x86-64-v3 the newest ones."""
+"""The levels that distributions require: x86-64-v2 since 2022, and x86-64-v3 for the newest."""
 
 
 def common(*names: str) -> GuestCpu:
@@ -29,12 +29,12 @@ def common(*names: str) -> GuestCpu:
     [group for kind in (INTEL, AMD) for size in (1, 2, 3, 4) for group in combinations(kind, size)],
     ids="-".join,
 )
-def test_each_host_has_all_of_what_they_have_in_common(names: tuple[str, ...]) -> None:
+def test_baseline_is_the_intersection_of_the_host_features(names: tuple[str, ...]) -> None:
     found = common(*names)
     hosts = [cpu(name) for name in names]
     shared = set.intersection(*(set(host.features) for host in hosts)) - EXCLUDED_FEATURES
     assert set(found.features) == shared
-    # What libvirt makes of the model and the differences is just that.
+    # The model with its added and missing features yields exactly that set in libvirt.
     for host in hosts:
         if host.model == found.model:
             of_model = set(host.features) - set(host.added) | set(host.missing)
@@ -43,7 +43,7 @@ def test_each_host_has_all_of_what_they_have_in_common(names: tuple[str, ...]) -
 
 
 @pytest.mark.parametrize(
-    ("names", "model", "gone"),
+    ("names", "model", "missing"),
     [
         (("haswell_without_tsx", "haswell_with_tsx"), "Haswell-noTSX", ()),
         (("haswell_with_tsx",), "Haswell", ("hle", "rtm")),
@@ -54,13 +54,13 @@ def test_each_host_has_all_of_what_they_have_in_common(names: tuple[str, ...]) -
     ],
 )
 def test_the_guest_has_the_model_of_the_oldest_host(
-    names: tuple[str, ...], model: str, gone: tuple[str, ...]
+    names: tuple[str, ...], model: str, missing: tuple[str, ...]
 ) -> None:
     found = common(*names)
-    assert (found.model, found.missing) == (model, gone)
+    assert (found.model, found.missing) == (model, missing)
 
 
-def test_a_model_that_one_libvirt_does_not_know_is_no_choice() -> None:
+def test_model_unknown_to_one_libvirt_is_not_chosen() -> None:
     newer, older = cpu("zen2"), cpu("zen")
     older = replace(older, models=("EPYC",))
     found = common_cpu("kvm", [newer, replace(older, features=newer.features, missing=())])
@@ -69,8 +69,8 @@ def test_a_model_that_one_libvirt_does_not_know_is_no_choice() -> None:
     assert common_cpu("kvm", [older, replace(newer, models=("EPYC-Rome",))]) is None
 
 
-def test_what_two_versions_of_libvirt_do_not_agree_on_is_said() -> None:
-    """The newer one no longer counts `monitor` to the model, and no host has it."""
+def test_feature_on_which_libvirt_versions_disagree_is_listed_explicitly() -> None:
+    """The newer libvirt no longer includes `monitor` in the model, and no host has the feature."""
     older = cpu("zen")
     newer = replace(older, missing=tuple(set(older.missing) - {"monitor"}))
     found = common_cpu("kvm", [newer, older])
@@ -78,14 +78,14 @@ def test_what_two_versions_of_libvirt_do_not_agree_on_is_said() -> None:
     assert "monitor" in found.missing
 
 
-def test_physical_addresses_are_as_wide_as_on_the_narrowest_host() -> None:
+def test_physical_address_width_is_the_minimum_of_all_hosts() -> None:
     hosts = [replace(cpu("zen2"), address_bits=bits) for bits in (48, 43, 52)]
     found = common_cpu("kvm", hosts)
     assert found is not None
     assert found.address_bits == 43
 
 
-def test_emulated_guests_on_debian_12_and_13_run_what_is_current() -> None:
+def test_emulated_baseline_of_debian_12_and_13_supports_x86_64_v3() -> None:
     hosts = [cpu("debian12"), cpu("debian13")]
     found = common_cpu("tcg", hosts)
     assert found is not None
@@ -94,7 +94,7 @@ def test_emulated_guests_on_debian_12_and_13_run_what_is_current() -> None:
     assert "x2apic" not in found.features  # QEMU 7.2 does not emulate it
 
 
-def test_the_newest_machine_type_that_all_have() -> None:
+def test_newest_common_machine_type_is_chosen() -> None:
     assert common_machine([machines("debian13")]) == "pc-q35-10.0"
     assert common_machine([machines("debian13"), machines("debian12")]) == "pc-q35-7.2"
     assert common_machine([("pc-q35-jammy", "pc-q35-6.2"), machines("debian12")]) == "pc-q35-6.2"

@@ -1,4 +1,4 @@
-"""Where a VM goes, and what is said when it can go nowhere."""
+"""Choosing a node for a VM, and the errors when no node qualifies."""
 
 from __future__ import annotations
 
@@ -42,10 +42,10 @@ def cluster(
     *nodes: str,
     strategy: Strategy = Strategy.MOST_FREE,
     image_on: tuple[str, ...] = (),
-    **more: Any,
+    **fields: Any,
 ) -> ClusterState:
-    """Nodes of 8 GiB, all of which have the image, where nothing else is said."""
-    record = NodeRecord(name="", cpus=8, memory_mib=8704, **more)
+    """Return nodes of 8 GiB. By default, all of them have the image."""
+    record = NodeRecord(name="", cpus=8, memory_mib=8704, **fields)
     state = ClusterState(
         level=FEATURE_LEVEL,
         images=HashTrieMap({"tiny:1": image(*(image_on or nodes))}),
@@ -55,8 +55,8 @@ def cluster(
     return vm_table.with_nodes(state, table)
 
 
-def having(state: ClusterState, vms: Mapping[str, str], **spec: Any) -> ClusterState:
-    """The state with VMs of 1 GiB that are on, each by its name and with its node."""
+def with_vms(state: ClusterState, vms: Mapping[str, str], **spec: Any) -> ClusterState:
+    """Add running VMs, of 1 GiB by default. `vms` maps each name to a node."""
     for name, node in vms.items():
         record = VmRecord(
             name=name,
@@ -75,16 +75,16 @@ def having(state: ClusterState, vms: Mapping[str, str], **spec: Any) -> ClusterS
     return state
 
 
-def new_vm(state: ClusterState, *, asked: str = "", on: bool = True, **spec: Any) -> VmRecord:
-    """What is planned for a new VM, "new"."""
-    wanted = VmSpec(name="new", image="tiny:1", **spec)
-    wish = DesiredVm(
-        spec=wanted,
-        given=given_fields(wanted, ()),
+def new_vm(state: ClusterState, *, preferred: str = "", on: bool = True, **spec: Any) -> VmRecord:
+    """Return the record that is planned for a VM named "new"."""
+    vm_spec = VmSpec(name="new", image="tiny:1", **spec)
+    desired = DesiredVm(
+        spec=vm_spec,
+        given=given_fields(vm_spec, ()),
         state=DesiredState.STARTED if on else DesiredState.STOPPED,
-        preferred_node=asked,
+        preferred_node=preferred,
     )
-    body = plan_vm(state, wish).body
+    body = plan_vm(state, desired).body
     assert isinstance(body, CreateVm)
     return body.vm
 
@@ -99,57 +99,57 @@ def refusal(state: ClusterState, **spec: Any) -> BlixardError:
     ("strategy", "node"),
     [(Strategy.MOST_FREE, "c"), (Strategy.LEAST_FREE, "b"), (Strategy.SPREAD, "b")],
 )
-def test_the_strategy_says_which_node_is_best(strategy: Strategy, node: str) -> None:
-    state = having(cluster("a", "b", "c", strategy=strategy), {"big": "b"}, memory_mib=6000)
-    state = having(state, {"a1": "a", "a2": "a", "a3": "a", "c1": "c", "c2": "c"})
+def test_strategy_selects_the_node(strategy: Strategy, node: str) -> None:
+    state = with_vms(cluster("a", "b", "c", strategy=strategy), {"big": "b"}, memory_mib=6000)
+    state = with_vms(state, {"a1": "a", "a2": "a", "a3": "a", "c1": "c", "c2": "c"})
     assert new_vm(state).node == node
 
 
-def test_the_node_asked_gets_it_where_no_other_one_is_better() -> None:
-    assert new_vm(cluster("a", "b", "c"), asked="b").node == "b"
+def test_preferred_node_wins_ties() -> None:
+    assert new_vm(cluster("a", "b", "c"), preferred="b").node == "b"
     assert new_vm(cluster("a", "b", "c")).node == "a"
-    assert new_vm(having(cluster("a", "b"), {"web1": "b"}), asked="b").node == "a"
+    assert new_vm(with_vms(cluster("a", "b"), {"web1": "b"}), preferred="b").node == "a"
 
 
-def test_vms_that_are_made_and_not_started_are_spread_too() -> None:
+def test_stopped_vms_are_spread_too() -> None:
     state, nodes = cluster("a", "b", "c"), []
     for at in range(6):
-        vm = new_vm(state, on=False, asked="a")
+        vm = new_vm(state, on=False, preferred="a")
         nodes.append(vm.node)
         state = vm_table.put(state, replace(vm, name=f"vm{at}", uuid=f"u{at}"))
     assert sorted(nodes) == ["a", "a", "b", "b", "c", "c"]
 
 
-def test_an_image_that_has_to_be_fetched_weighs_by_its_size() -> None:
-    state = having(cluster("a", "b", image_on=("a",)), {"web1": "a"}, memory_mib=512)
-    assert new_vm(state).node == "a", "it is a little fuller, and has the image"
-    state = having(state, {"web2": "a"}, memory_mib=2048)
+def test_cost_of_fetching_an_image_grows_with_its_size() -> None:
+    state = with_vms(cluster("a", "b", image_on=("a",)), {"web1": "a"}, memory_mib=512)
+    assert new_vm(state).node == "a", "a is slightly fuller but has the image"
+    state = with_vms(state, {"web2": "a"}, memory_mib=2048)
     assert new_vm(state).node == "b"
     large = image("a", size_bytes=20 * GIB)
     state = replace(state, images=HashTrieMap({"tiny:1": large}))
     assert new_vm(state).node == "a"
 
 
-def test_why_a_node_cannot_fetch_the_image() -> None:
+def test_reasons_why_a_node_cannot_fetch_the_image() -> None:
     def reason(level: int, *sharing: str) -> str:
         nodes = {n: NodeRecord(name=n, image_sharing=n in sharing) for n in "abcd"}
         known = ClusterState(nodes=HashTrieMap(nodes), level=level)
         return fetch_blocker(known, image("a", "c", "gone"), "b")
 
     assert not reason(FEATURE_LEVEL, "b", "c")
-    assert reason(FEATURE_LEVEL, "a", "c") == "p2p.enable_image_sharing is false there"
+    assert reason(FEATURE_LEVEL, "a", "c") == "p2p.enable_image_sharing is false on that node"
     assert reason(FEATURE_LEVEL, "b") == "p2p.enable_image_sharing is false on a, c"
-    assert reason(4, "a", "b") == "no other node can give it"
+    assert reason(4, "a", "b") == "no other node can provide the image"
 
 
-def test_an_image_that_nobody_holds() -> None:
+def test_image_without_a_replica_is_refused() -> None:
     state = replace(cluster("a"), images=HashTrieMap({"tiny:1": image()}))
     assert str(refusal(state)) == (
-        "spec.image: no node holds image tiny:1: import the same file again as tiny:1"
+        "spec.image: no node has a replica of image tiny:1: import the same file again as tiny:1"
     )
 
 
-def test_who_cannot_take_it_is_passed_by() -> None:
+def test_unsuitable_nodes_are_skipped_and_each_reason_is_reported() -> None:
     state = cluster("a", "b", "c", "d", "e")
     nodes = state.nodes.insert("a", replace(state.nodes["a"], memory_mib=1024))
     nodes = nodes.insert("b", replace(state.nodes["b"], silent_since_ms=1))
@@ -160,40 +160,40 @@ def test_who_cannot_take_it_is_passed_by() -> None:
     state = vm_table.with_nodes(state, nodes.remove("e"))
     refused = refusal(state, nics=(NicSpec(network="lan"),))
     assert refused.code is Code.FAILED_PRECONDITION
-    for why in (
+    for reason in (
         "no node can take VM new: d: spec.nics[0].network: there is no network 'lan' on node d",
-        "a: spec.memory_mib: node a gives its guests 512 MiB: 0 are taken, VM new needs ",
-        "b: on_node: node b has not answered since 1970-01-01",
+        "a: spec.memory_mib: node a has a capacity of 512 MiB: 0 are in use, VM new needs ",
+        "b: on_node: node b has been unreachable since 1970-01-01",
         "c: on_node: node c is cordoned (a new disk)",
     ):
-        assert why in str(refused)
+        assert reason in str(refused)
 
 
-def test_a_volume_that_is_there_decides() -> None:
-    state = having(cluster("a", "b", "c"), {"full": "c"}, memory_mib=6000)
-    there = VolumeRecord(name="data", uuid="v1", node="c", size_mib=1)
-    state = replace(state, volumes=HashTrieMap({"data": there}))
+def test_existing_volume_determines_the_node() -> None:
+    state = with_vms(cluster("a", "b", "c"), {"full": "c"}, memory_mib=6000)
+    volume = VolumeRecord(name="data", uuid="v1", node="c", size_mib=1)
+    state = replace(state, volumes=HashTrieMap({"data": volume}))
     disks = (DiskSpec(volume="data"), DiskSpec(volume="new", size_mib=1))
     assert next(rank_nodes(state, replace(new_vm(state, disks=disks), node=""))) == "c"
     assert new_vm(state, disks=disks).node == "c"
 
 
-def test_what_all_nodes_say_is_said_once() -> None:
+def test_error_common_to_all_nodes_is_reported_once() -> None:
     refused = refusal(cluster("a", "b"), vcpus=2, max_vcpus=1)
-    assert str(refused) == "spec.max_vcpus: 1 is less than vcpus, 2"
+    assert str(refused) == "spec.max_vcpus: 1 is less than vcpus (2)"
 
 
-def test_a_barred_node_is_passed_by() -> None:
+def test_excluded_node_is_skipped() -> None:
     state = cluster("a", "b")
     spec = VmSpec(name="web1", image="tiny:1")
-    for barred, node in ((frozenset[str](), "b"), (frozenset({"b"}), "a")):
-        wish = DesiredVm(
+    for excluded, node in ((frozenset[str](), "b"), (frozenset({"b"}), "a")):
+        desired = DesiredVm(
             spec=spec,
             given=given_fields(spec, ()),
             state=DesiredState.STOPPED,
             preferred_node="b",
-            excluded_nodes=barred,
+            excluded_nodes=excluded,
         )
-        body = plan_vm(state, wish).body
+        body = plan_vm(state, desired).body
         assert isinstance(body, CreateVm)
         assert body.vm.node == node

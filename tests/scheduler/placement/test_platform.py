@@ -1,4 +1,4 @@
-"""Which platform new VMs get, and where a running guest can go."""
+"""The platform (CPU baseline) of new VMs, and the nodes to which a running guest can migrate."""
 
 from __future__ import annotations
 
@@ -22,23 +22,27 @@ from blixard.state.cluster import ClusterState
 from tests.support.vm.cpus import cpu, machines
 
 
-def node(name: str, of: str, *, on: str = "kvm", debian: str = "debian12") -> NodeRecord:
-    offer = HostOffer(machines=machines(debian), cpu=cpu(of))
-    return NodeRecord(name=name, accelerator=on, offer=offer)
+def node(
+    name: str, cpu_name: str, *, accelerator: str = "kvm", debian: str = "debian12"
+) -> NodeRecord:
+    offer = HostOffer(machines=machines(debian), cpu=cpu(cpu_name))
+    return NodeRecord(name=name, accelerator=accelerator, offer=offer)
 
 
-def other(record: NodeRecord, name: str = "c", **changes: Any) -> NodeRecord:
-    """A node that offers something else."""
+def with_offer(record: NodeRecord, name: str = "c", **changes: Any) -> NodeRecord:
+    """Return a copy of the node with a changed offer."""
     assert record.offer
     return replace(record, name=name, offer=replace(record.offer, **changes))
 
 
 def cluster(*nodes: NodeRecord, level: int = FEATURE_LEVEL, **tables: Any) -> ClusterState:
-    return ClusterState(level=level, nodes=HashTrieMap({one.name: one for one in nodes}), **tables)
+    return ClusterState(
+        level=level, nodes=HashTrieMap({node.name: node for node in nodes}), **tables
+    )
 
 
 def vm(platform: int = 0, machine: str = "pc-q35-7.2") -> VmRecord:
-    """One that is on, and was started with what its record says."""
+    """Return a running VM that was started with the platform in its record."""
     return VmRecord(
         name="web1",
         uuid="u",
@@ -55,23 +59,23 @@ def vm(platform: int = 0, machine: str = "pc-q35-7.2") -> VmRecord:
 
 OLD, NEW = node("a", "haswell_without_tsx"), node("b", "cascade_lake", debian="debian13")
 BOTH = platforms.newest_common_platform(cluster(OLD, NEW))
-NEW_ALONE = platforms.newest_common_platform(cluster(NEW))
+NEW_ONLY = platforms.newest_common_platform(cluster(NEW))
 assert BOTH is not None
-assert NEW_ALONE is not None
-TABLE = {1: BOTH, 2: replace(NEW_ALONE, number=2)}
+assert NEW_ONLY is not None
+TABLE = {1: BOTH, 2: replace(NEW_ONLY, number=2)}
 
 
-def test_the_newest_platform_is_what_all_members_have() -> None:
+def test_newest_platform_is_common_to_all_nodes() -> None:
     assert (BOTH.number, BOTH.machine) == (1, "pc-q35-7.2")
-    assert [one.model for one in BOTH.cpus] == ["Haswell-noTSX"]
-    assert (NEW_ALONE.machine, NEW_ALONE.cpus[0].model) == ("pc-q35-10.0", "Cascadelake-Server")
+    assert [cpu.model for cpu in BOTH.cpus] == ["Haswell-noTSX"]
+    assert (NEW_ONLY.machine, NEW_ONLY.cpus[0].model) == ("pc-q35-10.0", "Cascadelake-Server")
 
 
 def test_each_kind_of_node_has_its_own_cpu() -> None:
-    state = cluster(OLD, node("c", "zen"), node("d", "debian12", on="tcg"), NEW)
+    state = cluster(OLD, node("c", "zen"), node("d", "debian12", accelerator="tcg"), NEW)
     found = platforms.newest_common_platform(state)
     assert found is not None
-    assert [(*one.kind, one.model) for one in found.cpus] == [
+    assert [(*cpu.kind, cpu.model) for cpu in found.cpus] == [
         ("kvm", "AMD", "EPYC"),
         ("kvm", "Intel", "Haswell-noTSX"),
         ("tcg", "AMD", "EPYC"),
@@ -79,112 +83,114 @@ def test_each_kind_of_node_has_its_own_cpu() -> None:
     assert platforms.guest_cpu_on(found, NEW) == found.cpus[1]
 
 
-def test_until_all_members_have_spoken_vms_are_made_as_before() -> None:
-    silent = NodeRecord(name="c")
-    assert platforms.platform_for_new_vm(cluster(OLD, silent), OLD) == (UNSET, None)
-    assert "c did not say yet" in platforms.no_platform_reason(cluster(OLD, silent))
+def test_vms_get_no_platform_until_all_nodes_have_reported() -> None:
+    unreported = NodeRecord(name="c")
+    assert platforms.platform_for_new_vm(cluster(OLD, unreported), OLD) == (UNSET, None)
+    assert "have not been reported yet by c" in platforms.no_platform_reason(
+        cluster(OLD, unreported)
+    )
     older = cluster(OLD, level=PLATFORM_LEVEL - 1)
     assert platforms.platform_for_new_vm(older, OLD) == (UNSET, None)
-    assert "not all members" in platforms.no_platform_reason(older)
+    assert "not all nodes" in platforms.no_platform_reason(older)
 
 
-def test_the_first_vm_sets_the_platform_and_nothing_raises_it() -> None:
+def test_first_vm_sets_the_platform_and_it_is_never_raised_automatically() -> None:
     number, first = platforms.platform_for_new_vm(cluster(OLD), OLD)
     assert first is not None
     assert number == first.number == 1
-    # The old host is gone meanwhile, and the new one could give more.
+    # The old host has been removed, and the new host supports more.
     later = cluster(NEW, platforms=HashTrieMap({1: first}))
     assert platforms.platform_for_new_vm(later, NEW) == (1, None)
 
 
-def test_an_older_node_that_joined_later_makes_vms_as_before() -> None:
+def test_older_node_that_joined_later_creates_vms_without_a_platform() -> None:
     state = cluster(OLD, NEW, platforms=HashTrieMap({2: TABLE[2]}))
     assert platforms.platform_for_new_vm(state, OLD) == (UNSET, None)
-    assert "no machine type pc-q35-10.0" in platforms.platform_blocker(TABLE[2], OLD)
-    upgraded = other(OLD, machines=NEW.machines)
-    assert "has no 3dnowprefetch, adx, amd-ssbd, arat and " in platforms.platform_blocker(
+    assert "does not support machine type pc-q35-10.0" in platforms.platform_blocker(TABLE[2], OLD)
+    upgraded = with_offer(OLD, machines=NEW.machines)
+    assert "CPU lacks 3dnowprefetch, adx, amd-ssbd, arat and " in platforms.platform_blocker(
         TABLE[2], upgraded
     )
 
 
-def test_a_platform_is_taken_up_on_demand() -> None:
+def test_vm_changes_its_platform_on_request() -> None:
     state = cluster(OLD, NEW, platforms=HashTrieMap({1: BOTH}))
-    wished = platforms.requested_platform
-    assert wished(state, vm(), None) is UNSET
-    assert wished(state, vm(), PlatformWish.CURRENT) == 1
-    assert wished(state, vm(1), PlatformWish.CURRENT) is UNSET
-    assert wished(state, vm(1), PlatformWish.HOST) == 0
-    assert wished(state, vm(), PlatformWish.HOST) is UNSET
+    requested = platforms.requested_platform
+    assert requested(state, vm(), None) is UNSET
+    assert requested(state, vm(), PlatformWish.CURRENT) == 1
+    assert requested(state, vm(1), PlatformWish.CURRENT) is UNSET
+    assert requested(state, vm(1), PlatformWish.HOST) == 0
+    assert requested(state, vm(), PlatformWish.HOST) is UNSET
     for impossible in (cluster(OLD), cluster(OLD, platforms=HashTrieMap(TABLE))):
         with pytest.raises(BlixardError) as caught:
-            wished(impossible, vm(), PlatformWish.CURRENT)
+            requested(impossible, vm(), PlatformWish.CURRENT)
         assert caught.value.field == "platform"
 
 
-def test_a_guest_of_a_platform_goes_to_each_node_that_can_give_it() -> None:
+def test_guest_with_a_platform_migrates_to_every_node_that_supports_it() -> None:
     assert platforms.live_migration_blocker(vm(1), OLD, NEW, TABLE) == ""
     assert platforms.live_migration_blocker(vm(1), NEW, OLD, TABLE) == ""
 
 
-def test_a_guest_of_a_newer_machine_does_not_go_back_to_an_older_qemu() -> None:
-    why = platforms.live_migration_blocker(vm(2, "pc-q35-10.0"), NEW, OLD, TABLE)
-    assert why.startswith("machine: QEMU of a has no machine type pc-q35-10.0")
-    assert "--offline" not in why  # it could not start there either
+def test_guest_with_a_newer_machine_type_cannot_migrate_to_an_older_qemu() -> None:
+    blocker = platforms.live_migration_blocker(vm(2, "pc-q35-10.0"), NEW, OLD, TABLE)
+    assert blocker.startswith("machine: QEMU on a does not support machine type pc-q35-10.0")
+    assert "--offline" not in blocker  # the VM could not start there either
     assert "pc-q35-10.0" in platforms.start_blocker(vm(2), OLD, TABLE)
-    # One of before takes what it finds at its next start.
-    why = platforms.live_migration_blocker(vm(0, "pc-q35-10.0"), NEW, OLD, TABLE)
-    assert why.startswith("machine:")
-    assert "--offline" in why
+    # A VM without a platform uses the host's machine type at its next start.
+    blocker = platforms.live_migration_blocker(vm(0, "pc-q35-10.0"), NEW, OLD, TABLE)
+    assert blocker.startswith("machine:")
+    assert "--offline" in blocker
     assert platforms.start_blocker(vm(), OLD, TABLE) == ""
 
 
-def test_a_guest_with_the_cpu_of_its_host_goes_to_an_equal_one_alone() -> None:
+def test_guest_with_the_host_cpu_migrates_only_to_an_identical_cpu() -> None:
     twin = replace(OLD, name="c")
     assert platforms.live_migration_blocker(vm(), OLD, twin, {}) == ""
-    stepping = other(twin, cpu=replace(cpu("haswell_without_tsx"), signature="6/63/3"))
+    stepping = with_offer(twin, cpu=replace(cpu("haswell_without_tsx"), signature="6/63/3"))
     for target in (NEW, stepping):
-        why = platforms.live_migration_blocker(vm(), OLD, target, {})
-        assert why.startswith("cpu: web1 has the CPU of its host")
-        assert "--offline" in why
+        blocker = platforms.live_migration_blocker(vm(), OLD, target, {})
+        assert blocker.startswith("cpu: web1 uses its host's CPU")
+        assert "--offline" in blocker
 
 
-def test_what_counts_is_what_the_guest_was_started_with() -> None:
-    """It has another platform since, and was not restarted."""
+def test_migration_checks_use_the_platform_that_the_guest_booted_with() -> None:
+    """The VM's platform has changed, but the guest has not been restarted."""
     waiting = replace(vm(1), report=VmReport(machine="pc-q35-7.2"))
     assert platforms.live_migration_blocker(waiting, OLD, NEW, TABLE).startswith("cpu: ")
-    back = replace(vm(0), report=VmReport(machine="pc-q35-7.2", platform=1))
-    assert platforms.live_migration_blocker(back, OLD, NEW, TABLE) == ""
+    reverted = replace(vm(0), report=VmReport(machine="pc-q35-7.2", platform=1))
+    assert platforms.live_migration_blocker(reverted, OLD, NEW, TABLE) == ""
 
 
-def test_a_guest_that_found_less_than_its_platform_moves_like_one_of_before() -> None:
-    """Its host has lost a feature by an update since."""
+def test_guest_on_a_host_below_its_platform_is_treated_as_using_the_host_cpu() -> None:
+    """The host has lost a CPU feature through an update."""
     assert NEW.cpu
     features = tuple(set(NEW.cpu.features) - {"avx512f"})
-    lost = other(NEW, "b", cpu=replace(NEW.cpu, features=features))
+    downgraded = with_offer(NEW, "b", cpu=replace(NEW.cpu, features=features))
     newer = replace(NEW, name="c")
     started = vm(2, "pc-q35-10.0")
     assert platforms.live_migration_blocker(started, NEW, newer, TABLE) == ""
-    assert platforms.live_migration_blocker(started, lost, newer, TABLE).startswith("cpu: ")
-    why = platforms.live_migration_blocker(started, newer, lost, TABLE)
-    assert why.startswith("cpu: b cannot run web1")
-    assert "avx512f" in why
+    assert platforms.live_migration_blocker(started, downgraded, newer, TABLE).startswith("cpu: ")
+    blocker = platforms.live_migration_blocker(started, newer, downgraded, TABLE)
+    assert blocker.startswith("cpu: b cannot run web1")
+    assert "avx512f" in blocker
 
 
 @pytest.mark.parametrize(
     ("target", "field"),
     [
         (node("c", "zen"), "cpu"),
-        (node("c", "debian12", on="tcg"), "accelerator"),
+        (node("c", "debian12", accelerator="tcg"), "accelerator"),
         (replace(OLD, name="c", offer=UNSET), "cpu"),
     ],
 )
 def test_guests_stay_among_nodes_of_one_kind(target: NodeRecord, field: str) -> None:
     found = platforms.newest_common_platform(
-        cluster(OLD, node("z", "zen"), node("t", "debian12", on="tcg"))
+        cluster(OLD, node("z", "zen"), node("t", "debian12", accelerator="tcg"))
     )
     assert isinstance(found, Platform)
-    why = platforms.live_migration_blocker(vm(1), OLD, target, {1: found})
-    assert why.startswith(f"{field}: ")
+    blocker = platforms.live_migration_blocker(vm(1), OLD, target, {1: found})
+    assert blocker.startswith(f"{field}: ")
 
 
 def test_only_new_platforms_drop_the_boot_rom_and_only_once_all_nodes_can() -> None:

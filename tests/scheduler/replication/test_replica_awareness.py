@@ -46,9 +46,9 @@ def replica_on(state: ClusterState, node: str) -> ClusterState:
     return with_vm(state, standbys=(replace(NEWER, node=node),))
 
 
-@pytest.mark.parametrize("trouble", ["failed", "silent"])
-def test_a_removal_needs_data_lost_for_the_last_copy(state: ClusterState, trouble: str) -> None:
-    state = with_vm(state, report=FAILED) if trouble == "failed" else told(state, SILENT)
+@pytest.mark.parametrize("failure", ["failed", "silent"])
+def test_a_removal_needs_data_lost_for_the_last_copy(state: ClusterState, failure: str) -> None:
+    state = with_vm(state, report=FAILED) if failure == "failed" else told(state, SILENT)
     outcome = refused(state, removal("n3"))
     assert outcome.field == "data_lost"
     assert "the last copy of VM web1" in outcome.message, "the replica on n2 is older"
@@ -57,7 +57,7 @@ def test_a_removal_needs_data_lost_for_the_last_copy(state: ClusterState, troubl
     told(replace(state, level=c.INTEGRITY_LEVEL - 1), removal("n3"))  # older logs replay as before
 
 
-def test_a_replica_on_a_silent_node_is_no_substitute(state: ClusterState) -> None:
+def test_replica_on_an_unreachable_node_is_no_substitute(state: ClusterState) -> None:
     state = told(state, SILENT, c.NoteSilence(node="n3", silent=True))
     assert refused(state, removal("n2")).field == "data_lost"
 
@@ -70,9 +70,9 @@ def test_the_old_disk_is_a_last_copy_until_the_failover_is_complete(state: Clust
 
 def test_a_removal_names_the_vms_that_lose_a_replica(state: ClusterState) -> None:
     (spare,) = replica_warnings.removal_warnings(state, "n3")
-    assert spare == "the replicas of VM web1 on node n3 are dropped; other nodes have more"
+    assert spare == "the replicas of VM web1 on node n3 are dropped; replicas on other nodes remain"
     (only,) = replica_warnings.removal_warnings(replica_on(state, "n3"), "n3")
-    assert only.startswith("no replica of VM web1 is left")
+    assert only.startswith("no replica of VM web1 remains")
     unfinished = with_vm(state, standbys=(StandbyRecord(node="n3"),))
     for unaffected in (unfinished, Scope(["acme"]).view(state)):
         assert not list(replica_warnings.removal_warnings(unaffected, "n3"))
@@ -87,12 +87,14 @@ def test_a_node_that_has_not_seen_its_removal_keeps_its_replicas(state: ClusterS
 
 def test_a_drain_and_the_status_name_the_replicas_on_a_node(state: ClusterState) -> None:
     (warning,) = plan_drain(state, "n3", BatchOptions()).warnings
-    assert warning.startswith("node n3 keeps its replicas of VM web1. A failover to it needs force")
+    assert warning.startswith(
+        "node n3 keeps its replicas of VM web1. A failover to this node requires force"
+    )
     failed = plan_drain(with_vm(state, report=FAILED), "n3", BatchOptions()).warnings
-    assert "may have the last copy of VM web1" in failed[-1]
+    assert "may have the only remaining data of VM web1" in failed[-1]
     state = told(state, c.CordonNode(node="n3"))
     status = replication_status(state.vms[VM], state, 0)
-    assert status.message == "node n3 is cordoned: a failover to it needs force"
+    assert status.message == "node n3 is cordoned: a failover to this node requires force"
 
 
 @pytest.mark.parametrize("strategy", Strategy)
@@ -116,7 +118,7 @@ def test_plans_warn_if_they_use_the_replicas_node(state: ClusterState) -> None:
         plan_return(with_vm(state, home="n3"), "n3", BatchOptions(), Returning.PINNED),
     ):
         assert plan.body.operation.plan.steps[0].target == "n3"
-        assert "the target of VM web1 stores the VM's replica" in plan.warnings[-1]
+        assert "the migration target of VM web1 stores the VM's replica" in plan.warnings[-1]
 
 
 def test_force_does_not_overload_a_node_to_spare_a_replica(state: ClusterState) -> None:

@@ -1,4 +1,4 @@
-"""ApplyVm, decided and applied: a dry run tells the truth, and a second run changes nothing."""
+"""ApplyVm is idempotent, and a dry run predicts its result."""
 
 from __future__ import annotations
 
@@ -92,7 +92,7 @@ masks = st.just(()) | st.lists(
 
 
 @st.composite
-def wishes(draw: st.DrawFn) -> DesiredVm:
+def desired_vms(draw: st.DrawFn) -> DesiredVm:
     spec = draw(specs)
     given = given_fields(spec, draw(masks))
     try:
@@ -125,10 +125,10 @@ reports = st.builds(
 )
 
 
-def decided(state: ClusterState, wish: DesiredVm) -> VmPlan | None:
-    """The plan, or None where the wish is refused."""
+def try_plan(state: ClusterState, desired: DesiredVm) -> VmPlan | None:
+    """Return the plan, or None if the request is refused."""
     try:
-        return plan_vm(state, wish)
+        return plan_vm(state, desired)
     except BlixardError as error:
         assert error.message
         return None
@@ -136,16 +136,16 @@ def decided(state: ClusterState, wish: DesiredVm) -> VmPlan | None:
 
 @st.composite
 def states(draw: st.DrawFn) -> ClusterState:
-    """A state after a few wishes, their orders carried out or not."""
+    """Generate the state after a few requests, whose power changes may still be pending."""
     state = BASE
     for _ in range(draw(st.integers(0, 3))):
-        planned = decided(state, draw(wishes()))
+        planned = try_plan(state, draw(desired_vms()))
         if planned is None or planned.body is None:
             continue
         state = run(state, planned.body)
         record = state.vm("web1")
         if record is not None and draw(st.booleans()):
-            # A settled report, or one that leaves the newest order open.
+            # The report either completes the newest power request or leaves it pending.
             done = record.power_generation - draw(st.integers(0, 1))
             report = replace(draw(reports), power_generation=max(done, 0))
             if report.state is VmState.CREATING and record.report.state is not VmState.CREATING:
@@ -154,66 +154,66 @@ def states(draw: st.DrawFn) -> ClusterState:
     return state
 
 
-@settings(deadline=None)  # a busy machine is no defect
-@given(state=states(), wish=wishes())
-def test_applied_twice_it_changes_once_and_a_dry_run_shows_it(
-    state: ClusterState, wish: DesiredVm
+@settings(deadline=None)  # a slow machine is not a failure
+@given(state=states(), desired=desired_vms())
+def test_apply_is_idempotent_and_matches_its_dry_run(
+    state: ClusterState, desired: DesiredVm
 ) -> None:
-    dry, wet = decided(state, wish), decided(state, wish)
-    assume(dry is not None and wet is not None)
-    assert dry is not None and wet is not None
-    changed = wet.body is not None
+    dry, actual = try_plan(state, desired), try_plan(state, desired)
+    assume(dry is not None and actual is not None)
+    assert dry is not None and actual is not None
+    changed = actual.body is not None
     assert (dry.body is not None) == changed
     assert (dry.before, dry.after, dry.actions, dry.reboot_required) == (
-        wet.before,
-        wet.after,
-        wet.actions,
-        wet.reboot_required,
+        actual.before,
+        actual.after,
+        actual.actions,
+        actual.reboot_required,
     )
     assert "secret" not in vm_yaml(dry.before) + vm_yaml(dry.after) + repr(dry.actions)
     if not changed:
-        assert (wet.before == wet.after, wet.actions) == (True, ())
+        assert (actual.before == actual.after, actual.actions) == (True, ())
         return
-    assert wet.body is not None
-    assert wet.actions
-    after = run(state, wet.body)
-    if wish.state is DesiredState.ABSENT:
-        assert wet.after is None
+    assert actual.body is not None
+    assert actual.actions
+    after = run(state, actual.body)
+    if desired.state is DesiredState.ABSENT:
+        assert actual.after is None
     elif (record := after.vm("web1")) is not None:
-        usual = {
+        defaults = {
             row.name: row.default for row in FIELDS if row.name in hardware.FIELDS + quiesce.FIELDS
         }
-        told = usual | yaml.safe_load(vm_yaml(wet.after))  # usual hardware is not shown
+        shown = defaults | yaml.safe_load(vm_yaml(actual.after))  # default hardware is not shown
         for row in FIELDS:
             if row.name not in {"user_data", "nics", "disks", "placement", "protect"}:
-                assert told[row.name] == getattr(record.spec, row.name)
-        assert Protect(**told.get("protect", {})) == record.spec.protect
+                assert shown[row.name] == getattr(record.spec, row.name)
+        assert Protect(**shown.get("protect", {})) == record.spec.protect
         apart = record.spec.placement.apart
-        assert told["placement"] == ({"apart": ["db", "web"]} if apart else {})
-        assert told["disks"] == [asdict(disk) for disk in record.spec.disks]
+        assert shown["placement"] == ({"apart": ["db", "web"]} if apart else {})
+        assert shown["disks"] == [asdict(disk) for disk in record.spec.disks]
         for disk in record.spec.disks:
             assert after.volumes[disk.volume].size_mib == disk.size_mib > 0
-        assert [nic["mac"] for nic in told["nics"]] == [nic.mac for nic in record.spec.nics]
+        assert [nic["mac"] for nic in shown["nics"]] == [nic.mac for nic in record.spec.nics]
         assert all(nic.mac for nic in record.spec.nics)
-    again = decided(after, wish)
+    again = try_plan(after, desired)
     assert again is not None
-    if wish.state is DesiredState.RESTARTED:
-        assert "restart" in again.actions, "each restart is one"
+    if desired.state is DesiredState.RESTARTED:
+        assert "restart" in again.actions, "every restart request restarts the VM"
         return
     assert (again.body, again.actions, again.before == again.after) == (None, (), True)
 
 
-@settings(deadline=None)  # a busy machine is no defect
-@given(wish=wishes())
-def test_two_vms_never_share_a_drawn_address(wish: DesiredVm) -> None:
-    first = decided(BASE, wish)
+@settings(deadline=None)  # a slow machine is not a failure
+@given(desired=desired_vms())
+def test_two_vms_never_share_a_generated_mac(desired: DesiredVm) -> None:
+    first = try_plan(BASE, desired)
     assume(first is not None and isinstance(first.body, c.CreateVm))
     assert first is not None and first.body is not None
     state = run(BASE, first.body)
-    other = replace(wish.spec, name="web2", nics=(), disks=())
-    given_ones = wish.given - {"nics", "disks", "placement"}
-    second = decided(state, DesiredVm(spec=other, given=given_ones, state=wish.state))
+    other = replace(desired.spec, name="web2", nics=(), disks=())
+    given_names = desired.given - {"nics", "disks", "placement"}
+    second = try_plan(state, DesiredVm(spec=other, given=given_names, state=desired.state))
     assert second is not None and second.body is not None
     macs = [nic.mac for vm in run(state, second.body).vms.values() for nic in vm.spec.nics]
-    drawn = [mac for mac in macs if mac != "52:54:00:00:00:01"]
-    assert len(set(drawn)) == len(drawn)
+    generated = [mac for mac in macs if mac != "52:54:00:00:00:01"]
+    assert len(set(generated)) == len(generated)

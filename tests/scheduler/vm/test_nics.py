@@ -1,4 +1,4 @@
-"""Interfaces: which MAC each gets, and what is refused."""
+"""MAC address assignment and validation of network interfaces."""
 
 from __future__ import annotations
 
@@ -57,28 +57,30 @@ BASE = run(
 )
 
 
-def test_an_interface_keeps_the_address_of_its_place() -> None:
-    have = (NicSpec(mac=B), NicSpec(network="nat", mac=C))
-    assert assign_macs(BASE, "web1", (NicSpec(), NicSpec(network="nat")), have) == have
-    moved = assign_macs(BASE, "web1", (NicSpec(network="lan"), NicSpec(network="nat")), have)
-    assert moved == (NicSpec(network="lan", mac=B), have[1])
-    assert assign_macs(BASE, "web1", (NicSpec(),), have) == have[:1]
+def test_interface_keeps_the_mac_of_its_position() -> None:
+    current = (NicSpec(mac=B), NicSpec(network="nat", mac=C))
+    assert assign_macs(BASE, "web1", (NicSpec(), NicSpec(network="nat")), current) == current
+    changed = assign_macs(BASE, "web1", (NicSpec(network="lan"), NicSpec(network="nat")), current)
+    assert changed == (NicSpec(network="lan", mac=B), current[1])
+    assert assign_macs(BASE, "web1", (NicSpec(),), current) == current[:1]
 
 
-def test_an_address_given_elsewhere_is_not_kept_as_well() -> None:
-    have = (NicSpec(mac=B), NicSpec(mac=C))
-    first, second, third = assign_macs(BASE, "web1", (NicSpec(), NicSpec(mac=B), NicSpec()), have)
+def test_mac_requested_for_another_interface_is_not_kept_as_well() -> None:
+    current = (NicSpec(mac=B), NicSpec(mac=C))
+    first, second, third = assign_macs(
+        BASE, "web1", (NicSpec(), NicSpec(mac=B), NicSpec()), current
+    )
     assert second.mac == B
-    assert len({A, B, C, first.mac, third.mac}) == 5, "drawn ones are new"
+    assert len({A, B, C, first.mac, third.mac}) == 5, "generated MACs are new"
     assert all(nic.mac.startswith("52:54:00:") for nic in (first, third))
 
 
-def test_drawn_addresses_follow_from_the_name_and_evade_those_of_others() -> None:
-    (drawn,) = assign_macs(BASE, "web1", (NicSpec(),), ())
-    assert assign_macs(BASE, "web1", (NicSpec(),), ()) == (drawn,)
-    taken = run(BASE, c.CreateVm(vm=vm("third", drawn)))
-    (evading,) = assign_macs(taken, "web1", (NicSpec(),), ())
-    assert evading.mac not in {drawn.mac, A}
+def test_generated_macs_derive_from_the_name_and_avoid_those_in_use() -> None:
+    (generated,) = assign_macs(BASE, "web1", (NicSpec(),), ())
+    assert assign_macs(BASE, "web1", (NicSpec(),), ()) == (generated,)
+    taken = run(BASE, c.CreateVm(vm=vm("third", generated)))
+    (alternative,) = assign_macs(taken, "web1", (NicSpec(),), ())
+    assert alternative.mac not in {generated.mac, A}
 
 
 def test_an_unknown_network_is_refused_with_the_known_ones() -> None:
@@ -90,7 +92,7 @@ def test_an_unknown_network_is_refused_with_the_known_ones() -> None:
     check_nics(BASE, NODE, None, (NicSpec(network="nat", mac=B), NicSpec(network="lan", mac=C)))
 
 
-def test_an_address_of_another_vm_is_refused_by_its_name() -> None:
+def test_mac_of_another_vm_is_refused_with_the_name_of_that_vm() -> None:
     with pytest.raises(BlixardError) as caught:
         check_nics(BASE, NODE, None, (NicSpec(network="nat", mac=A),))
     error = caught.value
@@ -98,11 +100,18 @@ def test_an_address_of_another_vm_is_refused_by_its_name() -> None:
     assert A in error.message
     assert "other" in error.message
     owner = BASE.vms["u-other"]
-    check_nics(BASE, NODE, owner, (NicSpec(network="lan", mac=A),))  # its own
+    check_nics(BASE, NODE, owner, (NicSpec(network="lan", mac=A),))  # the VM's own MAC
 
 
-def test_what_a_vm_has_is_not_judged_again() -> None:
-    gone = replace(BASE.vms["u-other"], spec=vm("other", NicSpec(network="old", mac=A)).spec)
-    check_nics(BASE, NODE, gone, gone.spec.nics)
+def test_existing_interfaces_are_not_validated_again() -> None:
+    on_removed_network = replace(
+        BASE.vms["u-other"], spec=vm("other", NicSpec(network="old", mac=A)).spec
+    )
+    check_nics(BASE, NODE, on_removed_network, on_removed_network.spec.nics)
     with pytest.raises(BlixardError):
-        check_nics(BASE, NODE, gone, (*gone.spec.nics, NicSpec(network="old", mac=B)))
+        check_nics(
+            BASE,
+            NODE,
+            on_removed_network,
+            (*on_removed_network.spec.nics, NicSpec(network="old", mac=B)),
+        )
