@@ -70,6 +70,7 @@ async def join(first: DaemonProcess, joining: DaemonProcess, role: MemberRole) -
     assert joining.name in {member["name"] for member in seen["members"]}
 
 
+@pytest.mark.smoke
 async def test_three_nodes_form_a_cluster_and_survive_leader_failover(daemons: Daemons) -> None:
     hosts = [await asyncio.to_thread(host, daemons, name) for name in ("n1", "n2", "n3")]
     first = hosts[0]

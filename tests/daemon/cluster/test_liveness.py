@@ -54,7 +54,7 @@ async def test_vms_of_a_dead_host_are_unknown_and_requests_report_why(tmp_path: 
             async with AsyncClient(cluster.endpoint("n1"), retry=NEVER) as client:
                 vm = await wait_for_state(client, VmState.UNKNOWN)
                 assert vm.status.message.startswith("node n3 has been unreachable since 20")
-                assert vm.status.message.endswith("before, it was running")
+                assert vm.status.message.endswith("at the last report, the VM was running")
                 assert (await client.status()).vms_running == 0
 
                 assert (await client.stop_vm("web1")).power is Power.STOPPED, (

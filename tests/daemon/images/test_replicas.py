@@ -25,6 +25,7 @@ PLAYBOOK = ROOT / "playbooks" / "image_rollout.yml"
 CONTENT = os.urandom(8 << 20) + bytes(4 << 20)
 
 
+@pytest.mark.smoke
 async def test_image_is_replicated_dropped_and_fetched_for_a_vm() -> None:
     with scratch_directory() as root:
         async with Cluster(root) as cluster, AsyncClient(cluster.endpoint("n1")) as client:
@@ -56,7 +57,7 @@ async def test_image_is_replicated_dropped_and_fetched_for_a_vm() -> None:
             assert reply.vm is not None
             assert reply.vm.node == third
             (copy,) = (await client.image_copies(node=third)).copies
-            assert copy.reason == "VM web1 needs it"
+            assert copy.reason == "VM web1 needs the image"
 
 
 async def wait_for_transfers(client: AsyncClient) -> tuple[ImageTransfer, ...]:

@@ -39,6 +39,7 @@ async def vm_nodes(client: AsyncClient) -> set[str]:
     return {(await client.vm(name)).node for name in VMS}
 
 
+@pytest.mark.smoke
 async def test_drain_migrates_all_vms_away_and_return_brings_them_back(
     root: Path, client: AsyncClient
 ) -> None:
@@ -61,11 +62,11 @@ async def test_drain_migrates_all_vms_away_and_return_brings_them_back(
 
     with pytest.raises(BlixardError, match="cordoned"):
         await client.migrate_vm("web1", "node1")
-    assert await run_cli("node", "uncordon", "node1") == ["node1 takes VMs"]
+    assert await run_cli("node", "uncordon", "node1") == ["node1 is uncordoned and accepts VMs"]
     *steps, outcome = await run_cli("node", "return", "node1")
     assert sorted(steps) == [f"{name} is on node1" for name in VMS]
     assert await vm_nodes(client) == {"node1"}
-    assert await run_cli("node", "return", "node1") == ["no VM is to return to node1"]
+    assert await run_cli("node", "return", "node1") == ["no VM needs to return to node1"]
 
 
 async def test_cancelled_drain_uncordons_the_node(client: AsyncClient) -> None:

@@ -60,7 +60,7 @@ async def test_member_can_call_over_quic(dual: DaemonProcess) -> None:
 async def test_non_member_is_refused_and_counted(dual: DaemonProcess) -> None:
     non_member = msgspec.structs.replace(quic.identity(dual), name="n9", number=9)
     async with quic.quic_client(dual, non_member) as client:
-        with pytest.raises(BlixardError, match="is no member of this cluster") as caught:
+        with pytest.raises(BlixardError, match="is not a member of this cluster") as caught:
             await client.unary(STATUS, r.GetClusterStatusRequest())
     assert caught.value.code is Code.PERMISSION_DENIED
     connector = aiohttp.UnixConnector(f"{dual.run_dir}/api.sock")
