@@ -92,9 +92,8 @@ async def states(cluster: Cluster, directory: Path) -> set[bytes]:
 @pytest.mark.long
 async def test_a_cluster_is_upgraded_node_by_node_under_load(tmp_path: Path) -> None:
     earlier = extract_version(FIRST_CLUSTERS, tmp_path / "earlier")
-    settings = {
-        "consensus.snapshot_every_entries": "100"
-    }  # each version reads the other's snapshots
+    # Frequent snapshots make each version read snapshots that the other version wrote.
+    settings = {"consensus.snapshot_every_entries": "100"}
     with scratch_directory() as root:
         async with Cluster(root, program=earlier, settings=settings) as cluster:
             await prepare(cluster, root)

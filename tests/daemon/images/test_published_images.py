@@ -104,7 +104,7 @@ async def test_a_second_run_downloads_and_converts_nothing(daemon: DaemonProcess
         second = await run_playbook(daemon, *tasks)
     assert " changed=5 " in first and " changed=0 " in second
     assert [request.headers["x-key"] for request in server.requests] == ["k3y-k3y"]
-    kept = b"".join(item.read_bytes() for item in daemon.data_dir.rglob("*") if item.is_file())
+    kept = b"".join(path.read_bytes() for path in daemon.data_dir.rglob("*") if path.is_file())
     for secret in ("pa55-w0rd", "k3y-k3y"):
         assert secret not in first + daemon.log and secret.encode() not in kept
 
@@ -124,7 +124,7 @@ async def test_upload_resumes_after_the_daemon_was_killed(
         with pytest.raises(BlixardError):
             await client.upload_image(path, "big", "1", progress=kill_late)
     await asyncio.to_thread(daemon.start)
-    [kept] = [item for item in daemon.data_dir.rglob("import-*") if not item.suffix]
+    [kept] = [path for path in daemon.data_dir.rglob("import-*") if not path.suffix]
     inode = kept.stat().st_ino
     with kept.open("rb"):  # prevents reuse of the inode number
         async with AsyncClient(daemon.endpoint) as client:

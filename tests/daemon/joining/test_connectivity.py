@@ -40,7 +40,7 @@ async def test_unreachable_host_is_refused_before_it_becomes_a_member(
     token, bound = await first.token(), free_address()
     for given, reason in (
         (UNREACHABLE, "127.0.0.1:1: "),
-        (first.runtime.peers.address, "another host"),
+        (first.runtime.peers.address, "a different host"),
     ):
         host = joiner(tmp_path, bind_address=bound, advertise_address=given)
         with pytest.raises(BlixardError, match=reason) as caught:
@@ -82,7 +82,7 @@ async def test_reachability_probe_checks_the_identity_of_the_host() -> None:
         assert not await host_reachability_error(bound, fingerprint)
         async with ensure_peer_listener(bound) as again:
             assert again == fingerprint, "the existing listener is reused"
-        assert "another host" in await host_reachability_error(bound, "0" * 64)
+        assert "a different host" in await host_reachability_error(bound, "0" * 64)
     assert await host_reachability_error(bound, fingerprint)
 
 
