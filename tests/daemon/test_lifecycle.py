@@ -51,7 +51,7 @@ def startup_error(daemon: DaemonProcess) -> str:
     """Start a daemon that must exit with code 1, and return the error that it logged."""
     daemon.launch()
     assert daemon.wait() == 1, daemon.log
-    found = [event for event in daemon.events if event["event"] == "cannot start"]
+    found = [event for event in daemon.events if event["event"] == "failed to start"]
     assert len(found) == 1, daemon.log
     assert "Traceback" not in daemon.log
     return str(found[0]["error"])

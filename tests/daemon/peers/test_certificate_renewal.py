@@ -61,7 +61,7 @@ class CredentialSource:
         self.now = NOW
         self.broken = False
 
-    def ensure(self, *, force: bool = False) -> NodeCredentials:
+    def ensure(self, *, force_new: bool = False) -> NodeCredentials:
         if self.broken:
             raise BlixardError(Code.UNAVAILABLE, "no space left on device")
         return ensure(
@@ -69,7 +69,7 @@ class CredentialSource:
             identity=NodeIdentity(cluster_id="c1", name="n1", number=1),
             names=("localhost",),
             now=self.now,
-            force_renewal=force,
+            force_renewal=force_new,
         )
 
 
@@ -140,7 +140,7 @@ async def test_renewer_checks_periodically_until_closed(tmp_path: Path) -> None:
         first,
         source.ensure,
         lambda _: loop.call_soon_threadsafe(adopted.set),
-        every_seconds=0.01,
+        interval_seconds=0.01,
     )
     renewal.start()
     async with asyncio.timeout(60):
@@ -209,7 +209,7 @@ async def test_future_dated_certificate_is_replaced_when_the_clock_is_corrected(
     source = CredentialSource(tmp_path)
     source.ensure()  # creates the CA
     source.now = NOW + timedelta(days=40)
-    first, adopted = source.ensure(force=True), asyncio.Event()
+    first, adopted = source.ensure(force_new=True), asyncio.Event()
     renewal = new_renewer(
         first,
         source.ensure,
@@ -229,5 +229,5 @@ def test_certificate_from_a_clock_a_week_ahead_is_valid_on_other_nodes(tmp_path:
     source = CredentialSource(tmp_path)
     source.ensure()  # creates the CA
     source.now = NOW + timedelta(days=7)
-    issued = x509.load_pem_x509_certificate(source.ensure(force=True).cert_pem)
+    issued = x509.load_pem_x509_certificate(source.ensure(force_new=True).cert_pem)
     assert issued.not_valid_before_utc <= NOW
