@@ -123,7 +123,7 @@ async def test_it_goes_on_with_what_is_owed(node: InProcessNode, ends_at: int) -
 
 async def test_one_that_never_gets_on_says_so(node: InProcessNode) -> None:
     node.fail = lambda operation, uuid: GAVE_WAY if operation == "checkpoint:read" else None
-    assert "had to give way too often" in (await expect_error(back_up(node))).message
+    assert "was interrupted too often" in (await expect_error(back_up(node))).message
     assert not (await list_backups(node)).backups
 
 
@@ -170,9 +170,9 @@ async def test_a_store_that_stays_silent_is_given_up(
     monkeypatch.setattr(store_handle, "STEP_TIMEOUT_SECONDS", 0.5)
     monkeypatch.setattr(store_handle, "FIRST_RESPONSE_SECONDS", 0.5)
     stuck = Stuck(monkeypatch)
-    assert "does not answer" in (await expect_error(back_up(node))).message
+    assert "is not responding" in (await expect_error(back_up(node))).message
     threads = threading.active_count()
-    assert "does not answer" in (await expect_error(list_backups(node))).message
+    assert "is not responding" in (await expect_error(list_backups(node))).message
     assert threading.active_count() <= threads, "no more threads are sent after it"
     stuck.free.set()
     await asyncio.wait([one.ended for one in node.pipeline.node_ctx.backups._handles["nas"]])
@@ -185,7 +185,7 @@ async def test_a_store_that_is_not_mounted_is_not_made_anew(node: InProcessNode)
     shutil.rmtree(store)
     for there in (False, True):
         error = await expect_error(back_up(node))
-        assert "mount it or, if it is new, say 'blixard vm backup init nas'" in error.message
+        assert "mount the store or, if it is new, run 'blixard vm backup init nas'" in error.message
         assert store.exists() is there
         store.mkdir(exist_ok=True)
         assert not list(store.iterdir())

@@ -93,7 +93,7 @@ async def test_the_command(root: Path, capsys: pytest.CaptureFixture[str]) -> No
         logged = re.compile(r"^[0-9-]{10} [0-9:]{8} \[.*\n", re.MULTILINE)  # by these daemons
         return logged.sub("", out) + err * bool(code)
 
-    assert "missing: one of local, nas" in await run("vm backup web1", 1)
+    assert "missing: specify one of local, nas" in await run("vm backup web1", 1)
     assert "'blixard vm backup init local'" in await run("vm backup web1 --store local", 1)
     assert "is a store now" in await run("vm backup init local --node node1")
     assert "has no blixard-store.json" in await run("vm backup stores")
@@ -111,7 +111,7 @@ async def test_the_command(root: Path, capsys: pytest.CaptureFixture[str]) -> No
     done = await run(f"vm backup restore web1 {first['id']} --store local --replace --start -y")
     assert done.endswith("web1 is running on node1\n")
     assert "freed" in await run(f"vm backup delete web1 {first['id']} --store local --yes")
-    assert f"{last['id']} of web1 is whole" in await run("vm backup verify web1 --store local")
+    assert f"{last['id']} of web1 is intact" in await run("vm backup verify web1 --store local")
     for pack in store_files(root / "node1" / "local", "packs"):
         pack.unlink()
     assert "its image are missing or damaged" in await run("vm backup verify web1 --store local", 1)

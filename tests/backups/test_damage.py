@@ -43,7 +43,7 @@ WEEK_MS = 7 * 24 * 3_600_000
 IN_ROOT_DISK = seeded_bytes("root", 3 * BLOCK)[BLOCK : BLOCK + 32]
 IN_VOLUME = seeded_bytes("data", 2 * BLOCK)[:32]
 IN_IMAGE = IMAGE[:32]
-ROOT_DISK_DAMAGED = "pieces of its root disk are missing or damaged"
+ROOT_DISK_DAMAGED = "chunks of its root disk are missing or damaged"
 
 
 def flip_bit(node: InProcessNode, data: bytes) -> Path:
@@ -124,7 +124,7 @@ async def test_known_damage_is_shown_until_it_is_repaired(node: InProcessNode) -
     store = await described(node)
     assert (store.damaged_backups, store.damaged_packs, store.problem) == (1, 1, "")
     error = await expect_error(restore(node, new_name="copy", dry_run=True))
-    assert "cannot be restored: it has pieces that are missing or damaged" in error.message
+    assert "cannot be restored: it has chunks that are missing or damaged" in error.message
 
     await back_up(node)
     assert (await damage(node), await status_count(node)) == (["", ""], 0)
@@ -139,7 +139,7 @@ async def test_only_backups_that_need_the_damaged_piece_are_marked(node: InProce
     kept = await back_up(node)
     flip_bit(node, IN_VOLUME)
     await scrubber(node).step()
-    assert await damage(node) == ["pieces of volume data are missing or damaged", ""]
+    assert await damage(node) == ["chunks of volume data are missing or damaged", ""]
     await restore(node, backup=kept.id, new_name="copy", dry_run=True)
 
     items = node.stream("VmService/BackupVm", r.BackupVmRequest(name="web1"))
@@ -157,7 +157,7 @@ async def test_a_dry_run_reports_a_damaged_image_only_if_it_is_needed(
     await verify_backups(node)
     await restore(node, new_name="copy", dry_run=True)
     error = await expect_error(restore(other, without_user_data=True, dry_run=True))
-    assert "has pieces that are missing or damaged" in error.message
+    assert "has chunks that are missing or damaged" in error.message
 
 
 async def test_manifests_get_no_field_that_older_versions_refuse(node: InProcessNode) -> None:

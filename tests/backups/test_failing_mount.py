@@ -71,9 +71,9 @@ async def test_a_hung_mount_can_be_replaced_without_a_restart(
     mount.hang_at_next("read")
     with monkeypatch.context() as patched:
         patched.setattr(store_handle, "FIRST_RESPONSE_SECONDS", 0.5)
-        assert "does not answer" in (await expect_error(list_backups(node))).message
+        assert "is not responding" in (await expect_error(list_backups(node))).message
     mount.wait_until("hung")
-    assert "does not answer" in (await expect_error(init(node))).message
+    assert "is not responding" in (await expect_error(init(node))).message
     mount.detach()
     await init(node)
     backup = await back_up(node)

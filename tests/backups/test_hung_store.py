@@ -159,8 +159,8 @@ def test_a_killed_io_process_fails_only_its_work_and_is_replaced(
     (writer,) = (child for child in children(node.pid) if has_file_below(child, mount.path))
     os.kill(writer, signal.SIGKILL)
     mount.resume()
-    assert "the IO process of backup store nas ended" in str(stuck.exception())
-    node.wait_event("the IO process of backup store nas ended")
+    assert "the IO process of backup store nas exited" in str(stuck.exception())
+    node.wait_event("the IO process of backup store nas exited")
     taken = back_up(node, HUNG, "nas")
     with connect(node) as client:
         assert [backup.id for backup in client.vm_backups(store="nas")] == [taken]

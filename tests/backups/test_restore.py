@@ -63,13 +63,13 @@ async def test_a_copy_beside_the_vm(node: InProcessNode) -> None:
     await back_up(node)
     assert (await expect_error(restore(node))).code is Code.ALREADY_EXISTS
     twin = await expect_error(restore(node, new_name="web2", keep_identity=True))
-    assert "VM web1 has that identity" in twin.message
+    assert "VM web1 already has the backup's identity" in twin.message
     before = node.digest(), own_files(node)
     dry = await restore(node, new_name="web2", dry_run=True)
     assert (node.digest(), own_files(node)) == before
     last = await restore(node, new_name="web2", power=Power.RUNNING)
     assert dry.vm and last.vm and (dry.vm.spec, dry.warnings) == (last.vm.spec, last.warnings)
-    assert "the restored one is called data-web2" in last.warnings[0]
+    assert "the restored volume is named data-web2" in last.warnings[0]
     await node.wait("web2", W.RUNNING)
     old, new = node.vm("web1"), node.vm("web2")
     assert disks(node, "web2") == disks(node)
@@ -84,7 +84,7 @@ async def test_in_place(node: InProcessNode) -> None:
     await back_up(node)
     then, was, old_file = disks(node), node.vm("web1"), volume(node, "data")
     content.write(disk(node), 0, b"ransomware")
-    assert "has to be stopped" in (await expect_error(restore(node, replace=True))).message
+    assert "stop the VM before replacing its disks" in (await expect_error(restore(node, replace=True))).message
     await stop(node)
     more = (DiskSpec(volume="data", size_mib=40), DiskSpec(volume="later", size_mib=1))
     await node.apply(vcpus=3, disk_mib=100, disks=more, user_data="#cloud-config\n")
@@ -95,7 +95,7 @@ async def test_in_place(node: InProcessNode) -> None:
     assert (now.uuid, now.spec, now.created_at_ms) == (was.uuid, was.spec, was.created_at_ms)
     assert (disks(node), user_data(node), now.restoring) == (then, SECRET, UNSET)
     assert last.warnings == (
-        "volume later is not in the backup: it is detached, and stays as it is",
+        "volume later is not in the backup: the volume is detached and left unchanged",
     )
     assert volume(node, "later").exists()
     assert not old_file.exists()
@@ -153,7 +153,7 @@ async def test_the_exchange_is_finished_after_a_restart(
     request = r.RestoreVmRequest(name="web1", replace=True)
     assert [item async for item in node.stream("VmService/RestoreVm", request)][-1].vm
     await node.wait_called("undefine")
-    assert "getting the disks of a backup" in (await expect_error(node.apply(disk_mib=99))).message
+    assert "is being restored from a backup" in (await expect_error(node.apply(disk_mib=99))).message
     lost = staging.Staging(node.root / "vms", "cut-off")
     lost.create()
     lost.add_volume("of-nobody").touch()
@@ -203,7 +203,7 @@ async def test_an_images_name_may_be_anothers_there(
     await back_up(node)
     await other.upload(seeded_bytes("another image", 1024))
     last = await restore(other, without_user_data=True, networks=("lan",))
-    assert last.warnings == ("its drive is empty: the cluster has no image disc:1",)
+    assert last.warnings == ("the CD-ROM drive is left empty: the cluster has no image disc:1",)
     assert other.vm("web1").image.startswith("web1:vm-")
     assert other.vm("web1").spec.nics[0].network == "lan"
     assert disks(other) == disks(node)

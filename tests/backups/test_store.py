@@ -157,7 +157,7 @@ def test_who_was_taken_for_dead_adds_nothing(shared: Shared) -> None:
     (alive,) = (shared.path / "work").glob("write-*/alive")
     os.utime(alive, (0, alive.stat().st_mtime - lease.EXPIRY_SECONDS - 1))
     shared.prune(old)
-    with pytest.raises(BlixardError, match="took this work for dead"):
+    with pytest.raises(BlixardError, match="lease expired"):
         end()
     assert not store_files(shared.path, "backups")
 
@@ -231,7 +231,7 @@ def test_damage_is_found_and_the_next_backup_mends_it(
 ) -> None:
     shared.begin(range(10))()
     hurt(*store_files(shared.path, "packs"))
-    assert shared.problems() == ["pieces of its root disk are missing or damaged"]
+    assert shared.problems() == ["chunks of its root disk are missing or damaged"]
     shared.prune()
     shared.begin(range(10))()
     shared.prune()
@@ -242,7 +242,7 @@ def test_damage_is_found_and_the_next_backup_mends_it(
 def test_nothing_is_freed_while_a_manifest_cannot_be_read(shared: Shared) -> None:
     one = shared.begin(range(10))()
     flip(shared.file(one), -5)
-    assert f"while backup {one.backup.id} of web1 cannot be read" in shared.prune().blocker
+    assert f"while backup {one.backup.id} of web1 is unreadable" in shared.prune().blocker
     assert shared.pieces() == 10
 
 
@@ -276,7 +276,7 @@ def test_no_change_to_a_manifest_goes_unseen(shared: Shared) -> None:
     elsewhere.write_bytes(whole)
     path.unlink()
     path.symlink_to(elsewhere)
-    with pytest.raises(CorruptDataError, match="no plain file"):
+    with pytest.raises(CorruptDataError, match="not a regular file"):
         store.read_head(label)
 
 
@@ -317,7 +317,7 @@ def test_a_piece_that_would_swell_is_not_unpacked() -> None:
 
 def test_a_newer_format_is_left_alone(shared: Shared) -> None:
     (shared.path / directory.MARKER).write_text('{"format": 2, "id": "0123456789ab", "new": 1}')
-    with pytest.raises(BlixardError, match="has format 2, and this version reads 1"):
+    with pytest.raises(BlixardError, match="has format 2, but this version supports only format 1"):
         shared.prune()
     assert not directory.initialise(shared.visit().path)
     shutil.rmtree(shared.path)

@@ -111,7 +111,7 @@ async def test_a_failover_to_a_replica_with_a_flipped_bit_fails(guest: Guest) ->
     body = c.RecoverVm(uuid=guest.uuid, expect_revision=guest.vm.revision, node=holder.name)
     guest.hosts.commit(body)
     await guest.until(lambda: guest.vm.state is VmState.FAILED and guest.copy.is_damaged)
-    assert "has wrong data at byte 0" in guest.vm.report.message
+    assert "has corrupt data at byte 0" in guest.vm.report.message
     assert not holder.layout.vm(guest.uuid).disk.exists()
 
 

@@ -194,7 +194,7 @@ async def test_a_copy_that_is_gone_starts_no_guest(
     shutil.rmtree(holder.layout.replicas / guest.uuid)
     recover(guest)
     await guest.until(lambda: guest.vm.state is VmState.FAILED)
-    assert guest.vm.report.message.startswith("its copy cannot become its disk: ")
+    assert guest.vm.report.message.startswith("failed to promote the VM's replica: ")
     assert not holder.layout.vm(guest.uuid).disk.exists()
     assert (await back(guest)).paths, "the one disk that is left stays"
     guest.hosts.commit(c.DeleteVm(uuid=guest.uuid, stop_force=True, stop_timeout_seconds=0))

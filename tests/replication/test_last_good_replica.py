@@ -35,11 +35,11 @@ async def test_known_damage_protects_the_replica(guest: Guest) -> None:
     await guest.until(lambda: known_damage(guest.vm))
     vm, state, replica = guest.vm, guest.hosts.state, guest.copy
 
-    with pytest.raises(BlixardError, match="would drop its good replica"):
+    with pytest.raises(BlixardError, match="would drop its intact replica"):
         guest.hosts.migrate("web1", replica.node, force=True)
 
     detached = replace(vm.spec, disks=())
-    with pytest.raises(BlixardError, match="would delete its good replica"):
+    with pytest.raises(BlixardError, match="would delete its intact replica"):
         resolve_media(state, detached, vm, node="n1", tenant=vm.owner)
     resolve_media(state, replace(detached, protect=Protect()), vm, node="n1", tenant=vm.owner)
 

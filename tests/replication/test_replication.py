@@ -318,7 +318,7 @@ async def test_data_that_changes_on_its_way_is_not_kept(
     guest.write(0, b"b" * (4 * MIB))
     Between(guest, guest.copy.node, MIB + MIB // 2, "flip")
     await guest.renew()
-    assert guest.copy.error == "data from n1 has changed on its way"
+    assert guest.copy.error == "data from n1 was corrupted in transit"
     assert await guest.recovered() == before
 
 
@@ -337,7 +337,7 @@ async def test_a_frozen_holder_holds_up_no_other(
     between = Between(guest, frozen, MIB // 2, "freeze")
     await guest.renew()
     assert between.reached.is_set()
-    assert guest.vm.kept_standbys[0].error == f"{frozen} has taken nothing for 0.3 seconds"
+    assert guest.vm.kept_standbys[0].error == f"{frozen} has accepted no data for 0.3 seconds"
     assert await guest.recovered(other) == guest.disks()
     assert await guest.recovered(frozen) == before
 
@@ -409,7 +409,7 @@ async def test_copies_follow_a_move(guest: Guest, to_holder: bool) -> None:
     admit = guest.hosts[guest.copy.node].replica_transport.admit
     assert admit is not None
     for peer, epoch in (("n1", 0), ("n1", 1), (target, 0)):
-        with pytest.raises(BlixardError, match="does not have the VM's permit"):
+        with pytest.raises(BlixardError, match="does not hold the run permit"):
             await admit(peer, guest.uuid, epoch)
 
 

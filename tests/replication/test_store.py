@@ -188,7 +188,7 @@ async def test_handing_over_goes_on_after_a_failure_at_any_rename(
 async def test_no_disk_is_overwritten(holder: Holder) -> None:
     holder.layout.volumes.mkdir()
     holder.layout.volume(VOLUME).write_text("older data")
-    with pytest.raises(BlixardError, match="is in the way"):
+    with pytest.raises(BlixardError, match="already exists"):
         await holder.recovered()
     holder.layout.volume(VOLUME).unlink()
     assert await holder.recovered() == FIRST

@@ -213,7 +213,7 @@ async def test_a_scrub_continues_across_renewals_and_restarts(replica: Replica) 
     assert not replica.found
     flip_in(replica.disk(VOLUME), b"x" * 99)
     await replica.scrub()
-    with pytest.raises(ReplicaDamagedError, match="has wrong data at byte"):
+    with pytest.raises(ReplicaDamagedError, match="has corrupt data at byte"):
         await replica.store.complete_checkpoint(VM.uuid)
 
 
@@ -277,6 +277,6 @@ async def test_a_check_that_cannot_run_is_no_damage(
     replica: Replica, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("blixard.hypervisor.disks.check.QEMU_IMG", "false")
-    with pytest.raises(BlixardError, match="ended with status 1"):
+    with pytest.raises(BlixardError, match="exited with status 1"):
         await replica.scrub()
     assert await replica.store.complete_checkpoint(VM.uuid) is not None

@@ -56,7 +56,7 @@ class Serving:
         link.close()
 
     def refuses(self, number: int, sha256: str, ticket: bytes, why: str) -> None:
-        with pytest.raises(LinkBrokenError, match=f"n1 refuses the lane: {why}"):
+        with pytest.raises(LinkBrokenError, match=f"n1 refused the data channel: {why}"):
             dial(
                 *self.address,
                 peer(1),
@@ -112,7 +112,7 @@ def test_stolen_replayed_and_expired_tickets_open_nothing(n1: Serving) -> None:
 
 def test_who_is_no_node_does_not_get_as_far_as_a_ticket(n1: Serving) -> None:
     ticket = n1.tickets.issue(peer(2), IMAGE)
-    with pytest.raises(PeerUnreachableError, match="no lane to n1"):
+    with pytest.raises(PeerUnreachableError, match="cannot open a data channel to n1"):
         dial(
             *n1.address,
             peer(1),
@@ -123,7 +123,7 @@ def test_who_is_no_node_does_not_get_as_far_as_a_ticket(n1: Serving) -> None:
     assert n1.refused.get(timeout=30) == REFUSED_UNAUTHENTICATED
     nobody = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     nobody.load_verify_locations(cadata=authority().issue(member(2)).ca_cert_pem.decode())
-    with pytest.raises(PeerUnreachableError, match="did not open"):
+    with pytest.raises(PeerUnreachableError, match="failed to open the data channel"):
         dial(*n1.address, peer(1), subject=IMAGE, ticket=ticket, context=nobody)
     assert n1.refused.get(timeout=30) == REFUSED_UNAUTHENTICATED
     client = of_credentials(authority().issue_client("somebody"))
@@ -132,17 +132,17 @@ def test_who_is_no_node_does_not_get_as_far_as_a_ticket(n1: Serving) -> None:
 
 
 def test_only_the_node_that_is_meant_is_given_the_ticket(n1: Serving) -> None:
-    with pytest.raises(PeerUnreachableError, match="no lane to n3"):
+    with pytest.raises(PeerUnreachableError, match="cannot open a data channel to n3"):
         dial(*n1.address, peer(3), subject=IMAGE, ticket=bytes(32), context=contexts(2).client)
     renamed = Peer(name="n9", uri="blixard://c1/n9/1", host=peer(1).host)
-    with pytest.raises(PeerUnreachableError, match="is not n9"):
+    with pytest.raises(PeerUnreachableError, match="is not node n9"):
         dial(*n1.address, renamed, subject=IMAGE, ticket=bytes(32), context=contexts(2).client)
 
 
 def test_where_nobody_answers_is_no_way(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(handshake, "HANDSHAKE_SECONDS", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as silent:
-        with pytest.raises(PeerUnreachableError, match="no lane to n1"):
+        with pytest.raises(PeerUnreachableError, match="cannot open a data channel to n1"):
             dial(
                 *silent.getsockname(),
                 peer(1),
@@ -151,5 +151,5 @@ def test_where_nobody_answers_is_no_way(monkeypatch: pytest.MonkeyPatch) -> None
                 context=contexts(2).client,
             )
         address = silent.getsockname()
-    with pytest.raises(PeerUnreachableError, match="no connection to n1"):
+    with pytest.raises(PeerUnreachableError, match="cannot connect to n1"):
         dial(*address, peer(1), subject=IMAGE, ticket=bytes(32), context=contexts(2).client)

@@ -119,7 +119,7 @@ def test_a_peer_that_is_gone_is_no_end_in_order(pair: Pair, left: bytes) -> None
     link = SocketLink(pair[0], "b", Carrier.LANE)
     pair[1].sendall(left)
     pair[1].close()
-    with pytest.raises(LinkBrokenError, match="b broke"):
+    with pytest.raises(LinkBrokenError, match="the connection to b failed"):
         link.receive_snapshot()
     link.close()
 
@@ -130,10 +130,10 @@ def test_a_peer_that_is_gone_is_no_end_in_order(pair: Pair, left: bytes) -> None
 def test_a_frame_that_is_too_large_is_refused(pair: Pair, lengths: tuple[int, int]) -> None:
     link = SocketLink(pair[0], "b", Carrier.LANE)
     pair[1].sendall(struct.pack(">II", *lengths))
-    with pytest.raises(LinkBrokenError, match="b sent what is no frame"):
+    with pytest.raises(LinkBrokenError, match="b sent an invalid frame"):
         link.receive_snapshot()
     for header, body in [(MAX_HEADER_BYTES + 1, 0), (0, MAX_BODY_BYTES + 1)]:
-        with pytest.raises(ValueError, match="a frame has"):
+        with pytest.raises(ValueError, match="the frame is too large"):
             link.send(bytes(header), bytes(body))
     link.close()
 

@@ -102,7 +102,7 @@ async def test_it_stays_where_the_target_is_silent(
     try:
         with pytest.raises(BlixardError):
             await road.send(road.there(domain), pace=MigrationLimits(mib_per_second=1), told=told)
-        assert await road.tunnel.wait_ended() == "n2 has been silent for 2 seconds"
+        assert await road.tunnel.wait_ended() == "no heartbeat from n2 for 2 seconds"
     finally:
         os.kill(road.hosts[1].pid, signal.SIGCONT)
     assert await road.source.backend.reclaim_guest(domain.uuid)

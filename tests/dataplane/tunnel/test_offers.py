@@ -31,12 +31,12 @@ async def test_an_offer_is_for_one_node_one_operation_and_once(
         (n1, replace(offer, operation="move-2"), "other_migration"),
         (n1, replace(offer, ticket=bytes(32)), "unknown"),
     ):
-        with pytest.raises(BlixardError, match=f"n2 refuses the lane: {why}") as refused:
+        with pytest.raises(BlixardError, match=f"n2 refused the data channel: {why}") as refused:
             await host.tunnels.open(bad, host.sockets)
         assert refused.value.code is Code.UNAVAILABLE
         assert not host.vm.exists()
     tunnel = await n1.tunnels.open(offer, n1.sockets)
-    with pytest.raises(BlixardError, match="n2 refuses the lane: used"):
+    with pytest.raises(BlixardError, match="n2 refused the data channel: used"):
         await n1.tunnels.open(offer, second_guest_sockets(n1))
     here, there = await open_stream(hosts, guest, "control")  # the first one goes on
     here[1].write(b"on")
@@ -53,15 +53,15 @@ async def test_a_closed_port_is_named_with_its_setting(hosts: list[TunnelHost]) 
         with pytest.raises(BlixardError) as refused:
             await hosts[0].tunnels.open(replace(offer, port=port), hosts[0].sockets)
     assert refused.value.code is Code.UNAVAILABLE
-    assert refused.value.message.startswith(f"no connection to n2 at 127.0.0.1:{port}: ")
-    assert refused.value.message.endswith("choose another one by migration.bind_address")
+    assert refused.value.message.startswith(f"cannot connect to n2 at 127.0.0.1:{port}: ")
+    assert refused.value.message.endswith("choose another port with migration.bind_address")
 
 
 async def test_a_port_that_another_program_has_is_named(hosts: list[TunnelHost]) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         address = f"127.0.0.1:{taken.getsockname()[1]}"
         host = TunnelHost(hosts[0].vm.parent, 4, hosts[0].members, address=address)
-        with pytest.raises(BlixardError, match=f"cannot listen on {address} for VMs that move"):
+        with pytest.raises(BlixardError, match=f"cannot listen for migrations on {address}"):
             await host.tunnels.admit("n1", "move-1", host.sockets)
 
 
@@ -71,7 +71,7 @@ async def test_a_new_certificate_is_shown_and_the_process_can_do_little(
     await (await open_tunnel(hosts)).close()
     stranger = Authority().issue(member(2))
     await hosts[1].tunnels.update_credentials(stranger)
-    with pytest.raises(BlixardError, match="no lane to n2"):
+    with pytest.raises(BlixardError, match="cannot open a data channel to n2"):
         await open_tunnel(hosts)
     await hosts[1].tunnels.update_credentials(authority().issue(member(2)))
     await (await open_tunnel(hosts)).close()
@@ -100,7 +100,7 @@ async def test_who_gives_up_opening_leaves_nothing(hosts: list[TunnelHost], gues
 async def test_another_attempt_ends_the_one_before(hosts: list[TunnelHost], guest: Guest) -> None:
     first = await open_tunnel(hosts)
     await hosts[1].tunnels.admit("n1", "move-1", hosts[1].sockets)
-    assert await first.wait_ended() == "n2: another attempt has begun"
+    assert await first.wait_ended() == "n2: a new attempt replaced the tunnel"
 
 
 async def test_a_removed_member_is_cut_off(hosts: list[TunnelHost], guest: Guest) -> None:

@@ -76,7 +76,7 @@ async def test_three_streams_carry_both_ways_at_once(
     out, back = 17 * scale << 20, 3 * scale << 20
     assert total == out + back
     await tunnel.close()
-    assert await tunnel.wait_ended() == "it was closed"
+    assert await tunnel.wait_ended() == "the tunnel was closed"
     assert hosts[0].bytes_forwarded == {"sent": out, "received": back}
     while hosts[1].bytes_forwarded != {"sent": back, "received": out}:
         await asyncio.sleep(0.01)  # the target hears of the end a moment later
@@ -114,7 +114,7 @@ async def test_a_guest_that_does_not_listen_ends_the_tunnel(
     tunnel = await open_tunnel(hosts)
     here = await asyncio.open_unix_connection(hosts[0].sockets.memory)
     assert await here[0].read() == b""
-    assert "n2: memory leads nowhere: cannot connect to" in await tunnel.wait_ended()
+    assert "n2: cannot connect the memory stream to its local destination: cannot connect to" in await tunnel.wait_ended()
 
 
 async def test_a_reader_that_stops_holds_up_no_other(hosts: list[TunnelHost], guest: Guest) -> None:
@@ -141,7 +141,7 @@ async def test_a_frozen_peer_is_noticed_and_all_is_cut_at_both_ends(
     ends = [await open_stream(hosts, guest, name) for name in NAMES]
     os.kill(hosts[1].pid, signal.SIGSTOP)
     try:
-        assert await tunnel.wait_ended() == "n2 has been silent for 2 seconds"
+        assert await tunnel.wait_ended() == "no heartbeat from n2 for 2 seconds"
         for here, _ in ends:
             assert await here[0].read() == b""
         assert not Path(hosts[0].sockets.control).exists()
@@ -160,7 +160,7 @@ async def test_a_killed_process_cuts_all_at_both_ends(
     os.kill(hosts[killed].pid, signal.SIGKILL)
     for here, there in ends:
         assert await here[0].read() == await there[0].read() == b""
-    expected = ("the process that carries migrations ended", "the connection with n2 broke")
+    expected = ("the tunnel process exited", "the connection to n2 failed")
     assert expected[killed] in await tunnel.wait_ended()
     await (await open_tunnel(hosts)).close()  # with another process
 

@@ -154,24 +154,24 @@ PROBLEMS: dict[str, tuple[Callable[[Path], dict[str, str]], str]] = {
             "disks": "<disk type='block'><driver name='qemu' type='raw'/>"
             "<source dev='/dev/nbd9'/><target dev='vda'/></disk>"
         },
-        "no file",
+        "is not a file",
     ),
-    "a file that is gone": (lambda root: {"disks": disk_xml(root / "gone.img")}, "is not there"),
+    "a file that is gone": (lambda root: {"disks": disk_xml(root / "gone.img")}, "does not exist"),
     "another format": (
         lambda root: {"disks": disk_xml(root / "a.img", format_="vmdk")},
         "format is vmdk",
     ),
     "raw said to be qcow2": (
         lambda root: {"disks": disk_xml(root / "a.img", format_="qcow2")},
-        "not a disk of ours|cannot be read",
+        "not a Blixard disk|cannot be read",
     ),
     "a base of unknown format": (
         lambda root: {"disks": disk_xml(root / "probing.qcow2", format_="qcow2")},
-        "does not state the format",
+        "does not specify the format",
     ),
     "a base that is gone": (
         lambda root: {"disks": disk_xml(root / "orphan.qcow2", format_="qcow2")},
-        "is not there",
+        "does not exist",
     ),
     "a CD-ROM beside its disk": (
         lambda root: {
@@ -239,7 +239,7 @@ async def test_why_one_cannot_be_adopted(
 async def test_one_that_is_on_or_of_another_node_cannot(host: Host, stranger: Stranger) -> None:
     name = stranger()
     virsh("start", name)
-    assert (await found(host, name)).problem == "it is on: shut it down first"
+    assert (await found(host, name)).problem == "it is running: shut it down first"
     virsh("destroy", name)
     mark = "<domain revision='1' directory='/x/y/z' owner='somebody.else'/>"
     uri = "https://blixard.dev/xmlns/domain/1"
@@ -278,7 +278,7 @@ async def test_one_of_ours_whose_vm_is_gone_is_given_and_removed(
 
     await host.backend.start(domain.uuid)
     error = await refusal(host.backend.discard_foreign(domain.name, left))
-    assert error.code is Code.FAILED_PRECONDITION and "is on" in error.message
+    assert error.code is Code.FAILED_PRECONDITION and "is running" in error.message
     await host.backend.destroy(domain.uuid)
     await host.backend.discard_foreign(domain.name, left)
     assert await host.backend.observe(domain.uuid) is None

@@ -164,7 +164,7 @@ async def test_a_file_that_is_there_is_replaced(place: Place):
     ("path", "code", "says"),
     [
         ("/etc", Code.FAILED_PRECONDITION, "is a directory"),
-        ("/nowhere/file", Code.FAILED_PRECONDITION, "lies in a directory that does not exist"),
+        ("/nowhere/file", Code.FAILED_PRECONDITION, "is in a directory that does not exist"),
     ],
 )
 async def test_where_no_file_can_be_put(place: Place, path: str, code: Code, says: str):
@@ -179,7 +179,7 @@ async def test_where_no_file_can_be_put(place: Place, path: str, code: Code, say
     [
         ("/etc", Code.FAILED_PRECONDITION, "is a directory"),
         ("/root/missing", Code.NOT_FOUND, "does not exist"),
-        ("/dev/zero", Code.FAILED_PRECONDITION, "is no regular file"),
+        ("/dev/zero", Code.FAILED_PRECONDITION, "is not a regular file"),
     ],
 )
 async def test_what_cannot_be_read(place: Place, path: str, code: Code, says: str):
@@ -236,7 +236,7 @@ async def test_a_paused_guest_is_not_waited_for(place: Place):
             with pytest.raises(BlixardError) as caught:
                 await place.run("true")
         assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "name")
-        assert "off or paused" in caught.value.message
+        assert "stopped or paused" in caught.value.message
         found = await place.backend.observe(place.uuid)
         assert found is not None
     finally:

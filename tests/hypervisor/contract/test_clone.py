@@ -95,7 +95,7 @@ async def test_a_guest_that_is_on_is_not_copied(host: Host) -> None:
     await host.backend.start(source.uuid)
     error = await refusal(host.backend.copy_disk(clone, source.uuid, on))
     assert error.code is Code.FAILED_PRECONDITION
-    assert "is on" in error.message
+    assert "is running" in error.message
     assert not Path(clone.directory).exists()
 
 

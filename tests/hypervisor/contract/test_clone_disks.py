@@ -168,9 +168,9 @@ async def test_refusals_leave_nothing(host: Host) -> None:
     lost = {str(host.root / "volumes" / "lost.qcow2"): clone.disks[0].path}
     for wrong, code, says in (
         (replace(original, snapshot="none"), Code.FAILED_PRECONDITION, "no snapshot 'none'"),
-        (replace(original, uuid=clone.uuid), Code.FAILED_PRECONDITION, "is not there"),
+        (replace(original, uuid=clone.uuid), Code.FAILED_PRECONDITION, "does not exist"),
         (replace(original, volumes=lost), Code.FAILED_PRECONDITION, "lost.qcow2, is missing"),
-        (replace(original, spare_bytes=1 << 60), Code.RESOURCE_EXHAUSTED, "have to stay so"),
+        (replace(original, spare_bytes=1 << 60), Code.RESOURCE_EXHAUSTED, "must remain free"),
         (replace(original, volumes={"a": "b"}), Code.INVALID_ARGUMENT, ""),
     ):
         with pytest.raises(BlixardError, match=says or None) as caught:

@@ -56,7 +56,7 @@ async def test_a_guest_that_is_on_or_not_there_is_refused(host: Host, tmp_path: 
         await host.backend.start(domain.uuid)
         error = await refusal(host.backend.export_disk(domain.uuid, file.fileno(), on))
         assert error.code is Code.FAILED_PRECONDITION
-        assert "is on" in error.message
+        assert "is running" in error.message
         assert os.fstat(file.fileno()).st_size == 0
 
 

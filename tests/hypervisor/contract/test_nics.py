@@ -74,7 +74,7 @@ async def updated(host: Host, domain: Domain) -> None:
                 await host.backend.update(domain)
             except BlixardError as error:
                 assert error.code is Code.UNAVAILABLE, error
-                assert "has not let go" in error.message
+                assert "has not released" in error.message
             else:
                 return
 
@@ -155,7 +155,7 @@ async def test_a_missing_bridge_is_named_and_leaves_the_guest_as_it_is(host: Hos
         await (host.backend.update(wanted) if live else host.backend.start(wanted.uuid))
     error = caught.value
     assert error.code is Code.FAILED_PRECONDITION
-    assert f"network 'unbuilt' is the bridge '{missing}', which does not exist" in error.message
+    assert f"network 'unbuilt' uses the bridge '{missing}', which does not exist" in error.message
     found = await observed(host, wanted)
     if live:
         assert (found.state, found.running_revision) == (DomainState.RUNNING, 1)

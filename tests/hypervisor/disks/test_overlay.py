@@ -273,7 +273,7 @@ def test_headers_of_both_versions(tmp_path: Path, compat: str):
 def test_a_header_cut_short_is_refused(tmp_path: Path):
     data = qcow2(tmp_path / "x.qcow2").read_bytes()[:65536]
     for length in (0, 4, 71, 90, 103):
-        with pytest.raises(ValueError, match=r"cut short|not a qcow2|do not end"):
+        with pytest.raises(ValueError, match=r"truncated|not a qcow2|no end marker"):
             parse_header(data[:length])
 
 

@@ -49,8 +49,8 @@ def test_however_it_is_cut_a_conversation_is_the_same(cuts: list[int]) -> None:
 @pytest.mark.parametrize(
     ("said", "answer"),
     [
-        (b"RFB 003.003\n", b"this display speaks RFB 003.008 alone"),
-        (VERSION + b"\x02", b"this display knows no such security type"),
+        (b"RFB 003.003\n", b"this display supports only RFB 003.008"),
+        (VERSION + b"\x02", b"this display does not support the security type"),
         (VERSION + b"\x01\x01\xff", b"web1"),
     ],
 )

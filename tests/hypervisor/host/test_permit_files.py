@@ -150,7 +150,7 @@ def test_the_hook_finds_permits_that_moved(host: Host) -> None:
 
 def test_a_permit_that_cannot_be_written_is_not_given(host: Host) -> None:
     (host.run / "permits").rmdir()
-    with pytest.raises(BlixardError, match="cannot write the permits of VMs") as caught:
+    with pytest.raises(BlixardError, match="cannot write the VM run permits") as caught:
         host.files.grant(VM, 1)
     assert caught.value.code is Code.UNAVAILABLE
     assert host.files.epochs == {}

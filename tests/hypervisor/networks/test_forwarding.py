@@ -84,7 +84,7 @@ async def test_connections_last_as_long_as_their_port(
 async def test_a_port_of_another_program_is_left_to_it(route: Route) -> None:
     forwarding = PortForwarder("lo")
     with socket.create_server(("127.0.0.1", route.forward.host_port)):
-        assert await forwarding.set_routes([route]) == {route: "another program on the host has it"}
+        assert await forwarding.set_routes([route]) == {route: "another program on the host is using the port"}
     assert await forwarding.set_routes([route]) == {}
     await forwarding.close()
 

@@ -16,7 +16,7 @@ from blixard.model.errors import BlixardError
 T = TypeVar("T")
 Answer = Callable[[Mapping[str, Any]], Any]
 
-SCRIPTS = ("MAKE", "RUN", "CLEAN", "PREPARE", "FINISH", "LOOK", "HASH", "SET_CLOCK")
+SCRIPTS = ("CREATE_STDIO_FILES", "RUN", "CLEAN_UP", "PREPARE_WRITE", "FINISH_WRITE", "STAT", "HASH", "SET_CLOCK")
 NAMES = {getattr(scripts, name): name for name in SCRIPTS}
 
 

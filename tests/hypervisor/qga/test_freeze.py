@@ -33,5 +33,5 @@ async def test_what_the_guest_forbids_is_not_asked_again() -> None:
 
 async def test_a_guest_that_stays_frozen_is_said_to_be(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(session, "THAW_SECONDS", 0.0)
-    with pytest.raises(AgentRefusedError, match="has not thawed them"):
+    with pytest.raises(AgentRefusedError, match="have not been thawed"):
         await retry_while_frozen(Agent(FROZEN).ask)

@@ -47,8 +47,8 @@ async def read(agent: ScriptedAgent) -> list[GuestFile | bytes]:
 
 async def test_an_honest_agent_is_believed() -> None:
     assert await run(ScriptedAgent(RUN=ended(3))) == [GuestExit(exit_code=3)]
-    assert (await write(ScriptedAgent(FINISH=ended(out="verified\n")), b"x")).verified
-    parts = await read(ScriptedAgent(LOOK=ended(out="0 640\n")))
+    assert (await write(ScriptedAgent(FINISH_WRITE=ended(out="verified\n")), b"x")).verified
+    parts = await read(ScriptedAgent(STAT=ended(out="0 640\n")))
     assert parts[0] == GuestFile(size_bytes=0, mode=0o640)
 
 
@@ -63,7 +63,7 @@ async def test_an_honest_agent_is_believed() -> None:
 async def test_replies_that_are_none(reply: str) -> None:
     error = await refusal(ScriptedAgent(**{"guest-exec": reply}))
     assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "agent")
-    assert "answer to guest-exec that is none" in error.message
+    assert "malformed reply to guest-exec" in error.message
 
 
 @pytest.mark.parametrize(
@@ -79,8 +79,8 @@ async def test_replies_that_are_none(reply: str) -> None:
 async def test_file_contents_that_are_none(answer: object) -> None:
     lying = {"guest-file-read": answer}
     assert (await refusal(ScriptedAgent(**lying))).field == "agent"
-    with pytest.raises(BlixardError, match="that is none"):
-        await read(ScriptedAgent(LOOK=ended(out="9 644\n"), **lying))
+    with pytest.raises(BlixardError, match="malformed reply"):
+        await read(ScriptedAgent(STAT=ended(out="9 644\n"), **lying))
 
 
 async def test_a_signal_or_a_code_out_of_range_is_brought_into_it() -> None:
@@ -96,20 +96,20 @@ async def test_output_without_end_ends_the_command(monkeypatch: pytest.MonkeyPat
     assert outputs[-1] == GuestExit(signal=9, truncated=True)
     taken = sum(len(output.stdout) for output in outputs if isinstance(output, GuestOutput))
     assert taken <= 120_000
-    assert agent.scripts()[-1] == "CLEAN"
+    assert agent.scripts()[-1] == "CLEAN_UP"
 
 
 async def test_a_command_that_never_ends_is_killed_by_its_pid() -> None:
     agent = ScriptedAgent(RUN={"exited": False})
     error = await refusal(agent, timeout_seconds=0.05)
     assert (error.code, error.field) == (Code.DEADLINE_EXCEEDED, "timeout_seconds")
-    name, asked = next(one for one in agent.asked if one[0] == "CLEAN")
-    assert (name, asked["arg"][3:]) == ("CLEAN", ["102", "/tmp/.blixard-token"])
+    name, asked = next(one for one in agent.asked if one[0] == "CLEAN_UP")
+    assert (name, asked["arg"][3:]) == ("CLEAN_UP", ["102", "/tmp/.blixard-token"])
 
 
 async def test_a_script_that_never_ends_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("blixard.hypervisor.qga.shell.run.__kwdefaults__", {"seconds": 0.05})
-    error = await refusal(ScriptedAgent(MAKE={"exited": False}))
+    error = await refusal(ScriptedAgent(CREATE_STDIO_FILES={"exited": False}))
     assert (error.code, error.field) == (Code.UNAVAILABLE, "agent")
 
 
@@ -120,7 +120,7 @@ async def test_an_agent_that_dies_in_a_command_leaves_its_outcome_open() -> None
     )
     error = await refusal(agent)
     assert (error.code, error.field) == (Code.UNAVAILABLE, "agent")
-    assert "may have been done" in error.message
+    assert "may have been executed" in error.message
 
 
 async def test_a_guest_that_forbids_programs_says_where_that_is_set() -> None:
@@ -148,7 +148,7 @@ async def test_input_goes_there_in_pieces() -> None:
 
 
 async def test_pieces_of_a_file_are_of_one_size_however_they_arrive() -> None:
-    agent = ScriptedAgent(FINISH=ended())
+    agent = ScriptedAgent(FINISH_WRITE=ended())
     written = await write(agent, b"x", bytes(3 * PIECE_BYTES), b"y")
     assert (written.size_bytes, written.verified) == (3 * PIECE_BYTES + 2, False)
     assert [name for name, _ in agent.asked].count("guest-file-write") == 4
@@ -156,7 +156,7 @@ async def test_pieces_of_a_file_are_of_one_size_however_they_arrive() -> None:
 
 @pytest.mark.parametrize("word", ["parent", "directory", ""])
 async def test_a_file_that_cannot_be_begun_is_not(word: str) -> None:
-    agent = ScriptedAgent(PREPARE=ended(1, word, "sh: read-only"))
+    agent = ScriptedAgent(PREPARE_WRITE=ended(1, word, "sh: read-only"))
     with pytest.raises(BlixardError) as caught:
         await write(agent, b"x")
     assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "path")
@@ -168,14 +168,14 @@ async def test_a_file_that_cannot_be_begun_is_not(word: str) -> None:
     [
         {"guest-file-write": {"count": 1, "eof": False}},
         {"guest-file-flush": AgentRefusedError("web1", "guest-file-flush", "no space left")},
-        {"FINISH": ended(1, "mismatch\n")},
+        {"FINISH_WRITE": ended(1, "mismatch\n")},
     ],
 )
 async def test_a_file_that_cannot_be_finished_is_removed(answers: dict[str, Any]) -> None:
     agent = ScriptedAgent(**answers)
     with pytest.raises(BlixardError):
         await write(agent, b"xyz")
-    assert agent.scripts()[-1] == "CLEAN"
+    assert agent.scripts()[-1] == "CLEAN_UP"
     _, asked = agent.asked[-2]
     assert asked["arg"][3:] == ["", "/etc/.blixard-token"]
 
@@ -184,20 +184,20 @@ async def test_a_file_that_cannot_be_finished_is_removed(answers: dict[str, Any]
     ("look", "answer", "says"),
     [
         (ended(out="9 644\n"), {"count": 0, "buf-b64": "", "eof": True}, "changed while it was"),
-        (ended(out="x"), None, "that is none"),
-        (ended(out="9" * 30 + " 644"), None, "that is none"),
-        (ended(1, "special"), None, "is no regular file"),
+        (ended(out="x"), None, "malformed reply"),
+        (ended(out="9" * 30 + " 644"), None, "malformed reply"),
+        (ended(1, "special"), None, "is not a regular file"),
     ],
 )
 async def test_a_file_that_cannot_be_read(look: object, answer: object, says: str) -> None:
     with pytest.raises(BlixardError, match=says):
-        await read(ScriptedAgent(LOOK=look, **{"guest-file-read": answer}))
+        await read(ScriptedAgent(STAT=look, **{"guest-file-read": answer}))
 
 
-@pytest.mark.parametrize(("said", "says"), [("0" * 64, "changed while it was"), ("x", "is none")])
+@pytest.mark.parametrize(("said", "says"), [("0" * 64, "changed while it was"), ("x", "malformed reply")])
 async def test_the_hash_that_the_guest_computes_must_agree(said: str, says: str) -> None:
     with pytest.raises(BlixardError, match=says):
-        await read(ScriptedAgent(LOOK=ended(out="0 644\n"), HASH=ended(out=said)))
+        await read(ScriptedAgent(STAT=ended(out="0 644\n"), HASH=ended(out=said)))
 
 
 @pytest.mark.parametrize("turns", range(1, 12))
@@ -209,10 +209,10 @@ async def test_a_caller_who_leaves_at_any_moment_leaves_nothing(turns: int) -> N
     running.cancel()
     await asyncio.gather(running, return_exceptions=True)
     assert running.cancelled()
-    cleaned = [asked["arg"][3:] for name, asked in agent.asked if name == "CLEAN"]
+    cleaned = [asked["arg"][3:] for name, asked in agent.asked if name == "CLEAN_UP"]
     if "RUN" in agent.scripts():
         assert cleaned == [["102", "/tmp/.blixard-token"]]
-    elif "MAKE" in agent.scripts():
+    elif "CREATE_STDIO_FILES" in agent.scripts():
         assert cleaned == [["", "/tmp/.blixard-token"]]
 
 
@@ -227,5 +227,5 @@ async def test_a_copy_that_ends_at_any_moment_leaves_nothing(turns: int) -> None
     assert writing.cancelled()
     names = [name for name, _ in agent.asked]
     assert names.count("guest-file-open") == names.count("guest-file-close")
-    if "PREPARE" in names:
-        assert "CLEAN" in names
+    if "PREPARE_WRITE" in names:
+        assert "CLEAN_UP" in names

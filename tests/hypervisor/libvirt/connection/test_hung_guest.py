@@ -123,7 +123,7 @@ async def test_a_foreign_one_is_listed(libvirt_host: LibvirtHost, foreign: str):
         listed = {each.name: each for each in await libvirt_host.backend.list_foreign()}
     found = listed[foreign]
     assert (found.vcpus, found.memory_mib) == (2, 32)
-    assert "does not answer" in found.problem
+    assert "is unresponsive" in found.problem
 
 
 async def test_its_power_button_is_pressed_in_vain_and_it_can_be_ended(

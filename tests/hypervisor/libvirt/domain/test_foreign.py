@@ -22,8 +22,8 @@ Q35 = "<type arch='x86_64' machine='q35'>hvm</type>"
         ("kvm", "<type arch='aarch64'>hvm</type>", "", "aarch64"),
         ("lxc", "<type arch='x86_64'>exe</type>", "", "lxc"),
         ("xen", "<type>linux</type>", "", "xen"),
-        ("qemu", "", "", "no x86-64"),
-        ("qemu", Q35, "<hostdev mode='subsystem' type='pci'/>", "devices of the host"),
+        ("qemu", "", "", "not an x86-64"),
+        ("qemu", Q35, "<hostdev mode='subsystem' type='pci'/>", "host device passthrough"),
     ],
 )
 def test_platforms(kind: str, system: str, devices: str, says: str) -> None:

@@ -39,7 +39,7 @@ async def test_its_disk_alone_is_given_to_nobody(
             backend.export_disk(saved.uuid, file.fileno(), go_on),
             backend.snapshot_create(saved.uuid, "half", ""),
         ):
-            with pytest.raises(BlixardError, match="saved with its memory") as caught:
+            with pytest.raises(BlixardError, match="has saved memory") as caught:
                 await call
             assert caught.value.code is Code.FAILED_PRECONDITION
     assert not Path(clone.directory).exists()

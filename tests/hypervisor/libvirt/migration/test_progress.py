@@ -194,7 +194,7 @@ def test_a_migration_that_does_not_switch_with_nothing_left_to_send_fails():
     patience = DowntimePolicy(requested_limits=MigrationLimits()).after_poll(sending)
     assert not patience.convergence_error(sending)
     stalled = JobStats(memory_total=GIB, time_elapsed=11 * FINAL_MS)
-    assert "QEMU does not switch over" in patience.after_poll(stalled).convergence_error(stalled)
+    assert "QEMU has not started the switchover" in patience.after_poll(stalled).convergence_error(stalled)
     held = patience.with_limits(MigrationLimits(downtime_ms=0), sending).after_poll(stalled)
     assert not held.with_limits(MigrationLimits(), stalled).convergence_error(stalled), (
         "it waited for a quorum"
@@ -212,8 +212,8 @@ def test_it_is_said_why_a_guest_does_not_get_away():
         downtime=4200,
     )
     assert patience.convergence_error(busy) == (
-        "it changes 100.0 MiB/s of its memory, and 50.0 MiB/s are sent: it would have to stand "
-        "still for 4.2 s, and may for 0.3 s"
+        "the guest dirties memory at 100.0 MiB/s and the transfer rate is 50.0 MiB/s: "
+        "the switchover would need 4.2 s of downtime, but the limit is 0.3 s"
     )
     assert not patience.convergence_error(JobStats(memory_iteration=FINAL_ITERATIONS))
     assert not DowntimePolicy(requested_limits=MigrationLimits()).convergence_error(busy), (

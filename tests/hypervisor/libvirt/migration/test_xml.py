@@ -107,8 +107,8 @@ def test_a_snapshot_tells_an_older_libvirt_nothing_that_it_does_not_know():
     [
         ({"cdrom_path": ""}, "CD-ROM"),
         ({"volumes": {}}, "volume data"),
-        ({"cards": {}}, "card 52:54:00:00:00:00"),
-        ({"cards": {"52:54:00:00:00:00": ("network", "x")}}, "card 52:54:00:00:00:00 changes"),
+        ({"cards": {}}, "NIC 52:54:00:00:00:00"),
+        ({"cards": {"52:54:00:00:00:00": ("network", "x")}}, "NIC 52:54:00:00:00:00 would switch"),
     ],
 )
 def test_what_has_no_place_there_keeps_the_guest_here(changes: dict[str, object], named: str):
@@ -121,9 +121,9 @@ def test_what_has_no_place_there_keeps_the_guest_here(changes: dict[str, object]
 @pytest.mark.parametrize(
     ("device", "named"),
     [
-        ("<hostdev mode='subsystem' type='pci'/>", "a device of the host"),
-        ("<filesystem type='mount'/>", "a directory of the host"),
-        ("<disk type='block'><target dev='vdz'/></disk>", "vdz is no file"),
+        ("<hostdev mode='subsystem' type='pci'/>", "a host passthrough device"),
+        ("<filesystem type='mount'/>", "a shared host directory"),
+        ("<disk type='block'><target dev='vdz'/></disk>", "vdz is not a file"),
     ],
 )
 def test_what_belongs_to_the_host_stays(device: str, named: str):

@@ -39,7 +39,7 @@ async def running(host: LibvirtHost, domain: Domain) -> Domain:
     try:
         await host.backend.start(domain.uuid)
     except BlixardError as error:
-        if "libvirt could not make it" in error.message or "dnsmasq" in error.message:
+        if "libvirt failed to create the network" in error.message or "dnsmasq" in error.message:
             pytest.skip(str(error))
         raise
     return domain
@@ -101,7 +101,7 @@ async def test_a_foreign_network_is_left_alone(host: LibvirtHost, foreign: str):
     with pytest.raises(BlixardError) as caught:
         await host.backend.start(domain.uuid)
     assert caught.value.code is Code.FAILED_PRECONDITION
-    assert f"libvirt's network '{foreign}' is not blixard's" in caught.value.message
+    assert f"libvirt network '{foreign}' is not managed by Blixard" in caught.value.message
     assert "vm.nat_network" in caught.value.message
     assert virsh("net-dumpxml", foreign) == before
 
@@ -154,7 +154,7 @@ async def test_a_card_that_the_guest_keeps_has_no_link_and_goes_at_a_reset(host:
     with pytest.raises(BlixardError) as caught:
         await host.backend.update(wanted)
     assert caught.value.code is Code.UNAVAILABLE
-    assert f"has not let go of interface {A}" in caught.value.message
+    assert f"has not released interface {A}" in caught.value.message
     assert set(await host.cards(domain)) == {A, B}
     assert "down" in virsh("domif-getlink", domain.uuid, A)
     assert "up" in virsh("domif-getlink", domain.uuid, B)
@@ -183,7 +183,7 @@ async def test_a_guest_without_a_free_port_says_so(host: LibvirtHost):
     with pytest.raises(BlixardError) as caught:
         await host.backend.update(msgspec.structs.replace(wanted, nics=(*keep, Nic(mac=A))))
     assert caught.value.code is Code.FAILED_PRECONDITION
-    assert f"no free port for interface {A}" in caught.value.message
+    assert f"no free PCI port for interface {A}" in caught.value.message
     assert await host.cards(domain) == cards
 
 
