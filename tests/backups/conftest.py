@@ -1,4 +1,4 @@
-"""A node with a store, and a running VM with a volume that both hold something."""
+"""A node with a backup store, and a running VM with data on its root disk and its volume."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from tests.support.vm.backups import BLOCK, disk, init, seeded_bytes, volume
 IMAGE = seeded_bytes("image", 2 * BLOCK + 512)
 SECRET = "#cloud-config\npassword: correct-horse\n"
 FAR = 40 << 20
-"""In another list than the disk's start."""
+"""An offset in a different block list from the start of the disk."""
 
 
 @pytest.fixture(autouse=True)
-def quick(monkeypatch: pytest.MonkeyPatch) -> None:
+def short_retries(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("blixard.reconcile.vm.worker.RETRY_SECONDS", (0.01, 0.02))
     monkeypatch.setattr("blixard.reconcile.backup.create.RETRY_SECONDS", 0)
 
@@ -51,8 +51,10 @@ async def node(tmp_path: Path) -> AsyncIterator[InProcessNode]:
 @pytest.fixture
 async def other(node: InProcessNode, tmp_path: Path) -> AsyncIterator[InProcessNode]:
     """A new cluster with the same store."""
-    made = InProcessNode(tmp_path / "second")
-    made.use_backup_store(node.settings.backup.stores["nas"], old_keys=(str(tmp_path / "old.key"),))
-    await made.start()
-    yield made
-    await made.stop()
+    second = InProcessNode(tmp_path / "second")
+    second.use_backup_store(
+        node.settings.backup.stores["nas"], old_keys=(str(tmp_path / "old.key"),)
+    )
+    await second.start()
+    yield second
+    await second.stop()

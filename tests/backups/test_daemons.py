@@ -1,4 +1,4 @@
-"""Backups through daemons: by the command, of a VM that moves, and under kill -9."""
+"""Backups through real daemons: the CLI, a VM that migrates, and SIGKILL at each step."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 async def root() -> AsyncIterator[Path]:
-    """Of two nodes that share the store nas, and have a store local each; web1 runs on node1."""
+    """Two nodes with a shared store `nas` and a store `local` each. web1 runs on node1."""
     with scratch_directory() as root:
 
         def with_stores(name: str, **cluster: object) -> s.Settings:
@@ -60,37 +60,45 @@ async def root() -> AsyncIterator[Path]:
         await first.daemon.stop()
 
 
-async def test_a_backup_follows_its_vm(root: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_backup_continues_after_its_vm_migrates(
+    root: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async with AsyncClient(f"unix://{root}/node1/api.sock") as client:
         await client.init_vm_backup_store("nas")
         uuid = (await client.backup_vm("web1", store="nas")).uuid
-        here, there = (Layout(root / name / "data").vm(uuid).disk for name in ("node1", "node2"))
-        content.write(here, BLOCK, seeded_bytes("before the move"))
-        # Or a quick move leaves it time to end where it began.
+        source_disk, target_disk = (
+            Layout(root / name / "data").vm(uuid).disk for name in ("node1", "node2")
+        )
+        content.write(source_disk, BLOCK, seeded_bytes("before the migration"))
+        # Without this, the backup could finish on the source during a fast migration.
         monkeypatch.setattr("blixard.reconcile.backup.create.PREEMPT_GRACE_SECONDS", 0)
         stuck = Stuck(monkeypatch)
-        taking = start_task(client.backup_vm("web1", store="nas"))
+        backup_task = start_task(client.backup_vm("web1", store="nas"))
         await stuck.reached.wait()
         drain = await client.drain_node("node1")
         assert drain.operation is not None
         assert (await client.wait_operation(drain.operation.id)).state is OperationState.COMPLETED
         stuck.free.set()
-        backup = await taking
+        backup = await backup_task
         assert (backup.node, backup.incremental, backup.read_bytes) == ("node2", True, BLOCK)
         copy = await client.restore_vm("web1", store="nas", new_name="copy")
         await client.wait_vm("copy", [WaitCondition.DEFINED])
-        restored = content.DiskContent(there.parent.with_name(copy.uuid) / there.name)
-        assert restored.blocks() == content.DiskContent(there).blocks()
+        restored = content.DiskContent(target_disk.parent.with_name(copy.uuid) / target_disk.name)
+        assert restored.blocks() == content.DiskContent(target_disk).blocks()
 
 
-async def test_the_command(root: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    async def run(words: str, code: int = 0) -> str:
-        """At the node that does not have the VM."""
+async def test_backup_commands_work_end_to_end(
+    root: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    async def run(command_line: str, code: int = 0) -> str:
+        """Run a command against the node that does not have the VM."""
         capsys.readouterr()
-        arguments = ["--endpoint", f"unix://{root}/node2/api.sock", *words.split()]
-        ended, (out, err) = await asyncio.to_thread(main, arguments), capsys.readouterr()
-        assert ended == code, (out, err)
-        logged = re.compile(r"^[0-9-]{10} [0-9:]{8} \[.*\n", re.MULTILINE)  # by these daemons
+        arguments = ["--endpoint", f"unix://{root}/node2/api.sock", *command_line.split()]
+        exit_code, (out, err) = await asyncio.to_thread(main, arguments), capsys.readouterr()
+        assert exit_code == code, (out, err)
+        logged = re.compile(
+            r"^[0-9-]{10} [0-9:]{8} \[.*\n", re.MULTILINE
+        )  # log lines of the daemons
         return logged.sub("", out) + err * bool(code)
 
     assert "missing: specify one of local, nas" in await run("vm backup web1", 1)
@@ -141,15 +149,15 @@ for name in ("rename", "unlink", "mkdir", "remove_tree"):
 import blixard.backups.packs, blixard.hypervisor.disks.staging
 blixard.backups.packs.PACK_BYTES, blixard.hypervisor.disks.staging.STALE_SECONDS = 200_000, 0
 """
-"""Ends the daemon before one of its changes to the store, or to the files of a restore."""
+"""A prelude that kills the daemon before its nth change to the store or to a restore's files."""
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("work", ["backup", "restore", "delete"])
 def test_kill_9_at_each_step(daemons: Daemons, tmp_path: Path, work: str) -> None:
-    left, store = tmp_path / "left", tmp_path / "store"
+    countdown, store = tmp_path / "left", tmp_path / "store"
     daemon = daemons(
-        settings={"backup.stores": f"nas={store}"}, prelude=KILLED_AT.format(path=str(left))
+        settings={"backup.stores": f"nas={store}"}, prelude=KILLED_AT.format(path=str(countdown))
     )
     daemon.start()
     (tmp_path / "image").write_bytes(seeded_bytes("image"))
@@ -164,17 +172,17 @@ def test_kill_9_at_each_step(daemons: Daemons, tmp_path: Path, work: str) -> Non
             client.wait_vm("web1", [WaitCondition.DEFINED])
             return [files.vm(uuid).disk, files.volume(client.volume("data").uuid)]
 
-        def written(seed: object, blocks: int = 4) -> list[object]:
+        def write_disks(seed: object, blocks: int = 4) -> list[object]:
             for number, path in enumerate(paths()):
                 content.write(path, 0, seeded_bytes((seed, number), blocks * BLOCK))
             return [content.DiskContent(path).blocks() for path in paths()]
 
         for step in range(100):
-            then, old = written(step), client.backup_vm("web1")
-            now = written(("later", step), 2)
+            earlier, old = write_disks(step), client.backup_vm("web1")
+            now = write_disks(("later", step), 2)
             if work == "delete":
                 client.backup_vm("web1")
-            left.write_text(str(step))
+            countdown.write_text(str(step))
             try:
                 if work == "backup":
                     client.backup_vm("web1")
@@ -187,9 +195,9 @@ def test_kill_9_at_each_step(daemons: Daemons, tmp_path: Path, work: str) -> Non
             except BlixardError:
                 assert daemon.wait() == -9
             daemon.start()
-            assert [content.DiskContent(path).blocks() for path in paths()] in (then, now)
+            assert [content.DiskContent(path).blocks() for path in paths()] in (earlier, now)
             assert not any(item.problem for item in client.verify_vm_backups())
-            client.delete_vm_backups([one.id for one in client.vm_backups()])
+            client.delete_vm_backups([backup.id for backup in client.vm_backups()])
             assert [path.name for path in store_files(store, "")] == ["blixard-store.json"]
             assert (len(list(files.vms.iterdir())), len(list(files.volumes.iterdir()))) == (1, 1)
     assert 3 < step < 99

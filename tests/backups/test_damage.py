@@ -1,4 +1,4 @@
-"""Damage in a store: new backups do not inherit it, scrubs find it, and users are told."""
+"""Damage in a store: new backups do not inherit it, scrubs find it, and it is reported."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ ROOT_DISK_DAMAGED = "chunks of its root disk are missing or damaged"
 
 
 def flip_bit(node: InProcessNode, data: bytes) -> Path:
-    """Damage the piece that contains this data; its pack."""
+    """Damage the chunk that contains `data`, and return its pack."""
     (pack,) = (path for path in store_files(store_path(node), "packs") if data in path.read_bytes())
     stored = bytearray(pack.read_bytes())
     stored[stored.index(data)] ^= 1
@@ -59,7 +59,7 @@ async def damage(node: InProcessNode) -> list[str]:
     return [backup.damage or "" for backup in (await list_backups(node)).backups]
 
 
-async def described(node: InProcessNode) -> VmBackupStore:
+async def store_status(node: InProcessNode) -> VmBackupStore:
     reply = await node.call("VmService/ListVmBackupStores", r.ListVmBackupStoresRequest())
     store: VmBackupStore = reply.stores[0]
     return store
@@ -89,8 +89,8 @@ async def test_a_full_backup_does_not_inherit_unknown_damage(
     first = await back_up(node)
     pack = flip_bit(node, data)
     full = await back_up(node, full=True)
-    assert (await described(node)).damaged_packs == 1
-    pack.unlink()  # the new backup needs nothing from it, and has repaired the first
+    assert (await store_status(node)).damaged_packs == 1
+    pack.unlink()  # the new backup does not need the pack, and has repaired the first
     assert await verify_backups(node) == {first.id: "", full.id: ""}
 
 
@@ -104,7 +104,7 @@ async def test_a_pack_marked_during_a_backup_is_not_relied_on(node: InProcessNod
             (store_path(node) / "work" / f"damaged-{pack.name}").touch()
 
     node.fail = mark
-    assert not (await back_up(node)).incremental, "the damaged piece had to be read again"
+    assert not (await back_up(node)).incremental, "the damaged chunk had to be read again"
     pack.unlink()
     await restore(node, new_name="copy")
     assert disks(node, "copy") == disks(node)
@@ -121,7 +121,7 @@ async def test_known_damage_is_shown_until_it_is_repaired(node: InProcessNode) -
     assert (await status_count(node), await status_count(node, tenants=("acme",))) == (1, 0)
     metrics = (await node.pipeline.metrics_text(ROLES[Role.ADMIN])).decode()
     assert 'blixard_backup_store_damaged_backups{store="nas"} 1.0' in metrics
-    store = await described(node)
+    store = await store_status(node)
     assert (store.damaged_backups, store.damaged_packs, store.problem) == (1, 1, "")
     error = await expect_error(restore(node, new_name="copy", dry_run=True))
     assert "cannot be restored: it has chunks that are missing or damaged" in error.message
@@ -133,7 +133,7 @@ async def test_known_damage_is_shown_until_it_is_repaired(node: InProcessNode) -
     assert not list((store_path(node) / "work").iterdir())
 
 
-async def test_only_backups_that_need_the_damaged_piece_are_marked(node: InProcessNode) -> None:
+async def test_only_backups_that_need_the_damaged_chunk_are_marked(node: InProcessNode) -> None:
     old = await back_up(node)
     content.write(volume(node, "data"), 5 * BLOCK, seeded_bytes("overwritten"))
     kept = await back_up(node)
@@ -191,7 +191,7 @@ async def test_the_daemon_scrubs_by_default(
     monkeypatch.setattr(scrub, "POLL_SECONDS", 0.05)
     await node.start()
     async with asyncio.timeout(60):
-        while not (store := await described(node)).scrubbed_at_ms:
+        while not (store := await store_status(node)).scrubbed_at_ms:
             await asyncio.sleep(0.05)
     assert store.damaged_backups == 1
 
@@ -212,8 +212,8 @@ async def test_nodes_share_a_scrub_and_only_one_works_at_a_time(
 
     monkeypatch.setattr(PackReader, "verify", recording)
     assert await scrubber(node).step()
-    async with node.pipeline.node_ctx.backups.open_store("nas") as visit:
-        await visit.run(lambda store: store.take_lease(LeasePurpose.SCRUB))
+    async with node.pipeline.node_ctx.backups.open_store("nas") as handle:
+        await handle.run(lambda store: store.take_lease(LeasePurpose.SCRUB))
         assert not await scrubber(other).step()
     assert verified == packs[:1]
     while await scrubber(other).step():
@@ -229,7 +229,7 @@ async def test_nodes_share_a_scrub_and_only_one_works_at_a_time(
     assert verified == [*packs, packs[0]]
 
 
-async def test_a_scrub_keeps_to_its_rate(node: InProcessNode) -> None:
+async def test_scrub_respects_its_rate_limit(node: InProcessNode) -> None:
     rate = 2 * (await back_up(node)).written_bytes
     started = time.monotonic()
     await scrubber(node, rate=rate).step()
@@ -248,13 +248,15 @@ async def test_damage_found_elsewhere_is_assessed_without_a_scrub(node: InProces
     ("finished_ago_ms", "cursor", "due"),
     [(WEEK_MS - 1, "", False), (WEEK_MS, "", True), (1, "ab", True), (-WEEK_MS, "", True)],
 )
-def test_when_a_scrub_is_due(finished_ago_ms: int, cursor: str, due: bool) -> None:
+def test_scrub_is_due_after_its_interval_or_if_unfinished(
+    finished_ago_ms: int, cursor: str, due: bool
+) -> None:
     now_ms = unix_ms()
     state = ScrubState(finished_at_ms=now_ms - finished_ago_ms, cursor=cursor)
     assert is_scrub_due(state, now_ms, WEEK_MS) is due
 
 
-async def test_retention_counts_a_backup_as_whole_if_its_part_of_a_marked_pack_is(
+async def test_retention_counts_a_backup_as_intact_if_its_chunks_in_a_damaged_pack_are(
     node: InProcessNode,
 ) -> None:
     first = await back_up(node)
@@ -263,6 +265,6 @@ async def test_retention_counts_a_backup_as_whole_if_its_part_of_a_marked_pack_i
     flip_bit(node, IN_ROOT_DISK)
     problems = await verify_backups(node)
     assert (bool(problems[first.id]), problems[second.id]) == (True, "")
-    async with node.pipeline.node_ctx.backups.open_store("nas") as visit:
-        whole = await visit.run(lambda store: _restorable_by_id(store, [first, second]))
-    assert whole == {first.id: False, second.id: True}
+    async with node.pipeline.node_ctx.backups.open_store("nas") as handle:
+        restorable = await handle.run(lambda store: _restorable_by_id(store, [first, second]))
+    assert restorable == {first.id: False, second.id: True}

@@ -1,6 +1,4 @@
-"""All hosts are lost, and the steps of docs/operations/disaster-recovery.md bring the cluster and
-its VMs back.
-"""
+"""After all hosts are lost, docs/operations/disaster-recovery.md restores the cluster and VMs."""
 
 from __future__ import annotations
 
@@ -25,36 +23,38 @@ pytestmark = pytest.mark.slow
 VMS = {"web1": "n1", "web2": "n2"}
 
 
-def say(daemon: DaemonProcess, line: str) -> None:
-    done = run_command(*line.split(), BLIXARD_ENDPOINT=daemon.endpoint)
-    assert done.returncode == 0, (line, done.stderr)
+def run_cli(daemon: DaemonProcess, line: str) -> None:
+    result = run_command(*line.split(), BLIXARD_ENDPOINT=daemon.endpoint)
+    assert result.returncode == 0, (line, result.stderr)
 
 
 def disk(daemon: DaemonProcess, name: str) -> Path:
     return Layout(daemon.data_dir).vm(blixard(daemon, "vm", "show", name)["uuid"]).disk
 
 
-def test_the_cluster_and_its_vms_come_back(daemons: Daemons, tmp_path: Path) -> None:
+def test_cluster_and_its_vms_are_restored(daemons: Daemons, tmp_path: Path) -> None:
     def installed(name: str) -> DaemonProcess:
         store = {"backup.stores": f"nas={tmp_path}/nas", "cluster.bind_address": free_address()}
-        made = daemons(name=name, settings=store)
-        made.start()
-        return made
+        daemon = daemons(name=name, settings=store)
+        daemon.start()
+        return daemon
 
     old = {name: installed(name) for name in VMS.values()}
-    first, had = old["n1"], {}
+    first, originals = old["n1"], {}
     asyncio.run(join(first, old["n2"], MemberRole.VOTER))
     (tmp_path / "image").write_bytes(seeded_bytes("image"))
-    say(first, f"image import {tmp_path}/image --name tiny --version 1")
-    say(first, "vm backup init nas")
+    run_cli(first, f"image import {tmp_path}/image --name tiny --version 1")
+    run_cli(first, "vm backup init nas")
     for name, node in VMS.items():
-        say(old[node], f"volume create {name}-data --size 1MiB")
-        say(first, f"vm create {name} --image tiny:1 --node {node} --volume {name}-data --start")
+        run_cli(old[node], f"volume create {name}-data --size 1MiB")
+        run_cli(
+            first, f"vm create {name} --image tiny:1 --node {node} --volume {name}-data --start"
+        )
         path = disk(old[node], name)
         content.write(path, BLOCK, seeded_bytes(name))
-        had[name] = path.parent.name, content.DiskContent(path).blocks()
-    say(first, "vm backup create --all")
-    say(first, f"cluster backup {tmp_path}/state")
+        originals[name] = path.parent.name, content.DiskContent(path).blocks()
+    run_cli(first, "vm backup create --all")
+    run_cli(first, f"cluster backup {tmp_path}/state")
     shutil.copytree(first.data_dir / "pki", tmp_path / "pki")
     for lost in old.values():
         lost.kill()
@@ -66,20 +66,20 @@ def test_the_cluster_and_its_vms_come_back(daemons: Daemons, tmp_path: Path) -> 
     subprocess.run([*new.command(), "--restore", tmp_path / "state", "--yes"], cwd=ROOT, check=True)
     new.start()
 
-    async def waits() -> bool:
+    async def is_waiting_for_image() -> bool:
         status = blixard(new, "vm", "show", "web1")["status"]
         return (status["state"], status["addresses"]) == ("stopped", []) and (
             "waiting for image" in status["message"]
         )
 
-    asyncio.run(until(waits))
-    say(new, "cluster remove n2 --data-lost --yes")
-    say(new, "vm delete web1 --force --yes")
-    assert "vm step failed" not in new.log, "the deletion waited until the image was given up"
-    say(new, "volume delete web1-data --yes")
+    asyncio.run(until(is_waiting_for_image))
+    run_cli(new, "cluster remove n2 --data-lost --yes")
+    run_cli(new, "vm delete web1 --force --yes")
+    assert "vm step failed" not in new.log, "the deletion waited for the image download to fail"
+    run_cli(new, "volume delete web1-data --yes")
     for name in VMS:
-        say(new, f"vm backup restore {name} --keep-identity --start")
+        run_cli(new, f"vm backup restore {name} --keep-identity --start")
         path = disk(new, name)
-        assert (path.parent.name, content.DiskContent(path).blocks()) == had[name]
+        assert (path.parent.name, content.DiskContent(path).blocks()) == originals[name]
     volumes = blixard(new, "volume", "list")
-    assert [one["name"] for one in volumes] == ["web1-data", "web2-data"]
+    assert [volume["name"] for volume in volumes] == ["web1-data", "web2-data"]

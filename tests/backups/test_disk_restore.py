@@ -33,13 +33,13 @@ async def restore_disk(
     return last
 
 
-def seen_by_guest(found: content.DiskContent) -> tuple[int, bytes, bytes]:
+def seen_by_guest(disk_content: content.DiskContent) -> tuple[int, bytes, bytes]:
     """The size, and the parts of a disk that the fixture writes to."""
-    return found.size_bytes, found.read(0, 8 * BLOCK), found.read(FAR, BLOCK)
+    return disk_content.size_bytes, disk_content.read(0, 8 * BLOCK), disk_content.read(FAR, BLOCK)
 
 
-async def test_a_volume_is_restored_beside_the_running_vm(node: InProcessNode) -> None:
-    backup, then = await back_up(node), disks(node)
+async def test_volume_is_restored_while_the_vm_runs(node: InProcessNode) -> None:
+    backup, backed_up = await back_up(node), disks(node)
     content.write(volume(node, "data"), 5 * BLOCK, b"since")
     before = node.vm("web1"), disks(node), own_files(node)
     dry = await restore_disk(node, disk="data", dry_run=True)
@@ -49,7 +49,7 @@ async def test_a_volume_is_restored_beside_the_running_vm(node: InProcessNode) -
     files = own_files(node) - {volume(node, "rescue").name}
     assert (node.vm("web1"), disks(node), files) == before
     await node.apply(disks=(DiskSpec("data"), DiskSpec("rescue")))
-    assert disks(node)[2] == then[1]
+    assert disks(node)[2] == backed_up[1]
     events = node.stream("AuditService/ListAuditEvents", r.ListAuditEventsRequest())
     log = [item.event async for item in events if item.event.method.endswith("RestoreVmDisk")]
     assert [event.resource for event in log] == ["vm/web1", "volume/rescue"]
@@ -85,8 +85,8 @@ async def test_the_volume_belongs_to_the_backups_tenant(node: InProcessNode) -> 
     await node.apply("theirs", image="tiny:1", tenant="acme")
     await back_up(node, "theirs")
     assert (await expect_error(restore_disk(node, "theirs", **OTHER))).code is Code.NOT_FOUND
-    given_away = await expect_error(restore_disk(node, "theirs", tenant="other", **ACME))
-    assert given_away.code is Code.PERMISSION_DENIED
+    denied = await expect_error(restore_disk(node, "theirs", tenant="other", **ACME))
+    assert denied.code is Code.PERMISSION_DENIED
     await restore_disk(node, "theirs")
     assert node.state.volumes["rescue"].owner == "acme"
 

@@ -19,11 +19,11 @@ NOBODY = 65534
 
 @pytest.fixture
 def mount(tmp_path: Path) -> Iterator[FuseMount]:
-    with fuse_mount(tmp_path / "fuse") as made:
-        yield made
+    with fuse_mount(tmp_path / "fuse") as mounted:
+        yield mounted
 
 
-async def use(node: InProcessNode, mount: FuseMount) -> None:
+async def use_store(node: InProcessNode, mount: FuseMount) -> None:
     await node.stop()
     node.use_backup_store(str(mount.path))
     await node.start()
@@ -33,20 +33,20 @@ def marks(mount: FuseMount) -> list[str]:
     return sorted(path.name.partition("-")[0] for path in (mount.backing / "work").iterdir())
 
 
-async def test_only_a_lasting_eio_is_damage(mount: FuseMount, node: InProcessNode) -> None:
-    await use(node, mount)
+async def test_only_a_persistent_eio_is_damage(mount: FuseMount, node: InProcessNode) -> None:
+    await use_store(node, mount)
     await init(node)
     backup = await back_up(node)
 
-    mount.fail_reads("/packs/", 1)  # a table
+    mount.fail_reads("/packs/", 1)  # fails the read of a chunk table
     assert await verify_backups(node) == {backup.id: ""}
-    mount.fail_reads("/packs/", 1)  # a piece: this node's index has the table
+    mount.fail_reads("/packs/", 1)  # fails the read of a chunk, because the index has the table
     assert (await back_up(node)).incremental
     assert marks(mount) == []
 
     mount.fail_reads("/packs/", -1, then_all=True)
     assert "Input/output error" in (await expect_error(back_up(node))).message
-    assert marks(mount) == [], "the whole store was unreachable"
+    assert marks(mount) == [], "the entire store was unreachable"
 
     mount.fail_reads("/packs/", -1)
     assert all((await verify_backups(node)).values())
@@ -55,7 +55,7 @@ async def test_only_a_lasting_eio_is_damage(mount: FuseMount, node: InProcessNod
 
 async def test_denied_access_names_the_remedies(node: InProcessNode, tmp_path: Path) -> None:
     with fuse_mount(tmp_path / "fuse", group=NOBODY) as mount:
-        await use(node, mount)
+        await use_store(node, mount)
         for call in (init, back_up):
             message = (await expect_error(call(node))).message
             assert "Permission denied" in message
@@ -66,7 +66,7 @@ async def test_denied_access_names_the_remedies(node: InProcessNode, tmp_path: P
 async def test_a_hung_mount_can_be_replaced_without_a_restart(
     mount: FuseMount, node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    await use(node, mount)
+    await use_store(node, mount)
     await init(node)
     mount.hang_at_next("read")
     with monkeypatch.context() as patched:

@@ -13,7 +13,7 @@ from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.vm.backups import back_up, expect_error, restore
 
 
-async def test_host_is_off_takes_an_admin_and_a_vm_to_replace(node: InProcessNode) -> None:
+async def test_host_is_off_requires_an_admin_and_a_vm_to_replace(node: InProcessNode) -> None:
     await back_up(node)
     denied = await expect_error(restore(node, replace=True, host_is_off=True, role=Role.OPERATOR))
     assert (denied.code, denied.field) == (Code.PERMISSION_DENIED, "host_is_off")

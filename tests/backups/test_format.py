@@ -1,4 +1,4 @@
-"""A store that version 0.10.0 wrote, which every later one has to restore; and copies."""
+"""Stores written by version 0.10.0 stay restorable, and a copied store works."""
 
 from __future__ import annotations
 
@@ -24,14 +24,14 @@ from tests.support.vm.backups import (
     volume,
 )
 
-KEPT = Path(__file__).with_name("store-1")
+FORMAT_1_STORE = Path(__file__).with_name("store-1")
 TEXT = b"what the guest wrote\n" * 5000
 
 
-async def test_format_1(tmp_path: Path) -> None:
+async def test_store_of_format_1_can_be_restored(tmp_path: Path) -> None:
     node = InProcessNode(tmp_path)
     node.use_backup_store(str(tmp_path / "backups"), old_keys=(str(tmp_path / "old.key"),))
-    shutil.copytree(KEPT, store_path(node))
+    shutil.copytree(FORMAT_1_STORE, store_path(node))
     (tmp_path / "old.key").touch(0o600)
     (tmp_path / "old.key").write_text(f"blixard-secrets-key-1 {'A' * 43}=\n")
     await node.start()
@@ -52,7 +52,7 @@ async def test_format_1(tmp_path: Path) -> None:
         await node.stop()
 
 
-COPIES = {
+COPY_SCRIPTS = {
     "restic": """restic init --repo repo
         restic --repo repo backup --exclude "$0/work" "$0"
         rm -r "$0"
@@ -63,16 +63,16 @@ COPIES = {
         rclone copy copy "$0"
         """,
 }
-"""As docs/guides/backups.md has them."""
+"""The commands from docs/guides/backups.md."""
 
 
 @pytest.mark.long
-@pytest.mark.parametrize("tool", COPIES)
-async def test_a_copy_of_a_store_is_a_store(node: InProcessNode, tmp_path: Path, tool: str) -> None:
+@pytest.mark.parametrize("tool", COPY_SCRIPTS)
+async def test_copied_store_is_usable(node: InProcessNode, tmp_path: Path, tool: str) -> None:
     backup = await back_up(node)
     await asyncio.to_thread(
         subprocess.run,
-        ["sh", "-ec", COPIES[tool], store_path(node)],
+        ["sh", "-ec", COPY_SCRIPTS[tool], store_path(node)],
         cwd=tmp_path,
         env={"PATH": "/usr/bin:/bin", "HOME": str(tmp_path), "RESTIC_PASSWORD": "test"},
         check=True,

@@ -29,15 +29,15 @@ HUNG, HEALTHY = "hung-store-a", "hung-store-b"
 
 @pytest.fixture
 def pool() -> Iterator[ThreadPoolExecutor]:
-    with ThreadPoolExecutor() as made:
-        yield made
+    with ThreadPoolExecutor() as resource:
+        yield resource
 
 
 @pytest.fixture
 def mount(pool: ThreadPoolExecutor, tmp_path: Path) -> Iterator[FuseMount]:
-    """It is unmounted before the pool waits for its calls."""
-    with fuse_mount(tmp_path / "fuse") as made:
-        yield made
+    """A FUSE mount. It depends on `pool` so that it is unmounted before the pool is joined."""
+    with fuse_mount(tmp_path / "fuse") as resource:
+        yield resource
 
 
 @pytest.fixture
@@ -49,7 +49,7 @@ def backend() -> str:
 def node(
     daemons: Daemons, mount: FuseMount, tmp_path: Path, backend: str
 ) -> Iterator[DaemonProcess]:
-    """It has the stores nas and local, and two running VMs."""
+    """A daemon with the stores `nas` and `local`, and two running VMs."""
     stores = f"nas={mount.path},local={tmp_path / 'local'}"
     settings = {"backup.stores": stores, "vm.backend": backend, "vm.accelerator": "tcg"}
     daemon = daemons(settings=settings)
@@ -91,7 +91,7 @@ def has_file_below(pid: int, directory: Path) -> bool:
 
 def children(pid: int) -> list[int]:
     listed = subprocess.run(["pgrep", "-P", str(pid)], capture_output=True, check=True)
-    return [int(word) for word in listed.stdout.split()]
+    return [int(child) for child in listed.stdout.split()]
 
 
 @pytest.mark.parametrize(
@@ -102,7 +102,7 @@ def children(pid: int) -> list[int]:
         pytest.param("libvirt", "write", marks=[pytest.mark.libvirt, pytest.mark.long]),
     ],
 )
-def test_checkpoints_and_child_processes_go_on(
+def test_hung_store_does_not_block_checkpoints_or_child_processes(
     node: DaemonProcess, mount: FuseMount, pool: ThreadPoolExecutor, tmp_path: Path, hangs_at: str
 ) -> None:
     image = tmp_path / "other.qcow2"
@@ -120,13 +120,15 @@ def test_checkpoints_and_child_processes_go_on(
         assert not stuck.done()
 
         mount.resume()
-        taken = stuck.result()
+        backup_id = stuck.result()
         verdicts = [item for item in client.verify_vm_backups(store="nas") if item.backup]
-    assert [(item.backup and item.backup.id, item.problem) for item in verdicts] == [(taken, "")]
+    assert [(item.backup and item.backup.id, item.problem) for item in verdicts] == [
+        (backup_id, "")
+    ]
 
 
 @pytest.mark.parametrize(("number", "exit_code"), [(signal.SIGTERM, 0), (signal.SIGKILL, -9)])
-def test_the_daemon_stops_and_starts_beside_a_stuck_process(
+def test_daemon_stops_and_starts_despite_a_stuck_io_process(
     node: DaemonProcess,
     mount: FuseMount,
     pool: ThreadPoolExecutor,
@@ -145,9 +147,9 @@ def test_the_daemon_stops_and_starts_beside_a_stuck_process(
     assert len(list(Path(f"/proc/{writer}/task").iterdir())) > 1, "a thread is still in the kernel"
 
     mount.resume()
-    taken = back_up(node, HUNG, "nas")
+    backup_id = back_up(node, HUNG, "nas")
     with connect(node) as client:
-        assert [backup.id for backup in client.vm_backups(store="nas")] == [taken]
+        assert [backup.id for backup in client.vm_backups(store="nas")] == [backup_id]
 
 
 def test_a_killed_io_process_fails_only_its_work_and_is_replaced(
@@ -161,6 +163,6 @@ def test_a_killed_io_process_fails_only_its_work_and_is_replaced(
     mount.resume()
     assert "the IO process of backup store nas exited" in str(stuck.exception())
     node.wait_event("the IO process of backup store nas exited")
-    taken = back_up(node, HUNG, "nas")
+    backup_id = back_up(node, HUNG, "nas")
     with connect(node) as client:
-        assert [backup.id for backup in client.vm_backups(store="nas")] == [taken]
+        assert [backup.id for backup in client.vm_backups(store="nas")] == [backup_id]

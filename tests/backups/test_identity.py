@@ -53,7 +53,7 @@ async def test_a_deleted_vms_backup_replaces_its_namesake_only_by_id(node: InPro
     assert (node.vm("web1").uuid, node.vm("web1").spec.description) == (before.uuid, "")
 
 
-async def test_verifying_a_vm_does_not_pass_on_its_namesakes_backups(node: InProcessNode) -> None:
+async def test_verifying_a_vm_ignores_its_namesakes_backups(node: InProcessNode) -> None:
     old = await back_up(node)
     await recreate(node)
     assert old.id in (await expect_error(verify_backups(node, "web1"))).message
@@ -63,10 +63,10 @@ async def test_verifying_a_vm_does_not_pass_on_its_namesakes_backups(node: InPro
     assert await verify_backups(node, "web1") == {own.id: ""}
 
 
-async def test_another_clusters_newer_backup_is_passed_over(
+async def test_newer_backup_of_another_cluster_is_skipped(
     node: InProcessNode, other: InProcessNode
 ) -> None:
-    own, then = await back_up(node), disks(node)
+    own, backed_up = await back_up(node), disks(node)
     foreign = await drill(other)
     await stop(node)
     reply = await list_backups(node, "web1")
@@ -74,7 +74,7 @@ async def test_another_clusters_newer_backup_is_passed_over(
     for last in (await restore(node, new_name="copy"), await restore(node, replace=True)):
         assert last.backup == own.id
         assert any(foreign.id in text and foreign.cluster_id in text for text in last.warnings)
-    assert disks(node) == disks(node, "copy") == then
+    assert disks(node) == disks(node, "copy") == backed_up
 
 
 async def test_another_clusters_backup_replaces_a_vm_only_by_id(
@@ -130,7 +130,7 @@ async def test_an_unreadable_newest_backup_of_a_namesake_is_not_skipped(
     assert backups[-1].id in (await expect_error(restore(node, new_name="rescue"))).message
 
 
-async def test_a_permit_for_one_vm_does_not_allow_overwriting_another(node: InProcessNode) -> None:
+async def test_policy_for_one_vm_does_not_allow_overwriting_another(node: InProcessNode) -> None:
     await back_up(node)
     await stop(node)
     await node.apply("other", image="tiny", state=DesiredState.STOPPED)

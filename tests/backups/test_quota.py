@@ -28,8 +28,8 @@ DISKS_MIB = 64 + 32
 
 async def quota(node: InProcessNode, tenant: str = "default") -> TenantQuota:
     reply = await node.call("QuotaService/GetTenantQuota", g.GetTenantQuotaRequest(tenant))
-    found: TenantQuota = reply.quota
-    return found
+    tenant_quota: TenantQuota = reply.quota
+    return tenant_quota
 
 
 @pytest.mark.parametrize("limit", [{"backups": 2}, {"backup_mib": 2 * DISKS_MIB}])
@@ -41,9 +41,11 @@ async def test_backups_are_limited_by_number_and_size(
     request_id = node.new_id()
     second = await back_up(node, request_id=request_id)
     error = await expect_error(back_up(node))
-    ((name, most),) = limit.items()
+    ((name, maximum),) = limit.items()
     assert error.code is Code.RESOURCE_EXHAUSTED
-    assert f"quota {name} of tenant default is {most}: {most} used in store nas" in error.message
+    assert (
+        f"quota {name} of tenant default is {maximum}: {maximum} used in store nas" in error.message
+    )
     assert await back_up(node, request_id=request_id) == second
     assert (await quota(node)).backup_used == BackupAmounts(backups=2, backup_mib=2 * DISKS_MIB)
     await delete(node, first)
@@ -74,7 +76,7 @@ async def test_concurrent_backups_of_a_node_do_not_exceed_the_limit(node: InProc
     assert len((await list_backups(node)).backups) == 2
 
 
-async def test_a_client_that_knows_no_backup_limits_leaves_them_as_they_are(
+async def test_older_client_leaves_backup_limits_unchanged(
     node: InProcessNode,
 ) -> None:
     await limit_backups(node, backups=2)

@@ -1,4 +1,4 @@
-"""VMs from backups: as new ones, in place, on another cluster, and for whom."""
+"""Restoring VMs: as a copy, in place, on another cluster, and with authorization."""
 
 from __future__ import annotations
 
@@ -59,11 +59,11 @@ def own_files(node: InProcessNode) -> set[str]:
     return {path.name for kind in ("vms", "volumes") for path in (node.root / kind).iterdir()}
 
 
-async def test_a_copy_beside_the_vm(node: InProcessNode) -> None:
+async def test_backup_is_restored_as_a_copy(node: InProcessNode) -> None:
     await back_up(node)
     assert (await expect_error(restore(node))).code is Code.ALREADY_EXISTS
-    twin = await expect_error(restore(node, new_name="web2", keep_identity=True))
-    assert "VM web1 already has the backup's identity" in twin.message
+    duplicate = await expect_error(restore(node, new_name="web2", keep_identity=True))
+    assert "VM web1 already has the backup's identity" in duplicate.message
     before = node.digest(), own_files(node)
     dry = await restore(node, new_name="web2", dry_run=True)
     assert (node.digest(), own_files(node)) == before
@@ -80,20 +80,27 @@ async def test_a_copy_beside_the_vm(node: InProcessNode) -> None:
     assert user_data(node, "web2") == SECRET
 
 
-async def test_in_place(node: InProcessNode) -> None:
+async def test_backup_is_restored_in_place(node: InProcessNode) -> None:
     await back_up(node)
-    then, was, old_file = disks(node), node.vm("web1"), volume(node, "data")
+    backed_up, original, old_file = disks(node), node.vm("web1"), volume(node, "data")
     content.write(disk(node), 0, b"ransomware")
-    assert "stop the VM before replacing its disks" in (await expect_error(restore(node, replace=True))).message
+    assert (
+        "stop the VM before replacing its disks"
+        in (await expect_error(restore(node, replace=True))).message
+    )
     await stop(node)
     more = (DiskSpec(volume="data", size_mib=40), DiskSpec(volume="later", size_mib=1))
     await node.apply(vcpus=3, disk_mib=100, disks=more, user_data="#cloud-config\n")
-    await node.until(lambda: all(one.settled for one in node.state.volumes.values()))
+    await node.until(lambda: all(record.settled for record in node.state.volumes.values()))
     last = await restore(node, replace=True, power=Power.RUNNING)
     await node.wait("web1", W.RUNNING)
     now = node.vm("web1")
-    assert (now.uuid, now.spec, now.created_at_ms) == (was.uuid, was.spec, was.created_at_ms)
-    assert (disks(node), user_data(node), now.restoring) == (then, SECRET, UNSET)
+    assert (now.uuid, now.spec, now.created_at_ms) == (
+        original.uuid,
+        original.spec,
+        original.created_at_ms,
+    )
+    assert (disks(node), user_data(node), now.restoring) == (backed_up, SECRET, UNSET)
     assert last.warnings == (
         "volume later is not in the backup: the volume is detached and left unchanged",
     )
@@ -112,8 +119,8 @@ async def test_labels_are_set_dropped_or_kept_with_a_warning(node: InProcessNode
         ({"new_labels": {"set": "rescue"}}, {"team": "shop", "set": "rescue"}, "team=shop"),
         ({"drop_labels": ("*",), "new_labels": {"a": "b"}}, {"a": "b"}, ""),
     ]
-    for number, (how, labels, kept) in enumerate(cases):
-        last = await restore(node, new_name=f"copy{number}", **how)
+    for number, (options, labels, kept) in enumerate(cases):
+        last = await restore(node, new_name=f"copy{number}", **options)
         assert node.vm(f"copy{number}").spec.labels == labels
         warned = [text.partition(" labels ")[2].partition(":")[0] for text in last.warnings]
         assert "".join(warned) == kept
@@ -122,7 +129,7 @@ async def test_labels_are_set_dropped_or_kept_with_a_warning(node: InProcessNode
         assert (error.code, error.field.partition(".")[0]) == (Code.INVALID_ARGUMENT, field)
 
 
-async def test_snapshots_are_not_lost_unasked(node: InProcessNode) -> None:
+async def test_restore_refuses_to_discard_snapshots(node: InProcessNode) -> None:
     await back_up(node)
     await stop(node)
     await node.call("VmService/CreateVmSnapshot", r.CreateVmSnapshotRequest("web1", "kept"))
@@ -130,7 +137,7 @@ async def test_snapshots_are_not_lost_unasked(node: InProcessNode) -> None:
 
 
 @pytest.mark.parametrize("step", ["write_disk", "write_disk:write", "write_disk:close"])
-async def test_one_that_fails_leaves_the_vm_as_it_was(node: InProcessNode, step: str) -> None:
+async def test_failed_restore_leaves_the_vm_unchanged(node: InProcessNode, step: str) -> None:
     await back_up(node)
     content.write(disk(node), 0, b"since")
     await stop(node)
@@ -141,36 +148,38 @@ async def test_one_that_fails_leaves_the_vm_as_it_was(node: InProcessNode, step:
     assert (node.vm("web1"), disks(node), own_files(node)) == before
 
 
-async def test_the_exchange_is_finished_after_a_restart(
+async def test_disk_swap_is_completed_after_a_restart(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await back_up(node)
-    then = disks(node)
+    backed_up = disks(node)
     content.write(disk(node), 0, b"since")
     await stop(node)
-    away = BlixardError(Code.UNAVAILABLE, "libvirtd does not answer")
-    node.fail = lambda operation, uuid: away if operation == "undefine" else None
+    unavailable = BlixardError(Code.UNAVAILABLE, "libvirtd does not answer")
+    node.fail = lambda operation, uuid: unavailable if operation == "undefine" else None
     request = r.RestoreVmRequest(name="web1", replace=True)
     assert [item async for item in node.stream("VmService/RestoreVm", request)][-1].vm
     await node.wait_called("undefine")
-    assert "is being restored from a backup" in (await expect_error(node.apply(disk_mib=99))).message
+    assert (
+        "is being restored from a backup" in (await expect_error(node.apply(disk_mib=99))).message
+    )
     lost = staging.Staging(node.root / "vms", "cut-off")
     lost.create()
     lost.add_volume("of-nobody").touch()
     lost.finish()
     await remove_leftovers(node.pipeline.node_ctx)
-    assert lost.is_awaiting_handover(), "its command may still be on its way"
+    assert lost.is_awaiting_handover(), "the restore command may still be in flight"
     monkeypatch.setattr(staging, "STALE_SECONDS", 0)
     await remove_leftovers(node.pipeline.node_ctx)
     await node.stop()
     node.fail = lambda operation, uuid: None
     await node.start()
     await node.wait("web1", W.DEFINED)
-    assert disks(node) == then
+    assert disks(node) == backed_up
     assert len(own_files(node)) == 2
 
 
-async def test_on_a_new_cluster_with_its_identity(
+async def test_vm_is_restored_on_a_new_cluster_with_its_identity(
     node: InProcessNode, other: InProcessNode, tmp_path: Path
 ) -> None:
     await stop(node)
@@ -185,8 +194,12 @@ async def test_on_a_new_cluster_with_its_identity(
     await restore(other, new_name="bare", without_user_data=True, dry_run=True)
     shutil.copy(node.root / "pki" / "secrets.key", tmp_path / "old.key")
     await restore(other, keep_identity=True)
-    was, now = node.vm("web1"), other.vm("web1")
-    assert (now.uuid, now.spec, now.disk_bytes) == (was.uuid, was.spec, was.disk_bytes)
+    original, now = node.vm("web1"), other.vm("web1")
+    assert (now.uuid, now.spec, now.disk_bytes) == (
+        original.uuid,
+        original.spec,
+        original.disk_bytes,
+    )
     assert (disks(other), user_data(other)) == (disks(node), SECRET)
     assert other.images.path(now.image_sha256).read_bytes() == IMAGE
     await restore(other, "uefi")
@@ -195,7 +208,7 @@ async def test_on_a_new_cluster_with_its_identity(
     assert other.vm("uefi").disk_bytes == node.vm("uefi").disk_bytes
 
 
-async def test_an_images_name_may_be_anothers_there(
+async def test_restore_handles_an_image_name_with_other_content(
     node: InProcessNode, other: InProcessNode
 ) -> None:
     await node.upload(seeded_bytes("disc", 2048), name="disc")
@@ -209,7 +222,7 @@ async def test_an_images_name_may_be_anothers_there(
     assert disks(other) == disks(node)
 
 
-async def test_backups_are_their_tenants_alone(node: InProcessNode) -> None:
+async def test_backups_are_visible_only_to_their_tenant(node: InProcessNode) -> None:
     await node.upload(seeded_bytes("own", 1024), name="own", **ACME)
     await node.apply("mine", image="own", disks=(DiskSpec("mine", 1),), **ACME)
     mine, plain = await back_up(node, "mine", **ACME), await back_up(node)
@@ -228,8 +241,8 @@ async def test_backups_are_their_tenants_alone(node: InProcessNode) -> None:
             assert (
                 await expect_error(call)
             ).message == f"there is no backup of {name} in store nas on n1"
-    given = await expect_error(restore(node, "mine", tenant="other", **ACME))
-    assert given.code is Code.PERMISSION_DENIED
+    denied = await expect_error(restore(node, "mine", tenant="other", **ACME))
+    assert denied.code is Code.PERMISSION_DENIED
     over = await expect_error(restore(node, "mine", new_name="web1", replace=True, **ACME))
     assert "the name web1 is taken" in over.message
     mixed = await expect_error(restore(node, "mine", new_name="web1", replace=True))
@@ -238,13 +251,13 @@ async def test_backups_are_their_tenants_alone(node: InProcessNode) -> None:
     assert node.vm("mine").owner == node.state.volumes["mine-2"].owner == "acme"
 
 
-async def test_quotas_count_what_is_new(node: InProcessNode) -> None:
+async def test_quotas_count_only_added_resources(node: InProcessNode) -> None:
     await back_up(node)
     await stop(node)
     quota = g.SetTenantQuotaRequest(tenant="default", limits=Amounts(vms=1, disk_mib=96, vcpus=2))
     await node.call("QuotaService/SetTenantQuota", quota)
     assert "quota vms of tenant" in (await expect_error(restore(node, new_name="web2"))).message
-    assert not node.calls["write_disk"], "before anything is written"
+    assert not node.calls["write_disk"], "the quota is checked before anything is written"
     await restore(node, replace=True)
     await node.apply(vcpus=2)
     await back_up(node)
@@ -255,7 +268,7 @@ async def test_quotas_count_what_is_new(node: InProcessNode) -> None:
 
 
 @pytest.mark.parametrize(
-    ("action", "how"),
+    ("action", "options"),
     [
         ("VmService/CreateVm", {"new_name": "web2"}),
         ("VmService/StartVm", {"new_name": "web2", "power": Power.RUNNING}),
@@ -264,14 +277,14 @@ async def test_quotas_count_what_is_new(node: InProcessNode) -> None:
         ("VolumeService/DeleteVolume", {"replace": True}),
     ],
 )
-async def test_what_a_policy_forbids_is_not_had_by_a_restore(
-    node: InProcessNode, action: str, how: dict[str, Any]
+async def test_restore_cannot_bypass_a_forbidding_policy(
+    node: InProcessNode, action: str, options: dict[str, Any]
 ) -> None:
     await back_up(node)
     await stop(node)
     text = f'forbid (principal, action == Action::"{action}", resource);'
     await node.call("PolicyService/SetPolicy", g.SetPolicyRequest(name="night", text=text))
-    assert "by policy night" in (await expect_error(restore(node, **how))).message
+    assert "by policy night" in (await expect_error(restore(node, **options))).message
 
 
 async def test_policies_see_the_labels_in_a_backup(node: InProcessNode) -> None:

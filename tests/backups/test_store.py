@@ -1,4 +1,4 @@
-"""A store itself: freeing room beside who writes, damage, and files that somebody else made."""
+"""The backup store: pruning during writes, damage, and untrusted files."""
 
 from __future__ import annotations
 
@@ -30,20 +30,20 @@ from blixard.model.image import ImageFormat
 from blixard.model.vm_backup import VmBackup, backup_id
 from tests.support.vm.backups import seeded_bytes, store_files
 
-PIECE = 2048
+CHUNK_BYTES = 2048
 UUID = "0b5e7a52-1c6f-4d0e-9a3b-7f1d2c4e8a90"
 
 
-class Shared:
-    """A directory that several nodes work in, step by step."""
+class SharedStore:
+    """A store directory that several nodes use, one step at a time."""
 
     def __init__(self, root: Path) -> None:
         self.root, self.path = root, root / "store"
         self.opened: list[OpenStore] = []
         self._held: dict[int, set[str]] = {}
-        directory.initialise(self.visit().path)
+        directory.initialise(self.open_store().path)
 
-    def visit(self, node: int = 0, *, indexed: bool = True) -> OpenStore:
+    def open_store(self, node: int = 0, *, indexed: bool = True) -> OpenStore:
         index = self.root / f"{node}.db" if indexed else None
         held = self._held.setdefault(node, set())
         ours, theirs = socket.socketpair()
@@ -53,48 +53,48 @@ class Shared:
         return self.opened[-1]
 
     def begin(self, seeds: range | list[int], node: int = 0) -> Callable[[], Manifest]:
-        """A backup up to its last step, which is returned."""
-        store = self.visit(node)
-        held = store.take_lease(LeasePurpose.WRITE)
+        """Run a backup up to its last step, and return a function that runs that step."""
+        store = self.open_store(node)
+        write_lease = store.take_lease(LeasePurpose.WRITE)
         root = contents.update_block_list(
-            store.chunks, "", {n: seeded_bytes(s, PIECE) for n, s in enumerate(seeds)}
+            store.chunks, "", {n: seeded_bytes(s, CHUNK_BYTES) for n, s in enumerate(seeds)}
         )
         store.chunks.flush()
-        made = a_manifest(StoredContent(1 << 20, {0: root}), held.token)
+        pending = a_manifest(StoredContent(1 << 20, {0: root}), write_lease.token)
 
-        def end() -> Manifest:
-            path = store.directory.manifest_path(manifest.label_of(made.backup))
-            held.publish(path, [manifest.encode_manifest(made)])
+        def finish() -> Manifest:
+            path = store.directory.manifest_path(manifest.label_of(pending.backup))
+            write_lease.publish(path, [manifest.encode_manifest(pending)])
             store.close()
-            return made
+            return pending
 
-        return end
+        return finish
 
-    def file(self, one: Manifest) -> Path:
-        return self.path / "backups" / manifest.label_of(one.backup).file_name
+    def file(self, backup: Manifest) -> Path:
+        return self.path / "backups" / manifest.label_of(backup.backup).file_name
 
-    def prune(self, *gone: Manifest, node: int = 9) -> PruneResult:
-        for one in gone:
-            self.file(one).unlink()
-        store = self.visit(node)
+    def prune(self, *deleted: Manifest, node: int = 9) -> PruneResult:
+        for backup in deleted:
+            self.file(backup).unlink()
+        store = self.open_store(node)
         freed = _try_prune(store)
         store.close()
         assert freed is not None
         return freed
 
     def problems(self) -> list[str]:
-        store = self.visit(indexed=False)
+        store = self.open_store(indexed=False)
         verifier = Verifier(store.chunks, lambda read: None)
         found = map(store.directory.read_manifest, store.directory.labels())
-        problems = [verifier.find_damage(one.body) for one in found]
+        problems = [verifier.find_damage(backup.body) for backup in found]
         store.close()
         return list(filter(None, problems))
 
-    def pieces(self) -> int:
-        """How many the packs hold, lists aside."""
-        files = self.visit().directory
+    def chunk_count(self) -> int:
+        """Count the data chunks in the packs, excluding block lists."""
+        files = self.open_store().directory
         return sum(
-            not one.compressed for pack in files.packs() for one in files.read_pack_table(pack)
+            not entry.compressed for pack in files.packs() for entry in files.read_pack_table(pack)
         )
 
 
@@ -109,49 +109,51 @@ def a_manifest(root: StoredContent, unique: str = "") -> Manifest:
 
 
 @pytest.fixture
-def shared(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Shared]:
-    monkeypatch.setattr(os, "fsync", lambda fd: None)  # nothing here cuts the power
-    made = Shared(tmp_path)
-    yield made
-    for store in made.opened:
+def shared(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[SharedStore]:
+    monkeypatch.setattr(os, "fsync", lambda fd: None)  # these tests simulate no power loss
+    shared_store = SharedStore(tmp_path)
+    yield shared_store
+    for store in shared_store.opened:
         store.close()
 
 
-def test_what_nobody_needs_is_freed(shared: Shared) -> None:
+def test_unreferenced_chunks_are_freed(shared: SharedStore) -> None:
     first, second = shared.begin(range(20))(), shared.begin(range(15, 25))()
-    assert (shared.prune(), shared.pieces()) == (PruneResult(), 25)
-    assert shared.prune(first).freed_bytes > 15 * PIECE
-    assert (shared.pieces(), shared.problems()) == (10, [])
+    assert (shared.prune(), shared.chunk_count()) == (PruneResult(), 25)
+    assert shared.prune(first).freed_bytes > 15 * CHUNK_BYTES
+    assert (shared.chunk_count(), shared.problems()) == (10, [])
     shared.prune(second)
     assert [path.name for path in store_files(shared.path, "")] == [directory.MARKER]
 
 
-def test_what_two_wrote_at_once_is_kept_once(shared: Shared) -> None:
-    late = shared.visit(2)
+def test_chunks_written_concurrently_are_deduplicated(shared: SharedStore) -> None:
+    late = shared.open_store(2)
     late.take_lease(LeasePurpose.WRITE)
     assert not late.chunks.pack_sizes
     shared.begin(range(10), 1)()
-    contents.update_block_list(late.chunks, "", {n: seeded_bytes(n, PIECE) for n in range(10)})
+    contents.update_block_list(
+        late.chunks, "", {n: seeded_bytes(n, CHUNK_BYTES) for n in range(10)}
+    )
     late.chunks.flush()
     late.close()
-    assert shared.pieces() == 20
+    assert shared.chunk_count() == 20
     shared.prune()
-    assert (shared.pieces(), shared.problems()) == (10, [])
+    assert (shared.chunk_count(), shared.problems()) == (10, [])
 
 
-def test_who_counts_on_a_pack_keeps_it(shared: Shared) -> None:
+def test_pack_in_use_by_a_writer_is_kept(shared: SharedStore) -> None:
     old = shared.begin(range(20))()
     end = shared.begin(range(5), 1)
     freed = shared.prune(old)
-    assert (freed.freed_bytes, freed.waiting_bytes > 20 * PIECE) == (0, True)
+    assert (freed.freed_bytes, freed.waiting_bytes > 20 * CHUNK_BYTES) == (0, True)
     later = shared.begin(range(18, 20), 2)
     end()
-    assert shared.prune().waiting_bytes == 0, "who came later holds nothing up"
+    assert shared.prune().waiting_bytes == 0, "a later writer does not delay the prune"
     later()
-    assert (shared.pieces(), shared.problems()) == (7, [])
+    assert (shared.chunk_count(), shared.problems()) == (7, [])
 
 
-def test_who_was_taken_for_dead_adds_nothing(shared: Shared) -> None:
+def test_writer_with_an_expired_lease_publishes_nothing(shared: SharedStore) -> None:
     old = shared.begin(range(5))()
     end = shared.begin(range(5), 1)
     (alive,) = (shared.path / "work").glob("write-*/alive")
@@ -162,36 +164,36 @@ def test_who_was_taken_for_dead_adds_nothing(shared: Shared) -> None:
     assert not store_files(shared.path, "backups")
 
 
-def test_one_prunes_at_a_time(shared: Shared) -> None:
-    shared.visit(1).take_lease(LeasePurpose.PRUNE)
-    assert _try_prune(shared.visit(2)) is None
+def test_only_one_prune_runs_at_a_time(shared: SharedStore) -> None:
+    shared.open_store(1).take_lease(LeasePurpose.PRUNE)
+    assert _try_prune(shared.open_store(2)) is None
 
 
 @pytest.mark.parametrize("seed", range(3))
-def test_any_order_with_prunings_that_break_off(
-    shared: Shared, monkeypatch: pytest.MonkeyPatch, seed: int
+def test_store_stays_consistent_under_random_interleavings_with_interrupted_prunes(
+    shared: SharedStore, monkeypatch: pytest.MonkeyPatch, seed: int
 ) -> None:
-    """Others act between any two steps of a pruning, which may end there."""
-    draw = random.Random(seed)
-    whole: list[Manifest] = []
-    under_way: list[Callable[[], Manifest]] = []
+    """Other nodes act between any two steps of a prune, and the prune can stop at any step."""
+    rng = random.Random(seed)
+    completed: list[Manifest] = []
+    in_progress: list[Callable[[], Manifest]] = []
 
     def act() -> None:
-        if (kind := draw.randrange(3)) == 0:
-            under_way.append(shared.begin(draw.sample(range(14), 5), draw.randrange(3)))
-        elif kind == 1 and under_way:
-            whole.append(under_way.pop(draw.randrange(len(under_way)))())
-        elif whole:
-            shared.file(whole.pop(draw.randrange(len(whole)))).unlink()
+        if (kind := rng.randrange(3)) == 0:
+            in_progress.append(shared.begin(rng.sample(range(14), 5), rng.randrange(3)))
+        elif kind == 1 and in_progress:
+            completed.append(in_progress.pop(rng.randrange(len(in_progress)))())
+        elif completed:
+            shared.file(completed.pop(rng.randrange(len(completed)))).unlink()
 
     for _ in range(25):
         act()
-        store = shared.visit(9)
+        store = shared.open_store(9)
 
         def tick() -> None:
-            if draw.random() < 0.04:
+            if rng.random() < 0.04:
                 act()
-            if draw.random() < 0.01:
+            if rng.random() < 0.01:
                 raise InterruptedError
 
         store.directory.heartbeat = tick
@@ -202,10 +204,10 @@ def test_any_order_with_prunings_that_break_off(
         finally:
             store.close()
             assert not shared.problems()
-    whole += [end() for end in under_way]
+    completed += [end() for end in in_progress]
     shared.prune()
     assert not shared.problems()
-    shared.prune(*whole)
+    shared.prune(*completed)
     assert not store_files(shared.path, "packs")
 
 
@@ -216,7 +218,7 @@ def flip(path: Path, at: int) -> None:
 
 
 @pytest.mark.parametrize(
-    "hurt",
+    "corrupt",
     [
         lambda pack: flip(pack, 100),
         lambda pack: flip(pack, -50),
@@ -224,56 +226,56 @@ def flip(path: Path, at: int) -> None:
         lambda pack: pack.unlink(),
         lambda pack: (pack.unlink(), os.mkfifo(pack)),
     ],
-    ids=["piece", "table", "cut", "gone", "pipe"],
+    ids=["chunk", "table", "truncated", "missing", "pipe"],
 )
-def test_damage_is_found_and_the_next_backup_mends_it(
-    shared: Shared, hurt: Callable[[Path], object]
+def test_damage_is_found_and_the_next_backup_repairs_it(
+    shared: SharedStore, corrupt: Callable[[Path], object]
 ) -> None:
     shared.begin(range(10))()
-    hurt(*store_files(shared.path, "packs"))
+    corrupt(*store_files(shared.path, "packs"))
     assert shared.problems() == ["chunks of its root disk are missing or damaged"]
     shared.prune()
     shared.begin(range(10))()
     shared.prune()
-    assert (shared.pieces(), shared.problems()) == (10, [])
+    assert (shared.chunk_count(), shared.problems()) == (10, [])
     assert not list((shared.path / "work").iterdir())
 
 
-def test_nothing_is_freed_while_a_manifest_cannot_be_read(shared: Shared) -> None:
-    one = shared.begin(range(10))()
-    flip(shared.file(one), -5)
-    assert f"while backup {one.backup.id} of web1 is unreadable" in shared.prune().blocker
-    assert shared.pieces() == 10
+def test_nothing_is_freed_while_a_manifest_cannot_be_read(shared: SharedStore) -> None:
+    saved = shared.begin(range(10))()
+    flip(shared.file(saved), -5)
+    assert f"while backup {saved.backup.id} of web1 is unreadable" in shared.prune().blocker
+    assert shared.chunk_count() == 10
 
 
-def test_a_damaged_index_is_made_anew(shared: Shared) -> None:
+def test_damaged_index_is_rebuilt(shared: SharedStore) -> None:
     shared.begin(range(10))()
     (shared.root / "0.db").write_bytes(seeded_bytes("no database"))
     shared.begin(range(10))()
-    assert (shared.pieces(), shared.problems()) == (10, [])
+    assert (shared.chunk_count(), shared.problems()) == (10, [])
 
 
-def test_who_reads_follows_pieces_that_are_moved(shared: Shared) -> None:
+def test_reader_follows_repacked_chunks(shared: SharedStore) -> None:
     old, kept = shared.begin(range(20))(), shared.begin([3])()
-    reader = Verifier(shared.visit(1).chunks, lambda read: None)
+    reader = Verifier(shared.open_store(1).chunks, lambda read: None)
     shared.prune(old)
     assert reader.find_damage(kept.body) == ""
 
 
-def test_no_change_to_a_manifest_goes_unseen(shared: Shared) -> None:
-    one = shared.begin([1])()
-    store, path = shared.visit().directory, shared.file(one)
-    label, whole = manifest.label_of(one.backup), path.read_bytes()
-    assert store.read_manifest(label) == one
-    for at in range(0, len(whole), 7):
-        path.write_bytes(whole[:at])
+def test_any_change_to_a_manifest_is_detected(shared: SharedStore) -> None:
+    saved = shared.begin([1])()
+    store, path = shared.open_store().directory, shared.file(saved)
+    label, encoded = manifest.label_of(saved.backup), path.read_bytes()
+    assert store.read_manifest(label) == saved
+    for at in range(0, len(encoded), 7):
+        path.write_bytes(encoded[:at])
         with pytest.raises(CorruptDataError):
             store.read_head(label)
-        path.write_bytes(whole[:at] + bytes([whole[at] ^ 1]) + whole[at + 1 :])
+        path.write_bytes(encoded[:at] + bytes([encoded[at] ^ 1]) + encoded[at + 1 :])
         with pytest.raises(CorruptDataError):
             store.read_manifest(label)
     elsewhere = shared.root / "elsewhere"
-    elsewhere.write_bytes(whole)
+    elsewhere.write_bytes(encoded)
     path.unlink()
     path.symlink_to(elsewhere)
     with pytest.raises(CorruptDataError, match="not a regular file"):
@@ -281,7 +283,7 @@ def test_no_change_to_a_manifest_goes_unseen(shared: Shared) -> None:
 
 
 @pytest.mark.parametrize(
-    ("of_backup", "root"),
+    ("backup_fields", "root"),
     [
         ({"tenant": "\x1b[2J"}, StoredContent()),
         ({"labels": {"a": "\n"}}, StoredContent()),
@@ -294,19 +296,19 @@ def test_no_change_to_a_manifest_goes_unseen(shared: Shared) -> None:
         ({}, StoredContent(1 << 60)),
     ],
 )
-def test_what_no_daemon_writes_is_refused(
-    shared: Shared, of_backup: dict[str, object], root: StoredContent
+def test_manifest_with_invalid_values_is_refused(
+    shared: SharedStore, backup_fields: dict[str, object], root: StoredContent
 ) -> None:
-    one = a_manifest(root)
+    saved = a_manifest(root)
     (shared.path / "backups").mkdir()
-    shared.file(one).write_bytes(
-        manifest.encode_manifest(Manifest(replace(one.backup, **of_backup), one.body))
+    shared.file(saved).write_bytes(
+        manifest.encode_manifest(Manifest(replace(saved.backup, **backup_fields), saved.body))
     )
     with pytest.raises(CorruptDataError):
-        shared.visit().directory.read_manifest(manifest.label_of(one.backup))
+        shared.open_store().directory.read_manifest(manifest.label_of(saved.backup))
 
 
-def test_a_piece_that_would_swell_is_not_unpacked() -> None:
+def test_decompression_bomb_is_refused() -> None:
     large = bytes(1 << 20)
     frame = zstandard.compress(large)
     with pytest.raises(CorruptDataError):
@@ -315,11 +317,11 @@ def test_a_piece_that_would_swell_is_not_unpacked() -> None:
         packs.table_bytes(struct.pack("<I32s", 1 << 31, b""), 1 << 40)
 
 
-def test_a_newer_format_is_left_alone(shared: Shared) -> None:
+def test_newer_format_is_refused_and_unchanged(shared: SharedStore) -> None:
     (shared.path / directory.MARKER).write_text('{"format": 2, "id": "0123456789ab", "new": 1}')
     with pytest.raises(BlixardError, match="has format 2, but this version supports only format 1"):
         shared.prune()
-    assert not directory.initialise(shared.visit().path)
+    assert not directory.initialise(shared.open_store().path)
     shutil.rmtree(shared.path)
     with pytest.raises(FileNotFoundError):
-        directory.initialise(shared.visit().path / "below" / "a mount")
+        directory.initialise(shared.open_store().path / "below" / "a mount")

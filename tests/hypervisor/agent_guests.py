@@ -1,4 +1,4 @@
-"""Guests with an agent to run the agent's contract on: one that is faked, and a real one."""
+"""A fake and a real guest with a guest agent, for the agent contract tests."""
 
 from __future__ import annotations
 
@@ -32,33 +32,33 @@ BOOT_SECONDS = 240
 
 
 @dataclass
-class Place:
-    """A backend with one guest that runs and has an agent."""
+class AgentGuest:
+    """A backend with one running guest that has a guest agent."""
 
     backend: Backend
     uuid: str
     name: str
     real: bool
 
-    async def run(self, *argv: str, **more: Any) -> Ended:
-        """Run a command to its end."""
-        ended = Ended()
-        command = GuestCommand(argv=argv, **more)
+    async def run(self, *argv: str, **options: Any) -> CommandResult:
+        """Run a command and collect its output and exit status."""
+        result = CommandResult()
+        command = GuestCommand(argv=argv, **options)
         async for output in self.backend.run_in_guest(self.uuid, command):
-            assert ended.exit is None, "the end is the last"
+            assert result.exit is None, "the exit status is the last item"
             if isinstance(output, GuestExit):
-                ended.exit = output
+                result.exit = output
             else:
-                ended.stdout += output.stdout
-                ended.stderr += output.stderr
-        assert ended.exit is not None
-        return ended
+                result.stdout += output.stdout
+                result.stderr += output.stderr
+        assert result.exit is not None
+        return result
 
     async def write(self, path: str, content: bytes, mode: int = 0o644) -> GuestFile:
-        return await self.backend.write_to_guest(self.uuid, path, mode, pieces(content))
+        return await self.backend.write_to_guest(self.uuid, path, mode, chunked(content))
 
     async def read(self, path: str) -> tuple[GuestFile, bytes, GuestFile]:
-        """What the file is, its bytes, and what it was."""
+        """Return the file's metadata before the read, its content, and its metadata afterwards."""
         parts = [part async for part in self.backend.read_from_guest(self.uuid, path)]
         first, last = parts[0], parts[-1]
         assert isinstance(first, GuestFile)
@@ -67,8 +67,8 @@ class Place:
 
 
 @dataclass
-class Ended:
-    """What a command printed, and how it ended."""
+class CommandResult:
+    """The output and exit status of a command."""
 
     stdout: bytes = b""
     stderr: bytes = b""
@@ -80,13 +80,13 @@ class Ended:
         return self.exit.exit_code
 
 
-async def pieces(content: bytes, size: int = 100_000) -> AsyncIterator[bytes]:
+async def chunked(content: bytes, size: int = 100_000) -> AsyncIterator[bytes]:
     for at in range(0, len(content), size):
         yield content[at : at + size]
 
 
 @asynccontextmanager
-async def fake_place(root: Path) -> AsyncIterator[Place]:
+async def fake_guest(root: Path) -> AsyncIterator[AgentGuest]:
     backend = FakeBackend(root / "fake")
     await backend.open()
     base = root / "base.img"
@@ -94,7 +94,7 @@ async def fake_place(root: Path) -> AsyncIterator[Place]:
     domain = guest_domain(root, base, "raw", 512)
     await backend.define(domain)
     await backend.start(domain.uuid)
-    yield Place(backend, domain.uuid, domain.name, real=False)
+    yield AgentGuest(backend, domain.uuid, domain.name, real=False)
     await backend.close()
 
 
@@ -126,7 +126,7 @@ def guest_domain(
 
 
 class RealGuest:
-    """The demo's guest on libvirt, booted once; a backend for each test comes and goes."""
+    """The demo guest on libvirt. It boots once, and each test opens its own backend for it."""
 
     def __init__(self, user_data: str = "") -> None:
         subprocess.run([ROOT / "scripts/guest-image", IMAGE], check=True, capture_output=True)
@@ -145,35 +145,39 @@ class RealGuest:
         return LibvirtBackend(Accelerator.TCG, owner=self.root.name, uri=LIBVIRT_URI)
 
     @asynccontextmanager
-    async def place(self) -> AsyncIterator[Place]:
+    async def connect(self) -> AsyncIterator[AgentGuest]:
         backend = self.make_backend()
         await backend.open()
         try:
-            yield Place(backend, self.domain.uuid, self.domain.name, real=True)
+            yield AgentGuest(backend, self.domain.uuid, self.domain.name, real=True)
         finally:
             await backend.close()
 
     async def boot(self) -> None:
-        async with self.place() as place:
-            await place.backend.define(self.domain)
-            await place.backend.start(place.uuid)
-            await seen(place, lambda found: found is not None and found.agent_connected)
+        async with self.connect() as guest:
+            await guest.backend.define(self.domain)
+            await guest.backend.start(guest.uuid)
+            await wait_for_observation(
+                guest, lambda observation: observation is not None and observation.agent_connected
+            )
 
     async def remove(self) -> None:
-        async with self.place() as place:
-            await place.backend.undefine(place.uuid, self.domain.directory)
+        async with self.connect() as guest:
+            await guest.backend.undefine(guest.uuid, self.domain.directory)
         remove_guest_directory(self.root)
 
 
-async def seen(place: Place, wanted: Callable[[Observation | None], bool]) -> Observation:
-    """The first observation that is wanted, now or after an event about the guest."""
-    watcher = Watcher(place.backend)
-    following = asyncio.get_running_loop().create_task(watcher.run())
+async def wait_for_observation(
+    guest: AgentGuest, predicate: Callable[[Observation | None], bool]
+) -> Observation:
+    """Wait until an observation of the guest satisfies `predicate`, and return it."""
+    watcher = Watcher(guest.backend)
+    watch_task = asyncio.get_running_loop().create_task(watcher.run())
     try:
         async with asyncio.timeout(BOOT_SECONDS):
-            found = await watcher.until(place.uuid, wanted)
+            observation = await watcher.until(guest.uuid, predicate)
     finally:
-        following.cancel()
-        await asyncio.gather(following, return_exceptions=True)
-    assert found is not None
-    return found
+        watch_task.cancel()
+        await asyncio.gather(watch_task, return_exceptions=True)
+    assert observation is not None
+    return observation

@@ -1,4 +1,4 @@
-"""A reader that keeps a domain's disks, and a guest that writes to them, on either kind of host."""
+"""Helpers that write to a domain's disks and mirror them from checkpoints, on either backend."""
 
 from __future__ import annotations
 
@@ -15,10 +15,10 @@ from blixard.hypervisor.fake import content
 from tests.hypervisor.hosts import Host, LibvirtHost, qemu_io
 
 
-async def scribble(
+async def write_as_guest(
     host: Host, domain: Domain, offset: int, byte: int, length: int = 512, *, path: str = ""
 ) -> None:
-    """Write as the guest would, without a flush; to a domain that is off, as any tool would."""
+    """Write as the guest would, without a flush. A stopped domain's file is written directly."""
     path = path or domain.overlay.path
     if not isinstance(host, LibvirtHost):
         if byte:
@@ -27,19 +27,19 @@ async def scribble(
             content.zero(path, offset, length)
         return
     command = f"write -P {byte} {offset} {length}" if byte else f"write -z -u {offset} {length}"
-    seen = await host.backend.observe(domain.uuid)
-    if seen is None or seen.state not in ACTIVE_STATES:
+    observation = await host.backend.observe(domain.uuid)
+    if observation is None or observation.state not in ACTIVE_STATES:
         await asyncio.to_thread(qemu_io, path, command)
         return
     root = ElementTree.fromstring(await asyncio.to_thread(host.virsh, "dumpxml", domain.uuid))
     (alias,) = root.iterfind(f"devices/disk/source[@file='{path}']/../alias")
     line = f'qemu-io -d /machine/peripheral/{alias.get("name")}/virtio-backend "{command}"'
-    said = await asyncio.to_thread(host.virsh, "qemu-monitor-command", "--hmp", domain.uuid, line)
-    assert "fail" not in said.lower(), said
+    output = await asyncio.to_thread(host.virsh, "qemu-monitor-command", "--hmp", domain.uuid, line)
+    assert "fail" not in output.lower(), output
 
 
 def stopped_disk(host: Host, path: str) -> bytes:
-    """All of a small disk that no guest has, read without the backend."""
+    """Read all of a small, unused disk without going through the backend."""
     if not isinstance(host, LibvirtHost):
         disk = content.DiskContent(path)
         return disk.read(0, disk.size_bytes)
@@ -49,7 +49,7 @@ def stopped_disk(host: Host, path: str) -> bytes:
 
 
 def blocks(disk: DiskReader) -> list[int]:
-    """The numbers of the blocks that a reading names."""
+    """Return the numbers of the blocks that a checkpoint export lists."""
     return [
         offset // BLOCK_BYTES
         for extent in disk.extents
@@ -57,8 +57,8 @@ def blocks(disk: DiskReader) -> list[int]:
     ]
 
 
-class Keeper:
-    """Has small disks in memory, the root disk as '' and volumes by their files' names."""
+class CheckpointMirror:
+    """An in-memory copy of a domain's disks, keyed by file name ('' for the root disk)."""
 
     def __init__(self, domain: Domain, chain: str = "kept") -> None:
         self._uuid = domain.uuid
@@ -67,37 +67,39 @@ class Keeper:
         self.since = ""
         self.disks: dict[str, bytearray] = {}
 
-    async def catch_up(self, backend: Backend) -> CheckpointExport:
-        """Read what the next checkpoint names, and nothing else."""
-        async with backend.checkpoint(self._uuid, chain=self.chain, since=self.since) as reading:
-            volumes = {Path(path).name: disk for path, disk in reading.volumes.items()}
+    async def sync(self, backend: Backend) -> CheckpointExport:
+        """Take a checkpoint and read only the extents that it lists."""
+        async with backend.checkpoint(self._uuid, chain=self.chain, since=self.since) as export:
+            volumes = {Path(path).name: disk for path, disk in export.volumes.items()}
             self.disks = {
                 name: await self._read(name, disk)
-                for name, disk in {"": reading.root, **volumes}.items()
+                for name, disk in {"": export.root, **volumes}.items()
             }
-        self.since = reading.checkpoint
-        return reading
+        self.since = export.checkpoint
+        return export
 
     def check(self, host: Host, domain: Domain) -> None:
-        """What is kept is what the stopped disks hold."""
+        """Assert that the mirror equals the disks of the stopped domain."""
         paths = {"": domain.overlay.path} | {Path(d.path).name: d.path for d in domain.disks}
         assert self.disks.keys() == paths.keys()
         for name, path in paths.items():
-            kept, real = self.disks[name], stopped_disk(host, path)
-            assert len(kept) == len(real)
-            starts = range(0, len(real), BLOCK_BYTES)
+            mirrored, actual = self.disks[name], stopped_disk(host, path)
+            assert len(mirrored) == len(actual)
+            starts = range(0, len(actual), BLOCK_BYTES)
             assert [
-                at for at in starts if kept[at : at + BLOCK_BYTES] != real[at : at + BLOCK_BYTES]
+                at
+                for at in starts
+                if mirrored[at : at + BLOCK_BYTES] != actual[at : at + BLOCK_BYTES]
             ] == [], name
 
     async def _read(self, name: str, disk: DiskReader) -> bytearray:
         before = self.disks[name] if disk.incremental else b"" if name else self._image
-        kept = bytearray(before).ljust(disk.size_bytes, b"\0")
+        mirrored = bytearray(before).ljust(disk.size_bytes, b"\0")
 
         async def read(offset: int, length: int, zero: bool) -> None:
-            kept[offset : offset + length] = (
+            mirrored[offset : offset + length] = (
                 bytes(length) if zero else await disk.read(offset, length)
             )
 
         await asyncio.gather(*(read(*part) for part in extents.split_for_reading(disk.extents)))
-        return kept
+        return mirrored

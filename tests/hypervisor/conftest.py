@@ -30,9 +30,12 @@ SHORT_CPU_PROBE = (
 
 @pytest.fixture(scope="module", autouse=True)
 def _short_cpu_probe(pytestconfig: pytest.Config) -> Iterator[None]:
-    """At each start libvirt asks QEMU for some 400 flags of its CPU, one by one: two thirds of what
-    a boot sector's start costs. Without this capability it asks for all at once, as with an older
-    QEMU. scripts/test --contract and --long, and the tests with a daemon, go the long way.
+    """Speed up guest starts when --short-cpu-probe is given.
+
+    At each start, libvirt queries about 400 CPU flags from QEMU one at a time, which takes two
+    thirds of a boot sector guest's start time. Without this capability, libvirt queries all flags
+    at once, as it does for an older QEMU. scripts/test --contract, --long and the tests with a
+    daemon keep the default behaviour.
     """
     with pytest.MonkeyPatch.context() as patch:
         if pytestconfig.getoption("--short-cpu-probe"):
@@ -74,11 +77,11 @@ async def libvirt_host() -> AsyncIterator[LibvirtHost]:
 
 @pytest.fixture(scope="module")
 def two_libvirts() -> Iterator[tuple[Namespaces, Namespaces]]:
-    """Two hosts, in namespaces, with a libvirtd each."""
+    """Two hosts in separate namespaces, each with its own libvirtd."""
     pytest.importorskip("libvirt", reason="the Python binding of libvirt is not installed")
     try:
-        with namespaces() as one, namespaces() as other:
-            yield one, other
+        with namespaces() as first, namespaces() as second:
+            yield first, second
     except Unable as error:
         pytest.skip(str(error))
 
@@ -93,6 +96,6 @@ def host(request: pytest.FixtureRequest) -> Host:
 async def watcher(host: Host) -> AsyncIterator[Watcher]:
     watcher = Watcher(host.backend)
     async with asyncio.TaskGroup() as group:
-        following = group.create_task(watcher.run())
+        watch_task = group.create_task(watcher.run())
         yield watcher
-        following.cancel()
+        watch_task.cancel()

@@ -1,4 +1,4 @@
-"""Hosts to run the backend contract on: one without libvirt, one with the real libvirtd."""
+"""Hosts for the backend contract tests: one with the fake backend, one with the real libvirtd."""
 
 from __future__ import annotations
 
@@ -35,18 +35,18 @@ from blixard.hypervisor.networks.table import NetworkTable
 from tests.support.network.dhcp import lease, veth_pair
 
 LIBVIRT_URI = "qemu:///system"
-PATIENCE_SECONDS = 180
+TIMEOUT_SECONDS = 180
 BASE_BYTES = 4 << 20
 READY = b"ready"
 DATA_OFFSET = 1 << 20
 
 
 def boot_sector(*, heeds_power_button: bool) -> bytes:
-    """A guest in 512 bytes: prints "ready" on the first serial port, then sends back what comes.
+    """Build a 512-byte guest that prints "ready" on the first serial port and echoes its input.
 
-    It heeds the power button as an operating system would: PM1a event block at 0x600 (where
-    SeaBIOS puts it), enable bit 8, status bit 8, and SLP_EN with S5's type 0 to power off. Then it
-    also lets go of devices.
+    With `heeds_power_button`, the guest handles the power button like an operating system: PM1a
+    event block at 0x600 (where SeaBIOS puts it), enable bit 8, status bit 8, and SLP_EN with S5's
+    type 0 to power off. Such a guest also releases devices that are being unplugged.
     """
     code = bytearray(b"\xfb")  # sti: the timer interrupt ends each hlt
     for character in READY:
@@ -60,7 +60,7 @@ def boot_sector(*, heeds_power_button: bool) -> bytes:
     code += b"\xba\xf8\x03\xec\xee"  # in al, 0x3f8; out 0x3f8, al
     code += bytes((0xEB, (poll - len(code) - 2) & 0xFF))  # jmp poll
     if heeds_power_button:
-        code += _let_go()
+        code += _eject_devices_code()
         code += b"\xba\x00\x06\xed"  # in ax, 0x600
         code += b"\xf6\xc4\x01"  # test ah, 1
         code += bytes((0x74, (loop - len(code) - 2) & 0xFF))  # jz loop
@@ -69,11 +69,11 @@ def boot_sector(*, heeds_power_button: bool) -> bytes:
     return bytes(code).ljust(510, b"\0") + b"\x55\xaa"
 
 
-def _let_go() -> bytes:
-    """Eject each device that is to be unplugged, as an operating system's ACPI method does.
+def _eject_devices_code() -> bytes:
+    """Build code that ejects each device being unplugged, like an operating system's ACPI method.
 
-    The registers of PCI hot-plug at 0xcc0, where machine q35 has them (docs/specs/acpi_pci_hotplug
-    of QEMU): select a bus at 0x10, read the slots to let go of at 4, eject them at 8.
+    The q35 machine has its PCI hotplug registers at 0xcc0 (see docs/specs/acpi_pci_hotplug in
+    QEMU): select a bus at 0x10, read the slots to release at 4, and eject them at 8.
     """
     code = bytearray(b"\x66\x31\xdb")  # xor ebx, ebx
     loop = len(code)
@@ -86,7 +86,7 @@ def _let_go() -> bytes:
 
 
 def writing_boot_sector() -> bytes:
-    """A guest that writes one sector into each 64 KiB of its disk, for ever, by BIOS call 13h."""
+    """Build a guest that endlessly writes one sector per 64 KiB of its disk, using BIOS int 13h."""
     packet = 0x7C00 + 0x40
     code = bytearray(b"\xfb\xbe" + packet.to_bytes(2, "little"))  # sti; mov si, packet
     loop = len(code)
@@ -99,11 +99,11 @@ def writing_boot_sector() -> bytes:
 
 
 class Host(ABC):
-    """A place with a backend, and what a test can do there behind the backend's back."""
+    """A backend, plus ways to inspect and change its guests without going through it."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
-        self.owner = root.name  # others may use this libvirtd at the same time
+        self.owner = root.name  # other test runs may share this libvirtd
         number = zlib.crc32(root.name.encode())
         self.networks = NetworkTable(
             bridges={"bridged": f"bxb{number:08x}", "unbuilt": f"bxu{number:08x}"},
@@ -111,11 +111,13 @@ class Host(ABC):
             nat_subnet=f"10.217.{number % 256}.0/24",
         )
         self.bases = {}
-        for heeds in (True, False):
-            base = root / f"base-{heeds}.img"
-            base.write_bytes(boot_sector(heeds_power_button=heeds).ljust(BASE_BYTES, b"\0"))
+        for obeys_shutdown in (True, False):
+            base = root / f"base-{obeys_shutdown}.img"
+            base.write_bytes(
+                boot_sector(heeds_power_button=obeys_shutdown).ljust(BASE_BYTES, b"\0")
+            )
             base.chmod(0o444)
-            self.bases[heeds] = base
+            self.bases[obeys_shutdown] = base
         self.backend = self.make_backend()
         self._domains: dict[str, Domain] = {}
 
@@ -124,27 +126,27 @@ class Host(ABC):
 
     @abstractmethod
     async def crash(self, uuid: str) -> None:
-        """End the guest's process as kill -9 does."""
+        """Kill the guest's process with SIGKILL."""
 
     @abstractmethod
-    async def pull_plug(self, uuid: str) -> None:
-        """Force the guest off without asking the backend."""
+    async def force_off(self, uuid: str) -> None:
+        """Force the guest off outside the backend."""
 
     @abstractmethod
-    async def cards(self, domain: Domain) -> dict[str, str]:
-        """What the running guest's cards are on, by MAC."""
+    async def live_nics(self, domain: Domain) -> dict[str, str]:
+        """Return the network of each NIC of the running guest, by MAC address."""
 
     @abstractmethod
-    async def ask_for_address(self, domain: Domain, mac: str) -> None:
-        """What the DHCP client of a guest does that has one."""
+    async def request_lease(self, domain: Domain, mac: str) -> None:
+        """Request a lease as the guest's DHCP client would."""
 
     @abstractmethod
-    async def kept_addresses(self) -> dict[str, str]:
-        """Those on ``nat`` that no other guest gets, by MAC."""
+    async def reserved_addresses(self) -> dict[str, str]:
+        """Return the addresses reserved on ``nat``, by MAC address."""
 
     @abstractmethod
-    async def booted(self, domain: Domain, times: int = 1) -> None:
-        """Wait until the guest has so often come to see its power button."""
+    async def wait_booted(self, domain: Domain, times: int = 1) -> None:
+        """Wait until the guest has booted `times` times and can handle its power button."""
 
     @abstractmethod
     def write_disk(self, domain: Domain, data: bytes) -> None:
@@ -152,22 +154,24 @@ class Host(ABC):
 
     @abstractmethod
     def read_disk(self, domain: Domain, count: int) -> bytes:
-        """What write_disk() last wrote, while the guest is off."""
+        """Return the data that write_disk() last wrote. The guest must be stopped."""
 
     @abstractmethod
     async def live_disks(self, domain: Domain) -> list[str]:
         """The paths of the volumes that the running guest has."""
 
     @abstractmethod
-    async def live_disc(self, domain: Domain) -> str:
+    async def live_cdrom(self, domain: Domain) -> str:
         """The path of the image in the running guest's CD-ROM drive."""
 
     @abstractmethod
     async def live_size(self, domain: Domain, disk: Disk) -> int:
-        """How many bytes a volume has for the running guest."""
+        """Return the size of a volume as the running guest sees it."""
 
-    def domain(self, *, heeds: bool = True, seed: bool = True, **changes: Any) -> Domain:
-        """A new domain that can run here; ``heeds``: it powers off when asked."""
+    def domain(self, *, obeys_shutdown: bool = True, seed: bool = True, **changes: Any) -> Domain:
+        """Return a new domain for this host. With `obeys_shutdown`, the guest handles its power
+        button.
+        """
         key = changes.pop("uuid", str(uuid.uuid4()))
         directory = self.root / key
         values: dict[str, Any] = {
@@ -177,7 +181,7 @@ class Host(ABC):
             "memory_mib": 32,
             "overlay": Overlay(
                 path=str(directory / "root.qcow2"),
-                base_path=str(self.bases[heeds]),
+                base_path=str(self.bases[obeys_shutdown]),
                 base_format="raw",
                 size_bytes=2 * BASE_BYTES,
             ),
@@ -199,7 +203,7 @@ class Host(ABC):
         return domain
 
     async def reopen(self) -> None:
-        """A new backend object, as after a restart of the daemon."""
+        """Replace the backend object, as a daemon restart does."""
         await self.backend.close()
         self.backend = self.make_backend()
         await self.backend.open()
@@ -219,14 +223,14 @@ class FakeHost(Host):
         backend.faults.ignores_power_button = lambda uuid: (
             self._domains[uuid].overlay.base_path == str(self.bases[False])
         )
-        backend.faults.ignores_balloon = lambda uuid: True  # as a boot sector, which has no driver
+        backend.faults.ignores_balloon = lambda uuid: True  # a boot sector has no balloon driver
         backend.faults.keeps_disks = lambda uuid: True
         return backend
 
     async def live_disks(self, domain: Domain) -> list[str]:
         return [disk.path for disk in self._booted(domain).disks]
 
-    async def live_disc(self, domain: Domain) -> str:
+    async def live_cdrom(self, domain: Domain) -> str:
         cdrom = self._booted(domain).cdrom
         return "" if cdrom is None else cdrom.path
 
@@ -244,23 +248,23 @@ class FakeHost(Host):
     async def crash(self, uuid: str) -> None:
         await self.backend.crash(uuid)
 
-    async def pull_plug(self, uuid: str) -> None:
+    async def force_off(self, uuid: str) -> None:
         await self.backend.force_off_externally(uuid)
 
-    async def cards(self, domain: Domain) -> dict[str, str]:
+    async def live_nics(self, domain: Domain) -> dict[str, str]:
         record = FakeStore(self.root / "fake").load()[domain.uuid]
         assert record.booted is not None
         return {nic.mac: nic.network for nic in record.booted.nics}
 
-    async def ask_for_address(self, domain: Domain, mac: str) -> None:
-        assert mac in await self.cards(domain)
+    async def request_lease(self, domain: Domain, mac: str) -> None:
+        assert mac in await self.live_nics(domain)
 
-    async def kept_addresses(self) -> dict[str, str]:
+    async def reserved_addresses(self) -> dict[str, str]:
         records = FakeStore(self.root / "fake").load().values()
         nics = [nic for record in records for nic in record.domain.nics if nic.network == "nat"]
         return {nic.mac: nic.address for nic in nics if nic.address}
 
-    async def booted(self, domain: Domain, times: int = 1) -> None:
+    async def wait_booted(self, domain: Domain, times: int = 1) -> None:
         assert Path(domain.console_log).read_text().count("booted") == times
 
     def write_disk(self, domain: Domain, data: bytes) -> None:
@@ -291,11 +295,11 @@ class LibvirtHost(Host):
         rows = await self._rows(domain)
         return [path for target, path in rows if target not in {"vda", "vdb", "sda"}]
 
-    async def live_disc(self, domain: Domain) -> str:
+    async def live_cdrom(self, domain: Domain) -> str:
         return next(path for target, path in await self._rows(domain) if target == "sda")
 
     async def live_size(self, domain: Domain, disk: Disk) -> int:
-        """As QEMU tells it, which is what the guest sees."""
+        """Return the size that QEMU reports, which is what the guest sees."""
         (node,) = (target for target, path in await self._rows(domain) if path == disk.path)
         info = await asyncio.to_thread(self.virsh, "domblkinfo", domain.uuid, node)
         return next(int(line.split()[1]) for line in info.splitlines() if "Capacity" in line)
@@ -312,27 +316,27 @@ class LibvirtHost(Host):
         assert observed.pid is not None
         os.kill(observed.pid, signal.SIGKILL)
 
-    async def pull_plug(self, uuid: str) -> None:
+    async def force_off(self, uuid: str) -> None:
         await asyncio.to_thread(self.virsh, "destroy", uuid)
 
-    async def cards(self, domain: Domain) -> dict[str, str]:
+    async def live_nics(self, domain: Domain) -> dict[str, str]:
         root = ElementTree.fromstring(await asyncio.to_thread(self.virsh, "dumpxml", domain.uuid))
         sources = {self.networks.nat_name: "nat", "": "user"}
         sources |= {bridge: name for name, bridge in self.networks.bridges.items()}
         found = {}
-        for card in root.iterfind("devices/interface"):
-            source, mac = card.find("source"), card.find("mac")
+        for interface in root.iterfind("devices/interface"):
+            source, mac = interface.find("source"), interface.find("mac")
             assert mac is not None
             name = "" if source is None else source.get("network") or source.get("bridge", "")
             found[mac.get("address", "")] = sources[name]
         return found
 
-    async def ask_for_address(self, domain: Domain, mac: str) -> None:
-        """On a cable beside the guest's, which has no client."""
+    async def request_lease(self, domain: Domain, mac: str) -> None:
+        """Use a separate veth pair, because the guest has no DHCP client."""
         with veth_pair(self.networks.nat_name, f"{self.networks.nat_name}c") as interface:
             assert await asyncio.to_thread(lease, interface, mac)
 
-    async def kept_addresses(self) -> dict[str, str]:
+    async def reserved_addresses(self) -> dict[str, str]:
         from blixard.hypervisor.libvirt.networks.dhcp import hosts_file
         from blixard.hypervisor.libvirt.xml.network import read_hosts
 
@@ -345,15 +349,17 @@ class LibvirtHost(Host):
         from blixard.hypervisor.libvirt.networks.dhcp import hosts_file
 
         hosts_file(self.networks.nat_name).unlink(missing_ok=True)
-        with closing(libvirt.open(self.uri)) as connect:  # after each test: virsh costs more
+        with closing(
+            libvirt.open(self.uri)
+        ) as connect:  # runs after each test, and is cheaper than virsh
             for network in connect.listAllNetworks():
                 if network.name() == self.networks.nat_name:
                     network.destroy()
 
-    async def booted(self, domain: Domain, times: int = 1) -> None:
-        async with asyncio.timeout(PATIENCE_SECONDS):
+    async def wait_booted(self, domain: Domain, times: int = 1) -> None:
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             while Path(domain.console_log).read_bytes().count(READY) < times:
-                await asyncio.sleep(0.05)  # a file that virtlogd writes announces nothing
+                await asyncio.sleep(0.05)  # virtlogd sends no event, so poll
 
     def write_disk(self, domain: Domain, data: bytes) -> None:
         writes = (f"write -P {byte} {DATA_OFFSET + 512 * at} 512" for at, byte in enumerate(data))
@@ -386,7 +392,7 @@ def virsh(*arguments: str, uri: str = LIBVIRT_URI) -> str:
 
 
 def guest_directory() -> Path:
-    """A directory that QEMU's own user can reach, unlike pytest's."""
+    """Create a directory that the QEMU user can access, unlike pytest's directories."""
     root = Path(tempfile.mkdtemp(prefix="bxtest-", dir="/var/tmp"))
     root.chmod(0o711)
     return root
@@ -397,38 +403,38 @@ def remove_guest_directory(root: Path) -> None:
 
 
 class Watcher:
-    """Follows a backend's events and looks again at each, as the reconciler does."""
+    """Follows a backend's events and observes the domain after each, like the reconciler."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
         self.seen: list[Event] = []
-        self._news = asyncio.Condition()
+        self._new_event = asyncio.Condition()
 
     async def run(self) -> None:
         async for event in self._backend.events():
-            async with self._news:
+            async with self._new_event:
                 self.seen.append(event)
-                self._news.notify_all()
+                self._new_event.notify_all()
 
-    async def told(self, uuid: str) -> None:
+    async def wait_for_event(self, uuid: str) -> None:
         """Wait for an event about the domain since `seen` was last cleared."""
-        async with asyncio.timeout(PATIENCE_SECONDS), self._news:
-            await self._news.wait_for(lambda: any(event.uuid == uuid for event in self.seen))
+        async with asyncio.timeout(TIMEOUT_SECONDS), self._new_event:
+            await self._new_event.wait_for(lambda: any(event.uuid == uuid for event in self.seen))
 
     async def until(
-        self, uuid: str, wanted: Callable[[Observation | None], bool]
+        self, uuid: str, predicate: Callable[[Observation | None], bool]
     ) -> Observation | None:
-        """The first observation, now or after an event about the domain, that is wanted."""
+        """Wait until an observation of the domain satisfies `predicate`, and return it."""
         position = 0
 
-        def told() -> bool:
+        def has_new_event() -> bool:
             return any(event.uuid == uuid for event in self.seen[position:])
 
-        async with asyncio.timeout(PATIENCE_SECONDS):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             while True:
                 observed = await self._backend.observe(uuid)
-                if wanted(observed):
+                if predicate(observed):
                     return observed
-                async with self._news:
-                    await self._news.wait_for(told)
+                async with self._new_event:
+                    await self._new_event.wait_for(has_new_event)
                     position = len(self.seen)

@@ -1,4 +1,4 @@
-"""Two hosts, and what carries a migration from one to the other."""
+"""Pairs of hosts, and the connections that carry a migration between them."""
 
 from __future__ import annotations
 
@@ -28,57 +28,59 @@ from tests.system.faults.libvirt_host import LibvirtHost as Namespaces
 OPERATION = "op-1"
 
 
-def unheard(sent: MigrationProgress) -> None:
-    """Nobody listens to how far a guest is."""
+def ignore_progress(progress: MigrationProgress) -> None:
+    """Discard a progress report."""
 
 
-class Road(ABC):
-    """The way of guests from `source` to `target`, as a node's driver goes it."""
+class HostPair(ABC):
+    """Migrates guests from `source` to `target` with the same calls that a node makes."""
 
     source: Host
     target: Host
 
-    def there(self, domain: Domain, **changes: Any) -> Domain:
-        """A domain of the source as the target would define it."""
+    def on_target(self, domain: Domain, **changes: Any) -> Domain:
+        """Return a domain of the source as the target would define it."""
         other = self.target.domain(uuid=domain.uuid, name=domain.name)
-        own = {name: getattr(other, name) for name in ("overlay", "seed", "console_log")}
+        paths = {name: getattr(other, name) for name in ("overlay", "seed", "console_log")}
         base = self.target.root / Path(domain.overlay.base_path).name
-        own["overlay"] = replace(domain.overlay, path=other.overlay.path, base_path=str(base))
-        return replace(domain, directory=other.directory, **own | changes)
+        paths["overlay"] = replace(domain.overlay, path=other.overlay.path, base_path=str(base))
+        return replace(domain, directory=other.directory, **paths | changes)
 
     async def receive(
-        self, there: Domain, *, live: bool = True, **volumes: int
+        self, domain: Domain, *, live: bool = True, **volumes: int
     ) -> tuple[TargetLayout, MigrationSockets]:
-        """Make ready for a guest, and open the way."""
-        sockets = socket_paths(there.name, OPERATION)
+        """Prepare the target to receive a guest, and connect the hosts."""
+        sockets = socket_paths(domain.name, OPERATION)
         receive = self.target.backend.receive
-        return await receive(there, volumes, self.at_target(sockets), live=live), sockets
+        return await receive(domain, volumes, self.at_target(sockets), live=live), sockets
 
     async def send(
         self,
-        there: Domain,
+        domain: Domain,
         *,
-        pace: MigrationLimits = MigrationLimits(),  # noqa: B008 - it is frozen
-        told: Callable[[MigrationProgress], None] = unheard,
+        limits: MigrationLimits = MigrationLimits(),  # noqa: B008 - it is frozen
+        on_progress: Callable[[MigrationProgress], None] = ignore_progress,
         live: bool = True,
         **volumes: int,
     ) -> bool:
-        """Make ready, and move the guest."""
-        berth, sockets = await self.receive(there, live=live, **volumes)
+        """Prepare the target, and migrate the guest."""
+        layout, sockets = await self.receive(domain, live=live, **volumes)
         backend = self.source.backend
-        return await backend.send(there.uuid, berth, sockets, limits=pace, on_progress=told)
+        return await backend.send(
+            domain.uuid, layout, sockets, limits=limits, on_progress=on_progress
+        )
 
     def at_target(self, sockets: MigrationSockets) -> MigrationSockets:
-        """The sockets as this process finds them on the target's host."""
+        """Return the paths at which this process reaches the target's sockets."""
         return sockets
 
     @abstractmethod
-    def lose_answer(self) -> None:
-        """Cut the way when the target has the next guest whole, before the source knows it."""
+    def drop_final_reply(self) -> None:
+        """Cut the connection after the target has the next guest, but before the source knows."""
 
 
-class FakeRoad(Road):
-    """Between two fake backends."""
+class FakeHostPair(HostPair):
+    """Two fake backends."""
 
     source: FakeHost
     target: FakeHost
@@ -88,18 +90,18 @@ class FakeRoad(Road):
             (root / name).mkdir()
             setattr(self, name, FakeHost(root / name))
 
-    def lose_answer(self) -> None:
+    def drop_final_reply(self) -> None:
         def lost(operation: str, uuid: str) -> BlixardError | None:
             if operation != "send:answered":
                 return None
             self.source.backend.faults.failure = lambda operation, uuid: None
-            return BlixardError(Code.UNAVAILABLE, "the way was cut")
+            return BlixardError(Code.UNAVAILABLE, "the connection was cut")
 
         self.source.backend.faults.failure = lost
 
 
 class PrivateHost(LibvirtHost):
-    """Has a libvirtd of its own, in namespaces."""
+    """A host with its own libvirtd, in separate namespaces."""
 
     def __init__(self, namespaces: Namespaces, name: str) -> None:
         self.namespaces = namespaces
@@ -111,8 +113,8 @@ class PrivateHost(LibvirtHost):
         root.mkdir()
         super().__init__(root)
 
-    async def answers(self) -> bool:
-        """Whether the backend has its libvirtd again."""
+    async def is_connected(self) -> bool:
+        """Return whether the backend is connected to its libvirtd."""
         try:
             await self.backend.observe_all()
         except BlixardError:
@@ -120,7 +122,7 @@ class PrivateHost(LibvirtHost):
         return True
 
     def outside(self, sockets: MigrationSockets) -> MigrationSockets:
-        """Where this process finds the sockets that its libvirtd knows by these names."""
+        """Translate socket paths inside the namespaces to paths for this process."""
         paths = {name: getattr(sockets, name) for name in sockets.__struct_fields__}
         return MigrationSockets(
             **{name: f"{self.namespaces.root}{path}" for name, path in paths.items()}
@@ -133,49 +135,51 @@ class PrivateHost(LibvirtHost):
         await asyncio.to_thread(self.namespaces.inside, "kill", "-9", pid.read_text())
 
 
-class LibvirtRoad(Road):
-    """Between two private libvirtds, over plain relays in this process."""
+class LibvirtHostPair(HostPair):
+    """Two private libvirtds, connected by plain relays in this process."""
 
     source: PrivateHost
     target: PrivateHost
 
     def __init__(self, source: Namespaces, target: Namespaces, name: str) -> None:
         self.source, self.target = PrivateHost(source, name), PrivateHost(target, name)
-        self._loses_answer: Callable[[], object] | None = None
+        self._final_reply_fault: Callable[[], object] | None = None
         self._open: set[asyncio.StreamWriter] = set()
         self._servers = AsyncExitStack()
 
     async def receive(
-        self, there: Domain, *, live: bool = True, **volumes: int
+        self, domain: Domain, *, live: bool = True, **volumes: int
     ) -> tuple[TargetLayout, MigrationSockets]:
-        berth, sockets = await super().receive(there, live=live, **volumes)
+        layout, sockets = await super().receive(domain, live=live, **volumes)
         await self.close()
         ends = self.source.outside(sockets), self.at_target(sockets)
         Path(ends[0].control).parent.mkdir(mode=0o711, exist_ok=True)
         hypervisor = socket_path(self.target.namespaces.uri)
         for name in sockets.__struct_fields__:
-            here, there_ = (getattr(end, name) for end in ends)
-            Path(here).unlink(missing_ok=True)
+            source_path, target_path = (getattr(end, name) for end in ends)
+            Path(source_path).unlink(missing_ok=True)
             serve = partial(
-                self._serve, hypervisor if name == "control" else there_, uuid=there.uuid
+                self._serve, hypervisor if name == "control" else target_path, uuid=domain.uuid
             )
-            server = await asyncio.start_unix_server(serve, here)
+            server = await asyncio.start_unix_server(serve, source_path)
             self._servers.callback(server.close)
-        return berth, replace(sockets, files=ends[0].files)  # this process connects there
+        return layout, replace(
+            sockets, files=ends[0].files
+        )  # this process connects to the file socket itself
 
     def at_target(self, sockets: MigrationSockets) -> MigrationSockets:
         return self.target.outside(sockets)
 
-    def lose_answer(self, *, by: Callable[[], object] | None = None) -> None:
-        """`by`: blocks, and does more harm at that moment."""
-        self._loses_answer = by or (lambda: None)
+    def drop_final_reply(self, *, by: Callable[[], object] | None = None) -> None:
+        """Drop the reply, after calling the blocking function `by` to inject another fault."""
+        self._final_reply_fault = by or (lambda: None)
 
-    def ways_at_target(self) -> list[Path]:
-        """The directories in which guests are waited for."""
+    def target_socket_directories(self) -> list[Path]:
+        """Return the target's socket directories for incoming migrations."""
         return list((self.target.namespaces.root / "run/libvirt").glob(f"{PREFIX}*"))
 
     def cut(self) -> None:
-        """End what is carried, at both ends."""
+        """Abort all relayed connections at both ends."""
         for writer in self._open:
             # Python 3.11.2 fails to abort a transport that has closed after flushing its buffer.
             if not writer.is_closing() or writer.transport.get_write_buffer_size():
@@ -183,7 +187,7 @@ class LibvirtRoad(Road):
         self._open.clear()
 
     async def close(self) -> None:
-        """End the way."""
+        """Abort all connections and stop the relays."""
         self.cut()
         await self._servers.aclose()
 
@@ -198,11 +202,11 @@ class LibvirtRoad(Road):
             group.create_task(_pump(other_reader, writer, partial(self._may_pass, uuid)))
 
     async def _may_pass(self, uuid: str) -> bool:
-        """Whether the target's next words reach the source."""
-        harm = self._loses_answer
-        if harm is not None and await self.target.backend.has_arrived(uuid):
-            self._loses_answer = None
-            await asyncio.to_thread(harm)
+        """Return whether the target's next data may reach the source."""
+        fault = self._final_reply_fault
+        if fault is not None and await self.target.backend.has_arrived(uuid):
+            self._final_reply_fault = None
+            await asyncio.to_thread(fault)
             self.cut()
             return False
         return True
@@ -228,12 +232,12 @@ async def _pump(
 
 
 @asynccontextmanager
-async def opened(road: Road) -> AsyncIterator[Road]:
-    """The road with both backends open, and everything on it removed afterwards."""
+async def open_pair(pair: HostPair) -> AsyncIterator[HostPair]:
+    """Open both backends, and remove all their domains afterwards."""
     async with AsyncExitStack() as stack:
-        for host in (road.source, road.target):
+        for host in (pair.source, pair.target):
             await host.backend.open()
             stack.push_async_callback(host.clean_up)
-        if isinstance(road, LibvirtRoad):
-            stack.push_async_callback(road.close)
-        yield road
+        if isinstance(pair, LibvirtHostPair):
+            stack.push_async_callback(pair.close)
+        yield pair

@@ -13,14 +13,14 @@ async def drained(queue: EventQueue) -> list[Event]:
     return [event async for event in queue]
 
 
-async def test_a_waiting_event_is_not_added_twice():
+async def test_pending_event_is_not_queued_twice():
     queue = EventQueue()
     for event in (A, B, A, A):
         queue.put(event)
     assert await drained(queue) == [A, B]
 
 
-async def test_an_event_taken_may_come_again():
+async def test_consumed_event_can_be_queued_again():
     queue = EventQueue()
     queue.put(A)
     iterator = aiter(queue)
@@ -29,14 +29,14 @@ async def test_an_event_taken_may_come_again():
     assert await anext(iterator) == A
 
 
-async def test_a_resync_swallows_what_waits_and_what_follows():
+async def test_resync_replaces_earlier_and_later_events():
     queue = EventQueue()
     for event in (A, RESYNC, B):
         queue.put(event)
     assert await drained(queue) == [RESYNC]
 
 
-async def test_after_a_resync_is_taken_events_come_again():
+async def test_events_are_queued_again_after_a_resync_is_consumed():
     queue = EventQueue()
     queue.put(RESYNC)
     iterator = aiter(queue)

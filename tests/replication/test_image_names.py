@@ -1,4 +1,4 @@
-"""A node has an image if it has the bytes, under whatever name."""
+"""A node has an image if it stores the same content under any name."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from tests.support.clusters.in_process_hosts import IMAGE
 __all__ = ["guest"]
 
 
-async def test_a_vm_of_a_second_name_for_the_same_bytes_gets_its_replica(guest: Guest) -> None:
+async def test_vm_on_an_image_alias_gets_its_replica(guest: Guest) -> None:
     hosts = guest.hosts
     hosts.commit(c.PutImage(image=replace(IMAGE, name="second", holders=("n1",))))
     uuid = "33333333-3333-3333-3333-333333333333"
@@ -30,7 +30,7 @@ async def test_a_vm_of_a_second_name_for_the_same_bytes_gets_its_replica(guest: 
     assert views.image(second, state).holders == ("n1", "n2", "n3")
     assert not prefetch_selectors(state, second, ["n2"])
     assert "fetches" not in scores.describe_rank(state, state.vms[uuid], "n2")
-    closed = replace(state.nodes["n2"], image_sharing=False)
+    not_sharing = replace(state.nodes["n2"], image_sharing=False)
     check_image_available(
-        replace(state, nodes=state.nodes.insert("n2", closed)), second, "n2", "image"
+        replace(state, nodes=state.nodes.insert("n2", not_sharing)), second, "n2", "image"
     )

@@ -33,7 +33,7 @@ async def test_known_damage_protects_the_replica(guest: Guest) -> None:
     await with_volume(guest)
     await crash_with_damage(guest)
     await guest.until(lambda: known_damage(guest.vm))
-    vm, state, replica = guest.vm, guest.hosts.state, guest.copy
+    vm, state, replica = guest.vm, guest.hosts.state, guest.replica
 
     with pytest.raises(BlixardError, match="would drop its intact replica"):
         guest.hosts.migrate("web1", replica.node, force=True)
@@ -59,10 +59,10 @@ async def test_an_offline_migration_onto_the_replica_checks_the_disks(guest: Gue
     await stop(guest)
     good, hosts = guest.disks(), guest.hosts
     overwrite_header(hosts["n1"].layout.volume(VOLUME.uuid))
-    ended = await hosts.wait_finished(hosts.migrate("web1", guest.copy.node))
+    ended = await hosts.wait_finished(hosts.migrate("web1", guest.replica.node))
     assert ended.state is OperationState.FAILED
     assert "blixard vm recover web1" in ended.message
-    assert await guest.recovered() == good
+    assert await guest.promoted_disks() == good
 
 
 async def test_a_guest_that_crashes_during_a_migration_is_checked_before_its_restart(
@@ -76,11 +76,11 @@ async def test_a_guest_that_crashes_during_a_migration_is_checked_before_its_res
         return False
 
     monkeypatch.setattr(hosts["n1"].backend, "send", crash)
-    (target,) = {"n2", "n3"} - {guest.copy.node}
+    (target,) = {"n2", "n3"} - {guest.replica.node}
     ended = await hosts.wait_finished(hosts.migrate("web1", target))
     assert "blixard vm recover web1" in ended.message
     assert await hosts["n1"].domain_state(guest.uuid) is DomainState.FAILED
-    assert await guest.recovered() == good
+    assert await guest.promoted_disks() == good
 
 
 async def test_a_revert_checks_the_disks_first(guest: Guest) -> None:

@@ -19,17 +19,17 @@ __all__ = ["guest"]
 
 
 async def is_quiesced(guest: Guest) -> bool:
-    await guest.renew()
-    point = await guest.hosts[guest.copy.node].replicas.complete_checkpoint(guest.uuid)
-    assert point is not None
-    return point.quiesced
+    await guest.replicate()
+    checkpoint = await guest.hosts[guest.replica.node].replicas.complete_checkpoint(guest.uuid)
+    assert checkpoint is not None
+    return checkpoint.quiesced
 
 
 async def test_replicas_are_quiesced_only_on_request(guest: Guest) -> None:
     assert not await is_quiesced(guest)
     guest.change(spec={"quiesce_replicas": Quiesce.AUTO})
     assert await is_quiesced(guest)
-    assert not guest.copy.error
+    assert not guest.replica.error
 
 
 async def test_the_status_names_the_guest_agent_when_the_freeze_fails(guest: Guest) -> None:
@@ -39,12 +39,12 @@ async def test_the_status_names_the_guest_agent_when_the_freeze_fails(guest: Gue
     guest.change(spec={"quiesce_replicas": Quiesce.AUTO})
     guest.hosts["n1"].faults.failure = failure
     assert not await is_quiesced(guest)
-    seen = replication_status(guest.vm, guest.hosts.state, guest.copy.taken_at_ms)
-    assert seen is not None
-    assert (seen.late, seen.copies[0].message) == (False, f"not quiesced: {FREEZE_FAILED}")
+    status = replication_status(guest.vm, guest.hosts.state, guest.replica.taken_at_ms)
+    assert status is not None
+    assert (status.late, status.copies[0].message) == (False, f"not quiesced: {FREEZE_FAILED}")
 
 
-def test_the_pause_doubles_up_to_a_limit_and_ends_with_a_good_freeze() -> None:
+def test_backoff_doubles_up_to_a_limit_and_resets_after_a_good_freeze() -> None:
     backoff, now = FreezeBackoff(), 0.0
     for minutes in (10, 20, 40, 80, 160, 320, 360, 360):
         assert backoff.record("vm", "a", "slow", now).endswith(f"suspended for {minutes} min")

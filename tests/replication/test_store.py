@@ -1,4 +1,4 @@
-"""A holder has the last whole copy, whatever comes or fails, and hands it over as a VM's files."""
+"""The replica store keeps the last complete replica through failures, and promotes it."""
 
 from __future__ import annotations
 
@@ -38,10 +38,10 @@ VM = VmRecord(
 )
 VOLUME = "22222222-2222-2222-2222-222222222222"
 Blocks = Mapping[str, Mapping[int, bytes]]
-"""By disk and number, the byte of which each block is made."""
+"""The fill byte of each block, by disk and block number."""
 
 
-class Holder:
+class ReplicaNode:
     def __init__(self, root: Path) -> None:
         self.layout = Layout(root)
         self.backend = FakeBackend(root / "fake")
@@ -52,9 +52,9 @@ class Holder:
     async def send(
         self, name: str, blocks: Blocks, *, new: bool = False, only: int = 99, fails: bool = False
     ) -> None:
-        """A checkpoint, of whose blocks `only` so many arrive."""
+        """Deliver a checkpoint, of which at most `only` blocks arrive."""
         state = boot.encode_boot_state(BootState(variables=name.encode()))
-        told = ReplicaCheckpoint(
+        announced = ReplicaCheckpoint(
             checkpoint=name,
             taken_at_ms=1,
             epoch=0,
@@ -70,20 +70,20 @@ class Holder:
             for number, byte in of.items()
         ]
         plan = {key: [extent for of, extent, _ in parts if of == key] for key in blocks}
-        async with self.store.open_replica(VM.uuid) as copy:
-            copy.load()
-            point = copy.assign_files(told, set(blocks) if new else set())
-            async with copy.receive_checkpoint(point, plan, state) as arrival:
+        async with self.store.open_replica(VM.uuid) as replica:
+            replica.load()
+            checkpoint = replica.assign_files(announced, set(blocks) if new else set())
+            async with replica.receive_checkpoint(checkpoint, plan, state) as incoming:
                 for key, extent, data in parts[:only]:
-                    await arrival.put(*pieces.build_piece(key, [(extent, data)]))
+                    await incoming.put(*pieces.build_piece(key, [(extent, data)]))
                 if fails:
                     raise OSError(errno.ENOSPC, "No space left on device")
 
-    async def recovered(self) -> tuple[str, dict[str, dict[int, bytes]]]:
-        point = await self.store.promote(VM, [VOLUME])
-        assert self.layout.vm(VM.uuid).nvram.read_text() == point.checkpoint
+    async def promoted_disks(self) -> tuple[str, dict[str, dict[int, bytes]]]:
+        checkpoint = await self.store.promote(VM, [VOLUME])
+        assert self.layout.vm(VM.uuid).nvram.read_text() == checkpoint.checkpoint
         paths = {ROOT_DISK_KEY: self.layout.vm(VM.uuid).disk, VOLUME: self.layout.volume(VOLUME)}
-        return point.checkpoint, {
+        return checkpoint.checkpoint, {
             key: {at // BLOCK_BYTES: block[:1] for at, block in DiskContent(path).blocks().items()}
             for key, path in paths.items()
             if path.exists()
@@ -91,24 +91,26 @@ class Holder:
 
 
 @pytest.fixture
-async def holder(tmp_path: Path) -> AsyncIterator[Holder]:
-    made = Holder(tmp_path)
-    await made.backend.open()
-    await made.send("first", {ROOT_DISK_KEY: {1: b"a", 2: b"a"}, VOLUME: {0: b"v"}}, new=True)
-    yield made
-    await made.backend.close()
+async def node(tmp_path: Path) -> AsyncIterator[ReplicaNode]:
+    replica_node = ReplicaNode(tmp_path)
+    await replica_node.backend.open()
+    await replica_node.send(
+        "first", {ROOT_DISK_KEY: {1: b"a", 2: b"a"}, VOLUME: {0: b"v"}}, new=True
+    )
+    yield replica_node
+    await replica_node.backend.close()
 
 
 FIRST = ("first", {ROOT_DISK_KEY: {1: b"a", 2: b"a"}, VOLUME: {0: b"v"}})
 
 
-async def test_deltas_are_few_and_the_newest_wins(holder: Holder) -> None:
+async def test_deltas_are_few_and_the_newest_wins(node: ReplicaNode) -> None:
     for number in range(2 * DELTAS_MAX + 3):
-        await holder.send(
+        await node.send(
             f"c{number}", {ROOT_DISK_KEY: {2: bytes([65 + number]), 0: b"\0"}, VOLUME: {}}
         )
-        assert 0 < len(list(holder.directory.glob("delta-*"))) <= DELTAS_MAX
-    assert await holder.recovered() == (
+        assert 0 < len(list(node.directory.glob("delta-*"))) <= DELTAS_MAX
+    assert await node.promoted_disks() == (
         "c18",
         {ROOT_DISK_KEY: {0: b"", 1: b"a", 2: b"S"}, VOLUME: {0: b"v"}},
     )
@@ -116,55 +118,55 @@ async def test_deltas_are_few_and_the_newest_wins(holder: Holder) -> None:
 
 @pytest.mark.parametrize("new", [False, True])
 @pytest.mark.parametrize("fails", [False, True])
-async def test_a_checkpoint_that_is_cut_off_leaves_the_one_before(
-    holder: Holder, new: bool, fails: bool
+async def test_interrupted_checkpoint_keeps_the_previous_one(
+    node: ReplicaNode, new: bool, fails: bool
 ) -> None:
-    sending = holder.send("cut", {ROOT_DISK_KEY: {1: b"x", 3: b"x"}}, new=new, only=1, fails=fails)
+    sending = node.send("cut", {ROOT_DISK_KEY: {1: b"x", 3: b"x"}}, new=new, only=1, fails=fails)
     if fails:
-        before = set(holder.directory.iterdir())
+        before = set(node.directory.iterdir())
         with pytest.raises(BlixardError) as raised:
             await sending
         assert raised.value.code is Code.RESOURCE_EXHAUSTED
-        assert set(holder.directory.iterdir()) == before
+        assert set(node.directory.iterdir()) == before
     else:
         await sending
-    assert await holder.recovered() == FIRST
+    assert await node.promoted_disks() == FIRST
 
 
 @pytest.mark.parametrize(("new", "kept"), [(False, {2: b"a"}), (True, {})])
-async def test_what_is_owed_makes_it_whole(
-    holder: Holder, new: bool, kept: dict[int, bytes]
+async def test_sending_the_missing_blocks_completes_the_replica(
+    node: ReplicaNode, new: bool, kept: dict[int, bytes]
 ) -> None:
-    await holder.send("cut", {ROOT_DISK_KEY: {1: b"x", 3: b"x"}}, new=new, only=1)
-    arriving = index.read(holder.directory).arriving
+    await node.send("cut", {ROOT_DISK_KEY: {1: b"x", 3: b"x"}}, new=new, only=1)
+    arriving = index.read(node.directory).arriving
     assert arriving is not None
     assert arriving.owed == {ROOT_DISK_KEY: [Extent(3 * BLOCK_BYTES, BLOCK_BYTES)]}
-    await holder.send("rest", {ROOT_DISK_KEY: {3: b"y"}})
-    assert await holder.recovered() == ("rest", {ROOT_DISK_KEY: {1: b"x", 3: b"y", **kept}})
+    await node.send("rest", {ROOT_DISK_KEY: {3: b"y"}})
+    assert await node.promoted_disks() == ("rest", {ROOT_DISK_KEY: {1: b"x", 3: b"y", **kept}})
 
 
-async def test_old_deltas_do_not_reach_a_disk_that_began_anew(holder: Holder) -> None:
-    await holder.send("changed", {ROOT_DISK_KEY: {5: b"x"}, VOLUME: {}})
-    await holder.send("anew", {ROOT_DISK_KEY: {6: b"y"}}, new=True)
-    assert len(list(holder.directory.glob("d*"))) == 1
-    assert await holder.recovered() == ("anew", {ROOT_DISK_KEY: {6: b"y"}})
+async def test_old_deltas_are_not_applied_after_a_full_transfer(node: ReplicaNode) -> None:
+    await node.send("changed", {ROOT_DISK_KEY: {5: b"x"}, VOLUME: {}})
+    await node.send("full", {ROOT_DISK_KEY: {6: b"y"}}, new=True)
+    assert len(list(node.directory.glob("d*"))) == 1
+    assert await node.promoted_disks() == ("full", {ROOT_DISK_KEY: {6: b"y"}})
 
 
-async def test_a_damaged_delta_is_never_handed_over(holder: Holder) -> None:
-    await holder.send("changed", {ROOT_DISK_KEY: {5: b"x"}})
-    (delta,) = holder.directory.glob("delta-*")
+async def test_damaged_delta_is_never_promoted(node: ReplicaNode) -> None:
+    await node.send("changed", {ROOT_DISK_KEY: {5: b"x"}})
+    (delta,) = node.directory.glob("delta-*")
     delta.write_bytes(delta.read_bytes()[:-1] + b"y")
     with pytest.raises(BlixardError, match="the copy is damaged"):
-        await holder.recovered()
-    assert not holder.layout.vm(VM.uuid).disk.exists()
+        await node.promoted_disks()
+    assert not node.layout.vm(VM.uuid).disk.exists()
 
 
 @pytest.mark.parametrize("step", range(1, 9))
 @pytest.mark.parametrize("other_disk", [False, True])
-async def test_handing_over_goes_on_after_a_failure_at_any_rename(
-    holder: Holder, monkeypatch: pytest.MonkeyPatch, step: int, other_disk: bool
+async def test_promotion_resumes_after_a_failure_at_any_rename(
+    node: ReplicaNode, monkeypatch: pytest.MonkeyPatch, step: int, other_disk: bool
 ) -> None:
-    await holder.send("changed", {ROOT_DISK_KEY: {2: b"x"}, VOLUME: {1: b"w"}})
+    await node.send("changed", {ROOT_DISK_KEY: {2: b"x"}, VOLUME: {1: b"w"}})
     rename, count = Path.rename, iter(range(1, 100))
 
     def failing(path: Path, target: Any) -> Path:
@@ -178,31 +180,31 @@ async def test_handing_over_goes_on_after_a_failure_at_any_rename(
     expected = ("changed", {ROOT_DISK_KEY: {1: b"a", 2: b"x"}, VOLUME: {0: b"v", 1: b"w"}})
     if step < 8:
         with pytest.raises(BlixardError, match="Input/output error"):
-            await holder.recovered()
-    assert await holder.recovered() == expected
-    holder.layout.vm(VM.uuid).nvram.write_text("the guest's own")
-    await holder.store.promote(VM, [VOLUME])
-    assert holder.layout.vm(VM.uuid).nvram.read_text() == "the guest's own"
+            await node.promoted_disks()
+    assert await node.promoted_disks() == expected
+    node.layout.vm(VM.uuid).nvram.write_text("the guest's own")
+    await node.store.promote(VM, [VOLUME])
+    assert node.layout.vm(VM.uuid).nvram.read_text() == "the guest's own"
 
 
-async def test_no_disk_is_overwritten(holder: Holder) -> None:
-    holder.layout.volumes.mkdir()
-    holder.layout.volume(VOLUME).write_text("older data")
+async def test_no_disk_is_overwritten(node: ReplicaNode) -> None:
+    node.layout.volumes.mkdir()
+    node.layout.volume(VOLUME).write_text("older data")
     with pytest.raises(BlixardError, match="already exists"):
-        await holder.recovered()
-    holder.layout.volume(VOLUME).unlink()
-    assert await holder.recovered() == FIRST
+        await node.promoted_disks()
+    node.layout.volume(VOLUME).unlink()
+    assert await node.promoted_disks() == FIRST
 
 
-async def test_changes_that_would_fill_the_disk_are_refused_before_they_come(
+async def test_changes_that_would_fill_the_disk_are_refused_before_the_transfer(
     small_disk: Path,
 ) -> None:
-    holder = Holder(small_disk)
-    await holder.backend.open()
-    await holder.send("first", FIRST[1], new=True)
+    node = ReplicaNode(small_disk)
+    await node.backend.open()
+    await node.send("first", FIRST[1], new=True)
     (small_disk / "guests").write_bytes(b"g" * (5 << 19))
     with pytest.raises(BlixardError, match=r"the changes need 2\S* MiB") as raised:
-        await holder.send("large", {ROOT_DISK_KEY: dict.fromkeys(range(16), b"x")})
+        await node.send("large", {ROOT_DISK_KEY: dict.fromkeys(range(16), b"x")})
     assert raised.value.code is Code.RESOURCE_EXHAUSTED
-    assert await holder.recovered() == FIRST
-    await holder.backend.close()
+    assert await node.promoted_disks() == FIRST
+    await node.backend.close()

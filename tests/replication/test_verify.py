@@ -41,7 +41,7 @@ class Files(CheckpointCalls):
     """The disk calls of the libvirt backend. Without a domain they need no libvirtd."""
 
     def __init__(self) -> None:
-        """Need no read sessions, because no domain has these files."""
+        """Skip the export sessions, because no domain uses these files."""
 
     def write_disk(self, path: str, size_bytes: int, *, base: Any = None) -> Any:
         return qemu_nbd.open_writer(Path(path), size_bytes, base)
@@ -54,17 +54,17 @@ class Replica:
         self.layout = Layout(root)
         self.directory = self.layout.replicas / VM.uuid
         self.image = image
-        self.found: list[None] = []
+        self.damage_reports: list[None] = []
         self.restart()
 
     def restart(self) -> None:
         self.store = ReplicaStore(self.layout, Files(), lambda _: self.image)
-        self.store.on_damage = lambda: self.found.append(None)
+        self.store.on_damage = lambda: self.damage_reports.append(None)
 
     async def send(self, writes: Writes, *, new: bool = False, size: int = 64 << 20) -> None:
         """Deliver a checkpoint. Each extent is filled with the given byte."""
         state = boot.encode_boot_state(BootState(variables=b"variables"))
-        told = ReplicaCheckpoint(
+        announced = ReplicaCheckpoint(
             checkpoint=os.urandom(4).hex(),
             taken_at_ms=1,
             epoch=0,
@@ -75,23 +75,23 @@ class Replica:
             disks=dict.fromkeys(writes, DiskFile(file="", size_bytes=size)),
         )
         plan = {key: list(parts) for key, parts in writes.items()}
-        async with self.store.open_replica(VM.uuid) as copy:
-            await self.store.load(copy)
-            point = copy.assign_files(told, set(writes) if new else set())
-            async with copy.receive_checkpoint(point, plan, state) as arrival:
+        async with self.store.open_replica(VM.uuid) as replica:
+            await self.store.load(replica)
+            checkpoint = replica.assign_files(announced, set(writes) if new else set())
+            async with replica.receive_checkpoint(checkpoint, plan, state) as incoming:
                 for key, parts in writes.items():
                     for extent, byte in parts.items():
-                        await arrival.put(
+                        await incoming.put(
                             *pieces.build_piece(key, [(extent, byte * extent.length)])
                         )
 
     async def merge(self) -> None:
-        async with self.store.open_replica(VM.uuid) as copy:
-            await self.store.load(copy)
-            await copy.merge()
+        async with self.store.open_replica(VM.uuid) as replica:
+            await self.store.load(replica)
+            await replica.merge()
 
     async def scrub(self, budget_bytes: int = 1 << 30) -> list[int]:
-        """One complete pass; returns the bytes that each step read."""
+        """Run one complete pass, and return the bytes that each step read."""
         steps = [await self.store.scrub(VM.uuid, budget_bytes)]
         while (record := await self.store.health(VM.uuid)) is not None and record.position:
             steps.append(await self.store.scrub(VM.uuid, budget_bytes))
@@ -118,18 +118,18 @@ _TEMPLATES: list[Replica] = []
 
 @pytest.fixture
 async def replica(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> Replica:
-    """A copy of one sound replica with a delta; making that takes several processes."""
+    """A copy of an intact replica with a delta. Building one takes several processes."""
     if not _TEMPLATES:
         root = tmp_path_factory.mktemp("replica")
         (root / "image").write_bytes(b"i" * (2 * BLOCK_BYTES))
-        made = Replica(root, root / "image")
+        template = Replica(root, root / "image")
         first = {
             ROOT_DISK_KEY: {block(0, zero=True): b"", block(4): b"r"},
             VOLUME: {block(0, 8): b"v"},
         }
-        await made.send(first, new=True)
-        await made.send({ROOT_DISK_KEY: {block(5): b"d"}, VOLUME: {}})
-        _TEMPLATES.append(made)
+        await template.send(first, new=True)
+        await template.send({ROOT_DISK_KEY: {block(5): b"d"}, VOLUME: {}})
+        _TEMPLATES.append(template)
     copied = Replica(tmp_path, _TEMPLATES[0].image)
     shutil.copytree(_TEMPLATES[0].directory, copied.directory)
     return copied
@@ -160,7 +160,7 @@ def truncate(path: Path, count: int) -> None:
     os.truncate(path, path.stat().st_size - count)
 
 
-HARMS: dict[str, Callable[[Replica], None]] = {
+CORRUPTIONS: dict[str, Callable[[Replica], None]] = {
     "disk short by a byte": lambda r: truncate(r.disk(VOLUME), 1),
     "disk missing": lambda r: r.disk(VOLUME).unlink(),
     "data bit": lambda r: flip_in(r.disk(VOLUME), b"v" * 99),
@@ -177,40 +177,42 @@ HARMS: dict[str, Callable[[Replica], None]] = {
 }
 
 
-@pytest.mark.parametrize("harm", HARMS)
-async def test_a_damaged_replica_is_not_handed_over_and_stays_marked(
-    replica: Replica, harm: str
+@pytest.mark.parametrize("corruption", CORRUPTIONS)
+async def test_damaged_replica_is_not_promoted_and_stays_marked(
+    replica: Replica, corruption: str
 ) -> None:
-    HARMS[harm](replica)
+    CORRUPTIONS[corruption](replica)
     root_disk = replica.disk(ROOT_DISK_KEY)
     with pytest.raises(ReplicaDamagedError):
         await replica.store.promote(VM, [VOLUME])
     assert not replica.layout.vm(VM.uuid).disk.exists()
-    assert root_disk.exists(), "what is left may be the last data of the VM"
+    assert root_disk.exists(), "the remaining files may be the VM's last data"
     replica.restart()
     with pytest.raises(ReplicaDamagedError):
         await replica.store.complete_checkpoint(VM.uuid)
-    assert len(replica.found) == 1
+    assert len(replica.damage_reports) == 1
 
 
-@pytest.mark.parametrize("harm", ["disk short by a byte", "table points elsewhere", "boot state"])
+@pytest.mark.parametrize(
+    "corruption", ["disk short by a byte", "table points elsewhere", "boot state"]
+)
 async def test_nothing_is_merged_into_a_replica_with_a_broken_structure(
-    replica: Replica, harm: str
+    replica: Replica, corruption: str
 ) -> None:
-    HARMS[harm](replica)
+    CORRUPTIONS[corruption](replica)
     before = replica.disk(ROOT_DISK_KEY).read_bytes()
     with pytest.raises(ReplicaDamagedError):
         await replica.merge()
     assert replica.disk(ROOT_DISK_KEY).read_bytes() == before
 
 
-async def test_a_scrub_continues_across_renewals_and_restarts(replica: Replica) -> None:
+async def test_scrub_continues_across_replication_cycles_and_restarts(replica: Replica) -> None:
     await replica.send({ROOT_DISK_KEY: {}, VOLUME: {block(16 * n): b"x" for n in range(1, 40, 4)}})
     assert await replica.store.scrub(VM.uuid, 1) > 0
     await replica.send({ROOT_DISK_KEY: {block(4): b"n"}, VOLUME: {block(0): b"n"}}, size=128 << 20)
     replica.restart()
     assert len(await replica.scrub(1)) > 1
-    assert not replica.found
+    assert not replica.damage_reports
     flip_in(replica.disk(VOLUME), b"x" * 99)
     await replica.scrub()
     with pytest.raises(ReplicaDamagedError, match="has corrupt data at byte"):
@@ -236,16 +238,16 @@ def test_an_interval_of_zero_leaves_only_requested_scrubs() -> None:
     )
 
 
-async def test_the_cost_follows_the_data_of_a_sparse_disk(replica: Replica) -> None:
+async def test_scrub_of_a_sparse_disk_reads_only_its_data(replica: Replica) -> None:
     last = block(TIB // BLOCK_BYTES - 1)
     await replica.send({ROOT_DISK_KEY: {last: b"e"}}, new=True, size=TIB)
     await replica.send({ROOT_DISK_KEY: {block(0, 1 << 20, zero=True): b""}}, size=TIB)
     assert await replica.scrub() == [3 * BLOCK_BYTES], "the image's two blocks, and the last"
     assert replica.only("sums-*").stat().st_blocks * 512 <= BLOCK_BYTES
-    assert not replica.found
+    assert not replica.damage_reports
 
 
-async def test_a_replica_of_version_0_10_is_renewed_gets_checksums_and_is_handed_over(
+async def test_replica_of_version_0_10_is_updated_gets_checksums_and_is_promoted(
     replica: Replica,
 ) -> None:
     replica.as_of_version_0_10()
@@ -273,7 +275,7 @@ async def test_a_truncated_replica_of_version_0_10_is_found_without_checksums(
         await replica.store.complete_checkpoint(VM.uuid)
 
 
-async def test_a_check_that_cannot_run_is_no_damage(
+async def test_check_that_cannot_run_is_not_damage(
     replica: Replica, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("blixard.hypervisor.disks.check.QEMU_IMG", "false")

@@ -1,4 +1,4 @@
-"""Lanes between nodes with real certificates: who gets in, and who is told why not."""
+"""The data channel handshake between nodes with real certificates, and its refusals."""
 
 from __future__ import annotations
 
@@ -24,20 +24,24 @@ IMAGE, OTHER = "a" * 64, "b" * 64
 
 
 def peer(number: int) -> Peer:
-    who = member(number)
-    return Peer(name=who.name, uri=who.uri, host=who.host)
+    identity = member(number)
+    return Peer(name=identity.name, uri=identity.uri, host=identity.host)
 
 
 def contexts(number: int, ca: Authority | None = None) -> TlsContexts:
-    return of_credentials((ca or authority()).issue(member(number)))
+    return contexts_for((ca or authority()).issue(member(number)))
 
 
-def of_credentials(held: NodeCredentials) -> TlsContexts:
-    return TlsContexts(Credentials(chain=held.chain_pem, key=held.key_pem, ca=held.ca_cert_pem))
+def contexts_for(credentials: NodeCredentials) -> TlsContexts:
+    return TlsContexts(
+        Credentials(
+            chain=credentials.chain_pem, key=credentials.key_pem, ca=credentials.ca_cert_pem
+        )
+    )
 
 
-class Serving:
-    """Node n1, which answers each frame with its image and the frame."""
+class EchoNode:
+    """Node n1, which replies to each frame with the peer, the image and the frame's body."""
 
     def __init__(self) -> None:
         self.now = 0.0
@@ -55,8 +59,8 @@ class Serving:
             link.send(f"{link.peer} {sha256}".encode(), frame[1])
         link.close()
 
-    def refuses(self, number: int, sha256: str, ticket: bytes, why: str) -> None:
-        with pytest.raises(LinkBrokenError, match=f"n1 refused the data channel: {why}"):
+    def assert_refuses(self, number: int, sha256: str, ticket: bytes, reason: str) -> None:
+        with pytest.raises(LinkBrokenError, match=f"n1 refused the data channel: {reason}"):
             dial(
                 *self.address,
                 peer(1),
@@ -64,17 +68,17 @@ class Serving:
                 ticket=ticket,
                 context=contexts(number).client,
             )
-        assert self.refused.get(timeout=30) == why
+        assert self.refused.get(timeout=30) == reason
 
 
 @pytest.fixture
-def n1() -> Iterator[Serving]:
-    serving = Serving()
-    yield serving
-    serving.listener.close()
+def n1() -> Iterator[EchoNode]:
+    node = EchoNode()
+    yield node
+    node.listener.close()
 
 
-def test_a_ticket_opens_a_lane(n1: Serving) -> None:
+def test_ticket_opens_a_data_channel(n1: EchoNode) -> None:
     ticket = n1.tickets.issue(peer(2), IMAGE)
     link = dial(*n1.address, peer(1), subject=IMAGE, ticket=ticket, context=contexts(2).client)
     link.send(b"", b"bytes" * 100_000)
@@ -86,7 +90,7 @@ def test_a_ticket_opens_a_lane(n1: Serving) -> None:
 
 
 @pytest.mark.parametrize("older", ["client", "server"])
-def test_a_peer_that_offers_to_leave_tls_stays_in_it(n1: Serving, older: str) -> None:
+def test_legacy_protocol_that_leaves_tls_is_not_negotiated(n1: EchoNode, older: str) -> None:
     """Version 0.10.0 switches to its own encryption if ALPN chooses its first protocol."""
     client = contexts(2).client
     context = client if older == "client" else n1.listener.contexts.server
@@ -98,19 +102,19 @@ def test_a_peer_that_offers_to_leave_tls_stays_in_it(n1: Serving, older: str) ->
         assert connection.selected_alpn_protocol() == IMAGE_ALPN
 
 
-def test_stolen_replayed_and_expired_tickets_open_nothing(n1: Serving) -> None:
+def test_stolen_replayed_and_expired_tickets_are_refused(n1: EchoNode) -> None:
     ticket = n1.tickets.issue(peer(2), IMAGE)
-    n1.refuses(3, IMAGE, ticket, RefusalReason.STOLEN)
-    n1.refuses(2, OTHER, ticket, RefusalReason.OTHER_IMAGE)
+    n1.assert_refuses(3, IMAGE, ticket, RefusalReason.STOLEN)
+    n1.assert_refuses(2, OTHER, ticket, RefusalReason.OTHER_IMAGE)
     dial(*n1.address, peer(1), subject=IMAGE, ticket=ticket, context=contexts(2).client).close()
-    n1.refuses(2, IMAGE, ticket, RefusalReason.USED)
+    n1.assert_refuses(2, IMAGE, ticket, RefusalReason.USED)
     late = n1.tickets.issue(peer(2), IMAGE)
     n1.now += TICKET_SECONDS
-    n1.refuses(2, IMAGE, late, RefusalReason.EXPIRED)
-    n1.refuses(2, IMAGE, bytes(32), RefusalReason.UNKNOWN)
+    n1.assert_refuses(2, IMAGE, late, RefusalReason.EXPIRED)
+    n1.assert_refuses(2, IMAGE, bytes(32), RefusalReason.UNKNOWN)
 
 
-def test_who_is_no_node_does_not_get_as_far_as_a_ticket(n1: Serving) -> None:
+def test_peer_without_a_node_certificate_is_refused(n1: EchoNode) -> None:
     ticket = n1.tickets.issue(peer(2), IMAGE)
     with pytest.raises(PeerUnreachableError, match="cannot open a data channel to n1"):
         dial(
@@ -121,17 +125,17 @@ def test_who_is_no_node_does_not_get_as_far_as_a_ticket(n1: Serving) -> None:
             context=contexts(2, Authority()).client,
         )
     assert n1.refused.get(timeout=30) == REFUSED_UNAUTHENTICATED
-    nobody = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    nobody.load_verify_locations(cadata=authority().issue(member(2)).ca_cert_pem.decode())
+    anonymous = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    anonymous.load_verify_locations(cadata=authority().issue(member(2)).ca_cert_pem.decode())
     with pytest.raises(PeerUnreachableError, match="failed to open the data channel"):
-        dial(*n1.address, peer(1), subject=IMAGE, ticket=ticket, context=nobody)
+        dial(*n1.address, peer(1), subject=IMAGE, ticket=ticket, context=anonymous)
     assert n1.refused.get(timeout=30) == REFUSED_UNAUTHENTICATED
-    client = of_credentials(authority().issue_client("somebody"))
+    client = contexts_for(authority().issue_client("somebody"))
     with pytest.raises(LinkBrokenError, match=RefusalReason.STOLEN):
         dial(*n1.address, peer(1), subject=IMAGE, ticket=ticket, context=client.client)
 
 
-def test_only_the_node_that_is_meant_is_given_the_ticket(n1: Serving) -> None:
+def test_ticket_is_sent_only_to_the_intended_node(n1: EchoNode) -> None:
     with pytest.raises(PeerUnreachableError, match="cannot open a data channel to n3"):
         dial(*n1.address, peer(3), subject=IMAGE, ticket=bytes(32), context=contexts(2).client)
     renamed = Peer(name="n9", uri="blixard://c1/n9/1", host=peer(1).host)
@@ -139,7 +143,7 @@ def test_only_the_node_that_is_meant_is_given_the_ticket(n1: Serving) -> None:
         dial(*n1.address, renamed, subject=IMAGE, ticket=bytes(32), context=contexts(2).client)
 
 
-def test_where_nobody_answers_is_no_way(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_silent_or_closed_port_is_unreachable(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(handshake, "HANDSHAKE_SECONDS", 0.1)
     with socket.create_server(("127.0.0.1", 0)) as silent:
         with pytest.raises(PeerUnreachableError, match="cannot open a data channel to n1"):

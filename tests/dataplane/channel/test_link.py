@@ -1,4 +1,4 @@
-"""Frames over real sockets: whole, in order, bounded, and ended from either side."""
+"""Frames over real sockets: ordering, size limits, and closing from either side."""
 
 from __future__ import annotations
 
@@ -24,19 +24,19 @@ Pair = tuple[socket.socket, socket.socket]
 
 def tcp_pair() -> Pair:
     with socket.create_server(("127.0.0.1", 0)) as server:
-        dialled = socket.create_connection(server.getsockname())
-        return dialled, server.accept()[0]
+        client_socket = socket.create_connection(server.getsockname())
+        return client_socket, server.accept()[0]
 
 
 def tls_pair() -> Pair:
-    known = certificates()
+    certs = certificates()
     plain = tcp_pair()
     with ThreadPoolExecutor(1) as other:
-        dialled = other.submit(
-            known.client_context().wrap_socket, plain[0], server_hostname="localhost"
+        client_socket = other.submit(
+            certs.client_context().wrap_socket, plain[0], server_hostname="localhost"
         )
-        accepted = known.server_context().wrap_socket(plain[1], server_side=True)
-        return dialled.result(), accepted
+        accepted = certs.server_context().wrap_socket(plain[1], server_side=True)
+        return client_socket.result(), accepted
 
 
 PAIRS = {"unix": socket.socketpair, "tcp": tcp_pair, "tls": tls_pair}
@@ -58,10 +58,10 @@ def links(pair: Pair) -> Iterator[tuple[SocketLink, SocketLink]]:
         link.close()
 
 
-def test_frames_arrive_whole_and_in_order(links: tuple[Link, Link]) -> None:
-    draw = random.Random(1)
+def test_frames_arrive_complete_and_in_order(links: tuple[Link, Link]) -> None:
+    rng = random.Random(1)
     sizes = [(0, 0), (0, 5), (7, 0), (MAX_HEADER_BYTES, MAX_BODY_BYTES)]
-    sizes += [(draw.randrange(3000), draw.randrange(MAX_BODY_BYTES)) for _ in range(20)]
+    sizes += [(rng.randrange(3000), rng.randrange(MAX_BODY_BYTES)) for _ in range(20)]
     frames = [(os.urandom(header), os.urandom(body)) for header, body in sizes]
 
     def send_all(link: Link) -> None:
@@ -75,11 +75,11 @@ def test_frames_arrive_whole_and_in_order(links: tuple[Link, Link]) -> None:
                 frame = link.receive_snapshot()
                 assert frame is not None
                 assert (frame[0], bytes(frame[1])) == expected
-    for one in sent:
-        one.result()
+    for future in sent:
+        future.result()
 
 
-def test_what_the_wire_has_taken_is_known(links: tuple[Link, Link]) -> None:
+def test_send_stats_count_the_bytes_sent(links: tuple[Link, Link]) -> None:
     a, b = links
     before = a.send_stats()
     for _ in range(3):
@@ -89,22 +89,24 @@ def test_what_the_wire_has_taken_is_known(links: tuple[Link, Link]) -> None:
     a.receive_snapshot()
     after = a.send_stats()
     assert 300_000 <= after.bytes - before.bytes < 310_000
-    assert after.seconds >= before.seconds  # TCP's count goes by some milliseconds
+    assert after.seconds >= before.seconds  # TCP measures time in steps of several milliseconds
 
 
-def test_a_patient_link_outlasts_a_peer_that_reads_nothing() -> None:
-    """The kernel ends others after a while (tcp(7)): a disk may stand still for longer."""
-    one, other = tcp_pair()
-    with other:
-        set_tcp_options(one)
-        assert one.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) > 0
-        link = SocketLink(one, "b", Carrier.LANE)
+def test_send_timeout_can_be_disabled() -> None:
+    """The kernel drops a connection whose peer stops reading (tcp(7)), but a disk can stall
+    longer.
+    """
+    first, second = tcp_pair()
+    with second:
+        set_tcp_options(first)
+        assert first.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) > 0
+        link = SocketLink(first, "b", Carrier.LANE)
         link.disable_send_timeout()
-        assert one.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == 0
+        assert first.getsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT) == 0
         link.close()
 
 
-def test_what_was_sent_arrives_before_the_end(links: tuple[Link, Link]) -> None:
+def test_sent_frames_arrive_before_the_close(links: tuple[Link, Link]) -> None:
     a, b = links
     a.send(b"last words", b"x" * 1000)
     a.close()
@@ -114,10 +116,10 @@ def test_what_was_sent_arrives_before_the_end(links: tuple[Link, Link]) -> None:
     assert b.receive_snapshot() is None
 
 
-@pytest.mark.parametrize("left", [b"", b"\0\0", struct.pack(">II", 5, 0) + b"abc"])
-def test_a_peer_that_is_gone_is_no_end_in_order(pair: Pair, left: bytes) -> None:
+@pytest.mark.parametrize("partial_frame", [b"", b"\0\0", struct.pack(">II", 5, 0) + b"abc"])
+def test_abrupt_disconnect_is_an_error(pair: Pair, partial_frame: bytes) -> None:
     link = SocketLink(pair[0], "b", Carrier.LANE)
-    pair[1].sendall(left)
+    pair[1].sendall(partial_frame)
     pair[1].close()
     with pytest.raises(LinkBrokenError, match="the connection to b failed"):
         link.receive_snapshot()
@@ -138,8 +140,10 @@ def test_a_frame_that_is_too_large_is_refused(pair: Pair, lengths: tuple[int, in
     link.close()
 
 
-def test_closing_wakes_who_waits(links: tuple[Link, Link]) -> None:
-    """One thread waits for a frame, another for a peer that reads nothing."""
+def test_close_wakes_blocked_threads(links: tuple[Link, Link]) -> None:
+    """One thread is blocked receiving, and another is blocked sending to a peer that does not
+    read.
+    """
     a, _ = links
     sent = threading.Semaphore(0)
 
@@ -154,13 +158,13 @@ def test_closing_wakes_who_waits(links: tuple[Link, Link]) -> None:
             threads.submit(send_without_end),
         ]
         while sent.acquire(timeout=0.2):
-            pass  # until the socket takes no more
+            pass  # until the socket buffer is full
         started = time.monotonic()
         a.close()
-        for one in waiting:
+        for future in waiting:
             with pytest.raises(LinkBrokenError, match="was closed"):
-                one.result()
-    assert time.monotonic() - started < 60, "it waited for the peer"
+                future.result()
+    assert time.monotonic() - started < 60, "close waited for the peer"
     a.close()
     with pytest.raises(LinkBrokenError, match="was closed"):
         a.receive_snapshot()
@@ -168,11 +172,11 @@ def test_closing_wakes_who_waits(links: tuple[Link, Link]) -> None:
         a.send(b"")
 
 
-def test_a_frame_arrives_that_comes_in_parts_of_records() -> None:
-    known, (dialled, near), (far, accepted) = certificates(), tcp_pair(), tcp_pair()
+def test_frame_split_across_partial_tls_records_arrives() -> None:
+    certs, (client_socket, near), (far, accepted) = certificates(), tcp_pair(), tcp_pair()
 
-    def forward(source: socket.socket, target: socket.socket, most: int) -> None:
-        while data := source.recv(most):
+    def forward(source: socket.socket, target: socket.socket, max_bytes: int) -> None:
+        while data := source.recv(max_bytes):
             target.sendall(data)
             time.sleep(0.001)
         target.close()
@@ -181,9 +185,9 @@ def test_a_frame_arrives_that_comes_in_parts_of_records() -> None:
         pool.submit(forward, near, far, 5000)
         pool.submit(forward, far, near, 5000)
         client = pool.submit(
-            known.client_context().wrap_socket, dialled, server_hostname="localhost"
+            certs.client_context().wrap_socket, client_socket, server_hostname="localhost"
         )
-        server = known.server_context().wrap_socket(accepted, server_side=True)
+        server = certs.server_context().wrap_socket(accepted, server_side=True)
         links = (
             SocketLink(client.result(), "b", Carrier.LANE),
             SocketLink(server, "a", Carrier.LANE),

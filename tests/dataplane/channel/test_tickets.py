@@ -1,4 +1,4 @@
-"""Tickets open one lane, for one node, about one image, for a while."""
+"""A ticket opens one data channel, for one node and one image, for a limited time."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Clock:
         return self.now
 
 
-def refused(
+def refusal_reason(
     tickets: TicketIssuer, ticket: bytes, uri: str = N2.uri, sha256: str = IMAGE
 ) -> RefusalReason:
     with pytest.raises(TicketRefusedError) as caught:
@@ -32,15 +32,17 @@ def refused(
     return caught.value.reason
 
 
-def test_a_ticket_opens_once_what_it_was_issued_for() -> None:
+def test_ticket_is_valid_once_and_only_for_its_node_and_image() -> None:
     tickets = TicketIssuer(Clock())
     ticket = tickets.issue(N2, IMAGE)
-    assert refused(tickets, bytes(32)) is RefusalReason.UNKNOWN
-    assert refused(tickets, ticket, "blixard://c/n3/3") is RefusalReason.STOLEN
-    assert refused(tickets, ticket, "") is RefusalReason.STOLEN
-    assert refused(tickets, ticket, sha256=OTHER) is RefusalReason.OTHER_IMAGE
-    assert tickets.redeem(ticket, N2.uri, IMAGE) == "n2", "who stole it has not used it up"
-    assert refused(tickets, ticket) is RefusalReason.USED
+    assert refusal_reason(tickets, bytes(32)) is RefusalReason.UNKNOWN
+    assert refusal_reason(tickets, ticket, "blixard://c/n3/3") is RefusalReason.STOLEN
+    assert refusal_reason(tickets, ticket, "") is RefusalReason.STOLEN
+    assert refusal_reason(tickets, ticket, sha256=OTHER) is RefusalReason.OTHER_IMAGE
+    assert tickets.redeem(ticket, N2.uri, IMAGE) == "n2", (
+        "refused attempts do not consume the ticket"
+    )
+    assert refusal_reason(tickets, ticket) is RefusalReason.USED
 
 
 def test_a_ticket_expires_and_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -48,11 +50,13 @@ def test_a_ticket_expires_and_is_forgotten(monkeypatch: pytest.MonkeyPatch) -> N
     tickets = TicketIssuer(clock)
     ticket = tickets.issue(N2, IMAGE)
     clock.now += TICKET_SECONDS
-    assert refused(tickets, ticket) is RefusalReason.EXPIRED
+    assert refusal_reason(tickets, ticket) is RefusalReason.EXPIRED
     clock.now += 10 * TICKET_SECONDS
     newer = tickets.issue(N2, IMAGE)
-    assert refused(tickets, ticket) is RefusalReason.UNKNOWN
+    assert refusal_reason(tickets, ticket) is RefusalReason.UNKNOWN
     monkeypatch.setattr(module, "_TICKETS_MAX", 5)
     for _ in range(5):
         tickets.issue(N2, IMAGE)
-    assert refused(tickets, newer) is RefusalReason.UNKNOWN, "their number is bounded"
+    assert refusal_reason(tickets, newer) is RefusalReason.UNKNOWN, (
+        "the number of tickets is bounded"
+    )

@@ -1,4 +1,4 @@
-"""The daemon believes a sidecar no more than it has to."""
+"""The daemon does not trust a sidecar's messages."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from blixard.dataplane.sidecar.process import Sidecar
 from blixard.images.mover.process import MOVER
 
 
-async def test_a_sidecar_that_makes_no_sense_is_killed() -> None:
+async def test_sidecar_that_sends_an_invalid_message_is_killed() -> None:
     ours, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     ours.setblocking(False)
     process = Sidecar(MOVER, ours, await asyncio.create_subprocess_exec("sleep", "60"))

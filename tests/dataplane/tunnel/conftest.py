@@ -1,4 +1,4 @@
-"""Two hosts and a stranger, with a guest's sockets at the target."""
+"""A source, a target and a third node, with a guest's sockets on the target."""
 
 from __future__ import annotations
 
@@ -17,14 +17,14 @@ async def hosts() -> AsyncIterator[list[TunnelHost]]:
     """Nodes n1, n2 and n3."""
     with short_directory() as root:
         members: dict[str, MemberRecord] = {}
-        made = [TunnelHost(root, number, members) for number in (1, 2, 3)]
-        yield made
-        await asyncio.gather(*(host.tunnels.close() for host in made))
+        nodes = [TunnelHost(root, number, members) for number in (1, 2, 3)]
+        yield nodes
+        await asyncio.gather(*(host.tunnels.close() for host in nodes))
 
 
 @pytest.fixture
 async def guest(hosts: list[TunnelHost]) -> AsyncIterator[Guest]:
-    """At n2, on all three."""
+    """A guest on n2 that listens on all three sockets."""
     guest = Guest(hosts[1])
     await guest.listen(*NAMES)
     yield guest

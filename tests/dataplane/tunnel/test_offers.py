@@ -1,4 +1,4 @@
-"""Who may open a tunnel, and what is said where it cannot be opened."""
+"""Authorizing a tunnel, and the errors when a tunnel cannot be opened."""
 
 from __future__ import annotations
 
@@ -21,33 +21,33 @@ from tests.support.migration.tunnels import (
 from tests.support.security.member_certificates import Authority, authority, member
 
 
-async def test_an_offer_is_for_one_node_one_operation_and_once(
+async def test_offer_is_valid_once_for_one_node_and_operation(
     hosts: list[TunnelHost], guest: Guest
 ) -> None:
     n1, n2, n3 = hosts
     offer = await n2.tunnels.admit("n1", "move-1", n2.sockets)
-    for host, bad, why in (
+    for host, bad, reason in (
         (n3, offer, "stolen"),
         (n1, replace(offer, operation="move-2"), "other_migration"),
         (n1, replace(offer, ticket=bytes(32)), "unknown"),
     ):
-        with pytest.raises(BlixardError, match=f"n2 refused the data channel: {why}") as refused:
+        with pytest.raises(BlixardError, match=f"n2 refused the data channel: {reason}") as refused:
             await host.tunnels.open(bad, host.sockets)
         assert refused.value.code is Code.UNAVAILABLE
         assert not host.vm.exists()
     tunnel = await n1.tunnels.open(offer, n1.sockets)
     with pytest.raises(BlixardError, match="n2 refused the data channel: used"):
         await n1.tunnels.open(offer, second_guest_sockets(n1))
-    here, there = await open_stream(hosts, guest, "control")  # the first one goes on
-    here[1].write(b"on")
-    assert await there[0].readexactly(2) == b"on"
+    source, target = await open_stream(hosts, guest, "control")  # the first tunnel still works
+    source[1].write(b"on")
+    assert await target[0].readexactly(2) == b"on"
     await tunnel.close()
     assert n2.refused == {"stolen": 1, "other_migration": 1, "unknown": 1, "used": 1}
 
 
-async def test_a_closed_port_is_named_with_its_setting(hosts: list[TunnelHost]) -> None:
+async def test_closed_port_error_names_the_setting(hosts: list[TunnelHost]) -> None:
     offer = await hosts[1].tunnels.admit("n1", "move-1", hosts[1].sockets)
-    with socket.socket() as ours:  # and nobody else's while it is bound; it does not listen
+    with socket.socket() as ours:  # bound but not listening, so no other program can take the port
         ours.bind(("127.0.0.1", 0))
         port = ours.getsockname()[1]
         with pytest.raises(BlixardError) as refused:
@@ -57,7 +57,7 @@ async def test_a_closed_port_is_named_with_its_setting(hosts: list[TunnelHost]) 
     assert refused.value.message.endswith("choose another port with migration.bind_address")
 
 
-async def test_a_port_that_another_program_has_is_named(hosts: list[TunnelHost]) -> None:
+async def test_port_in_use_error_names_the_address(hosts: list[TunnelHost]) -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         address = f"127.0.0.1:{taken.getsockname()[1]}"
         host = TunnelHost(hosts[0].vm.parent, 4, hosts[0].members, address=address)
@@ -65,12 +65,12 @@ async def test_a_port_that_another_program_has_is_named(hosts: list[TunnelHost])
             await host.tunnels.admit("n1", "move-1", host.sockets)
 
 
-async def test_a_new_certificate_is_shown_and_the_process_can_do_little(
+async def test_updated_certificate_is_used_and_the_process_has_no_capabilities(
     hosts: list[TunnelHost], guest: Guest
 ) -> None:
     await (await open_tunnel(hosts)).close()
-    stranger = Authority().issue(member(2))
-    await hosts[1].tunnels.update_credentials(stranger)
+    untrusted = Authority().issue(member(2))
+    await hosts[1].tunnels.update_credentials(untrusted)
     with pytest.raises(BlixardError, match="cannot open a data channel to n2"):
         await open_tunnel(hosts)
     await hosts[1].tunnels.update_credentials(authority().issue(member(2)))
@@ -79,7 +79,7 @@ async def test_a_new_certificate_is_shown_and_the_process_can_do_little(
     assert int(status.split("CapEff:")[1].split()[0], 16) == 0
 
 
-async def test_who_gives_up_opening_leaves_nothing(hosts: list[TunnelHost], guest: Guest) -> None:
+async def test_cancelled_open_leaves_nothing(hosts: list[TunnelHost], guest: Guest) -> None:
     n1, n2, _ = hosts
     offer = await n2.tunnels.admit("n1", "move-1", n2.sockets)
     with socket.create_server(("127.0.0.1", 0)) as silent:
@@ -97,13 +97,15 @@ async def test_who_gives_up_opening_leaves_nothing(hosts: list[TunnelHost], gues
     await (await n1.tunnels.open(offer, n1.sockets)).close()
 
 
-async def test_another_attempt_ends_the_one_before(hosts: list[TunnelHost], guest: Guest) -> None:
+async def test_new_attempt_replaces_the_previous_tunnel(
+    hosts: list[TunnelHost], guest: Guest
+) -> None:
     first = await open_tunnel(hosts)
     await hosts[1].tunnels.admit("n1", "move-1", hosts[1].sockets)
     assert await first.wait_ended() == "n2: a new attempt replaced the tunnel"
 
 
-async def test_a_removed_member_is_cut_off(hosts: list[TunnelHost], guest: Guest) -> None:
+async def test_removed_member_is_disconnected(hosts: list[TunnelHost], guest: Guest) -> None:
     tunnel = await open_tunnel(hosts)
     await hosts[0].tunnels.disconnect_member(2)
     assert await tunnel.wait_ended() == "n2 was removed from the cluster"

@@ -1,4 +1,4 @@
-"""Three sockets of one host come out at another one, through real processes and TLS."""
+"""A tunnel forwards three sockets between hosts, through real processes and TLS."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from tests.support.migration.tunnels import (
 from tests.support.programs.daemon import ROOT
 
 
-async def test_a_process_that_was_made_ready_carries(hosts: list[TunnelHost]) -> None:
+async def test_prestarted_process_is_reused(hosts: list[TunnelHost]) -> None:
     await asyncio.gather(*(host.tunnels.prestart() for host in hosts[:2]))
     ready = [host.pid for host in hosts[:2]]
     await open_tunnel(hosts)
@@ -34,39 +34,39 @@ async def test_a_process_that_was_made_ready_carries(hosts: list[TunnelHost]) ->
 
 
 @pytest.mark.parametrize("scale", [1, pytest.param(10, marks=pytest.mark.slow)])
-async def test_three_streams_carry_both_ways_at_once(
+async def test_three_streams_transfer_both_ways_concurrently(
     hosts: list[TunnelHost], guest: Guest, scale: int
 ) -> None:
-    """20 MiB, and 200."""
+    """Transfers 20 MiB, or 200 MiB in the slow variant."""
     tunnel = await open_tunnel(hosts)
     total = 0
 
     async def send(writer: asyncio.StreamWriter, count: int) -> bytes:
         digest = hashlib.sha256()
         for _ in range(count):
-            piece = os.urandom(1 << 20)
-            digest.update(piece)
-            writer.write(piece)
+            chunk = os.urandom(1 << 20)
+            digest.update(chunk)
+            writer.write(chunk)
             await writer.drain()
-        writer.write_eof()  # the other way goes on
+        writer.write_eof()  # the other direction stays open
         return digest.digest()
 
     async def receive(reader: asyncio.StreamReader) -> bytes:
         nonlocal total
         digest = hashlib.sha256()
-        while piece := await reader.read(1 << 20):
-            digest.update(piece)
-            total += len(piece)
+        while chunk := await reader.read(1 << 20):
+            digest.update(chunk)
+            total += len(chunk)
         return digest.digest()
 
     async def exchange(name: str, out: int, back: int) -> None:
-        here, there = await open_stream(hosts, guest, name)
-        sent, got, answered, heard = await asyncio.gather(
-            send(here[1], out), receive(there[0]), send(there[1], back), receive(here[0])
+        source, target = await open_stream(hosts, guest, name)
+        sent, received, answered, reply_received = await asyncio.gather(
+            send(source[1], out), receive(target[0]), send(target[1], back), receive(source[0])
         )
-        assert (got, heard) == (sent, answered)
-        here[1].close()
-        there[1].close()
+        assert (received, reply_received) == (sent, answered)
+        source[1].close()
+        target[1].close()
 
     await asyncio.gather(
         exchange("control", scale, 2 * scale),
@@ -79,10 +79,10 @@ async def test_three_streams_carry_both_ways_at_once(
     assert await tunnel.wait_ended() == "the tunnel was closed"
     assert hosts[0].bytes_forwarded == {"sent": out, "received": back}
     while hosts[1].bytes_forwarded != {"sent": back, "received": out}:
-        await asyncio.sleep(0.01)  # the target hears of the end a moment later
+        await asyncio.sleep(0.01)  # the target sees the close slightly later
 
 
-async def test_only_root_connects_and_nothing_is_left(
+async def test_sockets_are_private_and_removed_on_close(
     hosts: list[TunnelHost], guest: Guest
 ) -> None:
     tunnel = await open_tunnel(hosts)
@@ -98,11 +98,11 @@ async def test_only_root_connects_and_nothing_is_left(
 async def test_a_guest_that_listens_late_is_reached(hosts: list[TunnelHost]) -> None:
     guest = Guest(hosts[1])
     tunnel = await open_tunnel(hosts)
-    here = await asyncio.open_unix_connection(hosts[0].sockets.disks)
-    here[1].write(b"early")
+    source = await asyncio.open_unix_connection(hosts[0].sockets.disks)
+    source[1].write(b"early")
     await guest.listen("disks")
-    there = await guest.accepted["disks"].get()
-    assert await there[0].readexactly(5) == b"early"
+    target = await guest.accepted["disks"].get()
+    assert await target[0].readexactly(5) == b"early"
     await tunnel.close()
     await guest.close()
 
@@ -112,28 +112,33 @@ async def test_a_guest_that_does_not_listen_ends_the_tunnel(
 ) -> None:
     monkeypatch.setattr(tunnels.tunnel_sockets, "CONNECT_TIMEOUT_SECONDS", 0.1)
     tunnel = await open_tunnel(hosts)
-    here = await asyncio.open_unix_connection(hosts[0].sockets.memory)
-    assert await here[0].read() == b""
-    assert "n2: cannot connect the memory stream to its local destination: cannot connect to" in await tunnel.wait_ended()
+    source = await asyncio.open_unix_connection(hosts[0].sockets.memory)
+    assert await source[0].read() == b""
+    assert (
+        "n2: cannot connect the memory stream to its local destination: cannot connect to"
+        in await tunnel.wait_ended()
+    )
 
 
-async def test_a_reader_that_stops_holds_up_no_other(hosts: list[TunnelHost], guest: Guest) -> None:
+async def test_stalled_stream_does_not_block_the_others(
+    hosts: list[TunnelHost], guest: Guest
+) -> None:
     tunnel = await open_tunnel(hosts)
     (_, stuck), _ = await open_stream(hosts, guest, "memory")
-    here, there = await open_stream(hosts, guest, "control")
+    source, target = await open_stream(hosts, guest, "control")
     stuck.transport.set_write_buffer_limits(0)
-    with pytest.raises(TimeoutError):  # until nothing more fits on the way
+    with pytest.raises(TimeoutError):  # fill all buffers
         while True:
             stuck.write(bytes(1 << 20))
             await asyncio.wait_for(stuck.drain(), 0.5)
-    here[1].write(b"ping")
-    assert await there[0].readexactly(4) == b"ping"
-    there[1].write(b"pong")
-    assert await here[0].readexactly(4) == b"pong"
+    source[1].write(b"ping")
+    assert await target[0].readexactly(4) == b"ping"
+    target[1].write(b"pong")
+    assert await source[0].readexactly(4) == b"pong"
     await tunnel.close()
 
 
-async def test_a_frozen_peer_is_noticed_and_all_is_cut_at_both_ends(
+async def test_frozen_peer_is_detected_and_all_streams_are_closed(
     hosts: list[TunnelHost], guest: Guest, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(tunnels, "PEER_TIMEOUT_SECONDS", 2.0)
@@ -142,34 +147,34 @@ async def test_a_frozen_peer_is_noticed_and_all_is_cut_at_both_ends(
     os.kill(hosts[1].pid, signal.SIGSTOP)
     try:
         assert await tunnel.wait_ended() == "no heartbeat from n2 for 2 seconds"
-        for here, _ in ends:
-            assert await here[0].read() == b""
+        for source, _ in ends:
+            assert await source[0].read() == b""
         assert not Path(hosts[0].sockets.control).exists()
     finally:
         os.kill(hosts[1].pid, signal.SIGCONT)
-    for _, there in ends:
-        assert await there[0].read() == b""
+    for _, target in ends:
+        assert await target[0].read() == b""
 
 
 @pytest.mark.parametrize("killed", [0, 1])
-async def test_a_killed_process_cuts_all_at_both_ends(
+async def test_killed_tunnel_process_closes_all_streams(
     hosts: list[TunnelHost], guest: Guest, killed: int
 ) -> None:
     tunnel = await open_tunnel(hosts)
     ends = [await open_stream(hosts, guest, name) for name in NAMES]
     os.kill(hosts[killed].pid, signal.SIGKILL)
-    for here, there in ends:
-        assert await here[0].read() == await there[0].read() == b""
+    for source, target in ends:
+        assert await source[0].read() == await target[0].read() == b""
     expected = ("the tunnel process exited", "the connection to n2 failed")
     assert expected[killed] in await tunnel.wait_ended()
-    await (await open_tunnel(hosts)).close()  # with another process
+    await (await open_tunnel(hosts)).close()  # starts a new process
 
 
-async def test_a_killed_daemon_cuts_all_at_both_ends(hosts: list[TunnelHost], guest: Guest) -> None:
-    """Its process sees that it is gone, however that came."""
+async def test_killed_daemon_closes_all_streams(hosts: list[TunnelHost], guest: Guest) -> None:
+    """The tunnel process detects that its daemon has exited, whatever the cause."""
     n1, n2, _ = hosts
     offer = await n2.tunnels.admit("n1", "move-1", n2.sockets)
-    known = pickle.dumps((n1.vm.parents[1], n1.members, n1.credentials, offer))
+    arguments = pickle.dumps((n1.vm.parents[1], n1.members, n1.credentials, offer))
     daemon = await asyncio.create_subprocess_exec(
         *(sys.executable, "-c", "from tests.support.migration import tunnels; tunnels.be_source()"),
         stdin=subprocess.PIPE,
@@ -178,28 +183,30 @@ async def test_a_killed_daemon_cuts_all_at_both_ends(hosts: list[TunnelHost], gu
     )
     assert daemon.stdin is not None
     assert daemon.stdout is not None
-    daemon.stdin.write(known)
+    daemon.stdin.write(arguments)
     daemon.stdin.write_eof()
     try:
         assert await daemon.stdout.readline() == b"open\n"
         ends = [await open_stream(hosts, guest, name) for name in NAMES]
     finally:
         daemon.kill()
-    for here, there in ends:
-        assert await here[0].read() == await there[0].read() == b""
+    for source, target in ends:
+        assert await source[0].read() == await target[0].read() == b""
     await daemon.wait()
 
 
-async def test_the_daemons_end_cuts_all(hosts: list[TunnelHost], guest: Guest) -> None:
+async def test_daemon_shutdown_closes_all_streams(hosts: list[TunnelHost], guest: Guest) -> None:
     tunnel = await open_tunnel(hosts)
     ends = [await open_stream(hosts, guest, name) for name in NAMES]
     await hosts[1].tunnels.close()
     assert await tunnel.wait_ended() == "n2: the node is stopping"
-    for here, there in ends:
-        assert await here[0].read() == await there[0].read() == b""
+    for source, target in ends:
+        assert await source[0].read() == await target[0].read() == b""
 
 
-async def test_moves_to_and_fro_do_not_mix(hosts: list[TunnelHost], guest: Guest) -> None:
+async def test_tunnels_in_opposite_directions_are_independent(
+    hosts: list[TunnelHost], guest: Guest
+) -> None:
     n1, n2, _ = hosts
     out = await open_tunnel(hosts)
     other = Guest(n1)
@@ -208,11 +215,11 @@ async def test_moves_to_and_fro_do_not_mix(hosts: list[TunnelHost], guest: Guest
     offer = await n1.tunnels.admit("n2", "move-2", back_to)
     back = await n2.tunnels.open(offer, back_from)
     server = await asyncio.start_unix_server(other.accept_callback("memory"), back_to.memory)
-    here, there = await open_stream(hosts, guest, "memory")
+    source, target = await open_stream(hosts, guest, "memory")
     returning = await asyncio.open_unix_connection(back_from.memory)
-    here[1].write(b"out")
+    source[1].write(b"out")
     returning[1].write(b"back")
-    assert await there[0].readexactly(3) == b"out"
+    assert await target[0].readexactly(3) == b"out"
     arrived = await other.accepted["memory"].get()
     assert await arrived[0].readexactly(4) == b"back"
     await out.close()

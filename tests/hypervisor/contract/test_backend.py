@@ -1,4 +1,4 @@
-"""What every backend promises, on each of them."""
+"""Backend contract: the lifecycle of a domain."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ def files(directory: str) -> set[str]:
 
 
 async def observed(host: Host, domain: Domain) -> Observation:
-    found = await host.backend.observe(domain.uuid)
-    assert found is not None
-    return found
+    observation = await host.backend.observe(domain.uuid)
+    assert observation is not None
+    return observation
 
 
 async def test_facts_describe_this_host(host: Host):
@@ -47,10 +47,10 @@ async def test_define_makes_files_and_a_stopped_domain(host: Host):
     assert await host.backend.observe(domain.uuid) is None
     await host.backend.define(domain)
     assert files(domain.directory) == {"root.qcow2", "seed.iso"}
-    found = await observed(host, domain)
-    assert (found.uuid, found.name) == (domain.uuid, domain.name)
-    assert (found.state, found.revision) == (DomainState.STOPPED, 7)
-    assert (found.pid, found.addresses) == (None, ())
+    observation = await observed(host, domain)
+    assert (observation.uuid, observation.name) == (domain.uuid, domain.name)
+    assert (observation.state, observation.revision) == (DomainState.STOPPED, 7)
+    assert (observation.pid, observation.addresses) == (None, ())
 
 
 async def test_files_are_private_and_the_directory_can_be_traversed(host: Host):
@@ -63,7 +63,7 @@ async def test_files_are_private_and_the_directory_can_be_traversed(host: Host):
     assert modes == {domain.uuid: 0o711, "root.qcow2": 0o600, "seed.iso": 0o600}
 
 
-async def test_a_guest_starts_once_and_its_boot_has_an_identity(host: Host):
+async def test_start_is_idempotent_and_each_boot_has_a_new_pid(host: Host):
     domain = host.domain()
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
@@ -77,7 +77,7 @@ async def test_a_guest_starts_once_and_its_boot_has_an_identity(host: Host):
     assert (await observed(host, domain)).pid not in (None, first.pid)
 
 
-async def test_a_guest_without_cards_has_no_address(host: Host):
+async def test_guest_without_nics_has_no_address(host: Host):
     domain = host.domain(nics=())
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
@@ -88,28 +88,28 @@ async def test_shutdown_is_seen_through_events(host: Host, watcher: Watcher):
     domain = host.domain()
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     await host.backend.shutdown(domain.uuid)
-    found = await watcher.until(domain.uuid, is_in(DomainState.STOPPED))
-    assert found is not None
-    assert found.reason == "shut down"
+    observation = await watcher.until(domain.uuid, is_in(DomainState.STOPPED))
+    assert observation is not None
+    assert observation.reason == "shut down"
 
 
 async def test_a_guest_that_ignores_its_power_button_is_destroyed(host: Host, watcher: Watcher):
-    domain = host.domain(heeds=False)
+    domain = host.domain(obeys_shutdown=False)
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     await host.backend.shutdown(domain.uuid)
     assert (await observed(host, domain)).state is DomainState.RUNNING
     await host.backend.destroy(domain.uuid)
-    found = await watcher.until(domain.uuid, is_in(DomainState.STOPPED))
-    assert found is not None
-    assert found.reason == "destroyed"
-    assert found.addresses == ()
+    observation = await watcher.until(domain.uuid, is_in(DomainState.STOPPED))
+    assert observation is not None
+    assert observation.reason == "destroyed"
+    assert observation.addresses == ()
 
 
-async def test_stopping_what_is_off_is_no_error(host: Host):
+async def test_stopping_a_stopped_domain_is_not_an_error(host: Host):
     domain = host.domain()
     await host.backend.define(domain)
     await host.backend.shutdown(domain.uuid)
@@ -117,11 +117,11 @@ async def test_stopping_what_is_off_is_no_error(host: Host):
     assert (await observed(host, domain)).state is DomainState.STOPPED
 
 
-async def test_a_paused_guest_keeps_its_boot_and_goes_on(host: Host, watcher: Watcher):
+async def test_pause_and_resume_keep_the_same_process(host: Host, watcher: Watcher):
     domain = host.domain()
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     before = await observed(host, domain)
     await host.backend.pause(domain.uuid)
     paused = await observed(host, domain)
@@ -132,11 +132,13 @@ async def test_a_paused_guest_keeps_its_boot_and_goes_on(host: Host, watcher: Wa
     await host.backend.resume(domain.uuid)
     assert await observed(host, domain) == before
     await host.backend.shutdown(domain.uuid)
-    assert await watcher.until(domain.uuid, is_in(DomainState.STOPPED)), "it still listens"
+    assert await watcher.until(domain.uuid, is_in(DomainState.STOPPED)), (
+        "the guest still handles the power button"
+    )
 
 
 @pytest.mark.parametrize("method", ["pause", "resume"])
-async def test_pausing_and_resuming_are_announced(host: Host, watcher: Watcher, method: str):
+async def test_pause_and_resume_emit_events(host: Host, watcher: Watcher, method: str):
     domain = host.domain()
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
@@ -149,7 +151,7 @@ async def test_pausing_and_resuming_are_announced(host: Host, watcher: Watcher, 
         await getattr(host.backend, method)(domain.uuid)
 
 
-async def test_a_start_lets_a_paused_guest_go_on(host: Host):
+async def test_start_resumes_a_paused_guest(host: Host):
     domain = host.domain()
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
@@ -159,36 +161,36 @@ async def test_a_start_lets_a_paused_guest_go_on(host: Host):
     assert await observed(host, domain) == before
 
 
-async def test_a_paused_guest_hears_its_power_button(host: Host, watcher: Watcher):
+async def test_paused_guest_can_be_shut_down(host: Host, watcher: Watcher):
     domain = host.domain()
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     await host.backend.pause(domain.uuid)
     await host.backend.shutdown(domain.uuid)
-    found = await watcher.until(domain.uuid, is_in(DomainState.STOPPED))
-    assert found is not None
-    assert found.reason == "shut down"
+    observation = await watcher.until(domain.uuid, is_in(DomainState.STOPPED))
+    assert observation is not None
+    assert observation.reason == "shut down"
 
 
 @pytest.mark.parametrize("paused", [False, True])
-async def test_a_reset_boots_the_guest_anew_in_its_process(host: Host, paused: bool):
+async def test_reset_reboots_the_guest_in_the_same_process(host: Host, paused: bool):
     domain = host.domain()
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     before = await observed(host, domain)
     await host.backend.define(changed(domain, revision=2, nics=()))
     if paused:
         await host.backend.pause(domain.uuid)
     await host.backend.reset(domain.uuid)
-    await host.booted(domain, times=2)
+    await host.wait_booted(domain, times=2)
     after = await observed(host, domain)
-    assert after == changed(before, revision=2), "a reset takes up no new definition"
+    assert after == changed(before, revision=2), "a reset does not apply the new definition"
 
 
 @pytest.mark.parametrize("method", ["pause", "resume", "reset"])
-async def test_what_is_off_is_neither_paused_nor_resumed_nor_reset(host: Host, method: str):
+async def test_pause_resume_and_reset_ignore_a_stopped_domain(host: Host, method: str):
     domain = host.domain()
     await host.backend.define(domain)
     await getattr(host.backend, method)(domain.uuid)
@@ -218,14 +220,14 @@ async def test_a_disk_grows_in_place_and_never_shrinks(host: Host, state: Domain
     assert (await observed(host, domain)).disk_bytes == size
 
 
-async def test_a_definition_with_a_larger_disk_leaves_the_disk_as_it_is(host: Host):
+async def test_define_with_a_larger_size_does_not_grow_the_disk(host: Host):
     domain = host.domain()
     await host.backend.define(domain)
     size = domain.overlay.size_bytes
     larger = changed(domain, overlay=changed(domain.overlay, size_bytes=2 * size), revision=2)
     await host.backend.define(larger)
-    found = await observed(host, domain)
-    assert (found.disk_bytes, found.revision) == (size, 2)
+    observation = await observed(host, domain)
+    assert (observation.disk_bytes, observation.revision) == (size, 2)
     await host.backend.grow_disk(domain.uuid, 2 * size)
     await host.backend.define(larger)
     with pytest.raises(BlixardError) as caught:
@@ -238,7 +240,7 @@ async def test_a_definition_with_a_larger_disk_leaves_the_disk_as_it_is(host: Ho
 
 
 @pytest.mark.parametrize("size", [0, -512, 513])
-async def test_a_disk_has_whole_sectors(host: Host, size: int):
+async def test_disk_size_must_be_a_positive_multiple_of_the_sector_size(host: Host, size: int):
     domain = host.domain()
     await host.backend.define(domain)
     with pytest.raises(BlixardError) as caught:
@@ -291,7 +293,7 @@ async def test_redefining_a_running_guest_applies_at_its_next_boot(host: Host):
     assert (await observed(host, domain)).addresses == ()
 
 
-async def test_an_update_is_noted_in_the_running_guest(host: Host):
+async def test_update_records_the_running_revision(host: Host):
     domain = host.domain(revision=1)
     await host.backend.define(domain)
     assert (await observed(host, domain)).running_revision is None
@@ -306,17 +308,21 @@ async def test_an_update_is_noted_in_the_running_guest(host: Host):
         await host.backend.update(later)
         after = await observed(host, domain)
         assert (after.revision, after.running_revision) == (2, 2)
-        assert after.pid == before.pid, "an update boots nothing"
+        assert after.pid == before.pid, "an update does not reboot the guest"
     await host.reopen()
     assert (await observed(host, domain)).running_revision == 2
 
 
-async def test_an_update_of_a_guest_that_is_off_is_left_to_its_boot(host: Host):
+async def test_update_of_a_stopped_domain_does_nothing(host: Host):
     domain = host.domain(revision=1)
     await host.backend.define(domain)
     await host.backend.update(changed(domain, revision=2))
-    found = await observed(host, domain)
-    assert (found.state, found.revision, found.running_revision) == (DomainState.STOPPED, 1, None)
+    observation = await observed(host, domain)
+    assert (observation.state, observation.revision, observation.running_revision) == (
+        DomainState.STOPPED,
+        1,
+        None,
+    )
 
 
 async def test_a_changed_seed_is_written_and_the_disk_kept(host: Host):
@@ -330,7 +336,7 @@ async def test_a_changed_seed_is_written_and_the_disk_kept(host: Host):
     assert Path(domain.overlay.path).read_bytes() == disk
 
 
-async def test_missing_files_are_made_again(host: Host):
+async def test_define_recreates_missing_files(host: Host):
     domain = host.domain()
     await host.backend.define(domain)
     Path(domain.overlay.path).unlink()
@@ -343,16 +349,16 @@ async def test_undefine_removes_everything_and_may_be_repeated(host: Host, watch
     domain = host.domain()
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     Path(domain.directory, "left-over").write_text("x")
     await host.backend.undefine(domain.uuid, domain.directory)
     assert not Path(domain.directory).exists()
-    assert await watcher.until(domain.uuid, lambda found: found is None) is None
+    assert await watcher.until(domain.uuid, lambda observation: observation is None) is None
     assert await host.backend.observe_all() == ()
     await host.backend.undefine(domain.uuid, domain.directory)
 
 
-async def test_undefine_finishes_what_is_half_gone(host: Host):
+async def test_undefine_completes_a_partial_removal(host: Host):
     domain = host.domain()
     Path(domain.directory).mkdir()
     await host.backend.undefine(domain.uuid, domain.directory)
@@ -394,27 +400,29 @@ async def test_a_killed_guest_has_failed_and_can_start_again(host: Host, watcher
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
     await host.crash(domain.uuid)
-    found = await watcher.until(domain.uuid, is_in(DomainState.FAILED))
-    assert found is not None
-    assert found.reason
-    assert found.pid is None
+    observation = await watcher.until(domain.uuid, is_in(DomainState.FAILED))
+    assert observation is not None
+    assert observation.reason
+    assert observation.pid is None
     await host.backend.start(domain.uuid)
-    found = await observed(host, domain)
-    assert (found.state, found.reason) == (DomainState.RUNNING, "")
+    observation = await observed(host, domain)
+    assert (observation.state, observation.reason) == (DomainState.RUNNING, "")
 
 
-async def test_what_others_do_is_seen(host: Host, watcher: Watcher):
+async def test_external_power_off_is_observed(host: Host, watcher: Watcher):
     domain = host.domain()
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
-    await host.pull_plug(domain.uuid)
+    await host.force_off(domain.uuid)
     assert await watcher.until(domain.uuid, is_in(DomainState.STOPPED))
 
 
-async def test_each_change_is_announced(host: Host, watcher: Watcher):
+async def test_define_emits_an_event_for_the_domain(host: Host, watcher: Watcher):
     domain = host.domain()
     await host.backend.define(domain)
-    await watcher.until(domain.uuid, lambda found: any(e.uuid == domain.uuid for e in watcher.seen))
+    await watcher.until(
+        domain.uuid, lambda observation: any(e.uuid == domain.uuid for e in watcher.seen)
+    )
     assert not any(event.resync for event in watcher.seen)
 
 
@@ -426,8 +434,8 @@ async def test_guests_outlive_the_backend(host: Host):
     before = await observed(host, running)
     await host.reopen()
     assert await observed(host, running) == before
-    found = await host.backend.observe_all()
-    assert [each.uuid for each in found] == sorted([running.uuid, stopped.uuid])
+    observation = await host.backend.observe_all()
+    assert [entry.uuid for entry in observation] == sorted([running.uuid, stopped.uuid])
     assert (await observed(host, stopped)).revision == 5
 
 
@@ -436,10 +444,10 @@ async def test_close_ends_the_events(host: Host):
         return [event async for event in host.backend.events()]
 
     async with asyncio.TaskGroup() as group, asyncio.timeout(60):
-        following = group.create_task(follow())
+        watch_task = group.create_task(follow())
         await asyncio.sleep(0)
         await host.backend.close()
-        await following
+        await watch_task
     await host.backend.open()
 
 
@@ -451,7 +459,7 @@ async def test_a_closed_backend_is_unavailable(host: Host):
     await host.backend.open()
 
 
-async def test_two_defines_at_once_make_one_domain(host: Host):
+async def test_concurrent_defines_create_one_domain(host: Host):
     domain = host.domain()
     async with asyncio.TaskGroup() as group:
         for revision in (1, 2, 3):
@@ -461,7 +469,7 @@ async def test_two_defines_at_once_make_one_domain(host: Host):
     assert (await observed(host, domain)).revision == 3
 
 
-async def test_a_name_belongs_to_one_domain(host: Host):
+async def test_duplicate_name_is_refused(host: Host):
     first = host.domain()
     await host.backend.define(first)
     second = host.domain(name=first.name)
@@ -471,18 +479,18 @@ async def test_a_name_belongs_to_one_domain(host: Host):
     assert not Path(second.directory).exists()
 
 
-async def test_two_domains_racing_for_a_name(host: Host):
+async def test_only_one_of_two_concurrent_defines_gets_a_name(host: Host):
     first = host.domain()
     second = host.domain(name=first.name)
     results = await asyncio.gather(
         host.backend.define(first), host.backend.define(second), return_exceptions=True
     )
     assert sorted(isinstance(result, BlixardError) for result in results) == [False, True]
-    directories = {Path(each.directory).exists() for each in (first, second)}
+    directories = {Path(entry.directory).exists() for entry in (first, second)}
     assert directories == {True, False}
 
 
-def moved(host: Host, domain: Domain) -> dict[str, Any]:
+def relocated_paths(host: Host, domain: Domain) -> dict[str, Any]:
     directory = host.root / "elsewhere"
     return {
         "directory": str(directory),
@@ -492,18 +500,18 @@ def moved(host: Host, domain: Domain) -> dict[str, Any]:
     }
 
 
-async def test_a_domain_keeps_its_name_and_directory(host: Host):
+async def test_redefining_keeps_the_name_and_directory(host: Host):
     domain = host.domain()
     await host.backend.define(domain)
     await host.backend.define(changed(domain, name=f"{domain.name}-new", revision=2))
-    found = await observed(host, domain)
-    assert (found.name, found.revision) == (domain.name, 2)
+    observation = await observed(host, domain)
+    assert (observation.name, observation.revision) == (domain.name, 2)
     with pytest.raises(BlixardError) as caught:
-        await host.backend.define(changed(domain, **moved(host, domain)))
+        await host.backend.define(changed(domain, **relocated_paths(host, domain)))
     assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "directory")
 
 
-async def test_a_cancelled_define_still_reaches_its_end(host: Host):
+async def test_cancelled_define_leaves_no_partial_state(host: Host):
     domain = host.domain()
     async with asyncio.TaskGroup() as group:
         defining = group.create_task(host.backend.define(domain))
@@ -512,8 +520,8 @@ async def test_a_cancelled_define_still_reaches_its_end(host: Host):
         defining.cancel()
         await asyncio.wait([defining])
     assert defining.cancelled()
-    found = await host.backend.observe(domain.uuid)
-    assert files(domain.directory) == ({"root.qcow2", "seed.iso"} if found else set())
+    observation = await host.backend.observe(domain.uuid)
+    assert files(domain.directory) == ({"root.qcow2", "seed.iso"} if observation else set())
 
 
 @pytest.mark.parametrize(
@@ -529,7 +537,7 @@ async def test_a_cancelled_define_still_reaches_its_end(host: Host):
         ("nics.0.network", {"nics": (Nic(mac="52:54:00:00:00:01", network="lan"),)}),
     ],
 )
-async def test_bad_values_are_refused_before_anything_is_made(host: Host, field, change):
+async def test_invalid_values_are_refused_before_files_are_created(host: Host, field, change):
     before = sorted(host.root.rglob("*"))
     bad = changed(host.domain(), **change)
     with pytest.raises(BlixardError) as caught:
@@ -542,7 +550,7 @@ async def test_bad_values_are_refused_before_anything_is_made(host: Host, field,
 async def test_a_first_define_that_fails_leaves_nothing(host: Host):
     domain = host.domain()
     assert domain.seed is not None
-    # No room in the name for the suffix of the partial file.
+    # The file name is too long to take the suffix of the partial file.
     too_long = msgspec.structs.replace(domain.seed, path=f"{domain.directory}/{'x' * 255}")
     with pytest.raises(BlixardError) as caught:
         await host.backend.define(changed(domain, seed=too_long))
@@ -551,7 +559,7 @@ async def test_a_first_define_that_fails_leaves_nothing(host: Host):
     assert await host.backend.observe_all() == ()
 
 
-async def test_a_guest_remembers_the_revision_of_its_boot(host: Host):
+async def test_boot_revision_changes_only_at_a_boot(host: Host):
     domain = host.domain()
     await host.backend.define(domain)
     assert (await observed(host, domain)).boot_revision is None

@@ -1,4 +1,4 @@
-"""Copying disks and changing names, on every backend."""
+"""Backend contract: copying a root disk and renaming a domain."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from tests.hypervisor.hosts import Host
 from tests.support.tasks import start_task
 
 
-async def on(_done: int, _total: int) -> bool:
+async def keep_going(_done: int, _total: int) -> bool:
     return True
 
 
@@ -32,120 +32,118 @@ def files(domain: Domain) -> set[str]:
     return {entry.name for entry in directory.iterdir()} if directory.exists() else set()
 
 
-async def refusal(call: Awaitable[object]) -> BlixardError:
+async def expect_error(call: Awaitable[object]) -> BlixardError:
     with pytest.raises(BlixardError) as caught:
         await call
     return caught.value
 
 
-async def test_a_copy_is_a_disk_of_its_own(host: Host) -> None:
+async def test_copy_is_an_independent_disk(host: Host) -> None:
     source, clone = host.domain(), host.domain()
     await host.backend.define(source)
     await host.backend.start(source.uuid)
-    await host.booted(source)
+    await host.wait_booted(source)
     await host.backend.destroy(source.uuid)
     content = disk(source).read_bytes()
-    assert await host.backend.copy_disk(clone, source.uuid, on)
+    assert await host.backend.copy_disk(clone, source.uuid, keep_going)
     assert disk(clone).read_bytes() == content == disk(source).read_bytes()
     assert not disk(clone).samefile(disk(source))
     assert disk(clone).stat().st_mode & 0o777 == 0o600
     assert files(clone) == {"root.qcow2"}
-    assert await host.backend.observe(clone.uuid) is None, "that is for define()"
+    assert await host.backend.observe(clone.uuid) is None, "copying does not define the domain"
     await host.backend.define(clone)
-    assert disk(clone).read_bytes() == content, "the copy is its disk"
+    assert disk(clone).read_bytes() == content, "define keeps the copied disk"
     await host.backend.undefine(source.uuid, source.directory)
     await host.backend.start(clone.uuid)
-    await host.booted(clone)
+    await host.wait_booted(clone)
 
 
-async def test_a_copy_that_is_there_is_not_made_again(host: Host) -> None:
+async def test_existing_copy_is_not_copied_again(host: Host) -> None:
     source, clone = host.domain(), host.domain()
     await host.backend.define(source)
-    assert await host.backend.copy_disk(clone, source.uuid, on)
+    assert await host.backend.copy_disk(clone, source.uuid, keep_going)
     await host.backend.undefine(source.uuid, source.directory)
     await host.backend.define(clone)
     before = disk(clone).stat()
     other = host.domain()
     await host.backend.define(other)
-    assert await host.backend.copy_disk(clone, other.uuid, on)
+    assert await host.backend.copy_disk(clone, other.uuid, keep_going)
     assert disk(clone).stat().st_ino == before.st_ino
 
 
 async def test_a_clone_can_be_on_a_bridge(host: Host) -> None:
     source, clone = host.domain(), host.domain()
     await host.backend.define(source)
-    card = Nic(mac=clone.nics[0].mac, network="bridged")
-    assert await host.backend.copy_disk(replace(clone, nics=(card,)), source.uuid, on)
+    nic = Nic(mac=clone.nics[0].mac, network="bridged")
+    assert await host.backend.copy_disk(replace(clone, nics=(nic,)), source.uuid, keep_going)
 
 
-async def test_what_a_killed_copy_left_is_replaced(host: Host) -> None:
+async def test_partial_file_of_a_killed_copy_is_replaced(host: Host) -> None:
     source, clone = host.domain(), host.domain()
     await host.backend.define(source)
     Path(clone.directory).mkdir()
     partial = Path(clone.directory) / "root.qcow2.partial"
     partial.write_bytes(b"half of an older copy" * 100_000)
-    assert await host.backend.copy_disk(clone, source.uuid, on)
+    assert await host.backend.copy_disk(clone, source.uuid, keep_going)
     assert disk(clone).read_bytes() == disk(source).read_bytes()
     assert files(clone) == {"root.qcow2"}
 
 
-async def test_a_guest_that_is_on_is_not_copied(host: Host) -> None:
+async def test_running_guest_is_not_copied(host: Host) -> None:
     source, clone = host.domain(), host.domain()
     await host.backend.define(source)
     await host.backend.start(source.uuid)
-    error = await refusal(host.backend.copy_disk(clone, source.uuid, on))
+    error = await expect_error(host.backend.copy_disk(clone, source.uuid, keep_going))
     assert error.code is Code.FAILED_PRECONDITION
     assert "is running" in error.message
     assert not Path(clone.directory).exists()
 
 
-async def test_a_source_that_is_gone_is_said(host: Host) -> None:
+async def test_missing_source_is_reported(host: Host) -> None:
     source, clone = host.domain(), host.domain()
-    error = await refusal(host.backend.copy_disk(clone, source.uuid, on))
+    error = await expect_error(host.backend.copy_disk(clone, source.uuid, keep_going))
     assert error.code is Code.FAILED_PRECONDITION
     assert source.uuid in error.message
     await host.backend.define(source)
     disk(source).unlink()
-    error = await refusal(host.backend.copy_disk(clone, source.uuid, on))
+    error = await expect_error(host.backend.copy_disk(clone, source.uuid, keep_going))
     assert error.code is Code.FAILED_PRECONDITION
     assert "missing" in error.message
     assert not Path(clone.directory).exists()
 
 
-async def test_a_disk_with_another_base_or_a_longer_one_is_refused(host: Host) -> None:
-    source, other = host.domain(), host.domain(heeds=False)
+async def test_source_with_another_base_or_larger_size_is_refused(host: Host) -> None:
+    source, other = host.domain(), host.domain(obeys_shutdown=False)
     await host.backend.define(source)
-    error = await refusal(host.backend.copy_disk(other, source.uuid, on))
+    error = await expect_error(host.backend.copy_disk(other, source.uuid, keep_going))
     assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "overlay.base_path")
     clone = host.domain()
     await host.backend.grow_disk(source.uuid, 2 * clone.overlay.size_bytes)
-    error = await refusal(host.backend.copy_disk(clone, source.uuid, on))
+    error = await expect_error(host.backend.copy_disk(clone, source.uuid, keep_going))
     assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "overlay.size_bytes")
     assert not Path(clone.directory).exists()
     longer = replace(clone.overlay, size_bytes=4 * clone.overlay.size_bytes)
-    assert await host.backend.copy_disk(replace(clone, overlay=longer), source.uuid, on)
+    assert await host.backend.copy_disk(replace(clone, overlay=longer), source.uuid, keep_going)
 
 
-async def test_a_copy_that_is_ended_leaves_nothing(
-    host: Host, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_cancelled_copy_leaves_nothing(host: Host, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(copying, "SLICE_BYTES", 4096)
     source, clone = host.domain(), host.domain()
     await host.backend.define(source)
     with disk(source).open("ab") as file:
         file.write(b"x" * 65536)
-    told: list[tuple[int, int]] = []
+    progress: list[tuple[int, int]] = []
 
     async def two_slices(done: int, total: int) -> bool:
-        told.append((done, total))
-        return len(told) < 2
+        progress.append((done, total))
+        return len(progress) < 2
 
     assert not await host.backend.copy_disk(clone, source.uuid, two_slices)
-    assert told[0][0] < told[1][0] <= told[1][1] == told[0][1]
+    assert progress[0][0] < progress[1][0] <= progress[1][1] == progress[0][1]
     assert not Path(clone.directory).exists()
 
 
-async def test_a_source_that_is_written_meanwhile_is_noticed(
+async def test_copy_fails_if_the_source_is_modified_meanwhile(
     host: Host, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(copying, "SLICE_BYTES", 4096)
@@ -159,7 +157,7 @@ async def test_a_source_that_is_written_meanwhile_is_noticed(
             file.write(b"y")
         return True
 
-    error = await refusal(host.backend.copy_disk(clone, source.uuid, disturb))
+    error = await expect_error(host.backend.copy_disk(clone, source.uuid, disturb))
     assert error.code is Code.CONFLICT
     assert not Path(clone.directory).exists()
 
@@ -173,96 +171,104 @@ async def test_a_start_waits_for_the_copy(host: Host, monkeypatch: pytest.Monkey
     starting: list[asyncio.Task[None]] = []
     states: list[DomainState] = []
 
-    async def start_it(_done: int, _total: int) -> bool:
+    async def start_source(_done: int, _total: int) -> bool:
         if not starting:
             starting.append(start_task(host.backend.start(source.uuid)))
             await asyncio.sleep(0)
-        seen = await host.backend.observe(source.uuid)
-        assert seen is not None
-        states.append(seen.state)
+        observation = await host.backend.observe(source.uuid)
+        assert observation is not None
+        states.append(observation.state)
         return True
 
-    assert await host.backend.copy_disk(clone, source.uuid, start_it)
+    assert await host.backend.copy_disk(clone, source.uuid, start_source)
     assert set(states) == {DomainState.STOPPED}
     await starting[0]
-    seen = await host.backend.observe(source.uuid)
-    assert seen is not None
-    assert seen.state is DomainState.RUNNING
+    observation = await host.backend.observe(source.uuid)
+    assert observation is not None
+    assert observation.state is DomainState.RUNNING
 
 
-async def test_a_name_changes_while_off(host: Host) -> None:
+async def test_stopped_domain_can_be_renamed(host: Host) -> None:
     domain, other = host.domain(), host.domain()
     await host.backend.define(domain)
     await host.backend.define(other)
     name = domain.name + "-b"
     for _ in range(2):
         await host.backend.rename(domain.uuid, name)
-        seen = await host.backend.observe(domain.uuid)
-        assert seen is not None
-        assert (seen.name, seen.state, seen.revision) == (name, DomainState.STOPPED, 1)
+        observation = await host.backend.observe(domain.uuid)
+        assert observation is not None
+        assert (observation.name, observation.state, observation.revision) == (
+            name,
+            DomainState.STOPPED,
+            1,
+        )
     await host.backend.rename(other.uuid, domain.name)
     await host.reopen()
-    names = {seen.uuid: seen.name for seen in await host.backend.observe_all()}
+    names = {observation.uuid: observation.name for observation in await host.backend.observe_all()}
     assert names == {domain.uuid: name, other.uuid: domain.name}
     await host.backend.start(domain.uuid)
-    seen = await host.backend.observe(domain.uuid)
-    assert seen is not None
-    assert seen.pid is not None, "its process is found under the new name"
+    observation = await host.backend.observe(domain.uuid)
+    assert observation is not None
+    assert observation.pid is not None, "the process is found under the new name"
 
 
-async def test_a_name_waits_while_on_and_a_new_definition_keeps_the_old(host: Host) -> None:
+async def test_rename_of_a_running_domain_is_deferred_until_it_stops(host: Host) -> None:
     domain = host.domain()
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
     renamed = replace(domain, name=domain.name + "-b", revision=2)
     await host.backend.rename(domain.uuid, renamed.name)
     await host.backend.define(renamed)
-    seen = await host.backend.observe(domain.uuid)
-    assert seen is not None
-    assert (seen.name, seen.state, seen.revision) == (domain.name, DomainState.RUNNING, 2)
+    observation = await host.backend.observe(domain.uuid)
+    assert observation is not None
+    assert (observation.name, observation.state, observation.revision) == (
+        domain.name,
+        DomainState.RUNNING,
+        2,
+    )
     await host.backend.destroy(domain.uuid)
     await host.backend.rename(domain.uuid, renamed.name)
-    seen = await host.backend.observe(domain.uuid)
-    assert seen is not None
-    assert (seen.name, seen.revision) == (renamed.name, 2)
+    observation = await host.backend.observe(domain.uuid)
+    assert observation is not None
+    assert (observation.name, observation.revision) == (renamed.name, 2)
 
 
-async def test_the_name_of_another_domain_is_refused(host: Host) -> None:
+async def test_duplicate_or_invalid_name_is_refused(host: Host) -> None:
     domain, other = host.domain(), host.domain()
     await host.backend.define(domain)
     await host.backend.define(other)
-    error = await refusal(host.backend.rename(domain.uuid, other.name))
+    error = await expect_error(host.backend.rename(domain.uuid, other.name))
     assert (error.code, error.field) == (Code.ALREADY_EXISTS, "name")
     for bad in ("a" * 10_000, "", "../x", "a\nb"):
-        error = await refusal(host.backend.rename(domain.uuid, bad))
+        error = await expect_error(host.backend.rename(domain.uuid, bad))
         assert (error.code, error.field) == (Code.INVALID_ARGUMENT, "name")
         assert len(error.message) < 400
-    seen = await host.backend.observe(domain.uuid)
-    assert seen is not None
-    assert seen.name == domain.name
+    observation = await host.backend.observe(domain.uuid)
+    assert observation is not None
+    assert observation.name == domain.name
 
 
-def sparse(path: Path, pieces: dict[int, bytes], size: int) -> None:
+def sparse(path: Path, chunks: dict[int, bytes], size: int) -> None:
     with path.open("wb") as file:
         file.truncate(size)
-        for at, data in pieces.items():
+        for at, data in chunks.items():
             file.seek(at)
             file.write(data)
 
 
 def copy(source: Path, target: Path) -> copying.FileCopier:
-    work = copying.FileCopier(source, target)
+    copier = copying.FileCopier(source, target)
     try:
-        while work.step():
+        while copier.step():
             pass
-        work.finish()
+        copier.finish()
     finally:
-        work.discard()
-    return work
+        copier.discard()
+    return copier
 
 
 @pytest.fixture(params=["copy_file_range", "read and write"])
-def way(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+def copy_method(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     if request.param == "read and write":
 
         def refuse(*_: object) -> int:
@@ -271,17 +277,17 @@ def way(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None
         monkeypatch.setattr(os, "copy_file_range", refuse)
 
 
-@pytest.mark.usefixtures("way")
+@pytest.mark.usefixtures("copy_method")
 @pytest.mark.parametrize("size", [0, 1, 4096, (3 << 20) + 17, 512 << 20])
-def test_holes_stay_holes(tmp_path: Path, size: int) -> None:
+def test_copy_preserves_holes(tmp_path: Path, size: int) -> None:
     source, target = tmp_path / "a", tmp_path / "b"
-    pieces = {at: os.urandom(5000) for at in (0, size // 2) if at + 5000 <= size}
-    sparse(source, pieces, size)
-    work = copy(source, target)
+    chunks = {at: os.urandom(5000) for at in (0, size // 2) if at + 5000 <= size}
+    sparse(source, chunks, size)
+    copier = copy(source, target)
     assert target.stat().st_size == size
-    assert work.done_bytes <= size
+    assert copier.done_bytes <= size
     with target.open("rb") as file:
-        for at, data in pieces.items():
+        for at, data in chunks.items():
             file.seek(at)
             assert file.read(5000) == data
     if size < 10 << 20:
@@ -290,7 +296,7 @@ def test_holes_stay_holes(tmp_path: Path, size: int) -> None:
     assert {path.name for path in tmp_path.iterdir()} == {"a", "b"}
 
 
-def test_too_little_room_is_said_before_anything_is_copied(
+def test_lack_of_space_is_reported_before_copying(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     source = tmp_path / "a"
@@ -309,7 +315,7 @@ def test_too_little_room_is_said_before_anything_is_copied(
 
 
 @pytest.mark.parametrize("number", [errno.ENOSPC, errno.EDQUOT])
-async def test_a_disk_that_fills_up_on_the_way_is_said_and_nothing_stays(
+async def test_full_disk_during_a_copy_is_reported_and_leaves_nothing(
     host: Host, monkeypatch: pytest.MonkeyPatch, number: int
 ) -> None:
     monkeypatch.setattr(copying, "SLICE_BYTES", 4096)
@@ -326,36 +332,38 @@ async def test_a_disk_that_fills_up_on_the_way_is_said_and_nothing_stays(
         return os.pwrite(_to, os.pread(_from, count, _[0]), _[0])
 
     monkeypatch.setattr(os, "copy_file_range", fills_up)
-    error = await refusal(host.backend.copy_disk(clone, source.uuid, on))
+    error = await expect_error(host.backend.copy_disk(clone, source.uuid, keep_going))
     assert error.code is Code.RESOURCE_EXHAUSTED
     assert not Path(clone.directory).exists()
     copied.clear()
     monkeypatch.undo()
-    assert await host.backend.copy_disk(clone, source.uuid, on)
+    assert await host.backend.copy_disk(clone, source.uuid, keep_going)
 
 
-Making = Callable[[Path], None]
+SourceChange = Callable[[Path], None]
 
 
 @pytest.mark.parametrize(
-    "become", [Path.unlink, lambda path: shutil.copy(path, str(path) + "2")], ids=["gone", "same"]
+    "change_source",
+    [Path.unlink, lambda path: shutil.copy(path, str(path) + "2")],
+    ids=["gone", "same"],
 )
-def test_a_source_that_goes_away_is_an_error_and_one_that_stays_is_none(
-    tmp_path: Path, become: Making
+def test_copy_fails_only_if_the_source_disappears(
+    tmp_path: Path, change_source: SourceChange
 ) -> None:
     source = tmp_path / "a"
     source.write_bytes(b"x" * 100)
-    work = copying.FileCopier(source, tmp_path / "b")
+    copier = copying.FileCopier(source, tmp_path / "b")
     try:
-        while work.step():
+        while copier.step():
             pass
-        become(source)
+        change_source(source)
         if source.exists():
-            work.finish()
+            copier.finish()
         else:
             with pytest.raises(FileNotFoundError):
-                work.finish()
+                copier.finish()
     finally:
-        work.discard()
+        copier.discard()
     assert (tmp_path / "b").exists() is source.exists()
     assert not (tmp_path / "b.partial").exists()

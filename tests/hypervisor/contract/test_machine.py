@@ -1,6 +1,6 @@
-"""What every backend promises of CPUs, memory and firmware, on each of them.
+"""Backend contract: vCPUs, memory and firmware.
 
-The guests here have no balloon driver: what one with a driver does is seen with a whole kernel.
+These guests have no balloon driver. Ballooning is tested with a Linux guest.
 """
 
 from __future__ import annotations
@@ -24,65 +24,69 @@ async def running(host: Host, **changes: Any) -> Domain:
     return domain
 
 
-async def changed(host: Host, domain: Domain, **changes: Any) -> Observation:
-    """What is seen once a running guest was brought to a changed definition, twice."""
+async def apply_changes(host: Host, domain: Domain, **changes: Any) -> Observation:
+    """Apply a changed definition to the running guest twice, and return the observation."""
     wanted = replace(domain, revision=domain.revision + 1, **changes)
     await host.backend.define(wanted)
     for _ in range(2):
         await host.backend.update(wanted)
-    seen = await host.backend.observe(domain.uuid)
-    assert seen is not None
-    assert seen.running_revision == wanted.revision
-    return seen
+    observation = await host.backend.observe(domain.uuid)
+    assert observation is not None
+    assert observation.running_revision == wanted.revision
+    return observation
 
 
-async def test_what_a_guest_has_is_seen_while_it_is_on(host: Host):
+async def test_vcpus_and_memory_are_observed_only_while_running(host: Host):
     domain = await running(host, vcpus=2, memory_mib=48)
-    seen = await host.backend.observe(domain.uuid)
-    assert seen is not None
-    assert (seen.vcpus, seen.memory_mib) == (2, 48)
+    observation = await host.backend.observe(domain.uuid)
+    assert observation is not None
+    assert (observation.vcpus, observation.memory_mib) == (2, 48)
     await host.backend.destroy(domain.uuid)
-    seen = await host.backend.observe(domain.uuid)
-    assert seen is not None
-    assert (seen.vcpus, seen.memory_mib) == (None, None)
+    observation = await host.backend.observe(domain.uuid)
+    assert observation is not None
+    assert (observation.vcpus, observation.memory_mib) == (None, None)
 
 
-async def test_cpus_are_added_up_to_the_limit_of_the_boot(host: Host):
+async def test_vcpus_are_hotplugged_up_to_the_maximum_at_boot(host: Host):
     domain = await running(host, max_vcpus=3)
-    seen = await changed(host, domain, vcpus=2)
-    assert seen.vcpus == 2
+    observation = await apply_changes(host, domain, vcpus=2)
+    assert observation.vcpus == 2
     domain = replace(domain, revision=2, vcpus=2)
-    seen = await changed(host, domain, vcpus=4, max_vcpus=4)
-    assert seen.vcpus == 3, "what it was not started with waits for a start"
+    observation = await apply_changes(host, domain, vcpus=4, max_vcpus=4)
+    assert observation.vcpus == 3, "a higher maximum applies at the next start"
     await host.backend.destroy(domain.uuid)
     await host.backend.start(domain.uuid)
-    seen = await host.backend.observe(domain.uuid)
-    assert seen is not None
-    assert seen.vcpus == 4
+    observation = await host.backend.observe(domain.uuid)
+    assert observation is not None
+    assert observation.vcpus == 4
 
 
-async def test_cpus_are_not_taken_away_nor_added_without_a_limit(host: Host):
+async def test_vcpus_are_not_removed_or_added_beyond_the_maximum(host: Host):
     domain = await running(host, vcpus=2, max_vcpus=2)
-    assert (await changed(host, domain, vcpus=1)).vcpus == 2
+    assert (await apply_changes(host, domain, vcpus=1)).vcpus == 2
     other = await running(host, vcpus=1)
-    assert (await changed(host, other, vcpus=2)).vcpus == 1
+    assert (await apply_changes(host, other, vcpus=2)).vcpus == 1
 
 
-async def test_a_guest_without_a_balloon_driver_is_not_said_to_follow(host: Host, watcher: Watcher):
+async def test_guest_without_a_balloon_driver_reports_unchanged_memory(
+    host: Host, watcher: Watcher
+):
     domain = await running(host, memory_mib=32, max_memory_mib=64)
-    seen = await watcher.until(domain.uuid, lambda seen: bool(seen and seen.memory_mib == 64))
-    assert seen is not None
-    assert (await changed(host, domain, memory_mib=48)).memory_mib == 64
-    assert (await changed(host, domain, memory_mib=40)).memory_mib == 64
+    observation = await watcher.until(
+        domain.uuid, lambda observation: bool(observation and observation.memory_mib == 64)
+    )
+    assert observation is not None
+    assert (await apply_changes(host, domain, memory_mib=48)).memory_mib == 64
+    assert (await apply_changes(host, domain, memory_mib=40)).memory_mib == 64
 
 
-async def test_a_paused_guest_gets_cpus_as_well(host: Host):
+async def test_vcpus_are_hotplugged_into_a_paused_guest(host: Host):
     domain = await running(host, max_vcpus=2)
     await host.backend.pause(domain.uuid)
-    assert (await changed(host, domain, vcpus=2)).vcpus == 2
+    assert (await apply_changes(host, domain, vcpus=2)).vcpus == 2
 
 
-async def test_less_than_what_it_has_is_no_limit(host: Host):
+async def test_maximum_below_the_current_value_is_refused(host: Host):
     for field in ("vcpus", "memory_mib"):
         domain = host.domain(**{field: 40, f"max_{field}": 39})
         with pytest.raises(BlixardError) as caught:
@@ -93,9 +97,11 @@ async def test_less_than_what_it_has_is_no_limit(host: Host):
         )
 
 
-async def test_firmware_and_screen_change_at_a_start_and_go_without_a_trace(host: Host):
+async def test_firmware_and_display_change_at_the_next_start_and_undefine_removes_all_files(
+    host: Host,
+):
     domain = await running(host)
-    await changed(host, domain, firmware=Firmware.UEFI, graphics=Graphics.VNC)
+    await apply_changes(host, domain, firmware=Firmware.UEFI, graphics=Graphics.VNC)
     with pytest.raises(BlixardError) as caught:
         await host.backend.display(domain.uuid)
     assert caught.value.field == "graphics"
@@ -106,7 +112,7 @@ async def test_firmware_and_screen_change_at_a_start_and_go_without_a_trace(host
     assert not Path(domain.directory).exists()
 
 
-async def test_the_limit_seen_is_that_of_the_boot(host: Host):
+async def test_observed_memory_maximum_is_the_one_at_boot(host: Host):
     domain = await running(host, memory_mib=32, max_memory_mib=64)
-    seen = await changed(host, domain, memory_mib=96, max_memory_mib=128)
-    assert (seen.memory_mib, seen.max_memory_mib) == (64, 64)
+    observation = await apply_changes(host, domain, memory_mib=96, max_memory_mib=128)
+    assert (observation.memory_mib, observation.max_memory_mib) == (64, 64)

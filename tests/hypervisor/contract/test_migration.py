@@ -1,4 +1,4 @@
-"""What every backend promises of guests that move, between two hosts of each."""
+"""Backend contract: live and offline migration between two hosts."""
 
 from __future__ import annotations
 
@@ -14,227 +14,239 @@ from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain, DomainState
 from blixard.hypervisor.contract.migration import MigrationLimits, MigrationProgress, MigrationStage
 from blixard.model.errors import BlixardError, Code
 from tests.hypervisor.hosts import Host
-from tests.hypervisor.migration_hosts import FakeRoad, LibvirtRoad, Road, opened, unheard
+from tests.hypervisor.migration_hosts import (
+    FakeHostPair,
+    HostPair,
+    LibvirtHostPair,
+    ignore_progress,
+    open_pair,
+)
 
 MIB = 2**20
 
 
 @pytest.fixture(params=["fake", pytest.param("libvirt", marks=pytest.mark.libvirt)])
-async def road(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Road]:
+async def pair(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[HostPair]:
     if request.param == "fake":
-        made: Road = FakeRoad(tmp_path)
+        hosts: HostPair = FakeHostPair(tmp_path)
     else:
-        made = LibvirtRoad(*request.getfixturevalue("two_libvirts"), tmp_path.name)
-    async with opened(made):
-        yield made
+        hosts = LibvirtHostPair(*request.getfixturevalue("two_libvirts"), tmp_path.name)
+    async with open_pair(hosts):
+        yield hosts
 
 
 async def running(host: Host, data: bytes = b"abc", **changes: Any) -> Domain:
-    """A guest that is on, with something of its own on its disk."""
+    """Start a guest whose disk contains `data`."""
     domain = host.domain(**changes)
     await host.backend.define(domain)
     host.write_disk(domain, data)
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     return domain
 
 
 async def state(host: Host, domain: Domain) -> DomainState | None:
-    seen = await host.backend.observe(domain.uuid)
-    return None if seen is None else seen.state
+    observation = await host.backend.observe(domain.uuid)
+    return None if observation is None else observation.state
 
 
-async def test_a_guest_moves_whole_and_goes_on_when_it_is_told_to(road: Road):
-    domain = await running(road.source)
-    there = road.there(domain)
-    told: list[MigrationProgress] = []
-    assert await road.send(there, told=told.append)
-    assert await state(road.source, domain) is None
-    assert await state(road.target, there) is DomainState.PAUSED
-    assert await road.target.backend.has_arrived(domain.uuid)
-    assert not await road.source.backend.reclaim_guest(domain.uuid)
-    await road.target.backend.start(domain.uuid)
-    assert await state(road.target, there) is DomainState.RUNNING
-    assert not await road.target.backend.has_arrived(domain.uuid)
-    stages = [sent.stage for sent in told]
+async def test_live_migration_transfers_the_guest_and_leaves_it_paused_until_started(
+    pair: HostPair,
+):
+    domain = await running(pair.source)
+    on_target = pair.on_target(domain)
+    reports: list[MigrationProgress] = []
+    assert await pair.send(on_target, on_progress=reports.append)
+    assert await state(pair.source, domain) is None
+    assert await state(pair.target, on_target) is DomainState.PAUSED
+    assert await pair.target.backend.has_arrived(domain.uuid)
+    assert not await pair.source.backend.reclaim_guest(domain.uuid)
+    await pair.target.backend.start(domain.uuid)
+    assert await state(pair.target, on_target) is DomainState.RUNNING
+    assert not await pair.target.backend.has_arrived(domain.uuid)
+    stages = [progress.stage for progress in reports]
     assert stages == sorted(stages, key=list(MigrationStage).index)
     assert stages[-1] is MigrationStage.SWITCHING
-    assert Path(domain.directory).exists(), "its files stay until somebody removes them"
-    await road.target.backend.destroy(domain.uuid)
-    assert road.target.read_disk(there, 3) == b"abc"
+    assert Path(domain.directory).exists(), "the source keeps its files until they are removed"
+    await pair.target.backend.destroy(domain.uuid)
+    assert pair.target.read_disk(on_target, 3) == b"abc"
 
 
-async def test_volumes_and_discs_come_along(road: Road):
-    disc = road.source.bases[True]
-    volume = Disk(name="data", path=str(road.source.root / "volumes" / "data.qcow2"))
-    await road.source.backend.create_volume(volume.path, 4 * MIB)
-    domain = await running(road.source, disks=(volume,), cdrom=Cdrom(path=str(disc)))
-    other = replace(volume, path=str(road.target.root / "volumes" / "other.qcow2"))
-    cdrom = Cdrom(path=str(road.target.root / disc.name))
-    there = replace(road.there(domain), disks=(other,), cdrom=cdrom)
-    for _ in range(2):  # what the first has left is no hindrance
-        berth, sockets = await road.receive(there, data=4 * MIB)
-    assert await road.source.backend.send(
-        domain.uuid, berth, sockets, limits=MigrationLimits(), on_progress=unheard
+async def test_volumes_and_cdrom_are_migrated(pair: HostPair):
+    disc = pair.source.bases[True]
+    volume = Disk(name="data", path=str(pair.source.root / "volumes" / "data.qcow2"))
+    await pair.source.backend.create_volume(volume.path, 4 * MIB)
+    domain = await running(pair.source, disks=(volume,), cdrom=Cdrom(path=str(disc)))
+    other = replace(volume, path=str(pair.target.root / "volumes" / "other.qcow2"))
+    cdrom = Cdrom(path=str(pair.target.root / disc.name))
+    on_target = replace(pair.on_target(domain), disks=(other,), cdrom=cdrom)
+    for _ in range(2):  # leftovers of the first attempt do not block the second
+        layout, sockets = await pair.receive(on_target, data=4 * MIB)
+    assert await pair.source.backend.send(
+        domain.uuid, layout, sockets, limits=MigrationLimits(), on_progress=ignore_progress
     )
-    await road.target.backend.start(domain.uuid)
-    assert await road.target.live_disks(there) == [other.path]
-    assert await road.target.live_disc(there) == cdrom.path
-    assert await road.target.live_size(there, other) == 4 * MIB
+    await pair.target.backend.start(domain.uuid)
+    assert await pair.target.live_disks(on_target) == [other.path]
+    assert await pair.target.live_cdrom(on_target) == cdrom.path
+    assert await pair.target.live_size(on_target, other) == 4 * MIB
 
 
-async def test_a_card_on_nat_finds_that_network_there(road: Road):
+async def test_nat_nic_is_attached_to_the_targets_nat_network(pair: HostPair):
     mac = "52:54:00:bb:05:01"
-    nat = Nic(mac=mac, network="nat", address=road.target.networks.nat_subnet.replace("0/24", "9"))
+    nat = Nic(mac=mac, network="nat", address=pair.target.networks.nat_subnet.replace("0/24", "9"))
     try:
-        domain = await running(road.source, nics=(nat, Nic(mac="52:54:00:bb:05:02")))
+        domain = await running(pair.source, nics=(nat, Nic(mac="52:54:00:bb:05:02")))
     except BlixardError as error:
         if "network 'nat' is not available" not in error.message:
             raise
         pytest.skip(str(error))
-    there = road.there(domain)
-    assert await road.send(there)
-    await road.target.backend.start(domain.uuid)
-    assert await road.target.cards(there) == {mac: "nat", "52:54:00:bb:05:02": "user"}
-    assert await road.target.kept_addresses() == {mac: nat.address}
+    on_target = pair.on_target(domain)
+    assert await pair.send(on_target)
+    await pair.target.backend.start(domain.uuid)
+    assert await pair.target.live_nics(on_target) == {mac: "nat", "52:54:00:bb:05:02": "user"}
+    assert await pair.target.reserved_addresses() == {mac: nat.address}
 
 
-async def test_a_guest_that_is_stopped_on_its_way_stays(road: Road):
-    domain = await running(road.source)
-    backend = road.source.backend
+async def test_aborted_migration_leaves_the_guest_on_the_source(pair: HostPair):
+    domain = await running(pair.source)
+    backend = pair.source.backend
     async with asyncio.TaskGroup() as group:
         stopping: list[asyncio.Task[bool]] = []
 
-        def told(sent: MigrationProgress) -> None:
+        def on_progress(progress: MigrationProgress) -> None:
             if not stopping:
                 stopping.append(group.create_task(backend.abort_migration(domain.uuid)))
 
-        assert not await road.send(road.there(domain), told=told)
+        assert not await pair.send(pair.on_target(domain), on_progress=on_progress)
     assert stopping[0].result()
     assert await backend.reclaim_guest(domain.uuid)
-    assert await state(road.source, domain) is DomainState.RUNNING
-    assert not await road.target.backend.has_arrived(domain.uuid)
-    assert not await backend.abort_migration(domain.uuid), "nothing is under way"
-    assert await road.send(road.there(domain)), "another attempt is free to succeed"
+    assert await state(pair.source, domain) is DomainState.RUNNING
+    assert not await pair.target.backend.has_arrived(domain.uuid)
+    assert not await backend.abort_migration(domain.uuid), "no migration is in progress"
+    assert await pair.send(pair.on_target(domain)), "a retry succeeds"
 
 
-async def test_a_caller_that_is_cancelled_leaves_the_guest_here(road: Road):
-    domain = await running(road.source)
-    under_way = asyncio.Event()
+async def test_cancelled_migration_leaves_the_guest_on_the_source(pair: HostPair):
+    domain = await running(pair.source)
+    started = asyncio.Event()
     async with asyncio.TaskGroup() as group:
         sending = group.create_task(
-            road.send(road.there(domain), told=lambda sent: under_way.set())
+            pair.send(pair.on_target(domain), on_progress=lambda progress: started.set())
         )
-        await under_way.wait()
+        await started.wait()
         sending.cancel()
-    assert await road.source.backend.reclaim_guest(domain.uuid)
-    assert await state(road.source, domain) is DomainState.RUNNING
+    assert await pair.source.backend.reclaim_guest(domain.uuid)
+    assert await state(pair.source, domain) is DomainState.RUNNING
 
 
-async def test_a_guest_waits_until_it_may_switch(road: Road):
-    domain = await running(road.source)
-    berth, sockets = await road.receive(road.there(domain))
-    backend = road.source.backend
+async def test_zero_downtime_limit_delays_the_switchover(pair: HostPair):
+    domain = await running(pair.source)
+    layout, sockets = await pair.receive(pair.on_target(domain))
+    backend = pair.source.backend
     async with asyncio.TaskGroup() as group:
         sending = group.create_task(
             backend.send(
                 domain.uuid,
-                berth,
+                layout,
                 sockets,
                 limits=MigrationLimits(downtime_ms=0),
-                on_progress=lambda sent: None,
+                on_progress=lambda progress: None,
             )
         )
         await asyncio.wait({sending}, timeout=0.3)
         assert not sending.done()
-        assert await state(road.source, domain) is DomainState.RUNNING
+        assert await state(pair.source, domain) is DomainState.RUNNING
         await backend.set_migration_limits(domain.uuid, MigrationLimits())
         assert await sending
 
 
-async def test_after_a_lost_answer_the_source_has_the_guest(road: Road):
-    domain = await running(road.source)
-    road.lose_answer()
+async def test_source_keeps_the_guest_if_the_final_reply_is_lost(pair: HostPair):
+    domain = await running(pair.source)
+    pair.drop_final_reply()
     with pytest.raises(BlixardError) as caught:
-        await road.send(road.there(domain))
+        await pair.send(pair.on_target(domain))
     assert caught.value.code is Code.UNAVAILABLE
-    assert await state(road.target, domain) is DomainState.PAUSED
-    assert await road.source.backend.reclaim_guest(domain.uuid)
-    assert await state(road.source, domain) is DomainState.RUNNING
-    assert await road.send(road.there(domain)), "what waits at the target goes first"
+    assert await state(pair.target, domain) is DomainState.PAUSED
+    assert await pair.source.backend.reclaim_guest(domain.uuid)
+    assert await state(pair.source, domain) is DomainState.RUNNING
+    assert await pair.send(pair.on_target(domain)), (
+        "a retry replaces the paused guest on the target"
+    )
 
 
-async def test_a_paused_guest_moves_and_one_that_is_off_does_not(road: Road):
-    domain = await running(road.source)
-    await road.source.backend.pause(domain.uuid)
-    assert await road.source.backend.reclaim_guest(domain.uuid)
-    assert await state(road.source, domain) is DomainState.PAUSED, "somebody wanted it so"
-    assert await road.send(road.there(domain))
-    assert await road.target.backend.has_arrived(domain.uuid)
-    off = road.source.domain()
-    await road.source.backend.define(off)
+async def test_paused_guest_can_be_live_migrated_and_a_stopped_one_cannot(pair: HostPair):
+    domain = await running(pair.source)
+    await pair.source.backend.pause(domain.uuid)
+    assert await pair.source.backend.reclaim_guest(domain.uuid)
+    assert await state(pair.source, domain) is DomainState.PAUSED, "a requested pause is kept"
+    assert await pair.send(pair.on_target(domain))
+    assert await pair.target.backend.has_arrived(domain.uuid)
+    off = pair.source.domain()
+    await pair.source.backend.define(off)
     with pytest.raises(BlixardError) as caught:
-        await road.send(road.there(off))
+        await pair.send(pair.on_target(off))
     assert caught.value.code is Code.FAILED_PRECONDITION
-    assert await road.source.backend.reclaim_guest(off.uuid)
+    assert await pair.source.backend.reclaim_guest(off.uuid)
 
 
-async def test_a_guest_that_runs_is_not_received(road: Road):
-    domain = await running(road.target)
+async def test_target_refuses_a_guest_that_already_runs_there(pair: HostPair):
+    domain = await running(pair.target)
     with pytest.raises(BlixardError) as caught:
-        await road.receive(domain)
+        await pair.receive(domain)
     assert caught.value.code is Code.FAILED_PRECONDITION
-    assert await state(road.target, domain) is DomainState.RUNNING
+    assert await state(pair.target, domain) is DomainState.RUNNING
 
 
-async def test_snapshots_keep_a_guest_from_moving_while_it_runs(road: Road):
-    domain = await running(road.source)
-    assert not await road.source.backend.live_migration_blocker(domain.uuid)
-    await road.source.backend.snapshot_create(domain.uuid, "before", "")
-    assert "snapshot" in await road.source.backend.live_migration_blocker(domain.uuid)
+async def test_snapshots_block_live_migration(pair: HostPair):
+    domain = await running(pair.source)
+    assert not await pair.source.backend.live_migration_blocker(domain.uuid)
+    await pair.source.backend.snapshot_create(domain.uuid, "before", "")
+    assert "snapshot" in await pair.source.backend.live_migration_blocker(domain.uuid)
 
 
-async def test_it_can_go_back(road: Road):
-    domain = await running(road.source)
-    assert await road.send(road.there(domain))
-    await road.target.backend.start(domain.uuid)
-    road.source, road.target = road.target, road.source  # type: ignore[assignment]
-    assert await road.send(domain)
-    await road.target.backend.start(domain.uuid)
-    assert await state(road.target, domain) is DomainState.RUNNING
-    await road.target.backend.destroy(domain.uuid)
-    assert road.target.read_disk(domain, 3) == b"abc"
+async def test_guest_can_migrate_back(pair: HostPair):
+    domain = await running(pair.source)
+    assert await pair.send(pair.on_target(domain))
+    await pair.target.backend.start(domain.uuid)
+    pair.source, pair.target = pair.target, pair.source  # type: ignore[assignment]
+    assert await pair.send(domain)
+    await pair.target.backend.start(domain.uuid)
+    assert await state(pair.target, domain) is DomainState.RUNNING
+    await pair.target.backend.destroy(domain.uuid)
+    assert pair.target.read_disk(domain, 3) == b"abc"
 
 
-async def test_a_domain_that_is_off_moves_with_its_snapshots(road: Road):
-    domain = road.source.domain()
-    backend = road.source.backend
+async def test_offline_migration_transfers_snapshots(pair: HostPair):
+    domain = pair.source.domain()
+    backend = pair.source.backend
     await backend.define(domain)
-    road.source.write_disk(domain, b"old")
+    pair.source.write_disk(domain, b"old")
     await backend.snapshot_create(domain.uuid, "before", "")
-    road.source.write_disk(domain, b"new")
-    told: list[MigrationProgress] = []
-    there = road.there(domain)
-    assert await road.send(there, live=False, told=told.append)
-    assert {sent.stage for sent in told} == {MigrationStage.DISKS}
-    assert await state(road.source, domain) is None
+    pair.source.write_disk(domain, b"new")
+    reports: list[MigrationProgress] = []
+    on_target = pair.on_target(domain)
+    assert await pair.send(on_target, live=False, on_progress=reports.append)
+    assert {progress.stage for progress in reports} == {MigrationStage.DISKS}
+    assert await state(pair.source, domain) is None
     assert not await backend.reclaim_guest(domain.uuid)
     assert Path(domain.overlay.path).exists()
-    assert await road.target.backend.has_arrived(domain.uuid)
-    assert road.target.read_disk(there, 3) == b"new"
-    assert [one.name for one in await road.target.backend.snapshots(domain.uuid)] == ["before"]
-    await road.target.backend.start(domain.uuid)
-    await road.target.booted(there)
-    await road.target.backend.destroy(domain.uuid)
-    await road.target.backend.snapshot_revert(domain.uuid, "before")
-    assert road.target.read_disk(there, 3) == b"old"
-    await road.target.backend.define(there)
+    assert await pair.target.backend.has_arrived(domain.uuid)
+    assert pair.target.read_disk(on_target, 3) == b"new"
+    assert [snapshot.name for snapshot in await pair.target.backend.snapshots(domain.uuid)] == [
+        "before"
+    ]
+    await pair.target.backend.start(domain.uuid)
+    await pair.target.wait_booted(on_target)
+    await pair.target.backend.destroy(domain.uuid)
+    await pair.target.backend.snapshot_revert(domain.uuid, "before")
+    assert pair.target.read_disk(on_target, 3) == b"old"
+    await pair.target.backend.define(on_target)
 
 
-async def test_only_a_domain_that_is_off_moves_as_files(road: Road):
-    domain = await running(road.source)
+async def test_offline_migration_refuses_a_running_guest(pair: HostPair):
+    domain = await running(pair.source)
     with pytest.raises(BlixardError) as caught:
-        await road.send(road.there(domain), live=False)
+        await pair.send(pair.on_target(domain), live=False)
     assert caught.value.code is Code.FAILED_PRECONDITION
-    assert await road.source.backend.reclaim_guest(domain.uuid)
-    assert await state(road.source, domain) is DomainState.RUNNING
+    assert await pair.source.backend.reclaim_guest(domain.uuid)
+    assert await state(pair.source, domain) is DomainState.RUNNING

@@ -1,4 +1,4 @@
-"""What every backend promises of cards and networks, on each of them."""
+"""Backend contract: NICs and networks."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ import pytest
 
 from blixard.hypervisor.contract.backend import Domain, DomainState, Nic, Observation
 from blixard.model.errors import BlixardError, Code
-from tests.hypervisor.hosts import PATIENCE_SECONDS, FakeHost, Host, Watcher
+from tests.hypervisor.hosts import TIMEOUT_SECONDS, FakeHost, Host, Watcher
 
 A, B, C = (f"52:54:00:bb:01:0{number}" for number in (1, 2, 3))
 
 
-def changed(domain: Domain, *nics: Nic) -> Domain:
+def with_nics(domain: Domain, *nics: Nic) -> Domain:
     return msgspec.structs.replace(domain, revision=domain.revision + 1, nics=nics)
 
 
@@ -26,7 +26,7 @@ def ip(*arguments: str) -> None:
 
 @pytest.fixture
 def bridge(host: Host) -> Iterator[str]:
-    """The bridge of network 'bridged', where the host can have one."""
+    """Create the bridge of network 'bridged', or skip if the host cannot."""
     name = host.networks.bridges["bridged"]
     if isinstance(host, FakeHost):
         yield name
@@ -44,7 +44,7 @@ def bridge(host: Host) -> Iterator[str]:
 
 @pytest.fixture
 async def nat(host: Host) -> None:
-    """Skips where the host cannot have a NAT network."""
+    """Skip if the host cannot create a NAT network."""
     domain = host.domain(nics=(Nic(mac=C, network="nat"),))
     await host.backend.define(domain)
     try:
@@ -57,18 +57,18 @@ async def nat(host: Host) -> None:
         await host.backend.undefine(domain.uuid, domain.directory)
 
 
-async def running(host: Host, *nics: Nic, heeds: bool = True) -> Domain:
-    domain = host.domain(nics=nics, heeds=heeds)
+async def running(host: Host, *nics: Nic, obeys_shutdown: bool = True) -> Domain:
+    domain = host.domain(nics=nics, obeys_shutdown=obeys_shutdown)
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     return domain
 
 
-async def updated(host: Host, domain: Domain) -> None:
-    """Define and update, as often as the guest's pace asks for."""
+async def apply_definition(host: Host, domain: Domain) -> None:
+    """Define and update the domain, retrying until the guest has released removed NICs."""
     await host.backend.define(domain)
-    async with asyncio.timeout(PATIENCE_SECONDS):
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         while True:
             try:
                 await host.backend.update(domain)
@@ -80,73 +80,71 @@ async def updated(host: Host, domain: Domain) -> None:
 
 
 async def observed(host: Host, domain: Domain) -> Observation:
-    found = await host.backend.observe(domain.uuid)
-    assert found is not None
-    return found
+    observation = await host.backend.observe(domain.uuid)
+    assert observation is not None
+    return observation
 
 
-async def test_cards_come_and_go_while_the_guest_runs(host: Host):
+async def test_nics_are_hotplugged_and_unplugged(host: Host):
     domain = await running(host, Nic(mac=A))
     before = await observed(host, domain)
     assert before.macs == (A,)
-    more = changed(domain, Nic(mac=B), Nic(mac=A), Nic(mac=C))
+    more = with_nics(domain, Nic(mac=B), Nic(mac=A), Nic(mac=C))
     for _ in range(2):
-        await updated(host, more)
-        assert await host.cards(domain) == dict.fromkeys((A, B, C), "user")
-    less = changed(more, Nic(mac=C))
-    await updated(host, less)
-    assert await host.cards(domain) == {C: "user"}
+        await apply_definition(host, more)
+        assert await host.live_nics(domain) == dict.fromkeys((A, B, C), "user")
+    less = with_nics(more, Nic(mac=C))
+    await apply_definition(host, less)
+    assert await host.live_nics(domain) == {C: "user"}
     after = await observed(host, domain)
     assert (after.pid, after.running_revision, after.macs) == (before.pid, less.revision, (C,))
 
 
-async def test_a_guest_can_lose_all_cards_and_get_eight(host: Host):
+async def test_guest_can_go_from_zero_to_eight_nics(host: Host):
     domain = await running(host, Nic(mac=A))
-    none = changed(domain)
-    await updated(host, none)
-    assert await host.cards(domain) == {}
+    none = with_nics(domain)
+    await apply_definition(host, none)
+    assert await host.live_nics(domain) == {}
     assert (await observed(host, domain)).addresses == ()
     nics = [Nic(mac=f"52:54:00:bb:02:0{number}") for number in range(8)]
-    await updated(host, changed(none, *nics))
-    assert await host.cards(domain) == {nic.mac: "user" for nic in nics}
+    await apply_definition(host, with_nics(none, *nics))
+    assert await host.live_nics(domain) == {nic.mac: "user" for nic in nics}
 
 
-async def test_a_card_moves_between_networks_while_the_guest_runs(
-    host: Host, nat: None, bridge: str
-):
+async def test_nic_changes_networks_while_the_guest_runs(host: Host, nat: None, bridge: str):
     domain = await running(host, Nic(mac=A, network="nat"), Nic(mac=B))
     pid = (await observed(host, domain)).pid
     for network in ("bridged", "nat", "user", "bridged"):
-        domain = changed(domain, Nic(mac=A, network=network), Nic(mac=B))
-        await updated(host, domain)
-        assert await host.cards(domain) == {A: network, B: "user"}
+        domain = with_nics(domain, Nic(mac=A, network=network), Nic(mac=B))
+        await apply_definition(host, domain)
+        assert await host.live_nics(domain) == {A: network, B: "user"}
     assert (await observed(host, domain)).pid == pid
 
 
-async def test_the_next_boot_has_the_cards_of_the_definition(host: Host, nat: None, bridge: str):
+async def test_next_boot_uses_the_nics_of_the_definition(host: Host, nat: None, bridge: str):
     domain = await running(host, Nic(mac=A))
-    new = changed(domain, Nic(mac=A, network="bridged"), Nic(mac=B, network="nat"))
+    new = with_nics(domain, Nic(mac=A, network="bridged"), Nic(mac=B, network="nat"))
     await host.backend.define(new)
-    assert await host.cards(domain) == {A: "user"}, "a definition changes no running guest"
+    assert await host.live_nics(domain) == {A: "user"}, "define does not change a running guest"
     assert (await observed(host, domain)).macs == (A, B)
     await host.backend.destroy(domain.uuid)
     await host.backend.start(domain.uuid)
-    assert await host.cards(domain) == {A: "bridged", B: "nat"}
+    assert await host.live_nics(domain) == {A: "bridged", B: "nat"}
 
 
-async def test_a_paused_guest_gets_cards(host: Host):
+async def test_nics_are_hotplugged_into_a_paused_guest(host: Host):
     domain = await running(host, Nic(mac=A))
     await host.backend.pause(domain.uuid)
-    await updated(host, changed(domain, Nic(mac=A), Nic(mac=B)))
-    assert set(await host.cards(domain)) == {A, B}
+    await apply_definition(host, with_nics(domain, Nic(mac=A), Nic(mac=B)))
+    assert set(await host.live_nics(domain)) == {A, B}
     assert (await observed(host, domain)).state is DomainState.PAUSED
 
 
 @pytest.mark.parametrize("live", [False, True])
-async def test_a_missing_bridge_is_named_and_leaves_the_guest_as_it_is(host: Host, live: bool):
+async def test_missing_bridge_is_reported_and_the_guest_is_unchanged(host: Host, live: bool):
     missing = host.networks.bridges["unbuilt"]
     domain = host.domain(nics=(Nic(mac=A),))
-    wanted = changed(domain, Nic(mac=A), Nic(mac=B, network="unbuilt"))
+    wanted = with_nics(domain, Nic(mac=A), Nic(mac=B, network="unbuilt"))
     if live:
         domain = await running(host, Nic(mac=A))
         wanted = msgspec.structs.replace(domain, revision=2, nics=wanted.nics)
@@ -156,74 +154,76 @@ async def test_a_missing_bridge_is_named_and_leaves_the_guest_as_it_is(host: Hos
     error = caught.value
     assert error.code is Code.FAILED_PRECONDITION
     assert f"network 'unbuilt' uses the bridge '{missing}', which does not exist" in error.message
-    found = await observed(host, wanted)
+    observation = await observed(host, wanted)
     if live:
-        assert (found.state, found.running_revision) == (DomainState.RUNNING, 1)
-        assert await host.cards(wanted) == {A: "user"}
+        assert (observation.state, observation.running_revision) == (DomainState.RUNNING, 1)
+        assert await host.live_nics(wanted) == {A: "user"}
     else:
-        assert found.state is DomainState.STOPPED
+        assert observation.state is DomainState.STOPPED
 
 
-async def test_two_cards_of_one_address_are_refused(host: Host):
+async def test_duplicate_mac_is_refused(host: Host):
     with pytest.raises(BlixardError) as caught:
         await host.backend.define(host.domain(nics=(Nic(mac=A), Nic(mac=A, network="nat"))))
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "nics")
 
 
-async def test_cards_follow_a_reopened_backend(host: Host, watcher: Watcher):
+async def test_nic_update_works_after_the_backend_restarts(host: Host, watcher: Watcher):
     domain = await running(host, Nic(mac=A))
-    await host.backend.define(changed(domain, Nic(mac=B)))
+    await host.backend.define(with_nics(domain, Nic(mac=B)))
     await host.reopen()
-    await updated(host, changed(domain, Nic(mac=B)))
-    assert await host.cards(domain) == {B: "user"}
+    await apply_definition(host, with_nics(domain, Nic(mac=B)))
+    assert await host.live_nics(domain) == {B: "user"}
 
 
 def address(host: Host, last: int) -> str:
     return host.networks.nat_subnet.replace(".0/24", f".{last}")
 
 
-async def has_address(host: Host, watcher: Watcher, domain: Domain, mac: str, wanted: str) -> None:
-    """Its DHCP server hears of an address a moment after it was told to keep it."""
-    async with asyncio.timeout(PATIENCE_SECONDS):
+async def wait_for_lease(
+    host: Host, watcher: Watcher, domain: Domain, mac: str, wanted: str
+) -> None:
+    """Request leases until the guest gets `wanted`. The DHCP server applies reservations late."""
+    async with asyncio.timeout(TIMEOUT_SECONDS):
         while True:
-            await host.ask_for_address(domain, mac)
-            seen = await watcher.until(domain.uuid, lambda seen: bool(seen and seen.leased))
-            assert seen is not None
-            if seen.leased.get(mac) == wanted:
-                assert wanted in seen.addresses
+            await host.request_lease(domain, mac)
+            observation = await watcher.until(
+                domain.uuid, lambda observation: bool(observation and observation.leased)
+            )
+            assert observation is not None
+            if observation.leased.get(mac) == wanted:
+                assert wanted in observation.addresses
                 return
 
 
-async def test_a_guest_on_nat_has_the_address_that_it_was_given(
-    host: Host, nat: None, watcher: Watcher
-):
+async def test_guest_on_nat_leases_its_reserved_address(host: Host, nat: None, watcher: Watcher):
     first, second, other = (address(host, last) for last in (71, 72, 73))
     domain = await running(host, Nic(mac=A, network="nat", address=first), Nic(mac=B))
     neighbour = host.domain(nics=(Nic(mac=C, network="nat", address=other),))
     await host.backend.define(neighbour)
-    assert await host.kept_addresses() == {A: first, C: other}
-    await has_address(host, watcher, domain, A, first)
+    assert await host.reserved_addresses() == {A: first, C: other}
+    await wait_for_lease(host, watcher, domain, A, first)
 
-    moved = changed(domain, Nic(mac=A, network="nat", address=second), Nic(mac=B))
-    await updated(host, moved)
-    assert await host.cards(domain) == {A: "nat", B: "user"}
-    await has_address(host, watcher, domain, A, second)
+    readdressed = with_nics(domain, Nic(mac=A, network="nat", address=second), Nic(mac=B))
+    await apply_definition(host, readdressed)
+    assert await host.live_nics(domain) == {A: "nat", B: "user"}
+    await wait_for_lease(host, watcher, domain, A, second)
 
-    gone = changed(moved, Nic(mac=A), Nic(mac=B))
+    without_nat = with_nics(readdressed, Nic(mac=A), Nic(mac=B))
     await host.backend.destroy(domain.uuid)
-    await host.backend.define(gone)
-    assert await host.kept_addresses() == {C: other}
+    await host.backend.define(without_nat)
+    assert await host.reserved_addresses() == {C: other}
     await host.backend.undefine(neighbour.uuid, neighbour.directory)
-    assert await host.kept_addresses() == {}
+    assert await host.reserved_addresses() == {}
 
 
-async def test_a_host_tells_what_its_networks_are(host: Host, bridge: str):
+async def test_facts_describe_the_host_networks(host: Host, bridge: str):
     facts = await host.backend.facts()
     assert facts.nat_subnet == host.networks.nat_subnet
-    assert facts.mtus == {"bridged": 1500}, "the other bridge is not there"
+    assert facts.mtus == {"bridged": 1500}, "the other bridge does not exist"
 
 
-async def test_names_wait_for_the_network_and_are_labels(host: Host) -> None:
+async def test_dns_names_are_validated_and_can_be_set_before_the_network_exists(host: Host) -> None:
     await host.backend.set_dns_names({"10.217.0.9": "web1"})
     for wrong in ({"10.217.0.9": "web1\n10.217.0.1 bank"}, {"nowhere": "web1"}):
         with pytest.raises(BlixardError) as caught:

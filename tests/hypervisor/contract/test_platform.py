@@ -1,4 +1,4 @@
-"""What every backend promises of a machine and a CPU that are the same on all hosts."""
+"""Backend contract: the CPU baseline (a common machine type and CPU model)."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from tests.hypervisor.hosts import Host
 
 
 async def platform_of(host: Host, number: int = 1) -> GuestPlatform:
-    """What a cluster of this host alone gives its guests."""
+    """Return the CPU baseline of a cluster that consists only of this host."""
     facts = await host.backend.facts()
     offer = facts.offer
     assert offer is not None
@@ -23,30 +23,34 @@ async def test_a_guest_boots_with_its_platform_and_keeps_it_until_the_next_boot(
     backend, platform = host.backend, await platform_of(host)
     domain = host.domain(seed=False, platform=platform)
     await backend.define(domain)
-    off = await backend.observe(domain.uuid)
-    assert off is not None
-    assert (off.machine, off.platform) == ("", 0)
+    stopped = await backend.observe(domain.uuid)
+    assert stopped is not None
+    assert (stopped.machine, stopped.platform) == ("", 0)
     await backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     newer = replace(domain, revision=2, platform=replace(platform, number=2))
     await backend.define(newer)
     await backend.update(newer)
-    seen = await backend.observe(domain.uuid)
-    assert seen is not None
-    assert (seen.machine, seen.platform, seen.running_revision) == (platform.machine, 1, 2)
+    observation = await backend.observe(domain.uuid)
+    assert observation is not None
+    assert (observation.machine, observation.platform, observation.running_revision) == (
+        platform.machine,
+        1,
+        2,
+    )
     await backend.destroy(domain.uuid)
     await backend.start(domain.uuid)
-    seen = await backend.observe(domain.uuid)
-    assert seen is not None
-    assert seen.platform == 2
+    observation = await backend.observe(domain.uuid)
+    assert observation is not None
+    assert observation.platform == 2
 
 
-async def test_a_guest_without_one_says_what_machine_it_got(host: Host):
+async def test_guest_without_a_platform_reports_its_machine_type(host: Host):
     domain = host.domain(seed=False)
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
-    seen, offer = await host.backend.observe(domain.uuid), (await host.backend.facts()).offer
-    assert seen is not None
+    observation, offer = await host.backend.observe(domain.uuid), (await host.backend.facts()).offer
+    assert observation is not None
     assert offer is not None
-    assert seen.machine in offer.machines
-    assert seen.platform == 0
+    assert observation.machine in offer.machines
+    assert observation.platform == 0

@@ -1,4 +1,4 @@
-"""What every backend promises of snapshots, on each of them."""
+"""Backend contract: snapshots."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from blixard.model.vm import Power
 from tests.hypervisor.hosts import Host
 
 REAL = pytest.param("libvirt", marks=[pytest.mark.libvirt, pytest.mark.slow])
-NOBODY = "00000000-0000-4000-8000-000000000000"
+UNKNOWN_UUID = "00000000-0000-4000-8000-000000000000"
 
 
 @pytest.fixture(params=["fake", REAL])
@@ -39,15 +39,15 @@ async def defined(host: Host, **changes: Any) -> Domain:
 async def running(host: Host, **changes: Any) -> Domain:
     domain = await defined(host, **changes)
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     return domain
 
 
 async def names(host: Host, domain: Domain) -> list[str]:
-    return [one.name for one in await host.backend.snapshots(domain.uuid)]
+    return [snapshot.name for snapshot in await host.backend.snapshots(domain.uuid)]
 
 
-async def test_a_snapshot_of_a_guest_that_is_off(host: Host):
+async def test_snapshot_of_a_stopped_guest_is_listed(host: Host):
     domain = await defined(host)
     assert await host.backend.snapshots(domain.uuid) == ()
     before = time.time()
@@ -60,7 +60,7 @@ async def test_a_snapshot_of_a_guest_that_is_off(host: Host):
     assert (await observed(host, domain)).state is DomainState.STOPPED
 
 
-async def test_what_was_written_since_is_gone_after_a_revert(host: Host):
+async def test_revert_discards_later_writes(host: Host):
     domain = await defined(host)
     host.write_disk(domain, b"old")
     await host.backend.snapshot_create(domain.uuid, "clean", "")
@@ -74,77 +74,77 @@ async def test_what_was_written_since_is_gone_after_a_revert(host: Host):
     assert await names(host, domain) == ["clean"]
 
 
-async def test_a_guest_goes_on_from_its_memory(host: Host):
+async def test_revert_resumes_the_guest_from_saved_memory(host: Host):
     domain = await running(host)
     first = await observed(host, domain)
     await host.backend.snapshot_create(domain.uuid, "on", "")
     assert (await observed(host, domain)).state is DomainState.RUNNING
-    assert (await observed(host, domain)).pid == first.pid, "it goes on after a snapshot"
+    assert (await observed(host, domain)).pid == first.pid, "taking a snapshot keeps the process"
     (found,) = await host.backend.snapshots(domain.uuid)
     assert found.power is Power.RUNNING
     await host.backend.snapshot_revert(domain.uuid, "on")
     now = await observed(host, domain)
     assert now.state is DomainState.RUNNING
     assert now.pid not in {None, first.pid}
-    await host.booted(domain, times=1)
+    await host.wait_booted(domain, times=1)
     await host.backend.destroy(domain.uuid)
     await host.backend.snapshot_revert(domain.uuid, "on")
     assert (await observed(host, domain)).state is DomainState.RUNNING
-    await host.booted(domain, times=1)
+    await host.wait_booted(domain, times=1)
 
 
-async def test_a_guest_that_was_given_a_cpu_goes_on_from_its_memory(host: Host):
+async def test_guest_with_a_hotplugged_vcpu_resumes_from_saved_memory(host: Host):
     domain = await running(host, max_vcpus=3)
-    given = msgspec.structs.replace(domain, vcpus=2, revision=domain.revision + 1)
-    await host.backend.define(given)
-    await host.backend.update(given)
+    two_vcpus = msgspec.structs.replace(domain, vcpus=2, revision=domain.revision + 1)
+    await host.backend.define(two_vcpus)
+    await host.backend.update(two_vcpus)
     assert (await observed(host, domain)).vcpus == 2
     await host.backend.snapshot_create(domain.uuid, "on", "")
     for _ in range(2):
         await host.backend.snapshot_revert(domain.uuid, "on")
         found = await observed(host, domain)
         assert (found.state, found.vcpus) == (DomainState.RUNNING, 2)
-        await host.booted(domain, times=1)
-    more = msgspec.structs.replace(given, vcpus=3, revision=given.revision + 1)
-    await host.backend.define(more)
-    await host.backend.update(more)
+        await host.wait_booted(domain, times=1)
+    three_vcpus = msgspec.structs.replace(two_vcpus, vcpus=3, revision=two_vcpus.revision + 1)
+    await host.backend.define(three_vcpus)
+    await host.backend.update(three_vcpus)
     assert (await observed(host, domain)).vcpus == 3
 
 
 @pytest.mark.parametrize(
-    ("then", "run", "now"),
+    ("saved_state", "run", "expected"),
     [
         ("paused", None, DomainState.PAUSED),
         ("paused", True, DomainState.RUNNING),
         ("running", False, DomainState.PAUSED),
     ],
 )
-async def test_a_guest_runs_or_stands_still_as_asked(
-    host: Host, then: str, run: bool | None, now: DomainState
+async def test_revert_runs_or_pauses_the_guest_as_requested(
+    host: Host, saved_state: str, run: bool | None, expected: DomainState
 ):
     domain = await running(host)
-    if then == "paused":
+    if saved_state == "paused":
         await host.backend.pause(domain.uuid)
     await host.backend.snapshot_create(domain.uuid, "s1", "")
-    assert (await observed(host, domain)).state.value == then
-    assert (await host.backend.snapshots(domain.uuid))[0].power.value == then
+    assert (await observed(host, domain)).state.value == saved_state
+    assert (await host.backend.snapshots(domain.uuid))[0].power.value == saved_state
     await host.backend.snapshot_revert(domain.uuid, "s1", run=run)
-    assert (await observed(host, domain)).state is now
+    assert (await observed(host, domain)).state is expected
 
 
-async def test_without_memory_a_running_guest_is_off_afterwards(host: Host):
+async def test_revert_to_a_snapshot_without_memory_stops_the_guest(host: Host):
     domain = await defined(host)
     await host.backend.snapshot_create(domain.uuid, "off", "")
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     await host.backend.snapshot_revert(domain.uuid, "off")
     found = await observed(host, domain)
     assert (found.state, found.pid, found.addresses) == (DomainState.STOPPED, None, ())
     await host.backend.start(domain.uuid)
-    await host.booted(domain, times=2)
+    await host.wait_booted(domain, times=2)
 
 
-async def test_the_definition_goes_back_and_comes_again(host: Host):
+async def test_revert_restores_the_definition_and_it_can_be_redefined(host: Host):
     domain = await running(host, revision=3)
     await host.backend.snapshot_create(domain.uuid, "on", "")
     newer = msgspec.structs.replace(domain, vcpus=2, memory_mib=48, revision=4)
@@ -160,13 +160,13 @@ async def test_the_definition_goes_back_and_comes_again(host: Host):
     assert await names(host, domain) == ["on"]
 
 
-async def test_a_disk_that_has_grown_is_as_long_as_it_was_and_grows_again(host: Host):
+async def test_revert_restores_the_disk_size_and_the_disk_can_grow_again(host: Host):
     domain = await defined(host)
     small = domain.overlay.size_bytes
     await host.backend.snapshot_create(domain.uuid, "off", "")
     await host.backend.grow_disk(domain.uuid, 2 * small)
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     await host.backend.snapshot_create(domain.uuid, "on", "")
     await host.backend.grow_disk(domain.uuid, 4 * small)
     assert (await observed(host, domain)).disk_bytes == 4 * small
@@ -177,14 +177,14 @@ async def test_a_disk_that_has_grown_is_as_long_as_it_was_and_grows_again(host: 
         assert (await observed(host, domain)).disk_bytes == 4 * small
 
 
-async def test_deleting_one_leaves_the_others(host: Host):
+async def test_deleting_a_snapshot_keeps_the_others(host: Host):
     domain = await defined(host)
     host.write_disk(domain, b"one")
     await host.backend.snapshot_create(domain.uuid, "s1", "")
     host.write_disk(domain, b"two")
     await host.backend.snapshot_create(domain.uuid, "s2", "")
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     await host.backend.snapshot_create(domain.uuid, "s3", "")
     await host.backend.snapshot_delete(domain.uuid, "s1")
     await host.backend.snapshot_delete(domain.uuid, "s3")
@@ -194,7 +194,7 @@ async def test_deleting_one_leaves_the_others(host: Host):
     assert host.read_disk(domain, 3) == b"two"
 
 
-async def test_calls_may_be_repeated(host: Host):
+async def test_create_and_delete_are_idempotent(host: Host):
     domain = await defined(host)
     host.write_disk(domain, b"old")
     await host.backend.snapshot_create(domain.uuid, "s1", "")
@@ -203,13 +203,13 @@ async def test_calls_may_be_repeated(host: Host):
     await host.backend.snapshot_create(domain.uuid, "s1", "again")
     assert await host.backend.snapshots(domain.uuid) == (first,)
     await host.backend.snapshot_revert(domain.uuid, "s1")
-    assert host.read_disk(domain, 3) == b"old", "it was not taken anew"
+    assert host.read_disk(domain, 3) == b"old", "the snapshot was not retaken"
     for _ in range(2):
         await host.backend.snapshot_delete(domain.uuid, "s1")
     assert await names(host, domain) == []
 
 
-async def test_what_does_not_exist(host: Host):
+async def test_unknown_snapshots_and_domains_and_invalid_names_are_refused(host: Host):
     domain = await running(host)
     before = await observed(host, domain)
     with pytest.raises(BlixardError) as caught:
@@ -218,11 +218,11 @@ async def test_what_does_not_exist(host: Host):
     assert await observed(host, domain) == before
     backend = host.backend
     for call in (
-        backend.snapshots(NOBODY),
-        backend.snapshot_create(NOBODY, "s1", ""),
-        backend.snapshot_delete(NOBODY, "s1"),
-        backend.snapshot_revert(NOBODY, "s1"),
-        backend.record_revert(NOBODY, 1),
+        backend.snapshots(UNKNOWN_UUID),
+        backend.snapshot_create(UNKNOWN_UUID, "s1", ""),
+        backend.snapshot_delete(UNKNOWN_UUID, "s1"),
+        backend.snapshot_revert(UNKNOWN_UUID, "s1"),
+        backend.record_revert(UNKNOWN_UUID, 1),
     ):
         with pytest.raises(BlixardError) as caught:
             await call
@@ -233,7 +233,7 @@ async def test_what_does_not_exist(host: Host):
         assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "snapshot")
 
 
-async def test_a_note_stays_until_the_revert_takes_it_away(host: Host):
+async def test_revert_marker_persists_until_the_revert_or_a_define(host: Host):
     domain = await running(host)
     await host.backend.snapshot_create(domain.uuid, "s1", "")
     assert (await observed(host, domain)).reverting == 0
@@ -249,7 +249,7 @@ async def test_a_note_stays_until_the_revert_takes_it_away(host: Host):
     assert (await observed(host, domain)).reverting == 0
 
 
-async def test_snapshots_outlive_the_backend_and_go_with_the_domain(host: Host):
+async def test_snapshots_survive_a_backend_restart_and_are_removed_with_the_domain(host: Host):
     domain = await running(host)
     await host.backend.snapshot_create(domain.uuid, "s1", "")
     await host.reopen()

@@ -1,4 +1,4 @@
-"""What every backend promises of volumes and discs, on each of them."""
+"""Backend contract: volumes and CD-ROM images."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def path_of(host: Host, name: str) -> str:
     return str(host.root / "volumes" / f"{name}.qcow2")
 
 
-async def made(host: Host, *names: str) -> tuple[Disk, ...]:
+async def create_volumes(host: Host, *names: str) -> tuple[Disk, ...]:
     for name in names:
         await host.backend.create_volume(path_of(host, name), 8 * MIB)
     return tuple(Disk(name=name, path=path_of(host, name)) for name in names)
@@ -34,18 +34,18 @@ async def running(host: Host, **changes) -> Domain:
     domain = host.domain(**changes)
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     return domain
 
 
 async def observed(host: Host, domain: Domain) -> Observation:
-    found = await host.backend.observe(domain.uuid)
-    assert found is not None
-    return found
+    observation = await host.backend.observe(domain.uuid)
+    assert observation is not None
+    return observation
 
 
 async def redefined(host: Host, domain: Domain, **changes) -> Domain:
-    """The next revision, defined and brought to the running guest."""
+    """Define the next revision and apply it to the running guest."""
     later = changed(domain, revision=domain.revision + 1, **changes)
     await host.backend.define(later)
     await host.backend.update(later)
@@ -59,7 +59,7 @@ def disc(host: Host, name: str) -> Cdrom:
     return Cdrom(path=str(image))
 
 
-async def test_a_volume_is_made_once_grows_and_goes(host: Host):
+async def test_volume_create_grow_and_remove_are_idempotent(host: Host):
     path = path_of(host, "data")
     assert await host.backend.volume_bytes(path) is None
     await host.backend.create_volume(path, 8 * MIB)
@@ -67,19 +67,19 @@ async def test_a_volume_is_made_once_grows_and_goes(host: Host):
     assert Path(path).stat().st_mode & 0o777 == 0o600
     assert Path(path).parent.stat().st_mode & 0o777 == 0o711
     await host.backend.create_volume(path, 4 * MIB)
-    assert await host.backend.volume_bytes(path) == 8 * MIB, "what is there is left alone"
+    assert await host.backend.volume_bytes(path) == 8 * MIB, "an existing volume is unchanged"
     for _ in range(2):
         await host.backend.grow_volume(path, 16 * MIB)
         assert await host.backend.volume_bytes(path) == 16 * MIB
     await host.backend.grow_volume(path, 12 * MIB)
-    assert await host.backend.volume_bytes(path) == 16 * MIB, "it never shrinks"
+    assert await host.backend.volume_bytes(path) == 16 * MIB, "a volume never shrinks"
     for _ in range(2):
         await host.backend.remove_volume(path)
         assert await host.backend.volume_bytes(path) is None
     assert [*Path(path).parent.iterdir()] == []
 
 
-async def test_what_a_creation_cut_off_left_is_replaced_and_removed(host: Host):
+async def test_partial_file_of_an_interrupted_creation_is_replaced_and_removed(host: Host):
     path = Path(path_of(host, "data"))
     path.parent.mkdir()
     partial = path.with_name(path.name + ".partial")
@@ -91,7 +91,7 @@ async def test_what_a_creation_cut_off_left_is_replaced_and_removed(host: Host):
     assert [*path.parent.iterdir()] == []
 
 
-async def test_a_file_that_is_no_volume_is_named(host: Host):
+async def test_invalid_volume_file_is_reported(host: Host):
     path = Path(path_of(host, "data"))
     path.parent.mkdir()
     path.write_bytes(b"nothing of ours")
@@ -112,7 +112,7 @@ async def test_a_missing_volume_does_not_grow(host: Host):
 
 
 @pytest.mark.parametrize("path", ["relative", "/a/../b", "/a\nb"])
-async def test_a_path_that_is_none_is_refused(host: Host, path: str):
+async def test_invalid_path_is_refused(host: Host, path: str):
     for call in (
         host.backend.create_volume(path, MIB),
         host.backend.volume_bytes(path),
@@ -125,58 +125,60 @@ async def test_a_path_that_is_none_is_refused(host: Host, path: str):
 
 
 async def test_a_guest_starts_with_its_volumes_and_its_disc(host: Host):
-    disks = await made(host, "data", "log")
+    disks = await create_volumes(host, "data", "log")
     domain = await running(host, disks=disks, cdrom=disc(host, "a.iso"))
     assert await host.live_disks(domain) == [disk.path for disk in disks]
-    assert await host.live_disc(domain) == str(host.root / "a.iso")
+    assert await host.live_cdrom(domain) == str(host.root / "a.iso")
 
 
-async def test_a_running_guest_gets_a_volume_and_a_disc_at_once(host: Host):
+async def test_volume_and_cdrom_are_hotplugged(host: Host):
     domain = await running(host)
     before = await observed(host, domain)
-    disks = await made(host, "data", "log")
+    disks = await create_volumes(host, "data", "log")
     domain = await redefined(host, domain, disks=disks, cdrom=disc(host, "a.iso"))
     assert await host.live_disks(domain) == [disk.path for disk in disks]
-    assert await host.live_disc(domain) == str(host.root / "a.iso")
+    assert await host.live_cdrom(domain) == str(host.root / "a.iso")
     await host.backend.update(domain)
     after = await observed(host, domain)
     assert (after.running_revision, after.pid) == (domain.revision, before.pid)
-    assert len(await host.live_disks(domain)) == 2, "an update repeated adds nothing"
+    assert len(await host.live_disks(domain)) == 2, "a repeated update adds nothing"
     domain = await redefined(host, domain, cdrom=disc(host, "b.iso"))
-    assert await host.live_disc(domain) == str(host.root / "b.iso")
+    assert await host.live_cdrom(domain) == str(host.root / "b.iso")
     domain = await redefined(host, domain, cdrom=None)
-    assert await host.live_disc(domain) == ""
+    assert await host.live_cdrom(domain) == ""
 
 
-async def test_a_guest_that_does_not_let_go_is_told_of_and_keeps_its_volume(host: Host):
-    """The guests here have no operating system that would answer."""
-    disks = await made(host, "data", "log")
+async def test_volume_that_the_guest_does_not_release_is_reported_and_stays_attached(host: Host):
+    """These guests have no operating system to acknowledge an unplug request."""
+    disks = await create_volumes(host, "data", "log")
     domain = await running(host, disks=disks)
     later = changed(domain, revision=2, disks=disks[1:])
     await host.backend.define(later)
-    told = False
+    refused = False
     for _ in range(2):
         try:
             await host.backend.update(later)
         except BlixardError as error:
-            told = True
+            refused = True
             assert (error.code, "data" in error.message) == (Code.UNAVAILABLE, True)
             assert "log" not in error.message
-    # QEMU takes a device at once from a slot that the firmware has not switched on.
-    assert told or isinstance(host, LibvirtHost)
-    left = disks if told else disks[1:]
-    assert sorted(await host.live_disks(domain)) == sorted(disk.path for disk in left)
-    seen = await observed(host, domain)
-    assert (seen.revision, seen.running_revision) == (2, 1 if told else 2)
+    # QEMU removes a device immediately if the firmware has not powered its slot.
+    assert refused or isinstance(host, LibvirtHost)
+    remaining = disks if refused else disks[1:]
+    assert sorted(await host.live_disks(domain)) == sorted(disk.path for disk in remaining)
+    observation = await observed(host, domain)
+    assert (observation.revision, observation.running_revision) == (2, 1 if refused else 2)
     await host.backend.destroy(domain.uuid)
     await host.backend.start(domain.uuid)
     assert await host.live_disks(domain) == [disks[1].path]
     assert (await observed(host, domain)).running_revision == 2
-    assert await host.backend.volume_bytes(disks[0].path) == 8 * MIB, "its data stay"
+    assert await host.backend.volume_bytes(disks[0].path) == 8 * MIB, (
+        "the detached volume keeps its data"
+    )
 
 
 async def test_a_volume_grows_under_a_running_guest(host: Host):
-    (disk,) = await made(host, "data")
+    (disk,) = await create_volumes(host, "data")
     domain = await running(host, disks=(disk,))
     for _ in range(2):
         await host.backend.grow_volume(disk.path, 16 * MIB, domain.uuid)
@@ -184,22 +186,22 @@ async def test_a_volume_grows_under_a_running_guest(host: Host):
     assert await host.backend.volume_bytes(disk.path) == 16 * MIB
 
 
-async def test_a_volume_of_a_domain_that_is_off_or_lacks_it_grows(host: Host):
-    free, held = await made(host, "free", "held")
-    off = host.domain(disks=(held,))
+async def test_volume_grows_if_its_domain_is_stopped_or_does_not_use_it(host: Host):
+    detached, attached = await create_volumes(host, "free", "held")
+    off = host.domain(disks=(attached,))
     await host.backend.define(off)
-    await host.backend.grow_volume(held.path, 16 * MIB, off.uuid)
+    await host.backend.grow_volume(attached.path, 16 * MIB, off.uuid)
     on = await running(host)
-    await host.backend.grow_volume(free.path, 16 * MIB, on.uuid)
+    await host.backend.grow_volume(detached.path, 16 * MIB, on.uuid)
     unknown = host.domain()
-    await host.backend.grow_volume(free.path, 24 * MIB, unknown.uuid)
-    assert await host.backend.volume_bytes(held.path) == 16 * MIB
-    assert await host.backend.volume_bytes(free.path) == 24 * MIB
+    await host.backend.grow_volume(detached.path, 24 * MIB, unknown.uuid)
+    assert await host.backend.volume_bytes(attached.path) == 16 * MIB
+    assert await host.backend.volume_bytes(detached.path) == 24 * MIB
 
 
 @pytest.mark.parametrize("damage", ["missing", "overwritten"])
-async def test_a_start_without_a_whole_volume_fails_and_says_so(host: Host, damage: str):
-    (disk,) = await made(host, "data")
+async def test_start_fails_if_a_volume_is_missing_or_damaged(host: Host, damage: str):
+    (disk,) = await create_volumes(host, "data")
     domain = host.domain(disks=(disk,))
     await host.backend.define(domain)
     if damage == "missing":
@@ -213,7 +215,7 @@ async def test_a_start_without_a_whole_volume_fails_and_says_so(host: Host, dama
 
 
 async def test_undefining_keeps_the_volumes(host: Host):
-    (disk,) = await made(host, "data")
+    (disk,) = await create_volumes(host, "data")
     domain = await running(host, disks=(disk,))
     await host.backend.undefine(domain.uuid, domain.directory)
     assert await host.backend.volume_bytes(disk.path) == 8 * MIB
@@ -238,7 +240,7 @@ async def test_bad_values_are_refused(host: Host, field: str, change: dict[str, 
 
 
 async def test_a_disk_in_the_domains_own_directory_is_refused(host: Host):
-    """undefine() removes that directory whole."""
+    """undefine() removes that directory with all its contents."""
     domain = host.domain()
     inside = Disk(name="data", path=f"{domain.directory}/data.qcow2")
     with pytest.raises(BlixardError) as caught:
@@ -246,7 +248,7 @@ async def test_a_disk_in_the_domains_own_directory_is_refused(host: Host):
     assert caught.value.field == "disks.0.path"
 
 
-async def test_no_room_for_a_volume_is_told_and_leaves_nothing(host: Host, monkeypatch):
+async def test_lack_of_space_for_a_volume_is_reported_and_leaves_nothing(host: Host, monkeypatch):
     def full(*_: object) -> None:
         raise OSError(errno.ENOSPC, "No space left on device")
 

@@ -48,7 +48,7 @@ def qcow2(path: Path, *arguments: str) -> Path:
     return path
 
 
-async def refused(overlay: Overlay) -> BlixardError:
+async def expect_error(overlay: Overlay) -> BlixardError:
     with pytest.raises(BlixardError) as caught:
         await ensure_overlay(overlay)
     return caught.value
@@ -73,12 +73,12 @@ async def test_the_overlay_names_its_base_and_format(overlay: Overlay):
 
 
 @needs_qemu_img
-async def test_an_overlay_grows_and_keeps_what_it_holds(overlay: Overlay):
+async def test_overlay_grows_in_place(overlay: Overlay):
     await ensure_overlay(overlay)
     path = Path(overlay.path)
     before = path.stat()
     longer = msgspec.structs.replace(overlay, size_bytes=64 * MIB)
-    assert not await ensure_overlay(longer), "a shorter one is kept"
+    assert not await ensure_overlay(longer), "a smaller overlay is kept"
     await grow_overlay(path, 64 * MIB)
     header = read_header(path)
     assert header is not None
@@ -91,8 +91,8 @@ async def test_an_overlay_grows_and_keeps_what_it_holds(overlay: Overlay):
 
 
 @needs_qemu_img
-async def test_an_overlay_killed_while_it_grows_is_whole(overlay: Overlay):
-    """Whatever the instant, the image has the old size or the new one, and no error."""
+async def test_overlay_stays_valid_if_a_resize_is_killed(overlay: Overlay):
+    """Whenever the resize is killed, the image has the old or the new size and is consistent."""
     await ensure_overlay(overlay)
     path = Path(overlay.path)
     size = 8 * MIB
@@ -115,57 +115,59 @@ async def test_an_overlay_killed_while_it_grows_is_whole(overlay: Overlay):
 
 
 @needs_qemu_img
-async def test_an_overlay_in_use_is_tried_again_later(overlay: Overlay):
+async def test_growing_an_overlay_in_use_is_a_retryable_error(overlay: Overlay):
     await ensure_overlay(overlay)
-    holder = await asyncio.create_subprocess_exec(
+    locker = await asyncio.create_subprocess_exec(
         *("qemu-io", "-f", "qcow2", overlay.path),
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
     )
-    assert holder.stdin is not None and holder.stdout is not None
+    assert locker.stdin is not None and locker.stdout is not None
     try:
-        holder.stdin.write(b"length\n")
-        await holder.stdin.drain()
-        await holder.stdout.readuntil(b"8 MiB")
+        locker.stdin.write(b"length\n")
+        await locker.stdin.drain()
+        await locker.stdout.readuntil(b"8 MiB")
         with pytest.raises(BlixardError) as caught:
             await grow_overlay(Path(overlay.path), 64 * MIB)
     finally:
-        holder.kill()
-        await holder.wait()
+        locker.kill()
+        await locker.wait()
     assert caught.value.code is Code.UNAVAILABLE
 
 
 @needs_qemu_img
-async def test_a_guests_data_is_never_replaced(overlay: Overlay):
+async def test_existing_overlay_is_never_replaced(overlay: Overlay):
     await ensure_overlay(overlay)
     before = Path(overlay.path).stat()
     assert not await ensure_overlay(overlay)
     for change in ({"size_bytes": 4 * MIB}, {"base_format": "qcow2"}):
-        error = await refused(msgspec.structs.replace(overlay, **change))
+        error = await expect_error(msgspec.structs.replace(overlay, **change))
         assert error.code is Code.FAILED_PRECONDITION
     other = Path(overlay.base_path).with_name("other.img")
     other.write_bytes(b"\0" * MIB)
-    error = await refused(msgspec.structs.replace(overlay, base_path=str(other)))
+    error = await expect_error(msgspec.structs.replace(overlay, base_path=str(other)))
     assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "overlay.base_path")
     after = Path(overlay.path).stat()
     assert (after.st_ino, after.st_mtime_ns) == (before.st_ino, before.st_mtime_ns)
 
 
 @needs_qemu_img
-async def test_what_a_crash_left_is_replaced(overlay: Overlay):
+async def test_partial_file_left_by_a_crash_is_replaced(overlay: Overlay):
     Path(overlay.path + ".partial").write_bytes(b"half")
     await ensure_overlay(overlay)
     assert files(overlay) == ["root.qcow2"]
 
 
 @needs_qemu_img
-async def test_a_qcow2_base_must_stand_alone(overlay: Overlay, tmp_path: Path):
-    alone = qcow2(tmp_path / "alone.qcow2")
-    on_another = qcow2(tmp_path / "chain.qcow2", "-b", str(alone), "-F", "qcow2")
-    overlay = msgspec.structs.replace(overlay, base_format="qcow2", base_path=str(on_another))
-    error = await refused(overlay)
+async def test_qcow2_base_must_not_have_a_backing_file(overlay: Overlay, tmp_path: Path):
+    standalone = qcow2(tmp_path / "alone.qcow2")
+    with_backing_file = qcow2(tmp_path / "chain.qcow2", "-b", str(standalone), "-F", "qcow2")
+    overlay = msgspec.structs.replace(
+        overlay, base_format="qcow2", base_path=str(with_backing_file)
+    )
+    error = await expect_error(overlay)
     assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "overlay.base_path")
-    assert await ensure_overlay(msgspec.structs.replace(overlay, base_path=str(alone)))
+    assert await ensure_overlay(msgspec.structs.replace(overlay, base_path=str(standalone)))
     header = read_header(Path(overlay.path))
     assert header is not None
     assert header.backing_format == "qcow2"
@@ -180,20 +182,20 @@ async def test_an_overlay_smaller_than_its_base_is_refused(
     small = msgspec.structs.replace(
         overlay, base_path=base, base_format=base_format, size_bytes=512 * 1024
     )
-    error = await refused(small)
+    error = await expect_error(small)
     assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "overlay.size_bytes")
     assert files(overlay) == []
 
 
 async def test_a_missing_base_is_refused(overlay: Overlay):
     Path(overlay.base_path).unlink()
-    error = await refused(overlay)
+    error = await expect_error(overlay)
     assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "overlay.base_path")
 
 
-async def test_a_file_that_is_no_disk_is_not_overwritten(overlay: Overlay):
+async def test_file_that_is_not_a_disk_is_not_overwritten(overlay: Overlay):
     Path(overlay.path).write_text("precious")
-    assert (await refused(overlay)).code is Code.FAILED_PRECONDITION
+    assert (await expect_error(overlay)).code is Code.FAILED_PRECONDITION
     assert Path(overlay.path).read_text() == "precious"
 
 
@@ -209,7 +211,7 @@ async def test_a_failing_qemu_img_leaves_nothing(
     overlay: Overlay, tmp_path: Path, body: str, code: str
 ):
     with replace_qemu_img(program(tmp_path, body)):
-        error = await refused(overlay)
+        error = await expect_error(overlay)
     assert error.code.value.startswith(code)
     assert files(overlay) == []
 
@@ -217,9 +219,9 @@ async def test_a_failing_qemu_img_leaves_nothing(
 async def test_a_hanging_qemu_img_is_killed(overlay: Overlay, tmp_path: Path):
     pid_file = tmp_path / "pid"
     hanging = program(tmp_path, f'echo $$ > "{pid_file}"\nexec sleep 600')
-    for seconds in (1, 10, 60):  # a busy machine may take longer to start it
+    for seconds in (1, 10, 60):  # a busy machine may need longer to start the script
         with replace_qemu_img(hanging, seconds):
-            error = await refused(overlay)
+            error = await expect_error(overlay)
         assert error.code is Code.UNAVAILABLE
         if pid_file.exists() and pid_file.read_text().strip():
             break
@@ -232,18 +234,18 @@ async def test_cancelling_kills_qemu_img_and_cleans_up(overlay: Overlay, tmp_pat
     hanging = program(tmp_path, f'echo $$ > "{pid_file}"\nexec sleep 600')
     with replace_qemu_img(hanging):
         async with asyncio.TaskGroup() as group:
-            making = group.create_task(ensure_overlay(overlay))
+            create_task = group.create_task(ensure_overlay(overlay))
             async with asyncio.timeout(60):
                 while not (pid_file.exists() and pid_file.read_text().strip()):
                     await asyncio.sleep(0.01)
-            making.cancel()
+            create_task.cancel()
     assert not Path(f"/proc/{pid_file.read_text().strip()}").exists()
     assert files(overlay) == []
 
 
 async def test_qemu_img_must_be_installed(overlay: Overlay):
     with replace_qemu_img("/nonexistent/qemu-img"):
-        error = await refused(overlay)
+        error = await expect_error(overlay)
     assert error.code is Code.FAILED_PRECONDITION
     assert "not installed" in error.message
 
@@ -259,7 +261,7 @@ def test_any_bytes_give_a_header_or_a_value_error(data: bytes):
 
 @needs_qemu_img
 @pytest.mark.parametrize("compat", ["0.10", "1.1"])
-def test_headers_of_both_versions(tmp_path: Path, compat: str):
+def test_qcow2_version_2_and_3_headers_are_parsed(tmp_path: Path, compat: str):
     base = qcow2(tmp_path / "base.qcow2")
     top = qcow2(tmp_path / "top.qcow2", "-o", f"compat={compat}", "-b", str(base), "-F", "qcow2")
     header = parse_header(top.read_bytes()[:65536])
@@ -270,7 +272,7 @@ def test_headers_of_both_versions(tmp_path: Path, compat: str):
 
 
 @needs_qemu_img
-def test_a_header_cut_short_is_refused(tmp_path: Path):
+def test_truncated_header_is_refused(tmp_path: Path):
     data = qcow2(tmp_path / "x.qcow2").read_bytes()[:65536]
     for length in (0, 4, 71, 90, 103):
         with pytest.raises(ValueError, match=r"truncated|not a qcow2|no end marker"):
@@ -278,17 +280,17 @@ def test_a_header_cut_short_is_refused(tmp_path: Path):
 
 
 @needs_qemu_img
-@pytest.mark.skipif(os.geteuid() != 0, reason="only root gives files away")
-async def test_the_disk_has_its_owner_back_after_it_was_lent(overlay: Overlay):
+@pytest.mark.skipif(os.geteuid() != 0, reason="changing a file's owner requires root")
+async def test_disk_owner_is_restored_after_a_sandboxed_resize(overlay: Overlay):
     identity = image_sandbox().identity
     assert identity is not None and identity.uid != 0
     await ensure_overlay(overlay)
     path = Path(overlay.path)
     assert (path.stat().st_uid, path.stat().st_gid) == (0, 0)
-    os.chown(path, 64055, 107)  # the hypervisor's
+    os.chown(path, 64055, 107)  # the hypervisor's user and group
     await grow_overlay(path, 16 * MIB)
     assert (path.stat().st_uid, path.stat().st_gid) == (64055, 107)
-    os.chown(path, identity.uid, identity.gid)  # a crash came before it was taken back
+    os.chown(path, identity.uid, identity.gid)  # as after a crash before the owner was restored
     with pytest.raises(BlixardError):
         await grow_overlay(path, 8 * MIB)
     assert (path.stat().st_uid, path.stat().st_gid) == (0, 0)
@@ -298,7 +300,7 @@ async def test_the_disk_has_its_owner_back_after_it_was_lent(overlay: Overlay):
 @needs_qemu_img
 @pytest.mark.skipif(shutil.which("strace") is None, reason="strace is not installed")
 async def test_the_base_is_not_opened(overlay: Overlay, tmp_path: Path):
-    """It is foreign; what must be known of it was read before."""
+    """The base image is untrusted, and the required facts were read from it earlier."""
     trace = tmp_path / "trace"
     strace = f"export PATH=/usr/bin:/bin; exec strace -f -e trace=open,openat -o {trace}"
     traced = program(tmp_path, f'{strace} qemu-img "$@"')

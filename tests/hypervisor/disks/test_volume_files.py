@@ -1,4 +1,4 @@
-"""Making a volume: cut off at any point, it is there whole or not at all."""
+"""Volume creation is atomic: after an interruption, the volume is complete or absent."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ needs_qemu_img = pytest.mark.skipif(
     shutil.which(QEMU_IMG) is None, reason=f"{QEMU_IMG} is not installed"
 )
 MIB = 1 << 20
-MAKE = """
+CREATE_SCRIPT = """
 import asyncio, sys
 from pathlib import Path
 from blixard.security.sandbox import Sandbox
@@ -37,7 +37,7 @@ asyncio.run(create_volume(Path(sys.argv[1]), 8 << 20))
 
 
 def program(tmp_path: Path, body: str) -> str:
-    """A qemu-img that does something else; its last but one argument is the file."""
+    """Write a fake qemu-img script, in which $file is the second to last argument."""
     path = tmp_path / "qemu-img"
     path.write_text(f"#!/bin/sh\nfor size; do file=$last; last=$size; done\n{body}\n")
     path.chmod(0o755)
@@ -45,11 +45,11 @@ def program(tmp_path: Path, body: str) -> str:
 
 
 def names(path: Path) -> list[str]:
-    return sorted(each.name for each in path.parent.iterdir())
+    return sorted(entry.name for entry in path.parent.iterdir())
 
 
 @needs_qemu_img
-async def test_a_volume_stands_alone_and_is_sparse(tmp_path: Path):
+async def test_volume_is_valid_and_sparse(tmp_path: Path):
     path = tmp_path / "volumes" / "data.qcow2"
     await create_volume(path, 64 * MIB)
     assert volume_size(path) == require_size(path) == 64 * MIB
@@ -60,10 +60,10 @@ async def test_a_volume_stands_alone_and_is_sparse(tmp_path: Path):
 
 @needs_qemu_img
 @pytest.mark.parametrize("body", ["kill -9 $PPID", 'echo half >"$file"; kill -9 $PPID'])
-async def test_a_creation_killed_halfway_is_done_again(tmp_path: Path, body: str):
+async def test_killed_creation_can_be_repeated(tmp_path: Path, body: str):
     path = tmp_path / "volumes" / "data.qcow2"
     killed = await asyncio.create_subprocess_exec(
-        sys.executable, "-c", MAKE, str(path), program(tmp_path, body)
+        sys.executable, "-c", CREATE_SCRIPT, str(path), program(tmp_path, body)
     )
     assert await killed.wait() == -signal.SIGKILL
     assert volume_size(path) is None
@@ -90,33 +90,33 @@ async def test_a_creation_that_fails_leaves_nothing(
 
 
 async def test_a_creation_that_is_cancelled_leaves_nothing(tmp_path: Path):
-    path, begun = tmp_path / "volumes" / "data.qcow2", tmp_path / "begun"
-    subprocess.run(("mkfifo", begun), check=True)
-    body = f'echo half >"$file"; echo >"{begun}"; exec sleep 60'
+    path, started = tmp_path / "volumes" / "data.qcow2", tmp_path / "begun"
+    subprocess.run(("mkfifo", started), check=True)
+    body = f'echo half >"$file"; echo >"{started}"; exec sleep 60'
     with replace_qemu_img(program(tmp_path, body)):
         async with asyncio.TaskGroup() as group:
-            making = group.create_task(create_volume(path, MIB))
-            await asyncio.to_thread(begun.read_bytes)
+            create_task = group.create_task(create_volume(path, MIB))
+            await asyncio.to_thread(started.read_bytes)
             assert names(path) == ["data.qcow2.partial"]
-            making.cancel()
-    assert making.cancelled()
+            create_task.cancel()
+    assert create_task.cancelled()
     assert names(path) == []
 
 
 @needs_qemu_img
-def test_an_image_on_another_file_is_no_volume(tmp_path: Path):
-    """A guest would see that other file's content."""
+def test_image_with_a_backing_file_is_not_a_volume(tmp_path: Path):
+    """A guest could otherwise read the backing file."""
     base, path = tmp_path / "secret", tmp_path / "data.qcow2"
     base.write_bytes(b"secret".ljust(MIB, b"\0"))
     make = (QEMU_IMG, "create", "-q", "-f", "qcow2", "-F", "raw", "-b", base, path)
     subprocess.run(make, check=True)
-    for look in (volume_size, require_size):
+    for read_size in (volume_size, require_size):
         with pytest.raises(BlixardError, match="secret") as caught:
-            look(path)
+            read_size(path)
         assert caught.value.code is Code.FAILED_PRECONDITION
 
 
-def test_removing_says_what_stands_in_the_way(tmp_path: Path):
+def test_failed_removal_names_the_path(tmp_path: Path):
     path = tmp_path / "data.qcow2"
     path.mkdir()
     with pytest.raises(BlixardError, match="data"):

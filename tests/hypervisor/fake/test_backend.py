@@ -1,4 +1,4 @@
-"""What the file-backed backend adds to the contract: faults, persistence, honesty."""
+"""Fake backend features beyond the contract: fault injection and persistence."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def failing(operation: str):
         "remove_volume",
     ],
 )
-async def test_each_call_can_be_told_to_fail(fake_host: FakeHost, operation: str):
+async def test_failure_can_be_injected_into_each_call(fake_host: FakeHost, operation: str):
     domain = fake_host.domain()
     await fake_host.backend.define(domain)
     arguments = {
@@ -58,12 +58,12 @@ async def test_each_call_can_be_told_to_fail(fake_host: FakeHost, operation: str
     with pytest.raises(BlixardError, match="planted"):
         await getattr(fake_host.backend, operation)(*arguments)
     fake_host.backend.faults.failure = lambda called, uuid: None
-    found = await fake_host.backend.observe(domain.uuid)
-    assert found is not None
-    assert found.state is DomainState.STOPPED
+    observed = await fake_host.backend.observe(domain.uuid)
+    assert observed is not None
+    assert observed.state is DomainState.STOPPED
 
 
-async def test_open_can_be_told_to_fail(tmp_path: Path):
+async def test_failure_can_be_injected_into_open(tmp_path: Path):
     backend = FakeBackend(tmp_path)
     backend.faults.failure = failing("open")
     with pytest.raises(BlixardError, match="planted"):
@@ -71,29 +71,31 @@ async def test_open_can_be_told_to_fail(tmp_path: Path):
 
 
 @pytest.mark.parametrize(
-    ("code", "left"),
+    ("code", "keeps_directory"),
     [(Code.INTERNAL, False), (Code.RESOURCE_EXHAUSTED, False), (Code.UNAVAILABLE, True)],
 )
-async def test_a_define_that_fails_late(fake_host: FakeHost, code: Code, left: bool):
+async def test_late_define_failure_keeps_files_only_if_the_outcome_is_unknown(
+    fake_host: FakeHost, code: Code, keeps_directory: bool
+):
     domain = fake_host.domain()
     fake_host.backend.faults.failure = lambda called, uuid: (
         BlixardError(code, "planted") if called == "define:commit" else None
     )
     with pytest.raises(BlixardError, match="planted"):
         await fake_host.backend.define(domain)
-    assert Path(domain.directory).exists() == left
+    assert Path(domain.directory).exists() == keeps_directory
     assert await fake_host.backend.observe(domain.uuid) is None
 
 
-async def test_a_shutdown_goes_on_after_a_restart(fake_host: FakeHost):
+async def test_shutdown_continues_after_a_restart(fake_host: FakeHost):
     fake_host.backend = FakeBackend(fake_host.root / "fake", shutdown_seconds=3600)
     await fake_host.backend.open()
     domain = fake_host.domain()
     await fake_host.backend.define(domain)
     await fake_host.backend.start(domain.uuid)
     await fake_host.backend.shutdown(domain.uuid)
-    found = await fake_host.backend.observe(domain.uuid)
-    assert (found.state, found.pid) == (DomainState.STOPPING, 1)
+    observed = await fake_host.backend.observe(domain.uuid)
+    assert (observed.state, observed.pid) == (DomainState.STOPPING, 1)
     await fake_host.reopen()
     async with asyncio.timeout(60):
         async for event in fake_host.backend.events():
@@ -102,7 +104,7 @@ async def test_a_shutdown_goes_on_after_a_restart(fake_host: FakeHost):
     assert (await fake_host.backend.observe(domain.uuid)).state is DomainState.STOPPED
 
 
-async def test_a_boot_begun_meanwhile_is_not_powered_off(fake_host: FakeHost):
+async def test_pending_shutdown_does_not_stop_a_later_boot(fake_host: FakeHost):
     fake_host.backend = FakeBackend(fake_host.root / "fake", shutdown_seconds=0.05)
     await fake_host.backend.open()
     domain = fake_host.domain()
@@ -112,11 +114,11 @@ async def test_a_boot_begun_meanwhile_is_not_powered_off(fake_host: FakeHost):
     await fake_host.backend.destroy(domain.uuid)
     await fake_host.backend.start(domain.uuid)
     await asyncio.gather(*fake_host.backend._shutdown_tasks)
-    found = await fake_host.backend.observe(domain.uuid)
-    assert (found.state, found.pid) == (DomainState.RUNNING, 2)
+    observed = await fake_host.backend.observe(domain.uuid)
+    assert (observed.state, observed.pid) == (DomainState.RUNNING, 2)
 
 
-async def test_files_say_what_they_stand_for(fake_host: FakeHost):
+async def test_fake_files_describe_what_they_simulate(fake_host: FakeHost):
     domain = fake_host.domain()
     await fake_host.backend.define(domain)
     await fake_host.backend.start(domain.uuid)
@@ -135,14 +137,14 @@ async def test_records_are_private(fake_host: FakeHost):
     assert record.stat().st_mode & 0o777 == 0o600
 
 
-async def test_a_damaged_record_is_named_and_not_skipped(tmp_path: Path):
+async def test_damaged_record_is_reported_and_not_skipped(tmp_path: Path):
     (tmp_path / "x.json").write_text('{"domain": 1}')
     with pytest.raises(BlixardError, match=r"x\.json") as caught:
         await FakeBackend(tmp_path).open()
     assert caught.value.code is Code.INTERNAL
 
 
-async def test_the_host_claims_what_it_is_told_to(tmp_path: Path):
+async def test_host_facts_can_be_configured(tmp_path: Path):
     facts = HostFacts(
         cpus=64,
         memory_mib=1 << 20,
@@ -157,11 +159,11 @@ async def test_the_host_claims_what_it_is_told_to(tmp_path: Path):
     await backend.close()
 
 
-async def test_a_snapshot_that_goes_while_they_are_listed_is_not_there(fake_host: FakeHost):
+async def test_snapshot_deleted_during_listing_is_omitted(fake_host: FakeHost):
     domain = fake_host.domain()
     await fake_host.backend.define(domain)
     await fake_host.backend.snapshot_create(domain.uuid, "s1", "")
-    (kept,) = fake_host.root.rglob("s1.json")
-    kept.with_name("s0.json").symlink_to("removed")  # listed, and gone when it is read
-    found = await fake_host.backend.snapshots(domain.uuid)
-    assert [one.name for one in found] == ["s1"]
+    (record,) = fake_host.root.rglob("s1.json")
+    record.with_name("s0.json").symlink_to("removed")  # listed, but missing when it is read
+    observed = await fake_host.backend.snapshots(domain.uuid)
+    assert [snapshot.name for snapshot in observed] == ["s1"]

@@ -1,4 +1,4 @@
-"""The fake display's side of RFB, message by message."""
+"""The RFB server of the fake display."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from blixard.hypervisor.fake.display import HEIGHT, VERSION, WIDTH, RfbServer
 
 SCREEN = 4 + 12 + 4 * WIDTH * HEIGHT
 UPDATE = struct.pack(">BBHHHH", 3, 0, 0, 0, WIDTH, HEIGHT)
-TALK = b"".join(
+CLIENT_MESSAGES = b"".join(
     (
         bytes(20),  # SetPixelFormat
         struct.pack(">BxHii", 2, 2, 0, -223),  # SetEncodings
@@ -25,7 +25,7 @@ TALK = b"".join(
 )
 
 
-def begun() -> RfbServer:
+def connected_server() -> RfbServer:
     server = RfbServer("web1")
     assert server.greeting == VERSION
     assert server.feed(VERSION) == b"\x01\x01"
@@ -36,26 +36,28 @@ def begun() -> RfbServer:
     return server
 
 
-@given(cuts=st.lists(st.integers(0, len(TALK)), max_size=8))
-def test_however_it_is_cut_a_conversation_is_the_same(cuts: list[int]) -> None:
-    server = begun()
-    places = [0, *sorted(cuts), len(TALK)]
-    said = b"".join(server.feed(TALK[start:end]) for start, end in itertools.pairwise(places))
-    assert len(said) == SCREEN
+@given(cuts=st.lists(st.integers(0, len(CLIENT_MESSAGES)), max_size=8))
+def test_output_does_not_depend_on_how_the_input_is_split(cuts: list[int]) -> None:
+    server = connected_server()
+    offsets = [0, *sorted(cuts), len(CLIENT_MESSAGES)]
+    output = b"".join(
+        server.feed(CLIENT_MESSAGES[start:end]) for start, end in itertools.pairwise(offsets)
+    )
+    assert len(output) == SCREEN
     assert not server.ended
     assert len(server.feed(UPDATE * 2)) == 2 * SCREEN
 
 
 @pytest.mark.parametrize(
-    ("said", "answer"),
+    ("sent", "answer"),
     [
         (b"RFB 003.003\n", b"this display supports only RFB 003.008"),
         (VERSION + b"\x02", b"this display does not support the security type"),
         (VERSION + b"\x01\x01\xff", b"web1"),
     ],
 )
-def test_what_it_does_not_know_ends_it(said: bytes, answer: bytes) -> None:
+def test_unsupported_input_ends_the_connection(sent: bytes, answer: bytes) -> None:
     server = RfbServer("web1")
-    assert server.feed(said).endswith(answer)
+    assert server.feed(sent).endswith(answer)
     assert server.ended
     assert server.feed(UPDATE) == b""

@@ -11,7 +11,7 @@ from tests.hypervisor.values import DIRECTORY, UUID, domains, example_domain
 
 
 @given(domains())
-def test_good_domains_are_accepted(domain: Domain):
+def test_valid_domains_are_accepted(domain: Domain):
     check_domain(domain)
 
 
@@ -73,24 +73,24 @@ def with_seed(**changes: object) -> Domain:
         ),
     ],
 )
-def test_each_bad_value_is_named(domain: Domain, field: str):
+def test_each_invalid_value_names_its_field(domain: Domain, field: str):
     with pytest.raises(BlixardError) as caught:
         check_domain(domain)
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, field)
 
 
-def test_a_secret_that_cannot_be_encoded_is_not_repeated():
+def test_unencodable_secret_is_not_included_in_the_error():
     with pytest.raises(BlixardError) as caught:
         check_domain(with_seed(user_data="hunter2\ud800"))
     assert "hunter2" not in str(caught.value)
 
 
 @pytest.mark.parametrize("directory", ["", "/", "/home", ".", "/a/b/", "/a/./b", "a/b/c"])
-def test_directories_that_may_not_be_removed(directory: str):
+def test_unsafe_directories_are_refused(directory: str):
     with pytest.raises(BlixardError):
         check_directory(directory)
 
 
-def test_what_is_good_comes_back():
+def test_valid_values_are_returned_unchanged():
     assert check_uuid(UUID) == UUID
     assert str(check_directory(DIRECTORY)) == DIRECTORY

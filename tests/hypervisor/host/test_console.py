@@ -10,23 +10,23 @@ from blixard.hypervisor.host.console import READ_BYTES, OutputBuffer
 
 async def drained(buffer: OutputBuffer) -> bytes:
     buffer.end()
-    return b"".join([data async for data in _pieces(buffer)])
+    return b"".join([data async for data in _chunks(buffer)])
 
 
-async def _pieces(buffer: OutputBuffer):
+async def _chunks(buffer: OutputBuffer):
     while data := await buffer.read():
         assert len(data) <= READ_BYTES
         yield data
 
 
-async def test_bytes_come_out_in_order_and_in_pieces():
+async def test_bytes_are_read_in_order_and_in_bounded_chunks():
     buffer, sent = OutputBuffer(), bytes(range(256)) * 400
     for at in range(0, len(sent), 30_000):
         buffer.feed(sent[at : at + 30_000])
     assert await drained(buffer) == sent
 
 
-async def test_what_finds_no_room_is_dropped_and_counted():
+async def test_overflow_is_dropped_and_counted():
     buffer = OutputBuffer(limit=10)
     buffer.feed(b"0123456789")
     buffer.feed(b"lost")
@@ -37,14 +37,14 @@ async def test_what_finds_no_room_is_dropped_and_counted():
     assert await drained(buffer) == gap + b"next"
 
 
-async def test_a_gap_at_the_end_is_told_too():
+async def test_gap_at_the_end_is_reported():
     buffer = OutputBuffer(limit=4)
     buffer.feed(b"0123")
     buffer.feed(b"x")
     assert b"[1 bytes were not shown" in await drained(buffer)
 
 
-async def test_a_reader_wakes_for_news_and_for_the_end():
+async def test_reader_wakes_for_data_and_for_the_end():
     buffer = OutputBuffer()
     async with asyncio.timeout(60), asyncio.TaskGroup() as group:
         reading = group.create_task(buffer.read())

@@ -1,4 +1,4 @@
-"""What is left of a domain's directory after each way to fail."""
+"""The contents of a domain's directory after each kind of failure."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ async def prepare(
             raise failure
 
 
-async def test_all_is_there_inside_and_after(domain: Domain):
+async def test_files_exist_inside_and_after_the_block(domain: Domain):
     async with prepare_storage(domain, make):
         inside = content(domain)
     assert set(inside) == {"root", "seed"}
@@ -74,7 +74,7 @@ async def test_a_failing_block_leaves_nothing_new(domain: Domain, failure: Excep
     assert content(domain) is None
 
 
-async def test_a_failing_block_keeps_what_was_there(domain: Domain):
+async def test_failing_block_keeps_existing_files(domain: Domain):
     await prepare(domain)
     before = content(domain)
     with pytest.raises(RuntimeError):
@@ -82,7 +82,7 @@ async def test_a_failing_block_keeps_what_was_there(domain: Domain):
     assert content(domain) == before
 
 
-async def test_files_in_a_directory_of_somebody_else_are_taken_back_alone(domain: Domain):
+async def test_failure_in_an_existing_directory_removes_only_the_new_files(domain: Domain):
     Path(domain.directory).mkdir(parents=True)
     Path(domain.directory, "other").write_text("kept")
     with pytest.raises(RuntimeError):
@@ -90,9 +90,9 @@ async def test_files_in_a_directory_of_somebody_else_are_taken_back_alone(domain
     assert content(domain) == {"other": b"kept"}
 
 
-async def test_with_an_unknown_outcome_nothing_is_taken_back(domain: Domain):
+async def test_nothing_is_rolled_back_if_the_outcome_is_unknown(domain: Domain):
     with pytest.raises(BlixardError):
-        await prepare(domain, BlixardError(Code.UNAVAILABLE, "who knows"))
+        await prepare(domain, BlixardError(Code.UNAVAILABLE, "outcome unknown"))
     assert set(content(domain)) == {"root", "seed"}
 
 
@@ -117,7 +117,7 @@ async def test_an_equal_seed_is_not_rewritten_and_another_replaces_it(domain: Do
     assert b"changed" in seed.read_bytes()
 
 
-def test_write_private_replaces_as_a_whole(tmp_path: Path):
+def test_write_private_replaces_the_file_atomically(tmp_path: Path):
     path = tmp_path / "x"
     path.write_text("old")
     path.chmod(0o644)
@@ -156,7 +156,7 @@ def test_directories_are_traversable_whatever_the_umask(tmp_path: Path):
     assert (tmp_path / "a").stat().st_mode & 0o777 == 0o711
 
 
-def test_remove_directory_takes_all_or_refuses(tmp_path: Path):
+def test_remove_directory_removes_a_tree_and_refuses_links_and_files(tmp_path: Path):
     victim, link, file = tmp_path / "victim", tmp_path / "link", tmp_path / "file"
     victim.mkdir()
     (victim / "deep").mkdir()
@@ -189,7 +189,7 @@ def test_direct_io_is_tried_on_every_file(tmp_path: Path, monkeypatch: pytest.Mo
         supports_direct_io(tmp_path / "missing")
 
 
-def test_os_errors_say_what_can_be_done():
+def test_os_errors_are_translated():
     assert translate_os_error(OSError(28, "full", "/f"), "writing").code is Code.RESOURCE_EXHAUSTED
     denied = translate_os_error(OSError(13, "denied", "/f"), "writing")
     assert (denied.code, denied.message) == (Code.FAILED_PRECONDITION, "writing: denied /f")

@@ -7,8 +7,8 @@ import pytest
 from blixard.hypervisor.host.keyed_queue import KeyedQueue, run_uninterrupted
 
 
-async def test_one_at_a_time_for_a_key_in_order():
-    serial, log = KeyedQueue(), []
+async def test_work_for_one_key_runs_serially_in_order():
+    queue, log = KeyedQueue(), []
 
     async def work(name: str) -> None:
         log.append(f"{name} begins")
@@ -17,19 +17,19 @@ async def test_one_at_a_time_for_a_key_in_order():
 
     async with asyncio.TaskGroup() as group:
         for name in ("a", "b"):
-            group.create_task(serial.run("key", work(name)))
+            group.create_task(queue.run("key", work(name)))
     assert log == ["a begins", "a ends", "b begins", "b ends"]
 
 
-async def test_keys_run_side_by_side():
-    serial, met = KeyedQueue(), asyncio.Barrier(2)
+async def test_different_keys_run_concurrently():
+    queue, barrier = KeyedQueue(), asyncio.Barrier(2)
     async with asyncio.timeout(60), asyncio.TaskGroup() as group:
         for key in ("a", "b"):
-            group.create_task(serial.run(key, met.wait()))
+            group.create_task(queue.run(key, barrier.wait()))
 
 
-async def test_results_and_failures_come_back_and_free_the_key():
-    serial = KeyedQueue()
+async def test_results_and_failures_are_returned_and_release_the_key():
+    queue = KeyedQueue()
 
     async def fail() -> None:
         raise LookupError
@@ -38,15 +38,15 @@ async def test_results_and_failures_come_back_and_free_the_key():
         return 42
 
     with pytest.raises(LookupError):
-        await serial.run("key", fail())
-    assert await serial.run("key", succeed()) == 42
+        await queue.run("key", fail())
+    assert await queue.run("key", succeed()) == 42
 
 
-async def test_work_once_begun_survives_cancellation():
-    go, done = asyncio.Event(), []
+async def test_started_work_survives_cancellation():
+    release, done = asyncio.Event(), []
 
     async def work() -> None:
-        await go.wait()
+        await release.wait()
         done.append(1)
 
     async with asyncio.TaskGroup() as group:
@@ -56,7 +56,7 @@ async def test_work_once_begun_survives_cancellation():
             task.cancel()
         await asyncio.sleep(0)
         assert not task.done()
-        go.set()
+        release.set()
     assert task.cancelled()
     assert done == [1]
 
@@ -81,41 +81,41 @@ async def test_the_failure_of_cancelled_work_is_kept_as_the_cause():
     assert isinstance(task.result(), LookupError)
 
 
-async def test_work_cancelled_before_its_turn_never_begins():
-    serial, go, log = KeyedQueue(), asyncio.Event(), []
+async def test_work_cancelled_while_queued_never_starts():
+    queue, release, log = KeyedQueue(), asyncio.Event(), []
 
     async def first() -> None:
-        await go.wait()
+        await release.wait()
 
     async def second() -> None:
         log.append("ran")
 
     async with asyncio.TaskGroup() as group:
-        group.create_task(serial.run("key", first()))
+        group.create_task(queue.run("key", first()))
         await asyncio.sleep(0)
-        waiting = group.create_task(serial.run("key", second()))
+        waiting = group.create_task(queue.run("key", second()))
         await asyncio.sleep(0)
         waiting.cancel()
         await asyncio.wait([waiting])
-        go.set()
+        release.set()
     assert waiting.cancelled()
     assert log == []
 
 
-async def test_keys_do_not_pile_up():
-    serial = KeyedQueue()
+async def test_unused_keys_are_removed():
+    queue = KeyedQueue()
     for index in range(100):
-        await serial.run(str(index), asyncio.sleep(0))
-    assert not serial._locks
-    assert not serial._users
+        await queue.run(str(index), asyncio.sleep(0))
+    assert not queue._locks
+    assert not queue._users
 
 
-async def test_work_that_may_be_cut_ends_with_its_caller_and_frees_the_key():
-    serial, never = KeyedQueue(), asyncio.Event()
+async def test_cancellable_work_ends_with_its_caller_and_releases_the_key():
+    queue, never = KeyedQueue(), asyncio.Event()
     async with asyncio.timeout(60), asyncio.TaskGroup() as group:
-        task = group.create_task(serial.run("key", never.wait(), cancellable=True))
+        task = group.create_task(queue.run("key", never.wait(), cancellable=True))
         await asyncio.sleep(0)
         task.cancel()
         await asyncio.wait([task])
         assert task.cancelled()
-        assert await serial.run("key", asyncio.sleep(0, "free")) == "free"
+        assert await queue.run("key", asyncio.sleep(0, "free")) == "free"

@@ -1,4 +1,4 @@
-"""The directory in which a guest's process listens for its memory and disks."""
+"""The socket directory in which the target's QEMU receives a migration."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from blixard.hypervisor.contract.migration import MigrationSockets
 from blixard.hypervisor.host.migration_sockets import PREFIX, make_directory, remove, socket_paths
 from blixard.model.errors import BlixardError, Code
 
-LONGEST_PATH = 107  # unix(7): sun_path has 108 bytes, of which one ends it
+LONGEST_PATH = 107  # unix(7): sun_path has 108 bytes, including the terminator
 
 
-def test_the_longest_name_leaves_room_for_the_path():
+def test_longest_domain_name_fits_in_a_socket_path():
     sockets = socket_paths("x" * 63, "an operation's id, however long that is")
     paths = [getattr(sockets, name) for name in sockets.__struct_fields__]
     assert len(set(paths)) == len(paths)
@@ -25,22 +25,22 @@ def test_the_longest_name_leaves_room_for_the_path():
         assert path.endswith(".tunnelmigrate.dest." + "x" * 63)
 
 
-def test_each_operation_has_its_own():
+def test_each_operation_has_its_own_directory():
     assert socket_paths("web", "1") == socket_paths("web", "1")
     assert (
         Path(socket_paths("web", "1").disks).parent != Path(socket_paths("web", "2").disks).parent
     )
 
 
-def below(root: Path) -> MigrationSockets:
+def sockets_under(root: Path) -> MigrationSockets:
     directory = root / f"{PREFIX}1234567"
     return MigrationSockets(
         **{name: f"{directory}/{name}" for name in ("control", "disks", "memory", "files")}
     )
 
 
-def test_the_directory_is_new_and_the_guests_own(tmp_path: Path):
-    sockets = below(tmp_path)
+def test_directory_is_recreated_empty_and_private(tmp_path: Path):
+    sockets = sockets_under(tmp_path)
     directory = Path(sockets.control).parent
     for _ in range(2):
         make_directory(sockets, uid=os.getuid(), gid=os.getgid())
@@ -53,7 +53,7 @@ def test_the_directory_is_new_and_the_guests_own(tmp_path: Path):
 
 
 def test_no_other_directory_is_touched(tmp_path: Path):
-    sockets = below(tmp_path)
+    sockets = sockets_under(tmp_path)
     (tmp_path / "mine").mkdir()
     for other in (
         replace(sockets, disks=f"{tmp_path}/mine/d"),

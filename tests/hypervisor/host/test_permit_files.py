@@ -1,4 +1,4 @@
-"""Permit files, and what libvirt's hook makes of them."""
+"""Run permit files, and how the libvirt hook enforces them."""
 
 from __future__ import annotations
 
@@ -18,41 +18,41 @@ OTHER = "22222222-2222-4222-8222-222222222222"
 
 
 class Host:
-    """A data directory with a character that XML escapes."""
+    """A host whose data directory name needs XML escaping."""
 
     def __init__(self, root: Path) -> None:
         self.run = root / "run"
         self.data = root / "R&D"
         self.data.mkdir()
         self.declared = f'xmlns:blixard="{NAMESPACE}" '
-        self.files = self.boots(BOOT)
+        self.files = self.restart(BOOT)
 
-    def boots(self, boot: str, issuer: str = "c1.1 n1") -> PermitFiles:
+    def restart(self, boot: str, issuer: str = "c1.1 n1") -> PermitFiles:
         self.files = PermitFiles(self.run, self.data, boot=boot, issuer=issuer)
         self.files.open()
         self.files.enforce()
         return self.files
 
-    def hook(self, operation: str, uuid: str = VM, *, mark: str | None = None) -> str:
-        """What the hook says to that: '' where it lets it pass."""
+    def hook(self, operation: str, uuid: str = VM, *, metadata: str | None = None) -> str:
+        """Run the hook and return its error output, which is '' if it allows the operation."""
         directory = f"{self.data}/vms/{uuid}".replace("&", "&amp;")
-        if mark is None:
-            mark = f'<blixard:domain {self.declared}revision="1" directory="{directory}"/>'
+        if metadata is None:
+            metadata = f'<blixard:domain {self.declared}revision="1" directory="{directory}"/>'
         xml = (
             f"<domain type='qemu' id='2'>\n  <name>web1</name>\n  <uuid>{uuid}</uuid>\n"
-            f"  <metadata>\n    {mark}\n  </metadata>\n  <memory unit='KiB'>32768</memory>\n"
+            f"  <metadata>\n    {metadata}\n  </metadata>\n  <memory unit='KiB'>32768</memory>\n"
             "</domain>\n"
         )
-        done = subprocess.run(
+        result = subprocess.run(
             [HOOK, "web1", operation, "begin", "-"],
             input=xml,
             capture_output=True,
             text=True,
             check=False,
         )
-        assert done.stdout == ""  # libvirt would take it for another definition
-        assert (done.returncode == 0) is (done.stderr == "")
-        return done.stderr
+        assert result.stdout == ""  # libvirt would treat any output as a new definition
+        assert (result.returncode == 0) is (result.stderr == "")
+        return result.stderr
 
 
 @pytest.fixture
@@ -60,8 +60,8 @@ def host(tmp_path: Path) -> Host:
     return Host(tmp_path)
 
 
-def test_a_mark_that_was_set_with_the_definition_counts_too(host: Host) -> None:
-    """There libvirt has the name space at the parent."""
+def test_metadata_written_with_the_definition_is_recognized(host: Host) -> None:
+    """In that case, libvirt declares the namespace on the parent element."""
     host.declared = ""
     assert host.hook("prepare")
 
@@ -69,7 +69,7 @@ def test_a_mark_that_was_set_with_the_definition_counts_too(host: Host) -> None:
 STARTS = ("migrate", "restore", "prepare")
 
 
-def test_a_vm_starts_with_a_permit_alone(host: Host) -> None:
+def test_vm_starts_only_with_a_permit(host: Host) -> None:
     assert all("does not let VM web1 run" in host.hook(operation) for operation in STARTS)
     host.files.grant(VM, 3)
     assert not any(host.hook(operation) for operation in STARTS)
@@ -79,7 +79,7 @@ def test_a_vm_starts_with_a_permit_alone(host: Host) -> None:
 
 
 def test_nothing_is_refused_before_all_permits_are_written(host: Host) -> None:
-    """An update brings the hook to a host whose daemon never wrote any."""
+    """An upgrade installs the hook on a host whose daemon has not written permits yet."""
     (host.data / "permits").unlink()
     assert not any(host.hook(operation) for operation in STARTS)
     host.files.enforce()
@@ -89,13 +89,13 @@ def test_nothing_is_refused_before_all_permits_are_written(host: Host) -> None:
 @pytest.mark.parametrize(
     "operation", ["reconnect", "start", "started", "stopped", "release", "attach", "new-one"]
 )
-def test_nothing_else_is_ever_refused(host: Host, operation: str) -> None:
-    """A refused reconnect would end the guest."""
+def test_other_hook_operations_are_never_refused(host: Host, operation: str) -> None:
+    """Refusing a reconnect would kill the guest."""
     assert host.hook(operation) == ""
 
 
 @pytest.mark.parametrize(
-    "mark",
+    "metadata",
     [
         "",
         '<app:domain xmlns:app="https://example.com/1" directory="/srv/vms/x"/>',
@@ -103,11 +103,11 @@ def test_nothing_else_is_ever_refused(host: Host, operation: str) -> None:
         f'<blixard:domain xmlns:blixard="{NAMESPACE}"/>',
     ],
 )
-def test_domains_of_others_start(host: Host, mark: str) -> None:
-    assert not any(host.hook(operation, mark=mark) for operation in STARTS)
+def test_foreign_domains_start_without_a_permit(host: Host, metadata: str) -> None:
+    assert not any(host.hook(operation, metadata=metadata) for operation in STARTS)
 
 
-def test_a_ticket_lets_a_guest_in_until_its_operation_ends(host: Host) -> None:
+def test_migration_ticket_admits_a_guest_until_its_operation_ends(host: Host) -> None:
     host.files.add_migration_ticket(VM, "op-1")
     host.files.add_migration_ticket(VM, "op-2")
     assert [bool(host.hook(operation)) for operation in STARTS] == [False, True, False]
@@ -119,36 +119,36 @@ def test_a_ticket_lets_a_guest_in_until_its_operation_ends(host: Host) -> None:
     assert host.hook("prepare")
 
 
-def test_permits_outlive_the_daemon_and_no_boot(host: Host) -> None:
+def test_permits_survive_a_daemon_restart_but_not_a_host_reboot(host: Host) -> None:
     host.files.grant(VM, 3)
     host.files.add_migration_ticket(OTHER, "op-1")
-    assert host.boots(BOOT).epochs == {VM: 3}
+    assert host.restart(BOOT).epochs == {VM: 3}
     assert not host.hook("prepare")
-    assert host.hook("migrate", OTHER)  # the operation asks for it anew
+    assert host.hook("migrate", OTHER)  # the operation requests a new ticket
 
-    host.boots("another-boot").grant(VM, 3)
-    assert host.hook("prepare")  # as if the host had booted after that
-    assert host.boots(BOOT).epochs == {}
+    host.restart("another-boot").grant(VM, 3)
+    assert host.hook("prepare")  # as if the host had rebooted since the grant
+    assert host.restart(BOOT).epochs == {}
     assert list(host.run.glob("permits/*")) == []
 
 
-def test_a_new_incarnation_issues_its_own(host: Host) -> None:
+def test_new_cluster_incarnation_reissues_permits(host: Host) -> None:
     host.files.grant(VM, 3)
-    files = host.boots(BOOT, issuer="c1.2 n1")
+    files = host.restart(BOOT, issuer="c1.2 n1")
     assert not host.hook("prepare")
     files.grant(VM, 3)
     assert (host.run / "permits" / VM).read_text() == f"{BOOT} c1.2 n1 3\n"
 
 
-def test_the_hook_finds_permits_that_moved(host: Host) -> None:
+def test_hook_follows_a_changed_run_directory(host: Host) -> None:
     host.files.grant(VM, 0)
     host.run = host.run.with_name("elsewhere")
-    host.boots(BOOT).grant(OTHER, 0)
+    host.restart(BOOT).grant(OTHER, 0)
     assert host.hook("prepare")
     assert not host.hook("prepare", OTHER)
 
 
-def test_a_permit_that_cannot_be_written_is_not_given(host: Host) -> None:
+def test_permit_that_cannot_be_written_is_not_granted(host: Host) -> None:
     (host.run / "permits").rmdir()
     with pytest.raises(BlixardError, match="cannot write the VM run permits") as caught:
         host.files.grant(VM, 1)

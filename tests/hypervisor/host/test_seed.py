@@ -25,7 +25,7 @@ SEED = Seed(
 
 
 def read_back(image: bytes, kind: str) -> dict[str, bytes]:
-    """The files of an image by one of its two directories: ``iso_path`` or ``joliet_path``."""
+    """Read the files of an image through its ``iso_path`` or ``joliet_path`` directory."""
     iso = PyCdlib()
     iso.open_fp(io.BytesIO(image))
     files = {}
@@ -45,7 +45,7 @@ texts = st.text(st.characters(exclude_categories=("Cs",)), max_size=3000)
 
 @pytest.mark.parametrize("kind", ["iso_path", "joliet_path"])
 @given(user_data=texts, network=texts, hostname=texts)
-def test_files_come_back_byte_for_byte(kind: str, user_data: str, network: str, hostname: str):
+def test_files_round_trip_byte_for_byte(kind: str, user_data: str, network: str, hostname: str):
     seed = Seed(
         path="/x", hostname=hostname, instance_id="i", user_data=user_data, network_config=network
     )
@@ -56,14 +56,14 @@ def test_files_come_back_byte_for_byte(kind: str, user_data: str, network: str, 
     assert ("network-config" in found) == bool(network)
 
 
-def test_meta_data_cannot_be_broken_out_of():
+def test_hostname_cannot_inject_meta_data():
     hostile = msgspec.structs.replace(SEED, hostname='a"\nuser: root\n#')
     meta = seed_files(hostile)["meta-data"]
     assert json.loads(meta) == {"instance-id": "i-0001", "local-hostname": 'a"\nuser: root\n#'}
     assert meta.count(b"\n") == 1
 
 
-def test_equal_seeds_give_equal_bytes_whatever_the_time(monkeypatch: pytest.MonkeyPatch):
+def test_seed_image_is_reproducible(monkeypatch: pytest.MonkeyPatch):
     images = set()
     for now, zone in ((0.0, "UTC"), (1.7e9, "Asia/Tokyo"), (2.1e9, "America/Lima")):
         monkeypatch.setattr(time, "time", lambda now=now: now)
@@ -81,7 +81,7 @@ def test_each_field_changes_the_bytes(field: str):
 
 
 @pytest.mark.skipif(shutil.which("isoinfo") is None, reason="isoinfo is not installed")
-def test_another_reader_finds_label_and_names(tmp_path):
+def test_isoinfo_finds_the_label_and_file_names(tmp_path):
     path = tmp_path / "seed.iso"
     path.write_bytes(build_seed(SEED))
     described = subprocess.run(

@@ -1,4 +1,4 @@
-"""A relay before the real libvirtd, which can be frozen or cut without harming it."""
+"""A proxy for the real libvirtd, which tests can freeze or cut without affecting libvirtd."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ class Proxy:
         self.uri = f"qemu+unix:///system?socket={path}"
         self.flowing = asyncio.Event()
         self.flowing.set()
-        self.dialled = 0
+        self.connection_count = 0
         self._path = path
         self._server: asyncio.Server | None = None
         self._writers: set[asyncio.StreamWriter] = set()
@@ -24,7 +24,7 @@ class Proxy:
         self._server = await asyncio.start_unix_server(self._serve, self._path)
 
     async def stop(self) -> None:
-        """Refuse connections and cut those there are, as a libvirtd that dies does."""
+        """Refuse new connections and cut existing ones, as if libvirtd had died."""
         if self._server is not None:
             self._server.close()
             self._server = None
@@ -37,7 +37,7 @@ class Proxy:
         self._writers.clear()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self.dialled += 1
+        self.connection_count += 1
         upstream, to_upstream = await asyncio.open_unix_connection(LIBVIRT_SOCKET)
         self._writers |= {writer, to_upstream}
         try:

@@ -1,4 +1,4 @@
-"""What only a real libvirt can show."""
+"""Backend behaviour that only a real libvirt can show."""
 
 from __future__ import annotations
 
@@ -59,7 +59,9 @@ async def test_foreign_domains_are_invisible(host: LibvirtHost, foreign: str):
 
 
 @pytest.mark.parametrize("method", ["start", "shutdown", "destroy", "pause", "resume", "reset"])
-async def test_foreign_domains_are_never_switched(host: LibvirtHost, foreign: str, method: str):
+async def test_foreign_domains_are_never_started_or_stopped(
+    host: LibvirtHost, foreign: str, method: str
+):
     with pytest.raises(BlixardError) as caught:
         await getattr(host.backend, method)(foreign)
     assert caught.value.code is Code.NOT_FOUND
@@ -85,18 +87,18 @@ async def test_foreign_disks_are_never_grown(host: LibvirtHost, foreign: str):
 async def test_a_running_guest_sees_its_disk_grow_at_once(host: LibvirtHost):
     domain = await running(host)
     await host.backend.grow_disk(domain.uuid, 4 * BASE_BYTES)
-    shown = virsh("qemu-monitor-command", domain.uuid, '{"execute": "query-block"}')
+    output = virsh("qemu-monitor-command", domain.uuid, '{"execute": "query-block"}')
     sizes = {
-        each["inserted"]["image"]["virtual-size"]
-        for each in json.loads(shown)["return"]
-        if each.get("inserted", {}).get("file") == domain.overlay.path
+        entry["inserted"]["image"]["virtual-size"]
+        for entry in json.loads(output)["return"]
+        if entry.get("inserted", {}).get("file") == domain.overlay.path
     }
     assert sizes == {4 * BASE_BYTES}
 
 
-@pytest.mark.parametrize("taken", [{"uuid": FOREIGN_UUID}, {"name": FOREIGN_NAME}])
-async def test_foreign_domains_are_never_replaced(host: LibvirtHost, foreign: str, taken):
-    domain = msgspec.structs.replace(host.domain(), **taken)
+@pytest.mark.parametrize("conflict", [{"uuid": FOREIGN_UUID}, {"name": FOREIGN_NAME}])
+async def test_foreign_domains_are_never_replaced(host: LibvirtHost, foreign: str, conflict):
+    domain = msgspec.structs.replace(host.domain(), **conflict)
     before = virsh("dumpxml", "--inactive", foreign)
     with pytest.raises(BlixardError) as caught:
         await host.backend.define(domain)
@@ -110,7 +112,7 @@ async def test_foreign_domains_raise_no_events(host: LibvirtHost, foreign: str, 
     await asyncio.to_thread(virsh, "suspend", foreign)
     await asyncio.to_thread(virsh, "resume", foreign)
     domain = host.domain()
-    await host.backend.define(domain)  # announced after them
+    await host.backend.define(domain)  # this event follows the foreign domain's events
     await watcher.until(domain.uuid, lambda found: any(e.uuid == domain.uuid for e in watcher.seen))
     assert {event.uuid for event in watcher.seen} == {domain.uuid}
 
@@ -157,7 +159,7 @@ async def test_the_base_image_is_neither_written_nor_relabelled(host: LibvirtHos
 
     before = state()
     domain = await running(host)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     assert state() == before
     assert os.getxattr(domain.overlay.path, "trusted.libvirt.security.dac")
     assert not [name for name in os.listxattr(host.bases[True]) if "libvirt" in name]
@@ -167,22 +169,22 @@ async def test_the_base_image_is_neither_written_nor_relabelled(host: LibvirtHos
 
 async def test_two_guests_share_a_base(host: LibvirtHost):
     first, second = await running(host), await running(host)
-    await host.booted(first)
-    await host.booted(second)
+    await host.wait_booted(first)
+    await host.wait_booted(second)
     await host.backend.undefine(first.uuid, first.directory)
     found = await host.backend.observe(second.uuid)
     assert found is not None
     assert found.state is DomainState.RUNNING
 
 
-async def test_guest_disks_are_not_open_to_others_while_it_runs(host: LibvirtHost):
+async def test_running_guests_disks_are_private(host: LibvirtHost):
     domain = await running(host)
     assert domain.seed is not None
     for path in (domain.overlay.path, domain.seed.path):
         assert Path(path).stat().st_mode & 0o077 == 0
 
 
-async def test_the_definition_exposes_nothing_and_never_starts_by_itself(host: LibvirtHost):
+async def test_definition_has_no_graphics_and_no_autostart(host: LibvirtHost):
     domain = await running(host)
     live = ElementTree.fromstring(virsh("dumpxml", domain.uuid))
     assert live.find("devices/graphics") is None
@@ -197,7 +199,7 @@ async def test_the_definition_exposes_nothing_and_never_starts_by_itself(host: L
     assert "Persistent:     yes" in virsh("dominfo", domain.uuid)
 
 
-async def test_too_little_memory_is_said_and_leaves_a_failed_domain(host: LibvirtHost):
+async def test_lack_of_memory_is_reported_and_the_domain_fails(host: LibvirtHost):
     facts = await host.backend.facts()
     domain = host.domain(memory_mib=64 * facts.memory_mib)
     await host.backend.define(domain)
@@ -209,7 +211,7 @@ async def test_too_little_memory_is_said_and_leaves_a_failed_domain(host: Libvir
     assert found.state is DomainState.FAILED
 
 
-async def test_a_missing_disk_is_the_hosts_state_not_a_defect(host: LibvirtHost):
+async def test_missing_disk_is_a_failed_precondition(host: LibvirtHost):
     domain = host.domain()
     await host.backend.define(domain)
     Path(domain.overlay.path).unlink()
@@ -231,19 +233,19 @@ async def test_a_paused_guest_is_resumed_by_start(host: LibvirtHost):
     assert (found.state, found.pid) == (DomainState.RUNNING, pid)
 
 
-async def test_a_saved_guest_that_comes_back_paused_hears_its_power_button(
+async def test_saved_guest_that_is_restored_paused_can_be_shut_down(
     host: LibvirtHost, watcher: Watcher
 ):
-    """libvirt says of it that it is migrating, for as long as it is paused."""
+    """libvirt reports such a guest as migrating for as long as it is paused."""
     domain = await running(host)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     await asyncio.to_thread(virsh, "managedsave", domain.uuid, "--paused")
     await host.backend.start(domain.uuid)
     found = await host.backend.observe(domain.uuid)
     assert found is not None
     assert (found.state, found.macs) == (DomainState.PAUSED, (domain.nics[0].mac,))
     await host.backend.shutdown(domain.uuid)
-    await watcher.until(domain.uuid, lambda one: one.state is DomainState.STOPPED)
+    await watcher.until(domain.uuid, lambda observation: observation.state is DomainState.STOPPED)
 
 
 async def test_the_observed_pid_is_the_guests_process(host: LibvirtHost):
@@ -255,7 +257,7 @@ async def test_the_observed_pid_is_the_guests_process(host: LibvirtHost):
 
 
 async def test_a_refused_definition_leaves_nothing(host: LibvirtHost):
-    domain = host.domain(vcpus=5000)  # more than any machine type takes
+    domain = host.domain(vcpus=5000)  # more than any machine type supports
     with pytest.raises(BlixardError) as caught:
         await host.backend.define(domain)
     assert caught.value.code is Code.UNSUPPORTED
@@ -277,14 +279,12 @@ async def test_losing_libvirtd_is_followed_by_a_resync(host: LibvirtHost, tmp_pa
             if event.resync:
                 break
     found = await backend.observe_all()
-    assert [(each.uuid, each.state) for each in found] == [(domain.uuid, DomainState.RUNNING)]
+    assert [(entry.uuid, entry.state) for entry in found] == [(domain.uuid, DomainState.RUNNING)]
     await backend.close()
     await proxy.stop()
 
 
-async def test_a_define_whose_answer_is_lost_is_finished_by_repeating_it(
-    host: LibvirtHost, tmp_path: Path
-):
+async def test_define_whose_reply_is_lost_can_be_repeated(host: LibvirtHost, tmp_path: Path):
     from blixard.hypervisor.libvirt import domain_calls as module
     from blixard.hypervisor.libvirt.backend import LibvirtBackend
 
@@ -316,22 +316,22 @@ async def test_a_define_whose_answer_is_lost_is_finished_by_repeating_it(
 
 @pytest.fixture
 def small_disk(host: LibvirtHost) -> Iterator[Path]:
-    """A file system of 1 MiB on which the host's next domains live."""
+    """A 1 MiB file system that holds the host's new domains."""
     path = host.root / "small"
     path.mkdir()
     mount = ("mount", "-t", "tmpfs", "-o", "size=1m,mode=0711", "bxtest", str(path))
     if subprocess.run(mount, check=False, capture_output=True).returncode:
         pytest.skip("this process may not mount a tmpfs")
-    whole, host.root = host.root, path
+    original_root, host.root = host.root, path
     yield path
-    host.root = whole
+    host.root = original_root
     for domain in host._domains.values():
         virsh("destroy", domain.uuid)
         virsh("undefine", domain.uuid)
     subprocess.run(("umount", str(path)), check=True)
 
 
-async def test_a_running_guest_that_somebody_undefined_counts_as_not_defined(host: LibvirtHost):
+async def test_running_guest_undefined_externally_has_revision_zero(host: LibvirtHost):
     domain = await running(host)
     assert (await host.backend.observe(domain.uuid)).revision == domain.revision
     await asyncio.to_thread(virsh, "undefine", domain.uuid)
@@ -343,8 +343,8 @@ async def test_a_running_guest_that_somebody_undefined_counts_as_not_defined(hos
     assert domain.uuid in await asyncio.to_thread(virsh, "list", "--persistent", "--uuid")
 
 
-async def full(host: LibvirtHost, small_disk: Path, watcher: Watcher) -> Domain:
-    """A guest that has filled its host's disk and is paused for it."""
+async def guest_on_full_disk(host: LibvirtHost, small_disk: Path, watcher: Watcher) -> Domain:
+    """Start a guest that fills the host's disk, and wait until it is paused."""
     base = small_disk.parent / "writing.img"
     base.write_bytes(writing_boot_sector().ljust(BASE_BYTES, b"\0"))
     domain = host.domain()
@@ -366,63 +366,65 @@ def is_full(found: Observation | None) -> bool:
     )
 
 
-async def test_a_full_disk_pauses_the_guest_and_says_so(
+async def test_full_disk_pauses_the_guest_with_a_reason(
     host: LibvirtHost, small_disk: Path, watcher: Watcher
 ):
-    domain = await full(host, small_disk, watcher)
+    domain = await guest_on_full_disk(host, small_disk, watcher)
     subprocess.run(("mount", "-o", "remount,size=16m", str(small_disk)), check=True)
     await host.backend.start(domain.uuid)
     assert (await host.backend.observe(domain.uuid)).state is DomainState.RUNNING
 
 
-async def test_a_guest_on_a_full_disk_stays_one_whatever_is_pressed(
+async def test_full_disk_reason_survives_power_operations(
     host: LibvirtHost, small_disk: Path, watcher: Watcher
 ):
-    domain = await full(host, small_disk, watcher)
-    for press in ("pause", "shutdown", "resume", "reset"):
-        await getattr(host.backend, press)(domain.uuid)
+    domain = await guest_on_full_disk(host, small_disk, watcher)
+    for method in ("pause", "shutdown", "resume", "reset"):
+        await getattr(host.backend, method)(domain.uuid)
         found = await watcher.until(domain.uuid, is_full)
-        assert found is not None, press
+        assert found is not None, method
 
 
-async def test_our_own_events_cost_no_lookup(
+async def test_events_of_managed_domains_need_no_lookup(
     host: LibvirtHost, watcher: Watcher, monkeypatch: pytest.MonkeyPatch
 ):
     from blixard.hypervisor.libvirt.domain import lookup
 
-    asked: list[str] = []
+    lookups: list[str] = []
     real = lookup.is_managed
 
     def counting(connect: object, *, uuid: str, owner: str) -> bool:
-        asked.append(uuid)
+        lookups.append(uuid)
         return real(connect, uuid=uuid, owner=owner)
 
     monkeypatch.setattr(lookup, "is_managed", counting)
     domain = await running(host)
     await asyncio.to_thread(virsh, "suspend", domain.uuid)
-    found = await watcher.until(domain.uuid, lambda one: one.state is DomainState.PAUSED)
+    found = await watcher.until(
+        domain.uuid, lambda observation: observation.state is DomainState.PAUSED
+    )
     assert found is not None
-    assert asked.count(domain.uuid) <= 1, "only the first event comes before it is known"
+    assert lookups.count(domain.uuid) <= 1, "only the first event can need a lookup"
 
 
-MARK = "https://blixard.dev/xmlns/domain/1"
+METADATA_URI = "https://blixard.dev/xmlns/domain/1"
 
 
-async def test_a_mark_that_somebody_took_out_is_noticed_and_set_again(
-    host: LibvirtHost, watcher: Watcher
-):
+async def test_removed_metadata_is_noticed_and_restored(host: LibvirtHost, watcher: Watcher):
     domain = await running(host)
     before = await host.backend.observe(domain.uuid)
-    await asyncio.to_thread(virsh, "metadata", domain.uuid, MARK, "--config", "--live", "--remove")
+    await asyncio.to_thread(
+        virsh, "metadata", domain.uuid, METADATA_URI, "--config", "--live", "--remove"
+    )
     assert await watcher.until(domain.uuid, lambda found: found is None) is None
     await host.backend.define(domain)
     after = await host.backend.observe(domain.uuid)
     assert (after.pid, after.revision) == (before.pid, before.revision)
 
 
-async def test_a_domain_without_its_mark_is_undefined_with_its_directory(host: LibvirtHost):
+async def test_domain_without_metadata_is_undefined_with_its_directory(host: LibvirtHost):
     domain = await running(host)
-    await asyncio.to_thread(virsh, "metadata", domain.uuid, MARK, "--config", "--remove")
+    await asyncio.to_thread(virsh, "metadata", domain.uuid, METADATA_URI, "--config", "--remove")
     with pytest.raises(BlixardError) as caught:
         await host.backend.undefine(domain.uuid, str(host.root / "elsewhere"))
     assert caught.value.code is Code.FAILED_PRECONDITION

@@ -1,4 +1,4 @@
-"""Of what a guest says of its addresses, only addresses are believed."""
+"""Filtering the addresses that a guest agent reports."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ import pytest
 from blixard.hypervisor.networks.agent_addresses import ADDRESSES_MAX, valid_addresses
 
 
-def test_ipv4_first_in_the_guests_order_and_none_twice() -> None:
-    told = ["2001:db8::2", "192.0.2.9", "192.0.2.1", "2001:DB8:0::1", "192.0.2.9"]
-    assert valid_addresses(told) == ("192.0.2.9", "192.0.2.1", "2001:db8::2", "2001:db8::1")
+def test_addresses_are_deduplicated_with_ipv4_first() -> None:
+    reported = ["2001:db8::2", "192.0.2.9", "192.0.2.1", "2001:DB8:0::1", "192.0.2.9"]
+    assert valid_addresses(reported) == ("192.0.2.9", "192.0.2.1", "2001:db8::2", "2001:db8::1")
 
 
 @pytest.mark.parametrize(
@@ -22,11 +22,11 @@ def test_ipv4_first_in_the_guests_order_and_none_twice() -> None:
         "10.0.0.256", "1" * 1_000_000, "10.0.0.1\n", "<b>", None, 167772161, ["10.0.0.1"],
     ],
 )  # fmt: skip
-def test_what_is_of_no_use_is_left_out(text: Any) -> None:
+def test_invalid_and_unusable_addresses_are_omitted(text: Any) -> None:
     assert valid_addresses([text, "10.0.0.1"]) == ("10.0.0.1",)
 
 
-def test_a_guest_with_endless_addresses_is_cut_short() -> None:
+def test_number_of_addresses_is_limited() -> None:
     def endless() -> Any:
         number = 0
         while True:

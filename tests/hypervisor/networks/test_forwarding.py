@@ -1,4 +1,4 @@
-"""Ports that lead to a guest, which a server on loopback stands for."""
+"""Port forwarding to a guest, which a loopback server simulates."""
 
 from __future__ import annotations
 
@@ -15,11 +15,11 @@ from blixard.hypervisor.networks.forwarding import PortForwarder, Route
 from blixard.model.forward import Forward
 from tests.support.raft.engines import free_ports
 
-Ends = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 async def echo(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Says everything back, and a last word after the other side has ended."""
+    """Echo all data, and send "bye" after the client's EOF."""
     with suppress(ConnectionError):
         while data := await reader.read(1 << 16):
             writer.write(data)
@@ -38,27 +38,27 @@ async def route() -> AsyncIterator[Route]:
 
 @pytest.fixture
 async def forwarding(route: Route) -> AsyncIterator[PortForwarder]:
-    made = PortForwarder("lo")
-    assert await made.set_routes([route]) == {}
-    yield made
-    await made.close()
+    forwarder = PortForwarder("lo")
+    assert await forwarder.set_routes([route]) == {}
+    yield forwarder
+    await forwarder.close()
 
 
-async def connect(route: Route) -> Ends:
+async def connect(route: Route) -> Streams:
     return await asyncio.open_connection("127.0.0.1", route.forward.host_port)
 
 
-async def says(ends: Ends) -> bytes:
-    """What comes back for a word; nothing where the connection was ended."""
+async def round_trip(streams: Streams) -> bytes:
+    """Send two bytes and return the reply, or b"" if the connection is closed."""
     try:
-        ends[1].write(b"hi")
-        return await ends[0].read(2)
+        streams[1].write(b"hi")
+        return await streams[0].read(2)
     except ConnectionError:
         return b""
 
 
 @pytest.mark.usefixtures("forwarding")
-async def test_all_bytes_pass_both_ways_and_one_side_can_end_first(route: Route) -> None:
+async def test_data_is_forwarded_both_ways_with_half_close(route: Route) -> None:
     reader, writer = await connect(route)
     data = os.urandom(4 << 20)
     writer.write(data)
@@ -67,45 +67,47 @@ async def test_all_bytes_pass_both_ways_and_one_side_can_end_first(route: Route)
     writer.close()
 
 
-async def test_connections_last_as_long_as_their_port(
+async def test_connections_end_when_their_route_is_removed(
     route: Route, forwarding: PortForwarder
 ) -> None:
-    ends = await connect(route)
+    streams = await connect(route)
     await forwarding.set_routes([route])
-    assert await says(ends) == b"hi"
+    assert await round_trip(streams) == b"hi"
     await forwarding.set_routes([])
-    assert await says(ends) == b""
-    ends[1].close()
+    assert await round_trip(streams) == b""
+    streams[1].close()
     with pytest.raises(ConnectionRefusedError):
         await connect(route)
     assert await forwarding.set_routes([route]) == {}, "the port is free again at once"
 
 
-async def test_a_port_of_another_program_is_left_to_it(route: Route) -> None:
+async def test_port_in_use_by_another_program_is_reported(route: Route) -> None:
     forwarding = PortForwarder("lo")
     with socket.create_server(("127.0.0.1", route.forward.host_port)):
-        assert await forwarding.set_routes([route]) == {route: "another program on the host is using the port"}
+        assert await forwarding.set_routes([route]) == {
+            route: "another program on the host is using the port"
+        }
     assert await forwarding.set_routes([route]) == {}
     await forwarding.close()
 
 
-async def test_nobody_is_reached_but_by_the_bridge(route: Route) -> None:
+async def test_guest_is_reached_only_through_the_bridge(route: Route) -> None:
     forwarding = PortForwarder("bx-not-there")
     await forwarding.set_routes([route])
-    ends = await connect(route)
-    assert await says(ends) == b""
-    ends[1].close()
+    streams = await connect(route)
+    assert await round_trip(streams) == b""
+    streams[1].close()
     await forwarding.close()
 
 
 @pytest.mark.usefixtures("forwarding")
-async def test_one_connection_too_many_is_ended(
+async def test_connection_beyond_the_limit_is_closed(
     route: Route, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(module, "CONNECTIONS_MAX", 1)
     first = await connect(route)
-    assert await says(first) == b"hi"
+    assert await round_trip(first) == b"hi"
     second = await connect(route)
-    assert (await says(second), await says(first)) == (b"", b"hi")
+    assert (await round_trip(second), await round_trip(first)) == (b"", b"hi")
     for _, writer in (first, second):
         writer.close()

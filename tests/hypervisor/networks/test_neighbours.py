@@ -1,4 +1,4 @@
-"""The host's neighbour table: the kernel's messages, and the kernel itself."""
+"""Reading the host's neighbour table, from netlink messages and from the real kernel."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def message(address: str, *, mac: str = MAC, state: int = STALE, kind: int = 28)
     return struct.pack("=IHHII", 16 + len(body), kind, 0, 1, 0) + body
 
 
-def test_entries_are_read_in_order_and_the_rest_is_left_out() -> None:
+def test_valid_entries_are_parsed_in_order_and_others_are_skipped() -> None:
     data = (
         message("10.0.0.7")
         + message("10.0.0.8", state=FAILED)
@@ -47,7 +47,7 @@ def test_entries_are_read_in_order_and_the_rest_is_left_out() -> None:
 
 
 @given(st.binary(max_size=200), st.integers(0, 80))
-def test_no_bytes_make_it_fail(noise: bytes, cut: int) -> None:
+def test_parser_accepts_arbitrary_bytes(noise: bytes, cut: int) -> None:
     list(parse_entries(noise))
     list(parse_entries(message("10.0.0.7")[:cut] + noise))
 
@@ -69,7 +69,7 @@ def ip(*arguments: str) -> None:
     subprocess.run(("ip", *arguments), check=True, capture_output=True, text=True)
 
 
-async def test_the_kernels_table_is_read_and_followed(interface: str) -> None:
+async def test_kernel_table_is_read_and_watched(interface: str) -> None:
     seen: asyncio.Queue[str] = asyncio.Queue()
     watch = NeighbourWatch(seen.put_nowait)
     watch.open()

@@ -1,4 +1,4 @@
-"""The networks of a node, and routes that are in their way."""
+"""A node's network table, and host routes that conflict with its NAT subnet."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ def test_a_route_that_overlaps_is_named(subnet: str, route: str) -> None:
     assert colliding_route(subnet, "blixard-nat", ROUTES) == route
 
 
-def test_the_networks_own_route_counts_for_others() -> None:
+def test_route_of_one_nat_network_conflicts_with_another() -> None:
     found = colliding_route("192.168.147.0/24", "other-nat", ROUTES)
     assert found == "192.168.147.0/24 dev blixard-nat"
 
 
-def test_names_begin_with_what_is_built_in() -> None:
+def test_built_in_networks_are_listed_first() -> None:
     assert NetworkTable(bridges={"wan": "b", "lan": "a"}).names == ("user", "nat", "lan", "wan")

@@ -1,4 +1,4 @@
-"""A checkpoint freezes a guest for a moment, in which its agent refuses all but a thaw."""
+"""While a checkpoint has frozen a guest, its agent rejects every command except a thaw."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ FROZEN = "Command guest-exec-status has been disabled: the agent is in frozen st
 
 
 class Agent:
-    """Refuses with each of the reasons in turn, and then answers."""
+    """Rejects one call for each of `reasons`, and then succeeds."""
 
     def __init__(self, *reasons: str) -> None:
         self.reasons = list(reasons)
@@ -22,16 +22,16 @@ class Agent:
         return "done"
 
 
-async def test_a_question_outlasts_a_freeze() -> None:
+async def test_call_is_retried_during_a_freeze() -> None:
     assert await retry_while_frozen(Agent(FROZEN, FROZEN).ask) == "done"
 
 
-async def test_what_the_guest_forbids_is_not_asked_again() -> None:
+async def test_disabled_command_is_not_retried() -> None:
     with pytest.raises(AgentRefusedError, match="block-rpcs"):
         await retry_while_frozen(Agent("Command guest-exec-status has been disabled").ask)
 
 
-async def test_a_guest_that_stays_frozen_is_said_to_be(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_guest_that_stays_frozen_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(session, "THAW_SECONDS", 0.0)
     with pytest.raises(AgentRefusedError, match="have not been thawed"):
         await retry_while_frozen(Agent(FROZEN).ask)

@@ -1,12 +1,12 @@
-"""Which of a guest's addresses are its VM's."""
+"""Selecting the guest addresses that belong to the VM's NICs."""
 
 from __future__ import annotations
 
 from blixard.hypervisor.qga.interfaces import INTERFACES_COMMAND, Interface, nic_addresses
 from blixard.hypervisor.qga.session import parse_reply
 
-# A host of containers, as qemu-ga 7.2 tells it.
-TOLD = """{"return": [
+# The reply of qemu-ga 7.2 in a guest that runs containers.
+REPLY = """{"return": [
  {"name": "lo", "ip-addresses": [
    {"ip-address-type": "ipv4", "ip-address": "127.0.0.1", "prefix": 8},
    {"ip-address-type": "ipv4", "ip-address": "10.99.0.1", "prefix": 32}],
@@ -25,8 +25,8 @@ TOLD = """{"return": [
  {"name": "enp2s0", "hardware-address": "52:54:00:aa:00:03"}]}"""
 
 
-def test_only_those_of_its_own_cards() -> None:
-    interfaces = parse_reply("web1", INTERFACES_COMMAND, TOLD, list[Interface])
+def test_only_addresses_of_the_vms_nics_are_returned() -> None:
+    interfaces = parse_reply("web1", INTERFACES_COMMAND, REPLY, list[Interface])
     macs = {f"52:54:00:aa:00:0{number}" for number in (1, 2, 3)}
     assert list(nic_addresses(interfaces, macs)) == ["192.0.2.10", "192.0.2.11"]
     assert list(nic_addresses(interfaces, set())) == []

@@ -1,4 +1,4 @@
-"""Freezes for checkpoints, on a real guest. It has no guest agent, so a script plays that part."""
+"""File system freezes for checkpoints, on a real guest with a simulated guest agent."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ libvirt = pytest.importorskip("libvirt", reason="libvirt's Python binding is mis
 pytestmark = pytest.mark.libvirt
 
 
-async def test_a_guest_is_frozen_on_request_and_not_again_after_trouble(
+async def test_guest_is_frozen_on_request_and_not_again_after_a_failed_or_slow_freeze(
     libvirt_host: Host, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    asked: list[str] = []
+    commands: list[str] = []
     fails_once: set[str] = set()
 
     def agent(domain: Any, command: str, seconds: int) -> str:
-        asked.append(verb := command.removeprefix("guest-fsfreeze-"))
+        commands.append(verb := command.removeprefix("guest-fsfreeze-"))
         if verb in fails_once:
             fails_once.remove(verb)
             raise libvirt.libvirtError("the guest agent is not responding")
@@ -33,27 +33,27 @@ async def test_a_guest_is_frozen_on_request_and_not_again_after_trouble(
     monkeypatch.setattr(
         "blixard.hypervisor.libvirt.checkpoints.backup_job.agent_state", lambda xml: "connected"
     )
-    uuid = (await defined(libvirt_host, on=True, disks=())).uuid
+    uuid = (await defined(libvirt_host, running=True, disks=())).uuid
 
-    async def taken(chain: str, *, quiesce: bool = True) -> CheckpointExport:
-        asked.clear()
-        async with libvirt_host.backend.checkpoint(uuid, chain=chain, quiesce=quiesce) as reading:
-            return reading
+    async def take_checkpoint(chain: str, *, quiesce: bool = True) -> CheckpointExport:
+        commands.clear()
+        async with libvirt_host.backend.checkpoint(uuid, chain=chain, quiesce=quiesce) as export:
+            return export
 
-    reading = await taken("a", quiesce=False)
-    assert (reading.quiesced, reading.freeze_problem, asked) == (False, "", [])
-    reading = await taken("a")
-    assert (reading.quiesced, reading.freeze_problem) == (True, "")
+    export = await take_checkpoint("a", quiesce=False)
+    assert (export.quiesced, export.freeze_problem, commands) == (False, "", [])
+    export = await take_checkpoint("a")
+    assert (export.quiesced, export.freeze_problem) == (True, "")
 
     for verb in ("freeze", "thaw"):
         fails_once.add(verb)
-        failed = await taken(verb)
+        failed = await take_checkpoint(verb)
         assert not failed.quiesced
         assert failed.freeze_problem.startswith(f"the guest agent failed to {verb}")
-        reading = await taken(verb)
-        assert (reading.freeze_problem, "freeze" in asked) == (failed.freeze_problem, False)
+        export = await take_checkpoint(verb)
+        assert (export.freeze_problem, "freeze" in commands) == (failed.freeze_problem, False)
 
     monkeypatch.setattr(freeze_backoff, "SLOW_SECONDS", -1.0)
-    slow, after = await taken("a"), await taken("a")
+    slow, after = await take_checkpoint("a"), await take_checkpoint("a")
     assert (slow.quiesced, after.quiesced) == (True, False)
     assert "the guest agent took" in after.freeze_problem

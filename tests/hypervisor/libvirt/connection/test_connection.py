@@ -1,4 +1,4 @@
-"""The connection, over a relay to the real libvirtd that is cut and frozen."""
+"""The libvirt connection, through a proxy to the real libvirtd that can be cut or frozen."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ pytestmark = [
 ]
 
 
-class Line:
-    """A connection through a proxy, and what it told."""
+class ProxiedConnection:
+    """A connection through a proxy, and the callbacks that it made."""
 
     def __init__(self, proxy: Proxy, **options: float) -> None:
         self.proxy = proxy
@@ -50,36 +50,36 @@ async def proxy(tmp_path: Path) -> AsyncIterator[Proxy]:
 
 
 @pytest.fixture
-async def line(proxy: Proxy) -> AsyncIterator[Line]:
-    line = Line(proxy)
-    await line.connection.open()
-    yield line
-    await line.connection.close()
+async def client(proxy: Proxy) -> AsyncIterator[ProxiedConnection]:
+    client = ProxiedConnection(proxy)
+    await client.connection.open()
+    yield client
+    await client.connection.close()
 
 
 @pytest.fixture
-async def hasty(proxy: Proxy) -> AsyncIterator[Line]:
-    """A line that soon takes libvirtd for hung."""
-    line = Line(proxy, call_timeout_seconds=2, keepalive_seconds=1)
-    await opened(line)
-    yield line
+async def short_timeout_client(proxy: Proxy) -> AsyncIterator[ProxiedConnection]:
+    """A connection with short timeouts."""
+    client = ProxiedConnection(proxy, call_timeout_seconds=2, keepalive_seconds=1)
+    await open_with_retries(client)
+    yield client
     proxy.flowing.set()
-    await line.connection.close()
+    await client.connection.close()
 
 
-async def opened(line: Line) -> None:
-    """Open it: a busy machine may take longer than a hasty line allows."""
+async def open_with_retries(client: ProxiedConnection) -> None:
+    """Open the connection with retries, because a busy machine can exceed the short timeouts."""
     async with asyncio.timeout(60):
         while True:
             try:
-                return await line.connection.open()
+                return await client.connection.open()
             except BlixardError as error:
                 assert error.code is Code.UNAVAILABLE
 
 
-async def unavailable(line: Line) -> BlixardError:
+async def expect_unavailable(client: ProxiedConnection) -> BlixardError:
     with pytest.raises(BlixardError) as caught:
-        await line.alive()
+        await client.alive()
     assert caught.value.code is Code.UNAVAILABLE
     assert caught.value.retry_after
     return caught.value
@@ -87,109 +87,111 @@ async def unavailable(line: Line) -> BlixardError:
 
 async def test_open_without_libvirtd_is_unavailable_and_can_be_repeated(proxy: Proxy):
     await proxy.stop()
-    line = Line(proxy)
+    client = ProxiedConnection(proxy)
     with pytest.raises(BlixardError) as caught:
-        await line.connection.open()
+        await client.connection.open()
     assert caught.value.code is Code.UNAVAILABLE
     await proxy.start()
-    await line.connection.open()
-    assert await line.alive()
-    await line.connection.close()
+    await client.connection.open()
+    assert await client.alive()
+    await client.connection.close()
 
 
 async def test_open_of_a_hung_libvirtd_is_unavailable(proxy: Proxy):
     proxy.flowing.clear()
-    line = Line(proxy, call_timeout_seconds=0.5)
+    client = ProxiedConnection(proxy, call_timeout_seconds=0.5)
     with pytest.raises(BlixardError) as caught:
-        await line.connection.open()
+        await client.connection.open()
     assert caught.value.code is Code.UNAVAILABLE
     assert "in time" in caught.value.message
 
 
-async def test_a_lost_connection_comes_back_and_says_so(line: Line):
-    await line.proxy.stop()
+async def test_lost_connection_is_reestablished_and_reported(client: ProxiedConnection):
+    await client.proxy.stop()
     with pytest.raises(BlixardError):
         while True:  # until the close callback has arrived
-            await line.alive()
-    await unavailable(line)
-    await line.proxy.start()
+            await client.alive()
+    await expect_unavailable(client)
+    await client.proxy.start()
     async with asyncio.timeout(60):
-        await line.reconnected.get()
-    assert await line.alive()
+        await client.reconnected.get()
+    assert await client.alive()
 
 
-async def test_a_hung_libvirtd_is_given_up_and_dialled_again(hasty: Line):
-    dialled = hasty.proxy.dialled
-    hasty.proxy.flowing.clear()
-    assert "within 2 s" in (await unavailable(hasty)).message
+async def test_hung_libvirtd_is_abandoned_and_reconnected(short_timeout_client: ProxiedConnection):
+    connection_count = short_timeout_client.proxy.connection_count
+    short_timeout_client.proxy.flowing.clear()
+    assert "within 2 s" in (await expect_unavailable(short_timeout_client)).message
     async with asyncio.timeout(60):
-        while hasty.proxy.dialled == dialled:  # the first connection was given up
+        while (
+            short_timeout_client.proxy.connection_count == connection_count
+        ):  # until the first connection is abandoned
             await asyncio.sleep(0.1)
-    assert "not connected" in (await unavailable(hasty)).message
-    hasty.proxy.flowing.set()
+    assert "not connected" in (await expect_unavailable(short_timeout_client)).message
+    short_timeout_client.proxy.flowing.set()
     async with asyncio.timeout(60):
-        await hasty.reconnected.get()
-        while not await answers(hasty):
+        await short_timeout_client.reconnected.get()
+        while not await is_responding(short_timeout_client):
             await asyncio.sleep(0.1)
 
 
-async def answers(line: Line) -> bool:
-    """Whether a call is answered as soon as a hasty line wants it."""
+async def is_responding(client: ProxiedConnection) -> bool:
+    """Return whether a call succeeds within the connection's timeout."""
     try:
-        return await line.alive()
+        return await client.alive()
     except BlixardError as error:
         assert error.code is Code.UNAVAILABLE
         return False
 
 
-async def test_a_slow_call_does_not_stop_the_others(line: Line):
+async def test_slow_call_does_not_block_other_calls(client: ProxiedConnection):
     release = threading.Event()
     async with asyncio.TaskGroup() as group:
         slow = group.create_task(
-            line.connection.call("wait", lambda connect: release.wait(timeout=60))
+            client.connection.call("wait", lambda connect: release.wait(timeout=60))
         )
-        assert await line.alive()
+        assert await client.alive()
         assert not slow.done()
         release.set()
     assert slow.result() is True
 
 
-async def test_more_calls_than_threads_are_all_answered(line: Line):
+async def test_more_calls_than_threads_are_all_answered(client: ProxiedConnection):
     async with asyncio.TaskGroup() as group:
-        asked = [group.create_task(line.alive()) for _ in range(50)]
-    assert all(each.result() for each in asked)
+        calls = [group.create_task(client.alive()) for _ in range(50)]
+    assert all(call.result() for call in calls)
 
 
-async def test_errors_of_libvirt_are_translated_and_chained(line: Line):
+async def test_errors_of_libvirt_are_translated_and_chained(client: ProxiedConnection):
     with pytest.raises(BlixardError) as caught:
-        await line.connection.call("find it", lambda connect: connect.lookupByName("bxtest-none"))
+        await client.connection.call("find it", lambda connect: connect.lookupByName("bxtest-none"))
     assert caught.value.code is Code.NOT_FOUND
     assert caught.value.message.startswith("libvirt could not find it: ")
     assert isinstance(caught.value.__cause__, libvirt.libvirtError)
 
 
-async def test_changes_are_told_before_and_after_a_reconnection(
-    line: Line, libvirt_host: LibvirtHost
+async def test_changes_are_reported_before_and_after_a_reconnection(
+    client: ProxiedConnection, libvirt_host: LibvirtHost
 ):
-    async def told(uuid: str) -> None:
+    async def wait_for_change(uuid: str) -> None:
         async with asyncio.timeout(60):
-            while await line.changed.get() != uuid:
+            while await client.changed.get() != uuid:
                 pass
 
     first, second = libvirt_host.domain(), libvirt_host.domain()
     await libvirt_host.backend.define(first)
-    await told(first.uuid)
-    line.proxy.cut()
+    await wait_for_change(first.uuid)
+    client.proxy.cut()
     async with asyncio.timeout(60):
-        await line.reconnected.get()
+        await client.reconnected.get()
     await libvirt_host.backend.define(second)
-    await told(second.uuid)
+    await wait_for_change(second.uuid)
 
 
-async def test_after_close_nothing_is_dialled(line: Line):
-    await line.connection.close()
-    await line.connection.close()
-    dialled = line.proxy.dialled
-    line.proxy.cut()
-    assert "not connected" in (await unavailable(line)).message
-    assert line.proxy.dialled == dialled
+async def test_closed_connection_does_not_reconnect(client: ProxiedConnection):
+    await client.connection.close()
+    await client.connection.close()
+    connection_count = client.proxy.connection_count
+    client.proxy.cut()
+    assert "not connected" in (await expect_unavailable(client)).message
+    assert client.proxy.connection_count == connection_count

@@ -1,4 +1,4 @@
-"""Calls that wait for a guest, over a relay to the real libvirtd."""
+"""Dedicated connections for calls that can block on a guest, through a proxy to libvirtd."""
 
 from __future__ import annotations
 
@@ -32,67 +32,63 @@ async def proxy(tmp_path: Path) -> AsyncIterator[Proxy]:
 
 
 @pytest.fixture
-def apart(proxy: Proxy) -> DedicatedPool:
-    apart = DedicatedPool(proxy.uri, "libvirt-test", 3, timeout_seconds=60)
-    apart.open()
-    return apart
+def pool(proxy: Proxy) -> DedicatedPool:
+    pool = DedicatedPool(proxy.uri, "libvirt-test", 3, timeout_seconds=60)
+    pool.open()
+    return pool
 
 
-def ask(connect: Any) -> bool:
+def count_domains(connect: Any) -> bool:
     return bool(connect.numOfDomains() >= 0)
 
 
-async def test_each_call_has_a_connection_and_they_are_as_many_as_allowed(
-    apart: DedicatedPool, proxy: Proxy
-):
-    together = threading.Barrier(3)
-    now, most, lock = 0, 0, threading.Lock()
+async def test_each_call_has_its_own_connection_up_to_the_limit(pool: DedicatedPool, proxy: Proxy):
+    barrier = threading.Barrier(3)
+    active, peak, lock = 0, 0, threading.Lock()
 
     def work(connect: Any) -> bool:
-        nonlocal now, most
+        nonlocal active, peak
         with lock:
-            now += 1
-            most = max(most, now)
-        together.wait(60)
+            active += 1
+            peak = max(peak, active)
+        barrier.wait(60)
         with lock:
-            now -= 1
-        return ask(connect)
+            active -= 1
+        return count_domains(connect)
 
     async with asyncio.TaskGroup() as group:
-        calls = [group.create_task(apart.call("work", work)) for _ in range(9)]
+        calls = [group.create_task(pool.call("work", work)) for _ in range(9)]
     assert all(call.result() for call in calls)
-    assert (most, proxy.dialled) == (3, 9)
-    apart.close()
+    assert (peak, proxy.connection_count) == (3, 9)
+    pool.close()
 
 
-async def test_a_call_that_is_not_answered_is_unavailable(apart: DedicatedPool, proxy: Proxy):
+async def test_timed_out_call_is_unavailable(pool: DedicatedPool, proxy: Proxy):
     proxy.flowing.clear()
     with pytest.raises(BlixardError, match=r"did not ask it within 0\.5 s") as caught:
-        await apart.call("ask it", ask, timeout_seconds=0.5)
+        await pool.call("ask it", count_domains, timeout_seconds=0.5)
     assert caught.value.code is Code.UNAVAILABLE
     proxy.flowing.set()
-    assert await apart.call("ask it", ask)
-    apart.close()
+    assert await pool.call("ask it", count_domains)
+    pool.close()
 
 
-async def test_a_libvirtd_that_is_away_is_asked_again_by_the_next_call(
-    apart: DedicatedPool, proxy: Proxy
-):
+async def test_next_call_reconnects_after_libvirtd_was_down(pool: DedicatedPool, proxy: Proxy):
     await proxy.stop()
     with pytest.raises(BlixardError) as caught:
-        await apart.call("ask", ask)
+        await pool.call("ask", count_domains)
     assert caught.value.code is Code.UNAVAILABLE
     await proxy.start()
-    assert await apart.call("ask", ask)
-    apart.close()
+    assert await pool.call("ask", count_domains)
+    pool.close()
 
 
-async def test_errors_are_translated_and_nothing_is_asked_after_close(apart: DedicatedPool):
+async def test_errors_are_translated_and_calls_are_refused_after_close(pool: DedicatedPool):
     with pytest.raises(BlixardError) as caught:
-        await apart.call("find it", lambda connect: connect.lookupByName("bxtest-none"))
+        await pool.call("find it", lambda connect: connect.lookupByName("bxtest-none"))
     assert caught.value.code is Code.NOT_FOUND
-    apart.close()
-    apart.close()
+    pool.close()
+    pool.close()
     with pytest.raises(BlixardError, match="not connected") as caught:
-        await apart.call("ask", ask)
+        await pool.call("ask", count_domains)
     assert caught.value.code is Code.UNAVAILABLE

@@ -65,7 +65,7 @@ def failure(
         (failure(999_999), Code.INTERNAL),
     ],
 )
-def test_codes(error, code: Code):
+def test_libvirt_errors_map_to_codes(error, code: Code):
     translated = translate(error, "start it")
     assert translated.code is code
     assert translated.message.startswith("libvirt could not start it: ")
@@ -73,12 +73,12 @@ def test_codes(error, code: Code):
 
 
 def test_an_error_without_details_is_internal():
-    libvirt.virResetLastError()  # or it has the details of one that came before in this thread
+    libvirt.virResetLastError()  # otherwise the error inherits this thread's previous details
     assert translate(libvirt.libvirtError("x"), "do it").code is Code.INTERNAL
 
 
 def test_messages_are_one_short_line():
-    # libvirtError prefers what the library said last in this thread, whoever asked it.
+    # libvirtError prefers the last error that the library raised in this thread.
     libvirt.virResetLastError()
     long = failure(libvirt.VIR_ERR_INTERNAL_ERROR, "first\nsecond\n" + "x" * 5000)
     message = translate(long, "do it").message
@@ -94,12 +94,12 @@ def test_messages_are_one_short_line():
         (libvirt.VIR_ERR_OPERATION_INVALID, is_wrong_state),
     ],
 )
-def test_the_kinds_that_callers_ask_for(code, kind):
+def test_each_error_predicate_matches_only_its_code(code, kind):
     kinds = (is_no_domain, is_no_snapshot, is_wrong_state)
-    assert [one for one in kinds if one(failure(code))] == [kind]
+    assert [predicate for predicate in kinds if predicate(failure(code))] == [kind]
 
 
-def test_an_abort_that_meets_the_switch_is_an_abort() -> None:
+def test_abort_during_the_switchover_is_recognized_as_an_abort() -> None:
     refused = (
         "internal error: unable to execute QEMU command 'migrate-continue': "
         "Migration not in expected state: cancelled"

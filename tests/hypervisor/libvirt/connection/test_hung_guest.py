@@ -1,4 +1,4 @@
-"""One guest whose QEMU hangs, ours or not, while somebody waits for it."""
+"""The backend stays usable while a libvirt client is blocked on a hung QEMU process."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from tests.hypervisor.hosts import LIBVIRT_URI, LibvirtHost, virsh  # noqa: E402
 
 pytestmark = pytest.mark.libvirt
 
-PATIENCE_SECONDS = 120
+TIMEOUT_SECONDS = 120
 FOREIGN = """
 <domain type='qemu'>
   <name>{name}</name><memory unit='MiB'>32</memory><vcpu>2</vcpu>
@@ -33,13 +33,13 @@ FOREIGN = """
 
 @pytest.fixture(autouse=True)
 def _as_libvirt_11(monkeypatch: pytest.MonkeyPatch) -> None:
-    """A definition is not read before nobody waits for the guest; 9.0 reads it at once."""
+    """Block reading a definition while a call waits for the guest, like libvirt 11 (not 9.0)."""
     read = libvirt.virDomain.XMLDesc
 
     def waiting(domain: Any, flags: int = 0) -> str:
-        until = time.monotonic() + PATIENCE_SECONDS
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while domain.isActive() and domain.controlInfo()[0] != libvirt.VIR_DOMAIN_CONTROL_OK:
-            assert time.monotonic() < until
+            assert time.monotonic() < deadline
             time.sleep(0.05)
         text: str = read(domain, flags)
         return text
@@ -49,30 +49,30 @@ def _as_libvirt_11(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @contextmanager
 def hanging(key: str) -> Iterator[None]:
-    """The domain's QEMU is stopped, and a client of libvirt waits for it."""
+    """Stop the domain's QEMU process, and block a libvirt client on it."""
     name = virsh("dominfo", key).partition("Name:")[2].split()[0]
     pid = int(Path(f"/run/libvirt/qemu/{name}.pid").read_text())
     os.kill(pid, signal.SIGSTOP)
     command = ("virsh", "-q", "-c", LIBVIRT_URI, "shutdown", key, "--mode", "acpi")
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as client:
         try:
-            until = time.monotonic() + PATIENCE_SECONDS
+            deadline = time.monotonic() + TIMEOUT_SECONDS
             while "occupied" not in virsh("domcontrol", key):
-                assert time.monotonic() < until
+                assert time.monotonic() < deadline
                 time.sleep(0.05)
             yield
         finally:
-            with suppress(ProcessLookupError):  # it was ended, as a test may want it to be
+            with suppress(ProcessLookupError):  # some tests kill the process
                 os.kill(pid, signal.SIGCONT)
-            client.wait(PATIENCE_SECONDS)
+            client.wait(TIMEOUT_SECONDS)
 
 
 @pytest.fixture
 async def guest(libvirt_host: LibvirtHost) -> Domain:
-    domain = libvirt_host.domain(heeds=False)
+    domain = libvirt_host.domain(obeys_shutdown=False)
     await libvirt_host.backend.define(domain)
     await libvirt_host.backend.start(domain.uuid)
-    await libvirt_host.booted(domain)
+    await libvirt_host.wait_booted(domain)
     return domain
 
 
@@ -88,7 +88,9 @@ async def foreign(libvirt_host: LibvirtHost) -> AsyncIterator[str]:
     virsh("undefine", name)
 
 
-async def test_it_is_seen_as_it_was_and_is(libvirt_host: LibvirtHost, guest: Domain):
+async def test_hung_guest_is_observed_with_its_last_known_details(
+    libvirt_host: LibvirtHost, guest: Domain
+):
     before = await libvirt_host.backend.observe(guest.uuid)
     assert before is not None
     with hanging(guest.uuid):
@@ -103,30 +105,34 @@ def _fields(observation: Any) -> dict[str, Any]:
     return {name: getattr(observation, name) for name in observation.__struct_fields__}
 
 
-async def test_a_node_that_starts_sees_it_and_all_others(
+async def test_restarted_backend_observes_hung_and_healthy_guests(
     libvirt_host: LibvirtHost, guest: Domain, foreign: str
 ):
     other = libvirt_host.domain()
     await libvirt_host.backend.define(other)
     with hanging(guest.uuid), hanging(foreign):
         await libvirt_host.reopen()
-        found = {each.uuid: each for each in await libvirt_host.backend.observe_all()}
+        found = {entry.uuid: entry for entry in await libvirt_host.backend.observe_all()}
         assert set(found) == {guest.uuid, other.uuid}
-        seen = found[guest.uuid]
-        assert (seen.state, seen.revision, seen.running_revision) == (DomainState.PAUSED, 1, 1)
-        assert (seen.vcpus, seen.memory_mib) == (guest.vcpus, guest.memory_mib)
+        observed = found[guest.uuid]
+        assert (observed.state, observed.revision, observed.running_revision) == (
+            DomainState.PAUSED,
+            1,
+            1,
+        )
+        assert (observed.vcpus, observed.memory_mib) == (guest.vcpus, guest.memory_mib)
         assert found[other.uuid].state is DomainState.STOPPED
 
 
-async def test_a_foreign_one_is_listed(libvirt_host: LibvirtHost, foreign: str):
+async def test_hung_foreign_domain_is_listed(libvirt_host: LibvirtHost, foreign: str):
     with hanging(foreign):
-        listed = {each.name: each for each in await libvirt_host.backend.list_foreign()}
+        listed = {entry.name: entry for entry in await libvirt_host.backend.list_foreign()}
     found = listed[foreign]
     assert (found.vcpus, found.memory_mib) == (2, 32)
     assert "is unresponsive" in found.problem
 
 
-async def test_its_power_button_is_pressed_in_vain_and_it_can_be_ended(
+async def test_hung_guest_ignores_shutdown_and_can_be_destroyed(
     libvirt_host: LibvirtHost, guest: Domain
 ):
     with hanging(guest.uuid):
@@ -137,10 +143,8 @@ async def test_its_power_button_is_pressed_in_vain_and_it_can_be_ended(
         assert found.state is DomainState.STOPPED
 
 
-async def test_nobody_waits_for_a_press_that_is_never_heard(
-    libvirt_host: LibvirtHost, guest: Domain
-):
-    """No other client waits: the backend's own press is the first to."""
+async def test_shutdown_of_a_hung_guest_does_not_block(libvirt_host: LibvirtHost, guest: Domain):
+    """No other client is blocked, so the backend's own shutdown call is the first to hang."""
     found = await libvirt_host.backend.observe(guest.uuid)
     assert found is not None
     assert found.pid is not None
@@ -151,39 +155,41 @@ async def test_nobody_waits_for_a_press_that_is_never_heard(
     assert not Path(guest.directory).exists()
 
 
-async def test_it_can_be_deleted(libvirt_host: LibvirtHost, guest: Domain):
+async def test_hung_guest_can_be_undefined(libvirt_host: LibvirtHost, guest: Domain):
     with hanging(guest.uuid):
         await libvirt_host.backend.undefine(guest.uuid, guest.directory)
         assert await libvirt_host.backend.observe(guest.uuid) is None
     assert not Path(guest.directory).exists()
 
 
-async def test_many_that_hang_keep_nobody_from_the_others(libvirt_host: LibvirtHost):
-    """libvirtd carries out five calls of one connection at a time."""
+async def test_many_hung_guests_do_not_block_other_domains(libvirt_host: LibvirtHost):
+    """libvirtd runs only five calls per connection at a time."""
     backend = libvirt_host.backend
-    domains = [libvirt_host.domain(heeds=False) for _ in range(6)]
+    domains = [libvirt_host.domain(obeys_shutdown=False) for _ in range(6)]
     for domain in domains:
         await backend.define(domain)
         await backend.start(domain.uuid)
-    seen = [each for each in await backend.observe_all() if each.pid is not None]
-    for each in seen:
-        assert each.pid is not None
-        os.kill(each.pid, signal.SIGSTOP)
+    observed = [entry for entry in await backend.observe_all() if entry.pid is not None]
+    for entry in observed:
+        assert entry.pid is not None
+        os.kill(entry.pid, signal.SIGSTOP)
     async with asyncio.TaskGroup() as group:
-        waiting = [group.create_task(refused(backend.pause(each.uuid))) for each in seen]
-        while not all("occupied" in virsh("domcontrol", each.uuid) for each in seen):
+        waiting = [
+            group.create_task(allow_timeout(backend.pause(entry.uuid))) for entry in observed
+        ]
+        while not all("occupied" in virsh("domcontrol", entry.uuid) for entry in observed):
             await asyncio.sleep(0.05)  # libvirt has no event for it
         other = libvirt_host.domain()
         await backend.define(other)
         await backend.start(other.uuid)
         assert len(await backend.observe_all()) == 7
         assert not any(task.done() for task in waiting)
-        for each in seen:
-            os.kill(each.pid, signal.SIGCONT)
+        for entry in observed:
+            os.kill(entry.pid, signal.SIGCONT)
 
 
-async def refused(work: Any) -> None:
-    """It may have taken too long by the time that it goes on."""
+async def allow_timeout(work: Any) -> None:
+    """Await a call that may have timed out by the time its guest resumes."""
     try:
         await work
     except BlixardError as error:

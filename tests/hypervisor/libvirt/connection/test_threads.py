@@ -19,22 +19,22 @@ def threads():
     threads.stop()
 
 
-def test_results_and_failures_come_back(threads: CallThreads):
+def test_results_and_failures_are_returned(threads: CallThreads):
     assert threads.submit(lambda: 6 * 7).result(timeout=60) == 42
     with pytest.raises(ZeroDivisionError):
         threads.submit(lambda: 1 // 0).result(timeout=60)
     assert threads.submit(lambda: "still there").result(timeout=60)
 
 
-def test_no_more_calls_at_once_than_threads(threads: CallThreads):
+def test_concurrency_is_limited_to_the_thread_count(threads: CallThreads):
     lock, release = threading.Lock(), threading.Event()
-    running, most = 0, 0
+    running, peak = 0, 0
 
     def call() -> None:
-        nonlocal running, most
+        nonlocal running, peak
         with lock:
             running += 1
-            most = max(most, running)
+            peak = max(peak, running)
         release.wait(timeout=60)
         with lock:
             running -= 1
@@ -43,18 +43,18 @@ def test_no_more_calls_at_once_than_threads(threads: CallThreads):
     release.set()
     for future in futures:
         future.result(timeout=60)
-    assert 1 <= most <= 2
+    assert 1 <= peak <= 2
 
 
-def test_a_call_cancelled_before_its_turn_is_never_made(threads: CallThreads):
-    release, made = threading.Event(), []
+def test_call_cancelled_while_queued_never_runs(threads: CallThreads):
+    release, calls = threading.Event(), []
     blocking = [threads.submit(lambda: release.wait(timeout=60)) for _ in range(2)]
-    waiting = threads.submit(lambda: made.append(1))
+    waiting = threads.submit(lambda: calls.append(1))
     assert waiting.cancel()
     release.set()
     assert all(future.result(timeout=60) for future in blocking)
     threads.submit(lambda: None).result(timeout=60)
-    assert made == []
+    assert calls == []
 
 
 def test_stop_lets_queued_calls_finish_and_ends_the_threads():
@@ -68,7 +68,7 @@ def test_stop_lets_queued_calls_finish_and_ends_the_threads():
             assert not thread.is_alive()
 
 
-def test_a_call_that_never_returns_does_not_keep_the_process():
+def test_hung_call_does_not_prevent_process_exit():
     code = (
         "import threading\n"
         "from blixard.hypervisor.libvirt.connection.threads import CallThreads\n"

@@ -1,4 +1,4 @@
-"""A guest boots from the disc in its drive where its root disk does not boot, and not before."""
+"""A guest boots from its CD-ROM only if its root disk is not bootable."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.libvirt
 
 
 def bootable_disc(path: Path) -> Cdrom:
-    """An ISO 9660 image with an El Torito boot record: the guest of the tests, on a disc."""
+    """Write an ISO 9660 image whose El Torito boot record holds the test guest."""
     iso, code = PyCdlib(), boot_sector(heeds_power_button=True).ljust(2048, b"\0")
     iso.new(interchange_level=3)
     iso.add_fp(BytesIO(code), len(code), "/BOOT.;1")
@@ -28,7 +28,9 @@ def bootable_disc(path: Path) -> Cdrom:
     return Cdrom(path=str(path))
 
 
-async def test_a_root_disk_that_does_not_boot_leaves_it_to_the_disc(libvirt_host: LibvirtHost):
+async def test_guest_boots_from_the_cdrom_if_the_root_disk_is_not_bootable(
+    libvirt_host: LibvirtHost,
+):
     host = libvirt_host
     empty = host.root / "empty.img"
     empty.write_bytes(b"\0" * BASE_BYTES)
@@ -38,7 +40,7 @@ async def test_a_root_disk_that_does_not_boot_leaves_it_to_the_disc(libvirt_host
     domain = msgspec.structs.replace(domain, overlay=overlay)
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
 
 
 async def test_a_root_disk_that_boots_comes_first(libvirt_host: LibvirtHost):
@@ -49,4 +51,4 @@ async def test_a_root_disk_that_boots_comes_first(libvirt_host: LibvirtHost):
     domain = host.domain(cdrom=Cdrom(path=str(disc)))
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)

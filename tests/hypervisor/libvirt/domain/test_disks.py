@@ -1,4 +1,4 @@
-"""What only QEMU does with volumes: ports run out, and guests keep their addresses."""
+"""Volumes on real QEMU: PCI ports run out, and devices keep their PCI addresses."""
 
 from __future__ import annotations
 
@@ -16,19 +16,19 @@ pytestmark = pytest.mark.libvirt
 
 
 async def volumes(host: LibvirtHost, count: int) -> tuple[Disk, ...]:
-    made = tuple(
+    disks = tuple(
         Disk(name=f"v{at}", path=str(host.root / "volumes" / f"{at}.qcow2")) for at in range(count)
     )
-    for disk in made:
+    for disk in disks:
         await host.backend.create_volume(disk.path, 1 << 20)
-    return made
+    return disks
 
 
 def with_disks(domain: Domain, *disks: Disk) -> Domain:
     return msgspec.structs.replace(domain, revision=domain.revision + 1, disks=disks)
 
 
-async def test_a_guest_without_a_free_port_says_so_and_takes_the_rest_at_its_start(
+async def test_lack_of_free_ports_is_reported_and_the_volume_is_attached_at_the_next_start(
     libvirt_host: LibvirtHost,
 ):
     host = libvirt_host
@@ -48,7 +48,7 @@ async def test_a_guest_without_a_free_port_says_so_and_takes_the_rest_at_its_sta
 
 
 def addresses(domain: Domain) -> dict[str, str]:
-    """The PCI address of each card and of the root disk, as the next boot has them."""
+    """Return the PCI addresses of the NIC and the root disk in the persistent definition."""
     root = ElementTree.fromstring(virsh("dumpxml", "--inactive", domain.uuid))
     found = {}
     for device in (*root.iterfind("devices/interface"), root.find("devices/disk")):
@@ -59,7 +59,9 @@ def addresses(domain: Domain) -> dict[str, str]:
     return found
 
 
-async def test_volumes_move_no_card_and_no_root_disk(libvirt_host: LibvirtHost):
+async def test_volumes_do_not_change_the_pci_addresses_of_nics_or_the_root_disk(
+    libvirt_host: LibvirtHost,
+):
     """A guest names its network interfaces by their addresses."""
     host = libvirt_host
     domain = host.domain()
@@ -70,14 +72,14 @@ async def test_volumes_move_no_card_and_no_root_disk(libvirt_host: LibvirtHost):
     assert addresses(domain) == before
 
 
-async def test_a_guest_sees_a_volumes_name_and_whether_it_may_write(libvirt_host: LibvirtHost):
+async def test_guest_sees_a_volumes_serial_number_and_read_only_flag(libvirt_host: LibvirtHost):
     host = libvirt_host
     (disk,) = await volumes(host, 1)
     long = msgspec.structs.replace(disk, name="a" * 63, read_only=True)
     domain = msgspec.structs.replace(host.domain(), disks=(long,))
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
-    told = virsh("qemu-monitor-command", domain.uuid, "--hmp", "info qtree")
-    assert f'serial = "{"a" * 20}"' in told
-    shown = virsh("qemu-monitor-command", domain.uuid, "--hmp", "info block")
-    assert any("read-only" in line for line in shown.splitlines() if disk.path in line)
+    device_tree = virsh("qemu-monitor-command", domain.uuid, "--hmp", "info qtree")
+    assert f'serial = "{"a" * 20}"' in device_tree
+    block_info = virsh("qemu-monitor-command", domain.uuid, "--hmp", "info block")
+    assert any("read-only" in line for line in block_info.splitlines() if disk.path in line)

@@ -1,4 +1,4 @@
-"""UEFI as libvirt finds it, or does not."""
+"""UEFI firmware selection by libvirt."""
 
 from __future__ import annotations
 
@@ -21,11 +21,13 @@ from tests.hypervisor.hosts import LIBVIRT_URI, LibvirtHost, virsh
 pytestmark = pytest.mark.libvirt
 
 
-async def test_a_host_without_it_is_told_what_to_install(libvirt_host: LibvirtHost) -> None:
-    """No host has UEFI with secure boot for this old a machine."""
+async def test_missing_firmware_error_names_the_package_to_install(
+    libvirt_host: LibvirtHost,
+) -> None:
+    """No host has Secure Boot firmware for the old "pc" machine type."""
     domain = libvirt_host.domain(seed=False, firmware=Firmware.UEFI)
     xml = domain_xml(domain, Accelerator.TCG, CacheMode.NONE, libvirt_host.owner)
-    xml = re.sub(r"<controller type=\"pci\"[^>]*>", "", xml)  # of PCI Express, which it lacks
+    xml = re.sub(r"<controller type=\"pci\"[^>]*>", "", xml)  # "pc" has no PCI Express
     xml = xml.replace('bus="sata"', 'bus="ide"')
     impossible = xml.replace('machine="q35"', 'machine="pc"').replace(
         'enabled="no" name="secure-boot"', 'enabled="yes" name="secure-boot"'
@@ -48,7 +50,7 @@ async def test_a_host_without_it_is_told_what_to_install(libvirt_host: LibvirtHo
     assert (caught.value.code, caught.value.field) == (Code.FAILED_PRECONDITION, "firmware")
 
 
-async def test_its_variables_lie_with_the_domain(libvirt_host: LibvirtHost) -> None:
+async def test_uefi_variables_are_stored_in_the_domain_directory(libvirt_host: LibvirtHost) -> None:
     domain = libvirt_host.domain(seed=False, firmware=Firmware.UEFI)
     await libvirt_host.backend.define(domain)
     await libvirt_host.backend.start(domain.uuid)

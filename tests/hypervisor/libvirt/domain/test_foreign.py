@@ -1,4 +1,4 @@
-"""Which machines of foreign domains can be had here."""
+"""Which platforms of foreign domains can be adopted."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ Q35 = "<type arch='x86_64' machine='q35'>hvm</type>"
 
 
 @pytest.mark.parametrize(
-    ("kind", "system", "devices", "says"),
+    ("kind", "system", "devices", "expected"),
     [
         ("qemu", Q35, "", ""),
         ("kvm", Q35 + "<loader type='rom'>/x</loader>", "<disk/>", ""),
@@ -26,7 +26,9 @@ Q35 = "<type arch='x86_64' machine='q35'>hvm</type>"
         ("qemu", Q35, "<hostdev mode='subsystem' type='pci'/>", "host device passthrough"),
     ],
 )
-def test_platforms(kind: str, system: str, devices: str, says: str) -> None:
+def test_unsupported_platforms_are_reported(
+    kind: str, system: str, devices: str, expected: str
+) -> None:
     xml = f"<domain type='{kind}'><os>{system}</os><devices>{devices}</devices></domain>"
     problem = platform_problem(fromstring(xml))
-    assert says in problem and bool(says) is bool(problem)
+    assert expected in problem and bool(expected) is bool(problem)

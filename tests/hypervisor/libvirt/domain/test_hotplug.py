@@ -1,4 +1,4 @@
-"""What one part of a running guest does to the others while it is brought to its definition."""
+"""A failure in one hotplug step does not prevent the other steps."""
 
 from __future__ import annotations
 
@@ -10,31 +10,37 @@ pytest.importorskip("libvirt", reason="the Python binding of libvirt is not inst
 
 from blixard.hypervisor.libvirt.domain.hotplug import run_all
 
-HELD = BlixardError(Code.UNAVAILABLE, "holds a card", field="nics", retry_after=5.0)
-FULL = BlixardError(Code.FAILED_PRECONDITION, "has no port left")
+NOT_RELEASED = BlixardError(
+    Code.UNAVAILABLE, "has not released a NIC", field="nics", retry_after=5.0
+)
+NO_PORT = BlixardError(Code.FAILED_PRECONDITION, "has no port left")
 
 
 def raising(error: BlixardError) -> None:
     raise error
 
 
-def test_what_is_held_on_to_keeps_nothing_else_from_changing() -> None:
+def test_unreleased_device_does_not_block_other_changes() -> None:
     done: list[str] = []
     with pytest.raises(BlixardError) as caught:
-        run_all(lambda: raising(HELD), lambda: done.append("sizes"), lambda: done.append("disks"))
+        run_all(
+            lambda: raising(NOT_RELEASED),
+            lambda: done.append("sizes"),
+            lambda: done.append("disks"),
+        )
     assert done == ["sizes", "disks"]
-    assert caught.value is HELD
+    assert caught.value is NOT_RELEASED
 
 
-def test_of_several_problems_all_are_told_and_it_is_tried_again() -> None:
+def test_multiple_problems_are_combined_into_one_retryable_error() -> None:
     with pytest.raises(BlixardError) as caught:
-        run_all(lambda: raising(FULL), lambda: raising(HELD))
+        run_all(lambda: raising(NO_PORT), lambda: raising(NOT_RELEASED))
     assert caught.value.code is Code.UNAVAILABLE
-    assert caught.value.message == "has no port left; holds a card"
+    assert caught.value.message == "has no port left; has not released a NIC"
     assert caught.value.retry_after == 5.0
 
 
-def test_other_failures_end_it_at_once() -> None:
+def test_other_failures_stop_the_update_immediately() -> None:
     done: list[str] = []
     with pytest.raises(OSError, match="gone"):
         run_all(lambda: (_ for _ in ()).throw(OSError("gone")), lambda: done.append("disks"))

@@ -1,4 +1,4 @@
-"""Guests that somebody has saved: off, with a memory that belongs to their disk."""
+"""Domains with a managed save: stopped, with saved memory that must match the disk."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from tests.hypervisor.hosts import LibvirtHost, virsh
 pytestmark = pytest.mark.libvirt
 
 
-async def go_on(_done: int, _total: int) -> bool:
+async def keep_going(_done: int, _total: int) -> bool:
     return True
 
 
@@ -24,52 +24,50 @@ async def saved(libvirt_host: LibvirtHost) -> Domain:
     await libvirt_host.backend.define(domain)
     await libvirt_host.backend.snapshot_create(domain.uuid, "fresh", "")
     await libvirt_host.backend.start(domain.uuid)
-    await libvirt_host.booted(domain)
+    await libvirt_host.wait_booted(domain)
     await asyncio.to_thread(virsh, "managedsave", domain.uuid)
     return domain
 
 
-async def test_its_disk_alone_is_given_to_nobody(
+async def test_disk_of_a_saved_domain_is_not_copied_exported_or_snapshotted(
     libvirt_host: LibvirtHost, saved: Domain, tmp_path: Path
 ) -> None:
     backend, clone = libvirt_host.backend, libvirt_host.domain()
     with (tmp_path / "disk").open("wb") as file:
         for call in (
-            backend.copy_disk(clone, saved.uuid, go_on),
-            backend.export_disk(saved.uuid, file.fileno(), go_on),
+            backend.copy_disk(clone, saved.uuid, keep_going),
+            backend.export_disk(saved.uuid, file.fileno(), keep_going),
             backend.snapshot_create(saved.uuid, "half", ""),
         ):
             with pytest.raises(BlixardError, match="has saved memory") as caught:
                 await call
             assert caught.value.code is Code.FAILED_PRECONDITION
     assert not Path(clone.directory).exists()
-    assert [one.name for one in await backend.snapshots(saved.uuid)] == ["fresh"]
-    await backend.start(saved.uuid)  # the way out that the refusals name
+    assert [snapshot.name for snapshot in await backend.snapshots(saved.uuid)] == ["fresh"]
+    await backend.start(saved.uuid)  # the remedy that the errors suggest
     await backend.destroy(saved.uuid)
-    assert await backend.copy_disk(clone, saved.uuid, go_on)
+    assert await backend.copy_disk(clone, saved.uuid, keep_going)
 
 
-async def test_it_keeps_its_name_until_it_has_gone_on(
+async def test_saved_domain_keeps_its_name_until_it_is_resumed(
     libvirt_host: LibvirtHost, saved: Domain
 ) -> None:
-    seen = await libvirt_host.backend.observe(saved.uuid)
-    assert seen is not None
-    assert (seen.saved, seen.keeps_name) == (True, True)
+    observation = await libvirt_host.backend.observe(saved.uuid)
+    assert observation is not None
+    assert (observation.saved, observation.keeps_name) == (True, True)
     await libvirt_host.backend.start(saved.uuid)
     await libvirt_host.backend.destroy(saved.uuid)
     await libvirt_host.backend.snapshot_delete(saved.uuid, "fresh")
-    seen = await libvirt_host.backend.observe(saved.uuid)
-    assert seen is not None
-    assert (seen.saved, seen.keeps_name) == (False, False)
+    observation = await libvirt_host.backend.observe(saved.uuid)
+    assert observation is not None
+    assert (observation.saved, observation.keeps_name) == (False, False)
     await libvirt_host.backend.rename(saved.uuid, f"{saved.name}-new")
 
 
-async def test_a_revert_gives_up_the_memory_of_the_disk_that_it_replaces(
-    libvirt_host: LibvirtHost, saved: Domain
-) -> None:
+async def test_revert_discards_the_managed_save(libvirt_host: LibvirtHost, saved: Domain) -> None:
     await libvirt_host.backend.snapshot_revert(saved.uuid, "fresh")
-    seen = await libvirt_host.backend.observe(saved.uuid)
-    assert seen is not None
-    assert (seen.state, seen.saved) == (DomainState.STOPPED, False)
+    observation = await libvirt_host.backend.observe(saved.uuid)
+    assert observation is not None
+    assert (observation.state, observation.saved) == (DomainState.STOPPED, False)
     await libvirt_host.backend.start(saved.uuid)
-    await libvirt_host.booted(saved, times=2)
+    await libvirt_host.wait_booted(saved, times=2)

@@ -1,4 +1,4 @@
-"""A domain of which libvirt does not tell everything."""
+"""Observing domains when some libvirt calls fail."""
 
 from __future__ import annotations
 
@@ -16,21 +16,21 @@ from tests.hypervisor.hosts import LibvirtHost, virsh  # noqa: E402
 pytestmark = pytest.mark.libvirt
 
 LOCAL = {"UUIDString", "name"}
-"""These ask nobody."""
+"""These methods make no call to libvirtd."""
 
 ESSENTIAL = {"state", "metadata", "isPersistent", "hasManagedSaveImage"}
-"""Without these nothing true can be said of a domain, and no step be taken."""
+"""A domain cannot be observed or reconciled without these calls."""
 
 
 @pytest.fixture
 def calls(monkeypatch: pytest.MonkeyPatch) -> Callable[[str, str], set[str]]:
-    """Has one call fail for one domain from now on; returns those made since, of all domains."""
-    made: set[str] = set()
+    """Return a function that makes one call fail for one domain, and returns all calls made."""
+    called: set[str] = set()
     broken = ["", ""]
 
     def watched(name: str, real: Any) -> Any:
         def call(domain: Any, *arguments: Any) -> Any:
-            made.add(name)
+            called.add(name)
             if broken == [name, domain.name()]:
                 error = libvirt.libvirtError("it fails")
                 error.err = (libvirt.VIR_ERR_NO_NETWORK, libvirt.VIR_FROM_QEMU, "", 2, *[None] * 5)
@@ -45,37 +45,39 @@ def calls(monkeypatch: pytest.MonkeyPatch) -> Callable[[str, str], set[str]]:
 
     def fail(name: str, domain: str) -> set[str]:
         broken[:] = name, domain
-        return made
+        return called
 
     return fail
 
 
 @pytest.mark.parametrize("paused", [False, True])
-async def test_one_call_that_fails_for_one_domain_hides_no_other_and_rarely_that_one(
+async def test_failing_call_hides_no_other_domain_and_its_own_only_if_essential(
     libvirt_host: LibvirtHost, calls: Callable[[str, str], set[str]], paused: bool
 ):
     backend = libvirt_host.backend
-    sick, well = libvirt_host.domain(), libvirt_host.domain()
-    for domain in (sick, well):
+    faulty, healthy = libvirt_host.domain(), libvirt_host.domain()
+    for domain in (faulty, healthy):
         await backend.define(domain)
         await backend.start(domain.uuid)
         if paused:
             await backend.pause(domain.uuid)
     state = DomainState.PAUSED if paused else DomainState.RUNNING
-    made = calls("", "")
-    made.clear()
+    called = calls("", "")
+    called.clear()
     await backend.observe_all()
-    for call in sorted(made):
-        calls(call, sick.name)
-        seen = {each.uuid: each.state for each in await backend.observe_all()}
-        assert seen.get(well.uuid) is state, call
+    for call in sorted(called):
+        calls(call, faulty.name)
+        states = {
+            observation.uuid: observation.state for observation in await backend.observe_all()
+        }
+        assert states.get(healthy.uuid) is state, call
         if call not in ESSENTIAL:
-            assert seen.get(sick.uuid) is state, call
-    assert ("diskErrors" in made) is paused
+            assert states.get(faulty.uuid) is state, call
+    assert ("diskErrors" in called) is paused
     calls("", "")
 
 
-async def test_a_guest_whose_network_was_removed_is_seen_stopped_and_deleted(
+async def test_guest_whose_network_was_removed_can_be_observed_restarted_and_deleted(
     libvirt_host: LibvirtHost,
 ):
     backend = libvirt_host.backend
@@ -87,7 +89,9 @@ async def test_a_guest_whose_network_was_removed_is_seen_stopped_and_deleted(
     assert found is not None
     assert (found.state, found.addresses) == (DomainState.RUNNING, ())
     await libvirt_host.reopen()
-    assert [each.uuid for each in await libvirt_host.backend.observe_all()] == [domain.uuid]
+    assert [observation.uuid for observation in await libvirt_host.backend.observe_all()] == [
+        domain.uuid
+    ]
     await libvirt_host.backend.destroy(domain.uuid)
-    await libvirt_host.backend.start(domain.uuid)  # it is made again
+    await libvirt_host.backend.start(domain.uuid)  # recreates the network
     await libvirt_host.backend.undefine(domain.uuid, domain.directory)

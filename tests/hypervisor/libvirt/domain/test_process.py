@@ -7,8 +7,8 @@ import subprocess
 from blixard.hypervisor.libvirt.domain.process import is_stopped_by_signal
 
 
-def test_a_process_is_halted_by_a_signal_and_goes_on(tmp_path):
-    odd = tmp_path / "a) T (b"  # a name that looks like the state
+def test_process_stopped_by_a_signal_is_detected(tmp_path):
+    odd = tmp_path / "a) T (b"  # a name that resembles the state field
     odd.symlink_to("/bin/sleep")
     with subprocess.Popen([odd, "60"]) as process:
         assert not is_stopped_by_signal(process.pid)

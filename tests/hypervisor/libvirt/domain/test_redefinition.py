@@ -1,4 +1,4 @@
-"""What libvirt's definition of a VM has when its platform or its node's accelerator changes."""
+"""The libvirt definition of a VM after its CPU baseline or its node's accelerator changes."""
 
 from __future__ import annotations
 
@@ -23,10 +23,13 @@ async def test_a_definition_for_another_accelerator_is_noticed(libvirt_host: Lib
     with_kvm = LibvirtBackend(Accelerator.KVM, owner=host.owner, uri=host.uri)
     await with_kvm.open()
     try:
-        seen = [await backend.observe(domain.uuid) for backend in (host.backend, with_kvm)]
+        observations = [await backend.observe(domain.uuid) for backend in (host.backend, with_kvm)]
     finally:
         await with_kvm.close()
-    assert [found and found.other_accelerator for found in seen] == [False, True]
+    assert [observation and observation.other_accelerator for observation in observations] == [
+        False,
+        True,
+    ]
 
 
 async def test_a_running_guest_keeps_its_boot_rom_on_a_platform_without(

@@ -9,7 +9,7 @@ from blixard.hypervisor.libvirt.domain.states import disk_error_reason, domain_s
 
 
 @pytest.mark.parametrize(
-    ("state", "reason", "wanted"),
+    ("state", "reason", "expected"),
     [
         ("RUNNING", "RUNNING_BOOTED", DomainState.RUNNING),
         ("BLOCKED", "BLOCKED_UNKNOWN", DomainState.RUNNING),
@@ -26,18 +26,18 @@ from blixard.hypervisor.libvirt.domain.states import disk_error_reason, domain_s
         ("NOSTATE", "NOSTATE_UNKNOWN", DomainState.UNKNOWN),
     ],
 )
-def test_states(state: str, reason: str, wanted: DomainState):
-    found, why = domain_state(
+def test_libvirt_states_map_to_domain_states(state: str, reason: str, expected: DomainState):
+    found, message = domain_state(
         getattr(libvirt, f"VIR_DOMAIN_{state}"), getattr(libvirt, f"VIR_DOMAIN_{reason}")
     )
-    assert found is wanted
-    assert bool(why) or wanted is not DomainState.FAILED
+    assert found is expected
+    assert bool(message) or expected is not DomainState.FAILED
 
 
 def test_states_of_a_newer_libvirt_are_unknown():
     assert domain_state(99, 0) == (DomainState.UNKNOWN, "")
 
 
-def test_a_full_disk_is_named():
+def test_full_disk_is_named_in_the_reason():
     found = disk_error_reason({"vdb": 99, "vda": libvirt.VIR_DOMAIN_DISK_ERROR_NO_SPACE})
     assert found == "vda: no space left on the host's disk, vdb: error"

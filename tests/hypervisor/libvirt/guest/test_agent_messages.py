@@ -1,4 +1,4 @@
-"""What is said to a guest agent through libvirt, and how libvirt tells that it refused."""
+"""Encoding guest agent commands, and recognizing agent rejections in libvirt errors."""
 
 from __future__ import annotations
 
@@ -21,13 +21,13 @@ FILE = "failed to open file '/tmp/x': No such file or directory"
 
 
 def failure(code: int, text: str) -> Exception:
-    libvirt.virResetLastError()  # libvirtError prefers what the library said last in this thread
+    libvirt.virResetLastError()  # libvirtError prefers this thread's last error
     error = libvirt.libvirtError(text)
     error.err = (code, libvirt.VIR_FROM_QEMU, text, libvirt.VIR_ERR_ERROR, None, None, None, -1, -1)
     return error
 
 
-def test_a_message_is_ascii_and_says_the_same():
+def test_command_is_encoded_as_equivalent_ascii():
     arguments = {"path": "echo", "arg": ["grün", "日本", "a\nb"]}
     text = encode_command("guest-exec", arguments)
     assert text.isascii()
@@ -35,7 +35,7 @@ def test_a_message_is_ascii_and_says_the_same():
     assert json.loads(encode_command("guest-info", {})) == {"execute": "guest-info"}
 
 
-def test_what_fits_in_any_form_is_no_longer_refused_than_before():
+def test_non_ascii_command_is_refused_only_if_it_does_not_fit_as_utf8():
     text = encode_command("guest-exec", {"path": "ü" * (MESSAGE_BYTES_MAX // 2 - 100)})
     assert len(text.encode()) <= MESSAGE_BYTES_MAX
     with pytest.raises(BlixardError, match="too long") as caught:
@@ -64,16 +64,16 @@ def test_what_fits_in_any_form_is_no_longer_refused_than_before():
         ),
     ],
 )
-def test_a_refusal_is_told_in_the_agents_words(code: int, text: str):
+def test_rejection_is_reported_with_the_agents_message(code: int, text: str):
     assert rejection_message(failure(code, text + FILE), "guest-file-open") == FILE
 
 
-def test_other_failures_are_no_refusals():
+def test_other_failures_are_not_rejections():
     for code in (*UNRESPONSIVE_CODES, libvirt.VIR_ERR_OPERATION_INVALID, libvirt.VIR_ERR_RPC):
         assert rejection_message(failure(code, "about 'guest-exec': x"), "guest-exec") is None
     lost = failure(libvirt.VIR_ERR_INTERNAL_ERROR, "internal error: client socket is closed")
     assert rejection_message(lost, "guest-exec") is None
 
 
-def test_an_agent_that_went_away_is_known_by_the_codes_of_old_and_new_versions():
+def test_unresponsive_codes_cover_old_and_new_libvirt_versions():
     assert {86, 112} <= UNRESPONSIVE_CODES

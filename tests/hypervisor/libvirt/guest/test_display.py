@@ -1,4 +1,4 @@
-"""A display's descriptor belongs to somebody at each moment, and is closed by whoever has it."""
+"""A display's file descriptor always has exactly one owner, which closes it."""
 
 from __future__ import annotations
 
@@ -28,26 +28,26 @@ def is_open(descriptor: int) -> bool:
     return True
 
 
-def test_what_comes_too_late_is_closed(ends: tuple[int, socket.socket]) -> None:
-    handover = DescriptorHandoff()
-    handover.abandon()
-    handover.put(ends[0])
+def test_descriptor_put_after_abandon_is_closed(ends: tuple[int, socket.socket]) -> None:
+    handoff = DescriptorHandoff()
+    handoff.abandon()
+    handoff.put(ends[0])
     assert not is_open(ends[0])
 
 
-def test_what_nobody_takes_is_closed(ends: tuple[int, socket.socket]) -> None:
-    handover = DescriptorHandoff()
-    handover.put(ends[0])
-    handover.abandon()
-    handover.abandon()
+def test_abandon_closes_an_unclaimed_descriptor(ends: tuple[int, socket.socket]) -> None:
+    handoff = DescriptorHandoff()
+    handoff.put(ends[0])
+    handoff.abandon()
+    handoff.abandon()
     assert not is_open(ends[0])
 
 
-async def test_what_was_taken_is_the_takers(ends: tuple[int, socket.socket]) -> None:
-    handover = DescriptorHandoff()
-    handover.put(ends[0])
-    display = await LibvirtDisplay.from_descriptor(handover.take())
-    handover.abandon()
+async def test_taken_descriptor_belongs_to_the_display(ends: tuple[int, socket.socket]) -> None:
+    handoff = DescriptorHandoff()
+    handoff.put(ends[0])
+    display = await LibvirtDisplay.from_descriptor(handoff.take())
+    handoff.abandon()
     ends[1].sendall(b"RFB")
     assert await display.read() == b"RFB"
     await display.write(b"yes")
@@ -58,7 +58,7 @@ async def test_what_was_taken_is_the_takers(ends: tuple[int, socket.socket]) -> 
     assert not is_open(ends[0])
 
 
-async def test_what_is_no_socket_is_refused_and_closed() -> None:
+async def test_descriptor_that_is_not_a_socket_is_refused_and_closed() -> None:
     read, write = os.pipe()
     os.close(write)
     with pytest.raises(OSError):

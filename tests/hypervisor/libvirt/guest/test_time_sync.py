@@ -1,4 +1,4 @@
-"""The clock of a real guest that stood still, however it came to go on."""
+"""Synchronizing a guest's clock after a pause, a managed save or a snapshot revert."""
 
 from __future__ import annotations
 
@@ -14,24 +14,24 @@ from blixard.hypervisor.libvirt.guest import time_sync
 from blixard.hypervisor.libvirt.guest.time_sync import GuestClockSync
 from blixard.hypervisor.qga.session import AgentRefusedError
 from blixard.model.errors import BlixardError, Code
-from tests.hypervisor.agent_guests import Place, RealGuest
+from tests.hypervisor.agent_guests import AgentGuest, RealGuest
 from tests.hypervisor.hosts import virsh
 
 SECONDS = 180
 UUID = "11111111-1111-4111-8111-111111111111"
-AWAY = BlixardError(Code.FAILED_PRECONDITION, "no agent is connected", field="agent")
+NOT_CONNECTED = BlixardError(Code.FAILED_PRECONDITION, "no agent is connected", field="agent")
 
 
 class Guest:
-    """Its agent answers what `answers` says, one after the other."""
+    """A guest whose agent returns or raises each of `answers` in turn."""
 
     def __init__(self, *answers: BlixardError | float) -> None:
         self.answers = list(answers)
         self.asked = asyncio.Queue[None]()
         self.host_clock_is_right = True
-        self.clocks = GuestClockSync(self.catch_up, lambda: self.host_clock_is_right)
+        self.clocks = GuestClockSync(self.sync, lambda: self.host_clock_is_right)
 
-    async def catch_up(self, uuid: str) -> float:
+    async def sync(self, uuid: str) -> float:
         self.asked.put_nowait(None)
         answer = self.answers.pop(0)
         if isinstance(answer, BlixardError):
@@ -43,9 +43,9 @@ class Guest:
             await self.asked.get()
 
 
-async def test_an_agent_that_is_not_back_yet_is_asked_when_it_comes():
-    guest = Guest(AWAY, AWAY, 60.0)
-    guest.clocks.wake(UUID)  # nobody waits for it
+async def test_sync_is_retried_when_the_agent_connects():
+    guest = Guest(NOT_CONNECTED, NOT_CONNECTED, 60.0)
+    guest.clocks.wake(UUID)  # no sync is pending yet
     guest.clocks.on_running(UUID, restored=True)
     await guest.was_asked()
     for _ in range(2):
@@ -59,9 +59,11 @@ async def test_an_agent_that_is_not_back_yet_is_asked_when_it_comes():
     assert guest.asked.empty()
 
 
-async def test_a_refusal_is_final_and_silence_has_an_end(monkeypatch: pytest.MonkeyPatch):
+async def test_rejection_is_final_and_waiting_for_the_agent_times_out(
+    monkeypatch: pytest.MonkeyPatch,
+):
     monkeypatch.setattr(time_sync, "AGENT_TIMEOUT_SECONDS", 0.01)
-    guest = Guest(AgentRefusedError("web1", "guest-set-time", "no"), AWAY, AWAY)
+    guest = Guest(AgentRefusedError("web1", "guest-set-time", "no"), NOT_CONNECTED, NOT_CONNECTED)
     guest.clocks.on_running(UUID, restored=True)
     await guest.was_asked()
     guest.clocks.on_running(UUID, restored=True)
@@ -72,7 +74,7 @@ async def test_a_refusal_is_final_and_silence_has_an_end(monkeypatch: pytest.Mon
     assert len(guest.answers) == 1
 
 
-async def test_a_guest_that_boots_is_left_alone_and_one_that_was_halted_is_not():
+async def test_clock_is_synced_after_a_pause_but_not_after_a_boot():
     guest = Guest(0.0)
     guest.clocks.on_running(UUID, restored=False)
     guest.clocks.on_paused(UUID)
@@ -102,42 +104,42 @@ def real_guest() -> Iterator[RealGuest]:
 
 
 @pytest.fixture
-async def place(real_guest: RealGuest) -> AsyncIterator[Place]:
-    async with real_guest.place() as place:
-        yield place
+async def agent_guest(real_guest: RealGuest) -> AsyncIterator[AgentGuest]:
+    async with real_guest.connect() as agent_guest:
+        yield agent_guest
 
 
-async def pause(place: Place) -> None:
-    await place.backend.pause(place.uuid)
-    await place.backend.observe(place.uuid)  # as its node does, which hears of it
-    await place.backend.resume(place.uuid)
+async def pause(agent_guest: AgentGuest) -> None:
+    await agent_guest.backend.pause(agent_guest.uuid)
+    await agent_guest.backend.observe(agent_guest.uuid)  # the node observes the pause event
+    await agent_guest.backend.resume(agent_guest.uuid)
 
 
-async def managed_save(place: Place) -> None:
-    await asyncio.to_thread(virsh, "managedsave", place.uuid)
-    await place.backend.start(place.uuid)
+async def managed_save(agent_guest: AgentGuest) -> None:
+    await asyncio.to_thread(virsh, "managedsave", agent_guest.uuid)
+    await agent_guest.backend.start(agent_guest.uuid)
 
 
-async def snapshot(place: Place) -> None:
-    await place.backend.snapshot_create(place.uuid, "before", "")
-    await place.backend.snapshot_revert(place.uuid, "before")
+async def snapshot(agent_guest: AgentGuest) -> None:
+    await agent_guest.backend.snapshot_create(agent_guest.uuid, "before", "")
+    await agent_guest.backend.snapshot_revert(agent_guest.uuid, "before")
 
 
 @pytest.mark.libvirt
 @pytest.mark.slow
-@pytest.mark.parametrize("stand_still", [pause, managed_save, snapshot])
-async def test_a_guest_that_goes_on_has_the_time(place: Place, stand_still):
-    """An hour behind, as after an hour of standing still."""
-    assert (await place.run("date", "-u", "-s", f"@{int(time.time()) - 3600}")).code == 0
-    await stand_still(place)
+@pytest.mark.parametrize("suspend", [pause, managed_save, snapshot])
+async def test_resumed_guest_has_the_correct_time(agent_guest: AgentGuest, suspend):
+    """The clock is set back by an hour, as if the guest had been suspended that long."""
+    assert (await agent_guest.run("date", "-u", "-s", f"@{int(time.time()) - 3600}")).code == 0
+    await suspend(agent_guest)
     async with asyncio.timeout(SECONDS):
-        while abs(await clock(place) - time.time()) > 1800:
-            await asyncio.sleep(0.2)  # nothing tells that a guest's clock was set
+        while abs(await clock(agent_guest) - time.time()) > 1800:
+            await asyncio.sleep(0.2)  # setting the clock causes no event, so poll
 
 
-async def clock(place: Place) -> float:
-    """The guest's time; 0 while its agent is not back."""
+async def clock(agent_guest: AgentGuest) -> float:
+    """Return the guest's time, or 0 while its agent is not connected."""
     try:
-        return float((await place.run("date", "+%s")).stdout)
+        return float((await agent_guest.run("date", "+%s")).stdout)
     except BlixardError:
         return 0.0

@@ -13,7 +13,7 @@ from blixard.model.errors import BlixardError, Code
 
 @pytest.fixture(autouse=True)
 def flags(monkeypatch: pytest.MonkeyPatch) -> set[str]:
-    """Those of the host's CPU: a virtual host, unless a test changes them."""
+    """The host's CPU flags. The default describes a virtual host."""
     flags = {"hypervisor"}
     monkeypatch.setattr("blixard.hypervisor.libvirt.host.accelerator.cpu_flags", lambda: flags)
     return flags
@@ -27,7 +27,7 @@ def program(tmp_path: Path, body: str) -> str:
 
 
 @pytest.mark.skipif(shutil.which(QEMU) is None, reason=f"{QEMU} is not installed")
-async def test_a_real_guest_runs_through_its_boot_sector():
+async def test_real_guest_runs_its_boot_sector():
     assert await can_run_guest(Accelerator.TCG, timeout_seconds=120)
 
 
@@ -38,7 +38,7 @@ async def test_a_guest_that_never_leaves_the_bios_did_not_run(monkeypatch: pytes
     assert not await can_run_guest(Accelerator.TCG, timeout_seconds=2)
 
 
-async def test_kvm_is_believed_only_when_a_guest_ended_by_itself(
+async def test_kvm_is_chosen_only_if_the_probe_guest_exits(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     monkeypatch.setattr("blixard.hypervisor.libvirt.host.accelerator.SLACK_SECONDS", 60.0)
@@ -46,14 +46,14 @@ async def test_kvm_is_believed_only_when_a_guest_ended_by_itself(
 
 
 @pytest.mark.parametrize("status", [0, 1, 84])
-async def test_any_other_end_means_tcg(tmp_path: Path, status: int):
+async def test_any_other_exit_status_selects_tcg(tmp_path: Path, status: int):
     assert await probe(program=program(tmp_path, f"exit {status}")) is Accelerator.TCG
 
 
-async def test_a_guest_that_spins_means_tcg_and_is_killed(tmp_path: Path):
+async def test_hung_probe_selects_tcg_and_is_killed(tmp_path: Path):
     pid_file = tmp_path / "pid"
     hanging = program(tmp_path, f'echo $$ > "{pid_file}"\nexec sleep 600')
-    for seconds in (1, 10, 60):  # a busy machine may take longer to start it
+    for seconds in (1, 10, 60):  # a busy machine may need longer to start the script
         assert await probe(program=hanging, timeout_seconds=seconds) is Accelerator.TCG
         if pid_file.exists() and pid_file.read_text().strip():
             break

@@ -1,4 +1,4 @@
-"""What is read of a host's CPU, in the words of its libvirt."""
+"""Parsing the host's CPU from libvirt's capabilities XML."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ SHORT = """\
   <feature policy='require' name='x2apic'/><feature policy='disable' name='monitor'/>
   <feature policy='require' name='vmx-ept'/></cpu>
 """
-WHOLE = """\
+EXPANDED = """\
 <cpu mode='custom' match='exact'><model fallback='forbid'>EPYC</model><vendor>AMD</vendor>
   <feature policy='require' name='x2apic'/><feature policy='require' name='avx2'/>
   <feature policy='disable' name='monitor'/><feature policy='require' name='vmx-ept'/></cpu>
@@ -34,8 +34,8 @@ DOMAIN = """\
 """
 
 
-def test_a_cpu_is_its_model_and_what_differs_from_that() -> None:
-    found = cpu_xml.read_cpu(SHORT, WHOLE, ("EPYC",))
+def test_cpu_is_parsed_as_a_model_and_feature_differences() -> None:
+    found = cpu_xml.read_cpu(SHORT, EXPANDED, ("EPYC",))
     assert found == HostCpu(
         vendor="AMD",
         model="EPYC",
@@ -44,16 +44,16 @@ def test_a_cpu_is_its_model_and_what_differs_from_that() -> None:
         missing=("monitor",),
         models=("EPYC",),
     )
-    of_host = cpu_xml.with_processor_details(found, CAPABILITIES)
-    assert (of_host.signature, of_host.address_bits) == ("25/1/1", 48)
-    silent = cpu_xml.with_processor_details(found, "<capabilities/>")
-    assert (silent.signature, silent.address_bits) == ("", 0)
+    detailed = cpu_xml.with_processor_details(found, CAPABILITIES)
+    assert (detailed.signature, detailed.address_bits) == ("25/1/1", 48)
+    without_details = cpu_xml.with_processor_details(found, "<capabilities/>")
+    assert (without_details.signature, without_details.address_bits) == ("", 0)
 
 
-def test_machine_types_without_a_version_or_of_another_kind_do_not_count() -> None:
+def test_only_versioned_x86_64_q35_machine_types_are_listed() -> None:
     assert cpu_xml.machine_types(CAPABILITIES) == ("pc-q35-6.2", "pc-q35-7.2")
 
 
-def test_a_host_without_a_model_of_its_own_has_none() -> None:
+def test_unsupported_host_model_is_empty() -> None:
     assert "<model" in cpu_xml.host_model(DOMAIN.format("yes"))
     assert cpu_xml.host_model(DOMAIN.format("no")) == ""

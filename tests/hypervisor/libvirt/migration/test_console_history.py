@@ -1,4 +1,4 @@
-"""The log of a guest that moves, as the files of two hosts."""
+"""Transferring a guest's console log files during a migration."""
 
 from __future__ import annotations
 
@@ -17,15 +17,17 @@ from blixard.model.errors import BlixardError, Code
 from blixard.services.guest.console_log import log_files
 
 
-def test_the_newest_file_becomes_the_first_of_the_older_ones(tmp_path: Path):
-    log, there = tmp_path / "console.log", tmp_path / "there" / "console.log"
+def test_current_log_becomes_the_newest_rotated_log_on_the_target(tmp_path: Path):
+    log, target_log = tmp_path / "console.log", tmp_path / "there" / "console.log"
     (tmp_path / "console.log.1").write_text("oldest")
     (tmp_path / "console.log.0").write_text("older")
     log.write_text("new")
     offset = mark_boot(log)
     files = files_to_send(log)
-    places = {target_path(name, there).name: path.read_text() for name, path in files.items()}
-    assert places == {
+    contents = {
+        target_path(name, target_log).name: path.read_text() for name, path in files.items()
+    }
+    assert contents == {
         "console.log.0": "new",
         "console.log.1": "older",
         "console.log.2": "oldest",
@@ -33,7 +35,7 @@ def test_the_newest_file_becomes_the_first_of_the_older_ones(tmp_path: Path):
     }
 
 
-def test_a_mark_of_what_is_gone_stays(tmp_path: Path):
+def test_boot_marker_of_a_deleted_log_is_not_sent(tmp_path: Path):
     log = tmp_path / "console.log"
     log.write_text("old")
     offset = mark_boot(log)
@@ -45,30 +47,30 @@ def test_a_mark_of_what_is_gone_stays(tmp_path: Path):
     assert files_to_send(log) == {}
 
 
-def test_a_guest_that_moves_often_keeps_few_files(tmp_path: Path):
-    here = tmp_path / "0" / "console.log"
-    here.parent.mkdir()
-    here.write_text("before\n")
-    offset = mark_boot(here)
-    for move in range(1, 9):
-        if move == 4:  # the guest boots once on its way
-            offset = mark_boot(here)
-            with here.open("a") as log:
+def test_repeated_migrations_keep_few_log_files(tmp_path: Path):
+    source_log = tmp_path / "0" / "console.log"
+    source_log.parent.mkdir()
+    source_log.write_text("before\n")
+    offset = mark_boot(source_log)
+    for migration in range(1, 9):
+        if migration == 4:  # the guest reboots once between migrations
+            offset = mark_boot(source_log)
+            with source_log.open("a") as log:
                 log.write("boot\n")
-        there = tmp_path / str(move) / "console.log"
-        there.parent.mkdir()
-        for name, path in files_to_send(here).items():
-            target_path(name, there).hardlink_to(path)
-        compact(there)
-        there.write_text(f"at {move}\n")
-        here = there
-    text = [path.read_text() for path in log_files(here).values()]
+        target_log = tmp_path / str(migration) / "console.log"
+        target_log.parent.mkdir()
+        for name, path in files_to_send(source_log).items():
+            target_path(name, target_log).hardlink_to(path)
+        compact(target_log)
+        target_log.write_text(f"at {migration}\n")
+        source_log = target_log
+    text = [path.read_text() for path in log_files(source_log).values()]
     assert text == ["before\nat 1\nat 2\n", "at 3\nboot\nat 4\nat 5\nat 6\nat 7\n", "at 8\n"]
-    assert boot_inode(here, offset) == list(log_files(here))[1]
+    assert boot_inode(source_log, offset) == list(log_files(source_log))[1]
     assert text[1][offset:].startswith("boot")
 
 
-def test_large_files_stay_apart_and_the_oldest_go(tmp_path: Path):
+def test_large_logs_are_not_merged_and_the_oldest_are_deleted(tmp_path: Path):
     log = tmp_path / "console.log"
     for number in range(5):
         log.with_name(f"console.log.{number}").write_bytes(
@@ -79,7 +81,7 @@ def test_large_files_stay_apart_and_the_oldest_go(tmp_path: Path):
 
 
 @pytest.mark.parametrize("name", ["log/", "log/x", "log/../0", "log/0/1", "own/x", "log-boot-", ""])
-def test_nothing_else_has_a_place(tmp_path: Path, name: str):
+def test_invalid_names_have_no_target_path(tmp_path: Path, name: str):
     with pytest.raises(BlixardError) as caught:
         target_path(name, tmp_path / "console.log")
     assert caught.value.code is Code.INVALID_ARGUMENT

@@ -26,21 +26,26 @@ from blixard.hypervisor.libvirt.domain import unresponsive
 from blixard.model.errors import BlixardError
 from tests.hypervisor.hosts import BASE_BYTES, LibvirtHost
 from tests.hypervisor.libvirt.migration.test_live import ENDLESS, busy_boot_sector, running, state
-from tests.hypervisor.migration_hosts import LibvirtRoad, PrivateHost, opened, unheard
+from tests.hypervisor.migration_hosts import (
+    LibvirtHostPair,
+    PrivateHost,
+    ignore_progress,
+    open_pair,
+)
 from tests.system.faults.libvirt_host import LibvirtHost as Namespaces
 
 pytestmark = pytest.mark.libvirt
 
 
 @pytest.fixture
-async def road(
+async def pair(
     two_libvirts: tuple[Namespaces, Namespaces], tmp_path: Path
-) -> AsyncIterator[LibvirtRoad]:
-    made = LibvirtRoad(*two_libvirts, tmp_path.name)
-    for host in (made.source, made.target):
+) -> AsyncIterator[LibvirtHostPair]:
+    hosts = LibvirtHostPair(*two_libvirts, tmp_path.name)
+    for host in (hosts.source, hosts.target):
         (host.root / "busy.img").write_bytes(busy_boot_sector().ljust(BASE_BYTES, b"\0"))
-    async with opened(made):
-        yield made
+    async with open_pair(hosts):
+        yield hosts
 
 
 @contextmanager
@@ -58,76 +63,76 @@ async def send_signal(host: PrivateHost, domain: Domain, name: str) -> None:
     await asyncio.to_thread(host.namespaces.inside, "kill", f"-{name}", pid)
 
 
-async def copying_memory(road: LibvirtRoad, domain: Domain) -> asyncio.Task[bool]:
+async def copying_memory(pair: LibvirtHostPair, domain: Domain) -> asyncio.Task[bool]:
     """A migration that has reached the guest's memory and does not converge."""
     reached = asyncio.Event()
 
-    def told(sent: MigrationProgress) -> None:
-        if sent.stage is MigrationStage.MEMORY:
+    def on_progress(progress: MigrationProgress) -> None:
+        if progress.stage is MigrationStage.MEMORY:
             reached.set()
 
-    send = road.send(road.there(domain), pace=ENDLESS, told=told)
+    send = pair.send(pair.on_target(domain), limits=ENDLESS, on_progress=on_progress)
     sending = asyncio.get_running_loop().create_task(send)
     await reached.wait()
     return sending
 
 
-async def test_a_stopped_guest_is_refused_and_does_not_block_a_recall(libvirt_host: LibvirtHost):
+async def test_hung_guest_is_refused_and_can_be_reclaimed(libvirt_host: LibvirtHost):
     backend, domain = libvirt_host.backend, libvirt_host.domain()
     await backend.define(domain)
     await backend.start(domain.uuid)
-    seen = await backend.observe(domain.uuid)
-    assert seen is not None
-    assert seen.pid is not None
-    berth = TargetLayout(name=domain.name, directory="", base_path="", owner="")
+    observation = await backend.observe(domain.uuid)
+    assert observation is not None
+    assert observation.pid is not None
+    layout = TargetLayout(name=domain.name, directory="", base_path="", owner="")
     sockets = socket_paths(domain.name, "op-1")
-    with stopped(seen.pid):
+    with stopped(observation.pid):
         with pytest.raises(BlixardError, match=r"stopped \(SIGSTOP\)") as caught:
             await backend.live_migration_blocker(domain.uuid)
         assert caught.value.field == UNRESPONSIVE_FIELD
         with pytest.raises(BlixardError, match=r"stopped \(SIGSTOP\)"):
             await backend.send(
-                domain.uuid, berth, sockets, limits=MigrationLimits(), on_progress=unheard
+                domain.uuid, layout, sockets, limits=MigrationLimits(), on_progress=ignore_progress
             )
         assert await backend.reclaim_guest(domain.uuid)
     assert await backend.live_migration_blocker(domain.uuid) == ""
     await backend.pause(domain.uuid)
-    with stopped(seen.pid), pytest.raises(BlixardError, match="stop the VM with --force"):
+    with stopped(observation.pid), pytest.raises(BlixardError, match="stop the VM with --force"):
         await backend.reclaim_guest(domain.uuid)  # a paused guest may be at its switchover
 
 
 @pytest.mark.slow
-async def test_a_source_that_hangs_while_it_sends_can_be_given_up(
-    road: LibvirtRoad, monkeypatch: pytest.MonkeyPatch
+async def test_migration_from_a_hung_source_can_be_abandoned(
+    pair: LibvirtHostPair, monkeypatch: pytest.MonkeyPatch
 ):
     """The process ID is in another namespace, so only the unanswered monitor shows the hang."""
     monkeypatch.setattr(unresponsive, "MONITOR_SECONDS", 2.0)
-    domain = await running(road.source, image="busy.img")
-    sending = await copying_memory(road, domain)
-    await send_signal(road.source, domain, "STOP")
+    domain = await running(pair.source, image="busy.img")
+    sending = await copying_memory(pair, domain)
+    await send_signal(pair.source, domain, "STOP")
     try:
-        await road.close()
+        await pair.close()
         sending.cancel()
         await asyncio.wait({sending})
-        assert await road.source.backend.reclaim_guest(domain.uuid)
+        assert await pair.source.backend.reclaim_guest(domain.uuid)
         with pytest.raises(BlixardError, match="its QEMU process does not respond"):
-            await road.source.backend.live_migration_blocker(domain.uuid)
+            await pair.source.backend.live_migration_blocker(domain.uuid)
     finally:
-        await send_signal(road.source, domain, "CONT")
-    assert await road.source.backend.reclaim_guest(domain.uuid)
-    assert await state(road.source, domain) is DomainState.RUNNING
+        await send_signal(pair.source, domain, "CONT")
+    assert await pair.source.backend.reclaim_guest(domain.uuid)
+    assert await state(pair.source, domain) is DomainState.RUNNING
 
 
 @pytest.mark.slow
-async def test_closing_the_tunnel_frees_the_source_from_a_target_that_hangs(road: LibvirtRoad):
-    domain = await running(road.source, image="busy.img")
-    sending = await copying_memory(road, domain)
-    await send_signal(road.target, domain, "STOP")
+async def test_closing_the_tunnel_frees_the_source_from_a_target_that_hangs(pair: LibvirtHostPair):
+    domain = await running(pair.source, image="busy.img")
+    sending = await copying_memory(pair, domain)
+    await send_signal(pair.target, domain, "STOP")
     try:
-        abort = road.source.backend.abort_migration(domain.uuid)
-        sent, *_ = await asyncio.gather(sending, abort, road.close(), return_exceptions=True)
-        assert sent is not True
-        assert await road.source.backend.reclaim_guest(domain.uuid)
-        assert await state(road.source, domain) is DomainState.RUNNING
+        abort = pair.source.backend.abort_migration(domain.uuid)
+        progress, *_ = await asyncio.gather(sending, abort, pair.close(), return_exceptions=True)
+        assert progress is not True
+        assert await pair.source.backend.reclaim_guest(domain.uuid)
+        assert await state(pair.source, domain) is DomainState.RUNNING
     finally:
-        await send_signal(road.target, domain, "CONT")
+        await send_signal(pair.target, domain, "CONT")

@@ -1,4 +1,4 @@
-"""What goes wrong, and what goes on, when libvirt moves a guest between two real hosts."""
+"""Migration between two real libvirt hosts, including failures."""
 
 from __future__ import annotations
 
@@ -18,21 +18,22 @@ from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.libvirt.domain import managed_save
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import Firmware
-from tests.hypervisor.checkpoint_reader import blocks, scribble
-from tests.hypervisor.hosts import BASE_BYTES, PATIENCE_SECONDS, READY, qemu_io
-from tests.hypervisor.migration_hosts import LibvirtRoad, PrivateHost, opened
+from tests.hypervisor.checkpoint_reader import blocks, write_as_guest
+from tests.hypervisor.hosts import BASE_BYTES, READY, TIMEOUT_SECONDS, qemu_io
+from tests.hypervisor.migration_hosts import LibvirtHostPair, PrivateHost, open_pair
 from tests.system.faults.libvirt_host import LibvirtHost as Namespaces
 
 pytestmark = pytest.mark.libvirt
 
 ENDLESS = MigrationLimits(mib_per_second=1, downtime_ms=100, longest_ms=100)
-"""A busy guest does not get away in that."""
-_LOOK_SECONDS = 0.02
+"""Limits under which the migration of a busy guest never converges."""
+_POLL_SECONDS = 0.02
 
 
 def counting_boot_sector() -> bytes:
-    """A guest that answers each character with how many have come, as a digit. Before it does, it
-    writes the number into one more sector of its disk, from 1 MiB on.
+    """Build a guest that answers each character with a digit: the count of characters so far.
+
+    Before it answers, the guest writes the count into the next disk sector, starting at 1 MiB.
     """
     counter, packet = 0x7D00, 0x7C00 + 0x60
     code = bytearray(b"\xfb")  # sti
@@ -57,10 +58,10 @@ def counting_boot_sector() -> bytes:
 
 
 def busy_boot_sector() -> bytes:
-    """A guest that changes half a megabyte of its memory without end.
+    """Build a guest that endlessly rewrites half a megabyte of its memory.
 
-    It switches its 21st address line over each time, as an operating system switches page tables:
-    only then does QEMU's emulated processor notice all writes.
+    The guest toggles the A20 line on each pass, much as an operating system switches page tables.
+    Otherwise QEMU's emulated CPU does not record all writes.
     """
     code = bytearray(b"\xfb")  # sti
     for character in READY:
@@ -81,15 +82,15 @@ SECTORS = {"counting.img": counting_boot_sector, "busy.img": busy_boot_sector}
 
 
 @pytest.fixture
-async def road(
+async def pair(
     two_libvirts: tuple[Namespaces, Namespaces], tmp_path: Path
-) -> AsyncIterator[LibvirtRoad]:
-    made = LibvirtRoad(*two_libvirts, tmp_path.name)
-    for host in (made.source, made.target):
+) -> AsyncIterator[LibvirtHostPair]:
+    hosts = LibvirtHostPair(*two_libvirts, tmp_path.name)
+    for host in (hosts.source, hosts.target):
         for name, sector in SECTORS.items():
             (host.root / name).write_bytes(sector().ljust(BASE_BYTES, b"\0"))
-    async with opened(made):
-        yield made
+    async with open_pair(hosts):
+        yield hosts
 
 
 async def running(host: PrivateHost, image: str = "counting.img", **changes: object) -> Domain:
@@ -98,265 +99,279 @@ async def running(host: PrivateHost, image: str = "counting.img", **changes: obj
     domain = replace(domain, overlay=overlay)
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     return domain
 
 
 async def count(host: PrivateHost, domain: Domain) -> int:
-    """Send the guest a character; how many there were."""
+    """Send the guest a character, and return its count of characters."""
     console = await host.backend.console(domain.uuid)
     try:
         await console.write(b".")
-        async with asyncio.timeout(PATIENCE_SECONDS):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             return int(await console.read())
     finally:
         await console.close()
 
 
-async def until(holds: Callable[[], Awaitable[bool]]) -> None:
-    async with asyncio.timeout(PATIENCE_SECONDS):
-        while not await holds():
-            await asyncio.sleep(_LOOK_SECONDS)
+async def until(condition: Callable[[], Awaitable[bool]]) -> None:
+    async with asyncio.timeout(TIMEOUT_SECONDS):
+        while not await condition():
+            await asyncio.sleep(_POLL_SECONDS)
 
 
 async def state(host: PrivateHost, domain: Domain) -> DomainState | None:
-    seen = await host.backend.observe(domain.uuid)
-    return None if seen is None else seen.state
+    observation = await host.backend.observe(domain.uuid)
+    return None if observation is None else observation.state
 
 
-async def test_memory_and_disk_go_on_where_they_were(road: LibvirtRoad):
-    domain = await running(road.source)
-    assert [await count(road.source, domain) for _ in range(2)] == [1, 2]
-    there = road.there(domain, name="renamed")
-    assert await road.send(there)
-    assert road.ways_at_target()
-    await road.target.backend.start(domain.uuid)
-    assert await count(road.target, there) == 3
-    assert not road.ways_at_target()
-    before = Path(f"{there.console_log}.0").read_bytes()
-    assert before == READY + b"12", "what it printed before is the older part of its log"
-    seen = await road.target.backend.observe(domain.uuid)
-    assert seen is not None
-    assert (seen.name, seen.changed, seen.revision) == ("renamed", (), domain.revision)
-    await road.target.backend.destroy(domain.uuid)
-    assert road.target.read_disk(there, 4) == b"\1\2\3\0"
+async def test_memory_and_disk_state_survive_live_migration(pair: LibvirtHostPair):
+    domain = await running(pair.source)
+    assert [await count(pair.source, domain) for _ in range(2)] == [1, 2]
+    on_target = pair.on_target(domain, name="renamed")
+    assert await pair.send(on_target)
+    assert pair.target_socket_directories()
+    await pair.target.backend.start(domain.uuid)
+    assert await count(pair.target, on_target) == 3
+    assert not pair.target_socket_directories()
+    before = Path(f"{on_target.console_log}.0").read_bytes()
+    assert before == READY + b"12", "earlier output becomes the rotated log"
+    observation = await pair.target.backend.observe(domain.uuid)
+    assert observation is not None
+    assert (observation.name, observation.changed, observation.revision) == (
+        "renamed",
+        (),
+        domain.revision,
+    )
+    await pair.target.backend.destroy(domain.uuid)
+    assert pair.target.read_disk(on_target, 4) == b"\1\2\3\0"
 
 
 @pytest.mark.slow
-async def test_the_variables_of_uefi_come_along(road: LibvirtRoad):
-    domain = road.source.domain(firmware=Firmware.UEFI, memory_mib=128, seed=False)
-    await road.source.backend.define(domain)
-    await road.source.backend.start(domain.uuid)
-    here = VmFiles(Path(domain.directory)).nvram
-    template = here.read_bytes()
-    await until(lambda: _differ(here, template))  # the firmware notes each boot in them
-    await road.source.backend.pause(domain.uuid)
-    there = road.there(domain)
-    assert await road.send(there)
-    moved = VmFiles(Path(there.directory)).nvram
-    assert await road.target.backend.has_arrived(domain.uuid, persist=False)
-    assert moved.read_bytes() == template, "they travel in the guest's memory"
-    assert await road.target.backend.has_arrived(domain.uuid)
-    assert moved.read_bytes() == here.read_bytes(), "its process may end at any time"
-    await road.target.backend.start(domain.uuid)
-    await until(lambda: _differ(moved, here.read_bytes()))
+async def test_uefi_variables_are_migrated(pair: LibvirtHostPair):
+    domain = pair.source.domain(firmware=Firmware.UEFI, memory_mib=128, seed=False)
+    await pair.source.backend.define(domain)
+    await pair.source.backend.start(domain.uuid)
+    source_nvram = VmFiles(Path(domain.directory)).nvram
+    template = source_nvram.read_bytes()
+    await until(
+        lambda: _has_changed(source_nvram, template)
+    )  # the firmware updates them at each boot
+    await pair.source.backend.pause(domain.uuid)
+    on_target = pair.on_target(domain)
+    assert await pair.send(on_target)
+    target_nvram = VmFiles(Path(on_target.directory)).nvram
+    assert await pair.target.backend.has_arrived(domain.uuid, persist=False)
+    assert target_nvram.read_bytes() == template, (
+        "the variables are transferred with the guest's memory"
+    )
+    assert await pair.target.backend.has_arrived(domain.uuid)
+    assert target_nvram.read_bytes() == source_nvram.read_bytes(), (
+        "the variables are persisted in case QEMU exits"
+    )
+    await pair.target.backend.start(domain.uuid)
+    await until(lambda: _has_changed(target_nvram, source_nvram.read_bytes()))
 
 
-async def _differ(file: Path, before: bytes) -> bool:
+async def _has_changed(file: Path, before: bytes) -> bool:
     return await asyncio.to_thread(file.read_bytes) != before
 
 
-async def test_a_guest_whose_process_ends_at_the_target_boots_there(road: LibvirtRoad):
-    domain = await running(road.source)
-    there = road.there(domain)
-    assert await road.send(there)
-    await road.target.crash(domain.uuid)
-    await until(lambda: _is(road.target, domain, DomainState.FAILED))
-    assert await road.target.backend.has_arrived(domain.uuid), "its disk is whole"
-    await road.target.backend.start(domain.uuid)
-    await road.target.booted(there)
-    assert await count(road.target, there) == 1
+async def test_guest_that_crashes_on_the_target_can_boot_there(pair: LibvirtHostPair):
+    domain = await running(pair.source)
+    on_target = pair.on_target(domain)
+    assert await pair.send(on_target)
+    await pair.target.crash(domain.uuid)
+    await until(lambda: _has_state(pair.target, domain, DomainState.FAILED))
+    assert await pair.target.backend.has_arrived(domain.uuid), "the disk is complete"
+    await pair.target.backend.start(domain.uuid)
+    await pair.target.wait_booted(on_target)
+    assert await count(pair.target, on_target) == 1
 
 
-@pytest.mark.parametrize("gives_up", [False, True], ids=["dies", "gives up"])
-async def test_a_target_that_fails_on_the_way_leaves_the_guest_here(
-    road: LibvirtRoad, gives_up: bool
+@pytest.mark.parametrize("undefines", [False, True], ids=["dies", "undefines"])
+async def test_target_failure_leaves_the_guest_on_the_source(
+    pair: LibvirtHostPair, undefines: bool
 ):
-    domain = await running(road.source, image="busy.img")
+    domain = await running(pair.source, image="busy.img")
     async with asyncio.TaskGroup() as group:
         dying: list[asyncio.Task[None]] = []
 
         async def die() -> None:
-            assert await state(road.target, domain) is DomainState.PAUSED, (
-                "a look waits for nothing"
+            assert await state(pair.target, domain) is DomainState.PAUSED, (
+                "observing does not block during a migration"
             )
-            assert not await road.target.backend.has_arrived(domain.uuid)
-            if gives_up:
-                await road.target.backend.undefine(domain.uuid, road.there(domain).directory)
+            assert not await pair.target.backend.has_arrived(domain.uuid)
+            if undefines:
+                await pair.target.backend.undefine(domain.uuid, pair.on_target(domain).directory)
             else:
-                await road.target.crash(domain.uuid)
+                await pair.target.crash(domain.uuid)
 
-        def told(sent: MigrationProgress) -> None:
-            if sent.stage is MigrationStage.MEMORY and not dying:
+        def on_progress(progress: MigrationProgress) -> None:
+            if progress.stage is MigrationStage.MEMORY and not dying:
                 dying.append(group.create_task(die()))
 
         with pytest.raises(BlixardError) as caught:
-            await road.send(road.there(domain), pace=ENDLESS, told=told)
+            await pair.send(pair.on_target(domain), limits=ENDLESS, on_progress=on_progress)
     assert caught.value.code is Code.UNAVAILABLE
-    assert await road.source.backend.reclaim_guest(domain.uuid)
-    assert await state(road.source, domain) is DomainState.RUNNING
-    assert await road.send(road.there(domain))
+    assert await pair.source.backend.reclaim_guest(domain.uuid)
+    assert await state(pair.source, domain) is DomainState.RUNNING
+    assert await pair.send(pair.on_target(domain))
 
 
-async def test_a_way_that_is_cut_leaves_the_guest_here(road: LibvirtRoad):
-    domain = await running(road.source, image="busy.img")
+async def test_broken_connection_leaves_the_guest_on_the_source(pair: LibvirtHostPair):
+    domain = await running(pair.source, image="busy.img")
 
-    def told(sent: MigrationProgress) -> None:
-        if sent.stage is MigrationStage.MEMORY:
-            road.cut()
+    def on_progress(progress: MigrationProgress) -> None:
+        if progress.stage is MigrationStage.MEMORY:
+            pair.cut()
 
     with pytest.raises(BlixardError) as caught:
-        await road.send(road.there(domain), pace=ENDLESS, told=told)
+        await pair.send(pair.on_target(domain), limits=ENDLESS, on_progress=on_progress)
     assert caught.value.code is Code.UNAVAILABLE
-    assert await road.source.backend.reclaim_guest(domain.uuid)
-    assert await state(road.source, domain) is DomainState.RUNNING
+    assert await pair.source.backend.reclaim_guest(domain.uuid)
+    assert await state(pair.source, domain) is DomainState.RUNNING
 
 
-async def test_a_source_whose_libvirtd_dies_at_the_switch_has_the_guest(road: LibvirtRoad):
-    """Both stand still then: libvirt resumes none of them."""
-    domain = await running(road.source)
-    road.lose_answer(by=road.source.namespaces.kill)
+async def test_source_keeps_the_guest_if_its_libvirtd_dies_at_the_switchover(pair: LibvirtHostPair):
+    """Both guests are paused at that point, and libvirt resumes neither."""
+    domain = await running(pair.source)
+    pair.drop_final_reply(by=pair.source.namespaces.kill)
     with pytest.raises(BlixardError) as caught:
-        await road.send(road.there(domain))
+        await pair.send(pair.on_target(domain))
     assert caught.value.code is Code.UNAVAILABLE
-    await asyncio.to_thread(road.source.namespaces.start)
-    await until(road.source.answers)
-    assert await road.source.backend.reclaim_guest(domain.uuid)
-    assert await state(road.source, domain) is DomainState.RUNNING
-    assert await state(road.target, domain) is DomainState.PAUSED
-    assert await count(road.source, domain) == 1
+    await asyncio.to_thread(pair.source.namespaces.start)
+    await until(pair.source.is_connected)
+    assert await pair.source.backend.reclaim_guest(domain.uuid)
+    assert await state(pair.source, domain) is DomainState.RUNNING
+    assert await state(pair.target, domain) is DomainState.PAUSED
+    assert await count(pair.source, domain) == 1
 
 
-async def _is(host: PrivateHost, domain: Domain, wanted: DomainState) -> bool:
+async def _has_state(host: PrivateHost, domain: Domain, wanted: DomainState) -> bool:
     return await state(host, domain) is wanted
 
 
-async def test_a_busy_guest_may_stand_still_longer_by_steps(road: LibvirtRoad):
-    domain = await running(road.source, image="busy.img")
-    told: list[MigrationProgress] = []
-    pace = MigrationLimits(mib_per_second=1, downtime_ms=100)
-    assert await road.send(road.there(domain), pace=pace, told=told.append)
-    rounds = [sent for sent in told if sent.stage is MigrationStage.MEMORY]
-    assert max(sent.downtime_ms for sent in rounds) > pace.downtime_ms
+async def test_downtime_limit_is_raised_in_steps_for_a_busy_guest(pair: LibvirtHostPair):
+    domain = await running(pair.source, image="busy.img")
+    reports: list[MigrationProgress] = []
+    limits = MigrationLimits(mib_per_second=1, downtime_ms=100)
+    assert await pair.send(pair.on_target(domain), limits=limits, on_progress=reports.append)
+    rounds = [progress for progress in reports if progress.stage is MigrationStage.MEMORY]
+    assert max(progress.downtime_ms for progress in rounds) > limits.downtime_ms
 
 
-async def test_a_paused_guest_can_be_sent_again(road: LibvirtRoad):
-    domain = await running(road.source)
-    await road.source.backend.pause(domain.uuid)
-    road.lose_answer()
-    for _ in range(2):  # QEMU refuses the second, and is brought out of that
+async def test_migration_of_a_paused_guest_can_be_retried(pair: LibvirtHostPair):
+    domain = await running(pair.source)
+    await pair.source.backend.pause(domain.uuid)
+    pair.drop_final_reply()
+    for _ in range(2):  # QEMU refuses the second attempt, and the backend recovers from that
         with pytest.raises(BlixardError) as caught:
-            await road.send(road.there(domain))
+            await pair.send(pair.on_target(domain))
         assert caught.value.code is Code.UNAVAILABLE
-        assert await road.source.backend.reclaim_guest(domain.uuid)
-        assert await state(road.source, domain) is DomainState.PAUSED
-    assert await road.send(road.there(domain))
+        assert await pair.source.backend.reclaim_guest(domain.uuid)
+        assert await state(pair.source, domain) is DomainState.PAUSED
+    assert await pair.send(pair.on_target(domain))
 
 
-async def test_a_volume_that_is_only_read_comes_along(road: LibvirtRoad):
-    volume = Disk(name="data", path=str(road.source.root / "data.qcow2"), read_only=True)
-    await road.source.backend.create_volume(volume.path, MIB)
+async def test_read_only_volume_is_migrated(pair: LibvirtHostPair):
+    volume = Disk(name="data", path=str(pair.source.root / "data.qcow2"), read_only=True)
+    await pair.source.backend.create_volume(volume.path, MIB)
     qemu_io(volume.path, "write -P 7 0 512")
-    domain = await running(road.source, disks=(volume,))
-    other = replace(volume, path=str(road.target.root / "data.qcow2"))
-    there = replace(road.there(domain), disks=(other,))
-    assert not await road.source.backend.live_migration_blocker(domain.uuid)
-    assert await road.send(there, data=MIB)
-    await road.target.backend.start(domain.uuid)
-    assert await road.target.live_disks(there) == [other.path]
-    await road.target.backend.destroy(domain.uuid)
+    domain = await running(pair.source, disks=(volume,))
+    other = replace(volume, path=str(pair.target.root / "data.qcow2"))
+    on_target = replace(pair.on_target(domain), disks=(other,))
+    assert not await pair.source.backend.live_migration_blocker(domain.uuid)
+    assert await pair.send(on_target, data=MIB)
+    await pair.target.backend.start(domain.uuid)
+    assert await pair.target.live_disks(on_target) == [other.path]
+    await pair.target.backend.destroy(domain.uuid)
     assert "07 07" in qemu_io(other.path, "read -v 0 16")
-    assert READY in Path(f"{there.console_log}.0").read_bytes()
+    assert READY in Path(f"{on_target.console_log}.0").read_bytes()
 
 
-async def test_a_saved_memory_comes_along(road: LibvirtRoad, monkeypatch: pytest.MonkeyPatch):
-    domain = await running(road.source)
-    assert await count(road.source, domain) == 1
-    await asyncio.to_thread(road.source.virsh, "managedsave", domain.uuid)
-    there = road.there(domain)
-    assert await road.send(there, live=False)
-    assert not road.ways_at_target()
-    monkeypatch.setattr(managed_save, "SAVE_DIRECTORY", road.target.saves)
-    seen = await road.target.backend.observe(domain.uuid)
-    assert seen is not None
-    assert (seen.state, seen.saved) == (DomainState.STOPPED, True)
-    await road.target.backend.start(domain.uuid)
-    assert await count(road.target, there) == 2
-    seen = await road.target.backend.observe(domain.uuid)
-    assert seen is not None
-    assert not seen.saved
+async def test_managed_save_is_migrated(pair: LibvirtHostPair, monkeypatch: pytest.MonkeyPatch):
+    domain = await running(pair.source)
+    assert await count(pair.source, domain) == 1
+    await asyncio.to_thread(pair.source.virsh, "managedsave", domain.uuid)
+    on_target = pair.on_target(domain)
+    assert await pair.send(on_target, live=False)
+    assert not pair.target_socket_directories()
+    monkeypatch.setattr(managed_save, "SAVE_DIRECTORY", pair.target.saves)
+    observation = await pair.target.backend.observe(domain.uuid)
+    assert observation is not None
+    assert (observation.state, observation.saved) == (DomainState.STOPPED, True)
+    await pair.target.backend.start(domain.uuid)
+    assert await count(pair.target, on_target) == 2
+    observation = await pair.target.backend.observe(domain.uuid)
+    assert observation is not None
+    assert not observation.saved
 
 
-async def test_a_snapshot_with_memory_goes_on_at_the_target(road: LibvirtRoad):
-    domain = await running(road.source)
-    volume = Disk(name="data", path=str(road.source.root / "volumes" / "data.qcow2"))
-    await road.source.backend.create_volume(volume.path, MIB)
+async def test_snapshot_with_memory_resumes_on_the_target(pair: LibvirtHostPair):
+    domain = await running(pair.source)
+    volume = Disk(name="data", path=str(pair.source.root / "volumes" / "data.qcow2"))
+    await pair.source.backend.create_volume(volume.path, MIB)
     domain = replace(domain, disks=(volume,), revision=2)
-    await road.source.backend.define(domain)
-    await road.source.backend.destroy(domain.uuid)
-    await road.source.backend.start(domain.uuid)
-    await road.source.booted(domain, 2)
-    assert await count(road.source, domain) == 1
-    await road.source.backend.snapshot_create(domain.uuid, "counted", "")
-    assert await count(road.source, domain) == 2
-    await road.source.backend.destroy(domain.uuid)
-    other = replace(volume, path=str(road.target.root / "elsewhere" / "data.qcow2"))
-    there = replace(road.there(domain), disks=(other,), name="renamed")
-    assert await road.send(there, live=False)
-    await road.target.backend.snapshot_revert(domain.uuid, "counted")
-    assert await count(road.target, there) == 2
-    assert await road.target.live_disks(there) == [other.path]
-    seen = await road.target.backend.observe(domain.uuid)
-    assert seen is not None
-    assert (seen.name, seen.changed) == ("renamed", ())
+    await pair.source.backend.define(domain)
+    await pair.source.backend.destroy(domain.uuid)
+    await pair.source.backend.start(domain.uuid)
+    await pair.source.wait_booted(domain, 2)
+    assert await count(pair.source, domain) == 1
+    await pair.source.backend.snapshot_create(domain.uuid, "counted", "")
+    assert await count(pair.source, domain) == 2
+    await pair.source.backend.destroy(domain.uuid)
+    other = replace(volume, path=str(pair.target.root / "elsewhere" / "data.qcow2"))
+    on_target = replace(pair.on_target(domain), disks=(other,), name="renamed")
+    assert await pair.send(on_target, live=False)
+    await pair.target.backend.snapshot_revert(domain.uuid, "counted")
+    assert await count(pair.target, on_target) == 2
+    assert await pair.target.live_disks(on_target) == [other.path]
+    observation = await pair.target.backend.observe(domain.uuid)
+    assert observation is not None
+    assert (observation.name, observation.changed) == ("renamed", ())
 
 
-async def with_volumes(road: LibvirtRoad, size_bytes: int, *names: str) -> tuple[Domain, Domain]:
+async def with_volumes(
+    pair: LibvirtHostPair, size_bytes: int, *names: str
+) -> tuple[Domain, Domain]:
     """A running guest with empty volumes, and the same domain as the target defines it."""
-    here, there = (
+    on_source, on_target = (
         tuple(Disk(name=name, path=str(host.root / f"{name}.qcow2")) for name in names)
-        for host in (road.source, road.target)
+        for host in (pair.source, pair.target)
     )
-    for disk in here:
-        await road.source.backend.create_volume(disk.path, size_bytes)
-    domain = await running(road.source, disks=here)
-    return domain, road.there(domain, disks=there)
+    for disk in on_source:
+        await pair.source.backend.create_volume(disk.path, size_bytes)
+    domain = await running(pair.source, disks=on_source)
+    return domain, pair.on_target(domain, disks=on_target)
 
 
-async def test_a_terabyte_disk_with_checkpoints_migrates_and_stays_incremental(road: LibvirtRoad):
-    domain, there = await with_volumes(road, 2**40, "data")
+async def test_a_terabyte_disk_with_checkpoints_migrates_and_stays_incremental(
+    pair: LibvirtHostPair,
+):
+    domain, on_target = await with_volumes(pair, 2**40, "data")
     since = {}
     for chain in ("replica", "backup"):
-        async with road.source.backend.checkpoint(domain.uuid, chain=chain) as reading:
-            since[chain] = reading.checkpoint
-    await scribble(road.source, domain, 2**39, 7, path=domain.disks[0].path)
-    assert await road.send(there, pace=MigrationLimits(downtime_ms=50), data=2**40)
-    await road.target.backend.start(domain.uuid)
+        async with pair.source.backend.checkpoint(domain.uuid, chain=chain) as export:
+            since[chain] = export.checkpoint
+    await write_as_guest(pair.source, domain, 2**39, 7, path=domain.disks[0].path)
+    assert await pair.send(on_target, limits=MigrationLimits(downtime_ms=50), data=2**40)
+    await pair.target.backend.start(domain.uuid)
     for chain, name in since.items():
-        async with road.target.backend.checkpoint(domain.uuid, chain=chain, since=name) as reading:
-            volume = reading.volumes[there.disks[0].path]
+        async with pair.target.backend.checkpoint(domain.uuid, chain=chain, since=name) as export:
+            volume = export.volumes[on_target.disks[0].path]
             assert (volume.incremental, blocks(volume)) == (True, [2**39 // 2**16])
             assert await volume.read(2**39, 2) == b"\7\7"
 
 
-async def test_the_rate_limit_holds_for_all_disks_together(road: LibvirtRoad):
-    domain, there = await with_volumes(road, 1024 * MIB, "a", "b", "empty")
+async def test_rate_limit_is_shared_by_all_disks(pair: LibvirtHostPair):
+    domain, on_target = await with_volumes(pair, 1024 * MIB, "a", "b", "empty")
     for disk in domain.disks[:2]:
-        await scribble(road.source, domain, 0, 1, 64 * MIB, path=disk.path)
+        await write_as_guest(pair.source, domain, 0, 1, 64 * MIB, path=disk.path)
 
     async def two_disks_share_the_limit() -> bool:
         command = ("qemu-monitor-command", domain.uuid, "query-block-jobs")
-        jobs = json.loads(await asyncio.to_thread(road.source.virsh, *command))["return"]
+        jobs = json.loads(await asyncio.to_thread(pair.source.virsh, *command))["return"]
         speeds = [job["speed"] for job in jobs if not job["ready"]]
         assert sum(speeds) <= 4 * MIB
         return speeds == [2 * MIB, 2 * MIB]
@@ -364,15 +379,20 @@ async def test_the_rate_limit_holds_for_all_disks_together(road: LibvirtRoad):
     sizes = dict.fromkeys(("a", "b", "empty"), 1024 * MIB)
     copying = asyncio.Event()
 
-    def told(sent: MigrationProgress) -> None:
-        if sent.stage is MigrationStage.DISKS:
+    def on_progress(progress: MigrationProgress) -> None:
+        if progress.stage is MigrationStage.DISKS:
             copying.set()
 
     async with asyncio.TaskGroup() as group:
         sending = group.create_task(
-            road.send(there, pace=MigrationLimits(mib_per_second=4), told=told, **sizes)
+            pair.send(
+                on_target,
+                limits=MigrationLimits(mib_per_second=4),
+                on_progress=on_progress,
+                **sizes,
+            )
         )
         await copying.wait()
         await until(two_disks_share_the_limit)
-        assert await road.source.backend.abort_migration(domain.uuid)
+        assert await pair.source.backend.abort_migration(domain.uuid)
     assert not sending.result()

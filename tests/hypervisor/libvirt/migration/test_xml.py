@@ -1,4 +1,4 @@
-"""A definition with the places of another host in it is what that host would have written."""
+"""Relocating a definition to another host gives the XML that the other host would generate."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import Firmware, Graphics
 from tests.hypervisor.values import domains, example_domain
 
-HERE = NetworkTable(bridges={"lan": "br0", "dmz": "br0"}, nat_name="nat-here")
-THERE = NetworkTable(bridges={"lan": "br7", "dmz": "br8"}, nat_name="nat-there")
+SOURCE_NETWORKS = NetworkTable(bridges={"lan": "br0", "dmz": "br0"}, nat_name="nat-here")
+TARGET_NETWORKS = NetworkTable(bridges={"lan": "br7", "dmz": "br8"}, nat_name="nat-there")
 DIRECTORY = "/srv/other/vms/web"
 
 
-def everything() -> Domain:
+def full_domain() -> Domain:
     return example_domain(
         firmware=Firmware.UEFI,
         graphics=Graphics.VNC,
@@ -41,69 +41,75 @@ def everything() -> Domain:
     )
 
 
-def moved(domain: Domain) -> Domain:
-    """The domain as another host has it."""
+def on_target(domain: Domain) -> Domain:
+    """Return the domain with the paths of another host."""
 
-    def there(path: str) -> str:
+    def target_path(path: str) -> str:
         return f"{DIRECTORY}/{PurePosixPath(path).name}"
 
     return replace(
         domain,
         directory=DIRECTORY,
-        overlay=replace(domain.overlay, path=there(domain.overlay.path), base_path="/srv/base"),
-        seed=None if domain.seed is None else replace(domain.seed, path=there(domain.seed.path)),
-        console_log=there(domain.console_log),
+        overlay=replace(
+            domain.overlay, path=target_path(domain.overlay.path), base_path="/srv/base"
+        ),
+        seed=None
+        if domain.seed is None
+        else replace(domain.seed, path=target_path(domain.seed.path)),
+        console_log=target_path(domain.console_log),
         disks=tuple(replace(disk, path=f"/srv/{disk.name}") for disk in domain.disks),
         cdrom=None if domain.cdrom is None else Cdrom(path="/srv/disc"),
     )
 
 
-def berth_of(there: Domain) -> TargetLayout:
-    cards = {nic.mac: resolve_nic(nic, THERE) for nic in there.nics}
+def layout_of(target: Domain) -> TargetLayout:
+    cards = {nic.mac: resolve_nic(nic, TARGET_NETWORKS) for nic in target.nics}
     return TargetLayout(
-        name=there.name,
-        directory=there.directory,
-        base_path=there.overlay.base_path,
+        name=target.name,
+        directory=target.directory,
+        base_path=target.overlay.base_path,
         owner="n2",
-        cdrom_path="" if there.cdrom is None else there.cdrom.path,
-        volumes={disk.name: disk.path for disk in there.disks},
-        cards={mac: (one.kind, one.source) for mac, one in cards.items()},
+        cdrom_path="" if target.cdrom is None else target.cdrom.path,
+        volumes={disk.name: disk.path for disk in target.disks},
+        cards={mac: (nic.kind, nic.source) for mac, nic in cards.items()},
         direct_io=False,
     )
 
 
-def written(domain: Domain) -> str:
-    return domain_xml(domain, Accelerator.TCG, CacheMode.NONE, "n1", HERE)
+def source_xml(domain: Domain) -> str:
+    return domain_xml(domain, Accelerator.TCG, CacheMode.NONE, "n1", SOURCE_NETWORKS)
 
 
-def check(domain: Domain) -> None:
-    there = moved(domain)
-    expected = domain_xml(there, Accelerator.TCG, CacheMode.WRITEBACK, "n2", THERE)
-    result = relocate_domain(written(domain), berth_of(there))
+def assert_relocates(domain: Domain) -> None:
+    target = on_target(domain)
+    expected = domain_xml(target, Accelerator.TCG, CacheMode.WRITEBACK, "n2", TARGET_NETWORKS)
+    result = relocate_domain(source_xml(domain), layout_of(target))
     assert canonicalize(result, strip_text=True) == canonicalize(expected, strip_text=True)
 
 
-def test_all_that_names_a_place_is_moved():
-    check(everything())
+def test_all_host_specific_values_are_relocated():
+    assert_relocates(full_domain())
 
 
 @settings(max_examples=20)
 @given(domains())
-def test_it_is_so_for_every_domain(domain: Domain):
-    check(domain)
+def test_any_domain_is_relocated(domain: Domain):
+    assert_relocates(domain)
 
 
-def test_a_snapshot_tells_an_older_libvirt_nothing_that_it_does_not_know():
-    """libvirt 11 adds this to each definition with a q35 machine, and 9.0 refuses the model."""
-    here = everything()
-    watched = written(here).replace("</devices>", "<watchdog model='itco'/></devices>")
-    found = relocate_snapshot(f"<domainsnapshot>{watched}</domainsnapshot>", berth_of(moved(here)))
-    assert "watchdog" in watched and "watchdog" not in found
+def test_snapshot_omits_the_watchdog_that_older_libvirt_refuses():
+    """libvirt 11 adds the watchdog to every q35 definition, and libvirt 9.0 refuses its model."""
+    domain = full_domain()
+    with_watchdog = source_xml(domain).replace("</devices>", "<watchdog model='itco'/></devices>")
+    found = relocate_snapshot(
+        f"<domainsnapshot>{with_watchdog}</domainsnapshot>", layout_of(on_target(domain))
+    )
+    assert "watchdog" in with_watchdog and "watchdog" not in found
     assert f"{DIRECTORY}/root.qcow2" in found
 
 
 @pytest.mark.parametrize(
-    ("changes", "named"),
+    ("changes", "expected"),
     [
         ({"cdrom_path": ""}, "CD-ROM"),
         ({"volumes": {}}, "volume data"),
@@ -111,35 +117,37 @@ def test_a_snapshot_tells_an_older_libvirt_nothing_that_it_does_not_know():
         ({"cards": {"52:54:00:00:00:00": ("network", "x")}}, "NIC 52:54:00:00:00:00 would switch"),
     ],
 )
-def test_what_has_no_place_there_keeps_the_guest_here(changes: dict[str, object], named: str):
-    berth = replace(berth_of(moved(everything())), **changes)
-    with pytest.raises(BlixardError, match=named) as caught:
-        relocate_domain(written(everything()), berth)
+def test_device_missing_from_the_target_layout_blocks_migration(
+    changes: dict[str, object], expected: str
+):
+    layout = replace(layout_of(on_target(full_domain())), **changes)
+    with pytest.raises(BlixardError, match=expected) as caught:
+        relocate_domain(source_xml(full_domain()), layout)
     assert caught.value.code is Code.FAILED_PRECONDITION
 
 
 @pytest.mark.parametrize(
-    ("device", "named"),
+    ("device", "expected"),
     [
         ("<hostdev mode='subsystem' type='pci'/>", "a host passthrough device"),
         ("<filesystem type='mount'/>", "a shared host directory"),
         ("<disk type='block'><target dev='vdz'/></disk>", "vdz is not a file"),
     ],
 )
-def test_what_belongs_to_the_host_stays(device: str, named: str):
-    xml = written(everything())
+def test_host_devices_block_migration(device: str, expected: str):
+    xml = source_xml(full_domain())
     assert not host_dependency(xml)
-    assert named in host_dependency(xml.replace("</devices>", f"{device}</devices>"))
+    assert expected in host_dependency(xml.replace("</devices>", f"{device}</devices>"))
 
 
 @pytest.mark.parametrize("model", ["apparmor", "selinux", "dac"])
-def test_the_security_labels_of_the_source_stay_behind(model: str):
+def test_security_labels_of_the_source_are_removed(model: str):
     """A target without that security driver would refuse the guest."""
-    domain = everything()
+    domain = full_domain()
     label = f"<seclabel type='dynamic' model='{model}' relabel='yes'/>"
-    labelled = written(domain).replace("</domain>", f"{label}</domain>")
-    berth = berth_of(moved(domain))
-    assert relocate_domain(labelled, berth) == relocate_domain(written(domain), berth)
-    assert '<seclabel model="dac" relabel="no"' in relocate_domain(labelled, berth), (
-        "the image keeps its"
+    labelled = source_xml(domain).replace("</domain>", f"{label}</domain>")
+    layout = layout_of(on_target(domain))
+    assert relocate_domain(labelled, layout) == relocate_domain(source_xml(domain), layout)
+    assert '<seclabel model="dac" relabel="no"' in relocate_domain(labelled, layout), (
+        "the image keeps its label"
     )

@@ -1,4 +1,4 @@
-"""Following the leases: what is told, and what a failed look does."""
+"""Watching DHCP leases: change notifications and retries."""
 
 from __future__ import annotations
 
@@ -13,22 +13,22 @@ from blixard.model.errors import BlixardError, Code
 
 
 class Network:
-    """A directory in which something changes, and the leases then."""
+    """A simulated network: a lease directory to watch, and the current leases."""
 
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.leases: Leases = {}
         self.failures = 0
         self.code = Code.UNAVAILABLE
-        self.told: asyncio.Queue[str] = asyncio.Queue()
+        self.notifications: asyncio.Queue[str] = asyncio.Queue()
         self.watch = AddressWatch(
-            read_leases=self.read, on_change=self.told.put_nowait, directory=directory
+            read_leases=self.read, on_change=self.notifications.put_nowait, directory=directory
         )
 
     async def read(self) -> Leases:
         if self.failures:
             self.failures -= 1
-            raise BlixardError(self.code, "libvirt is away")
+            raise BlixardError(self.code, "libvirt is unavailable")
         return self.leases
 
     def lease(self, **leases: tuple[str, ...]) -> None:
@@ -37,7 +37,7 @@ class Network:
 
     async def next(self) -> str:
         async with asyncio.timeout(60):
-            return await self.told.get()
+            return await self.notifications.get()
 
 
 @pytest.fixture
@@ -45,7 +45,7 @@ def network(tmp_path: Path) -> Network:
     return Network(tmp_path)
 
 
-async def test_each_change_of_a_lease_is_told_of_its_owner_alone(network: Network) -> None:
+async def test_lease_change_notifies_only_its_owner(network: Network) -> None:
     network.watch.register_macs("u1", ("a", "b"))
     network.watch.register_macs("u2", ("c",))
     network.lease(a=("10.0.0.1",), x=("10.0.0.9",))
@@ -55,15 +55,15 @@ async def test_each_change_of_a_lease_is_told_of_its_owner_alone(network: Networ
     network.lease(a=("10.0.0.1",), c=("10.0.0.2",))
     assert await network.next() == "u2"
     network.lease(c=("10.0.0.2",))
-    assert await network.next() == "u1", "a lease that ended"
+    assert await network.next() == "u1", "an expired lease is a change"
     network.watch.forget("u2")
     network.lease(b=("10.0.0.3",))
     assert await network.next() == "u1"
-    assert network.told.empty()
+    assert network.notifications.empty()
     await network.watch.close()
 
 
-async def test_a_look_that_fails_is_made_again(
+async def test_failed_lease_read_is_retried(
     network: Network, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(address_watch, "RETRY_SECONDS_MIN", 0.01)
@@ -76,7 +76,7 @@ async def test_a_look_that_fails_is_made_again(
     await network.watch.close()
 
 
-async def test_a_libvirt_without_networks_is_not_asked_again(network: Network) -> None:
+async def test_libvirt_without_network_support_is_not_retried(network: Network) -> None:
     network.failures, network.code = 5, Code.UNSUPPORTED
     network.watch.register_macs("u1", ("a",))
     network.lease(a=("10.0.0.1",))
@@ -85,17 +85,17 @@ async def test_a_libvirt_without_networks_is_not_asked_again(network: Network) -
         await asyncio.sleep(0)
     await network.watch.close()
     assert network.failures == 4
-    assert network.told.empty()
+    assert network.notifications.empty()
 
 
-async def test_without_the_directory_it_ends_and_can_begin_later(tmp_path: Path) -> None:
+async def test_watch_ends_without_the_directory_and_can_start_later(tmp_path: Path) -> None:
     network = Network(tmp_path / "later")
     network.watch.register_macs("u1", ("a",))
     network.leases = {"a": ("10.0.0.1",)}
     network.watch.watch_leases()
     await asyncio.sleep(0)
     await asyncio.sleep(0)
-    assert network.told.empty()
+    assert network.notifications.empty()
     network.directory.mkdir()
     network.watch.watch_leases()
     assert await network.next() == "u1"
@@ -103,7 +103,7 @@ async def test_without_the_directory_it_ends_and_can_begin_later(tmp_path: Path)
     await network.watch.close()
 
 
-async def test_lost_changes_of_neighbours_concern_everybody(network: Network) -> None:
+async def test_lost_neighbour_events_notify_all_domains(network: Network) -> None:
     network.watch.register_macs("u1", ("52:54:00:00:00:01",))
     network.watch.register_macs("u2", ("52:54:00:00:00:02",))
     network.watch.open()
@@ -112,5 +112,5 @@ async def test_lost_changes_of_neighbours_concern_everybody(network: Network) ->
     network.watch._on_address_change("52:54:00:00:00:03")
     network.watch._on_address_change("")
     assert [await network.next(), await network.next()] == ["u1", "u2"]
-    assert network.told.empty()
+    assert network.notifications.empty()
     await network.watch.close()

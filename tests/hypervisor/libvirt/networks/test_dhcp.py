@@ -1,4 +1,4 @@
-"""Addresses as the host's own DHCP server keeps them, asked as a guest's client asks."""
+"""Address reservations in the host's real DHCP server, tested with a DHCP client."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from blixard.hypervisor.libvirt.networks.dhcp import (
 from blixard.hypervisor.libvirt.xml.network import nat_xml, read_hosts, read_network
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.subnet import in_turn
-from tests.hypervisor.hosts import LIBVIRT_URI, PATIENCE_SECONDS
+from tests.hypervisor.hosts import LIBVIRT_URI, TIMEOUT_SECONDS
 from tests.support.network.dhcp import lease, veth_pair
 
 pytestmark = pytest.mark.libvirt
@@ -31,7 +31,9 @@ OWNER = "bxtest-keep"
 A, B, C = (f"52:54:00:bb:04:0{at}" for at in (1, 2, 3))
 X, Y = "10.217.251.50", "10.217.251.51"
 FIRST, SECOND = list(in_turn(TABLE.nat_subnet, C))[:2]
-CLONES = partial(lease, machine_id=b"12345678")  # one disk, copied: their clients say one thing
+lease_as_clone = partial(
+    lease, machine_id=b"12345678"
+)  # clones of one disk send the same client ID
 
 
 @pytest.fixture
@@ -45,15 +47,15 @@ def connect() -> Iterator[Any]:
     found.close()
 
 
-NOW, BEFORE = "as it is made now", "as version 0.6.0 made it"
+CURRENT, LEGACY = "current network", "network of version 0.6.0"
 
 
 @pytest.fixture
 def interface(connect: Any, request: pytest.FixtureRequest) -> Iterator[str]:
-    """A cable into a network, which runs on as it was made when a newer version comes."""
+    """A veth interface on a network. A running network keeps its definition across an upgrade."""
     file = hosts_file(TABLE.nat_name)
     xml = nat_xml(TABLE, OWNER, str(file))
-    if getattr(request, "param", NOW) == BEFORE:
+    if getattr(request, "param", CURRENT) == LEGACY:
         xml = re.sub(r"<dnsmasq:options>.*</dnsmasq:options>|<mac [^>]*>", "", xml, flags=re.S)
     else:
         file.write_text("")
@@ -65,13 +67,13 @@ def interface(connect: Any, request: pytest.FixtureRequest) -> Iterator[str]:
         with veth_pair(TABLE.nat_name, "bxkeepc") as name:
             yield name
     except subprocess.CalledProcessError as error:
-        pytest.skip(f"no cable can be made here: {error.stderr}")
+        pytest.skip(f"cannot create a veth pair: {error.stderr}")
     finally:
         network.destroy()
         file.unlink(missing_ok=True)
 
 
-def kept(connect: Any) -> dict[str, str]:
+def reservations(connect: Any) -> dict[str, str]:
     found = read_network(connect.networkLookupByName(TABLE.nat_name).XMLDesc())
     return (
         read_hosts(Path(found.hosts_file).read_text())
@@ -80,51 +82,49 @@ def kept(connect: Any) -> dict[str, str]:
     )
 
 
-def leased(ask: Any, interface: str, mac: str, wanted: str) -> None:
-    """The server reads what it is to keep a moment after libvirt has told it to."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while (found := ask(interface, mac)) != wanted:
+def wait_for_lease(request_lease: Any, interface: str, mac: str, wanted: str) -> None:
+    """Retry, because the server reloads its reservations shortly after libvirt changes them."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while (found := request_lease(interface, mac)) != wanted:
         assert time.monotonic() < deadline, (found, wanted)
 
 
-def test_a_host_that_never_had_a_network_keeps_addresses_too(
+def test_hosts_file_is_created_on_a_host_that_never_had_a_network(
     connect: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """libvirt makes the directory with the first one, and this comes before it."""
+    """libvirt creates the directory with the first network, which starts after this call."""
     monkeypatch.setattr(dhcp, "DIRECTORY", tmp_path / "dnsmasq")
     file = create_hosts_file(connect, TABLE.nat_name, OWNER)
     assert (file.read_text(), file.parent.stat().st_mode & 0o777) == ("", 0o755)
 
 
-@pytest.mark.parametrize("interface", [NOW, BEFORE], indirect=True)
+@pytest.mark.parametrize("interface", [CURRENT, LEGACY], indirect=True)
 def test_clones_with_one_machine_id_have_their_own_addresses(connect: Any, interface: str) -> None:
     update_reservations(connect, TABLE.nat_name, OWNER, {A: X, B: Y})
-    leased(CLONES, interface, A, X)
+    wait_for_lease(lease_as_clone, interface, A, X)
     for _ in range(2):
-        assert CLONES(interface, B) == Y
-        assert CLONES(interface, A) == X
-        assert CLONES(interface, A, renewing=X) == X
+        assert lease_as_clone(interface, B) == Y
+        assert lease_as_clone(interface, A) == X
+        assert lease_as_clone(interface, A, renewing=X) == X
 
 
-def test_an_address_is_kept_for_one_guest_until_it_is_given_up(
+def test_address_is_reserved_for_one_guest_until_it_is_released(
     connect: Any, interface: str
 ) -> None:
     update_reservations(connect, TABLE.nat_name, OWNER, {A: FIRST})
-    leased(lease, interface, A, FIRST)
-    assert lease(interface, C) == SECOND, "the order that new addresses are drawn in"
+    wait_for_lease(lease, interface, A, FIRST)
+    assert lease(interface, C) == SECOND, "addresses are allocated in the expected order"
     update_reservations(connect, TABLE.nat_name, OWNER, {B: FIRST})
-    assert kept(connect) == {B: FIRST}, "who had it is kept nothing else"
+    assert reservations(connect) == {B: FIRST}, "the previous owner has no reservation left"
     update_reservations(connect, TABLE.nat_name, OWNER, {A: X}, released_macs=(B, C))
-    assert kept(connect) == {A: X}
+    assert reservations(connect) == {A: X}
     hosts_file(TABLE.nat_name).unlink()
     update_reservations(connect, TABLE.nat_name, OWNER, {B: Y})
-    assert kept(connect) == {B: Y}, "no domain has another"
+    assert reservations(connect) == {B: Y}, "no other reservation is restored"
 
 
-def test_what_is_no_guests_or_no_network_of_ours_is_left_alone(
-    connect: Any, interface: str
-) -> None:
+def test_invalid_addresses_and_foreign_networks_are_ignored(connect: Any, interface: str) -> None:
     update_reservations(connect, TABLE.nat_name, OWNER, {A: "10.217.250.5", B: "10.217.251.1"})
     update_reservations(connect, TABLE.nat_name, "another", {A: X})
     update_reservations(connect, "bxnone", OWNER, {A: X})
-    assert kept(connect) == {}
+    assert reservations(connect) == {}

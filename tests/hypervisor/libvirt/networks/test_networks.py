@@ -1,4 +1,4 @@
-"""The networks as libvirt has them, and what only a real libvirt can show of cards."""
+"""Networks and NIC hotplug on a real libvirt."""
 
 from __future__ import annotations
 
@@ -47,7 +47,7 @@ async def running(host: LibvirtHost, domain: Domain) -> Domain:
 
 @pytest.fixture
 def foreign(host: LibvirtHost) -> Iterator[str]:
-    """A network of somebody else that has the name of ours; not active."""
+    """An inactive foreign network with the same name as the node's NAT network."""
     name = host.networks.nat_name
     path = host.root / "foreign-network.xml"
     path.write_text(f"<network><name>{name}</name><bridge name='{name}'/></network>")
@@ -57,7 +57,7 @@ def foreign(host: LibvirtHost) -> Iterator[str]:
 
 
 @pytest.mark.parametrize("owner", ["", "c0ffee.n-1"])
-def test_the_network_fits_libvirts_schema_and_bears_its_owner(owner: str):
+def test_network_matches_libvirts_schema_and_records_its_owner(owner: str):
     if not SCHEMA.exists():
         pytest.skip(f"{SCHEMA} is not installed")
     etree = pytest.importorskip("lxml.etree")
@@ -70,26 +70,30 @@ def test_the_network_fits_libvirts_schema_and_bears_its_owner(owner: str):
     root = ElementTree.fromstring(xml)
     assert root.find("ip").attrib == {"address": "10.217.9.9", "prefix": "29"}
     assert root.find("ip/dhcp/range").attrib == {"start": "10.217.9.10", "end": "10.217.9.14"}
-    assert root.find("mac").attrib == {"address": "02:62:0a:d9:09:09"}, "as on other hosts"
+    assert root.find("mac").attrib == {"address": "02:62:0a:d9:09:09"}, (
+        "the MAC address is the same on all hosts"
+    )
     assert read_network("<network><name>default</name></network>") == (None, "", "", {}, "")
 
 
-async def test_nat_is_made_when_a_guest_needs_it_and_is_not_libvirts_to_keep(host: LibvirtHost):
+async def test_nat_network_is_transient_and_created_on_demand(host: LibvirtHost):
     name = host.networks.nat_name
     first = host.domain(nics=(Nic(mac=B),))
     await host.backend.define(first)
     await host.backend.start(first.uuid)
     assert name not in virsh("net-list", "--all", "--name").split()
     address = host.networks.nat_subnet.replace(".0/24", ".9")
-    off = host.domain(nics=(Nic(mac=A, network="nat", address=address),))
-    await host.backend.define(off)
+    stopped = host.domain(nics=(Nic(mac=A, network="nat", address=address),))
+    await host.backend.define(stopped)
     domains = [on_nat(host, f"52:54:00:bb:03:1{number}") for number in range(3)]
     await running(host, domains[0])
-    assert await host.kept_addresses() == {A: address}, "also for one that is off"
+    assert await host.reserved_addresses() == {A: address}, (
+        "a stopped guest has its reservation too"
+    )
     await asyncio.gather(*(running(host, domain) for domain in domains[1:]))
-    told = virsh("net-info", name).split()
-    assert told[told.index("Active:") + 1] == "yes"
-    assert told[told.index("Persistent:") + 1] == "no"
+    info = virsh("net-info", name).split()
+    assert info[info.index("Active:") + 1] == "yes"
+    assert info[info.index("Persistent:") + 1] == "no"
     await host.reopen()
     await running(host, on_nat(host))
 
@@ -122,7 +126,7 @@ async def test_the_network_of_another_node_is_left_alone(host: LibvirtHost):
         await host.reopen()
 
 
-async def test_a_subnet_that_the_host_has_a_route_to_is_refused_with_the_route(host: LibvirtHost):
+async def test_subnet_that_overlaps_a_host_route_is_refused(host: LibvirtHost):
     bridge = f"{host.networks.nat_name[:-1]}x"
     subnet = host.networks.nat_subnet
     try:
@@ -144,30 +148,30 @@ async def test_a_subnet_that_the_host_has_a_route_to_is_refused_with_the_route(h
         subprocess.run(("ip", "link", "delete", bridge), check=True)
 
 
-async def test_a_card_that_the_guest_keeps_has_no_link_and_goes_at_a_reset(host: LibvirtHost):
-    domain = host.domain(nics=(Nic(mac=A), Nic(mac=B)), heeds=False)
+async def test_unreleased_nic_loses_its_link_and_is_removed_at_a_reset(host: LibvirtHost):
+    domain = host.domain(nics=(Nic(mac=A), Nic(mac=B)), obeys_shutdown=False)
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     wanted = msgspec.structs.replace(domain, revision=2, nics=(Nic(mac=B),))
     await host.backend.define(wanted)
     with pytest.raises(BlixardError) as caught:
         await host.backend.update(wanted)
     assert caught.value.code is Code.UNAVAILABLE
     assert f"has not released interface {A}" in caught.value.message
-    assert set(await host.cards(domain)) == {A, B}
+    assert set(await host.live_nics(domain)) == {A, B}
     assert "down" in virsh("domif-getlink", domain.uuid, A)
     assert "up" in virsh("domif-getlink", domain.uuid, B)
     found = await host.backend.observe(domain.uuid)
     assert found is not None
     assert (found.running_revision, found.macs) == (1, (A, B))
     await host.backend.reset(domain.uuid)
-    await host.booted(domain, times=2)
+    await host.wait_booted(domain, times=2)
     await host.backend.update(wanted)
-    assert await host.cards(domain) == {B: "user"}
+    assert await host.live_nics(domain) == {B: "user"}
 
 
-async def test_a_guest_without_a_free_port_says_so(host: LibvirtHost):
+async def test_lack_of_a_free_port_is_reported(host: LibvirtHost):
     domain = host.domain(nics=())
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
@@ -177,18 +181,18 @@ async def test_a_guest_without_a_free_port_says_so(host: LibvirtHost):
         virsh("attach-device", domain.uuid, str(path), "--live")
     wanted = msgspec.structs.replace(domain, revision=2, nics=(Nic(mac=A),))
     await host.backend.define(wanted)
-    cards = await host.cards(domain)
-    assert len(cards) == 8
-    keep = tuple(Nic(mac=mac) for mac in cards)
+    nics = await host.live_nics(domain)
+    assert len(nics) == 8
+    keep = tuple(Nic(mac=mac) for mac in nics)
     with pytest.raises(BlixardError) as caught:
         await host.backend.update(msgspec.structs.replace(wanted, nics=(*keep, Nic(mac=A))))
     assert caught.value.code is Code.FAILED_PRECONDITION
     assert f"no free PCI port for interface {A}" in caught.value.message
-    assert await host.cards(domain) == cards
+    assert await host.live_nics(domain) == nics
 
 
-async def test_a_lease_is_an_event_and_an_address(host: LibvirtHost, watcher: Watcher):
-    """The lease is written as dnsmasq's helper writes it: into the status file, by a rename."""
+async def test_new_lease_emits_an_event_and_is_observed(host: LibvirtHost, watcher: Watcher):
+    """The lease is written as dnsmasq's helper writes it, by replacing the status file."""
     domain = await running(host, on_nat(host))
     found = await host.backend.observe(domain.uuid)
     assert found is not None
@@ -200,7 +204,7 @@ async def test_a_lease_is_an_event_and_an_address(host: LibvirtHost, watcher: Wa
     staging = status.with_suffix(".bxtest")
     staging.write_text(json.dumps([lease]))
     staging.replace(status)
-    await watcher.told(domain.uuid)
+    await watcher.wait_for_event(domain.uuid)
     after = await host.backend.observe(domain.uuid)
     assert after is not None
     assert after.addresses == (address,)

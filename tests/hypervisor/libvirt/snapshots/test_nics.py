@@ -1,4 +1,4 @@
-"""Snapshots as libvirt's test driver has them: the cards of a guest, and which there are."""
+"""Parsing snapshots and their saved NICs, on libvirt's test driver."""
 
 from __future__ import annotations
 
@@ -18,24 +18,24 @@ DOMAIN = f"""<domain type="test"><name>web1</name><memory>1024</memory><os><type
 </devices></domain>"""
 
 
-def test_a_guest_in_memory_goes_on_with_the_cards_that_it_had() -> None:
+def test_only_a_snapshot_with_memory_has_saved_nics() -> None:
     connect = libvirt.open("test:///default")
     domain = connect.defineXML(DOMAIN)
-    off = domain.snapshotCreateXML("<domainsnapshot><name>s1</name></domainsnapshot>")
-    assert saved_nics(off.getXMLDesc()) == ()
+    without_memory = domain.snapshotCreateXML("<domainsnapshot><name>s1</name></domainsnapshot>")
+    assert saved_nics(without_memory.getXMLDesc()) == ()
     domain.create()
-    on = domain.snapshotCreateXML("<domainsnapshot><name>s2</name></domainsnapshot>")
-    card = NicDefinition(mac=MAC, kind=NETWORK, source="default")
-    assert saved_nics(on.getXMLDesc()) == (card,)
+    with_memory = domain.snapshotCreateXML("<domainsnapshot><name>s2</name></domainsnapshot>")
+    nic = NicDefinition(mac=MAC, kind=NETWORK, source="default")
+    assert saved_nics(with_memory.getXMLDesc()) == (nic,)
     connect.close()
 
 
-def test_a_snapshot_that_goes_while_they_are_listed_is_not_there() -> None:
+def test_snapshot_deleted_during_listing_is_omitted() -> None:
     connect = libvirt.open("test:///default")
     domain = connect.defineXML(DOMAIN)
     for name in ("s1", "s2"):
         domain.snapshotCreateXML(f"<domainsnapshot><name>{name}</name></domainsnapshot>")
     listed = domain.listAllSnapshots()
     domain.snapshotLookupByName("s1").delete()
-    assert [one.name for one in parse_snapshots(listed)] == ["s2"]
+    assert [snapshot.name for snapshot in parse_snapshots(listed)] == ["s2"]
     connect.close()

@@ -15,11 +15,11 @@ from blixard.hypervisor.contract.backend import Domain, DomainState
 from blixard.hypervisor.disks import saved_memory
 from blixard.model.errors import BlixardError, Code
 from blixard.model.hardware import DiskBus
-from tests.hypervisor.hosts import BASE_BYTES, PATIENCE_SECONDS, LibvirtHost, qemu_io, virsh
+from tests.hypervisor.hosts import BASE_BYTES, TIMEOUT_SECONDS, LibvirtHost, qemu_io, virsh
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
 
-REPLACED = msgspec.structs.replace
+replace = msgspec.structs.replace
 FLASH = Path("/usr/share/OVMF/OVMF_CODE_4M.fd")
 
 
@@ -29,12 +29,12 @@ def host(libvirt_host: LibvirtHost) -> LibvirtHost:
 
 
 def counting_boot_sector() -> bytes:
-    """A guest that keeps a letter in its memory: it prints the next one for whatever is typed."""
+    """Build a guest that keeps a letter in memory and prints the next one for each key."""
     code = bytearray(b"\xfb\xc6\x06\x00\x7ea")  # sti; mov byte [0x7e00], 'a'
     for character in b"ready":
         code += bytes((0xBA, 0xF8, 0x03, 0xB0, character, 0xEE))  # out 0x3f8, character
     loop = len(code)
-    code += b"\xf4"  # hlt: the timer ends it
+    code += b"\xf4"  # hlt, until the timer interrupt
     poll = len(code)
     code += b"\xba\xfd\x03\xec\xa8\x01"  # in al, 0x3fd (line status); test al, 1 (data ready)
     answer = b"\xba\xf8\x03\xec\xa0\x00\x7e\xee\xfe\x06\x00\x7e"  # in; mov al, [0x7e00]; out; inc
@@ -45,11 +45,11 @@ def counting_boot_sector() -> bytes:
 
 
 async def type_and_read(host: LibvirtHost, domain: Domain, count: int) -> bytes:
-    """What the guest answers to so many keys."""
+    """Type `count` keys, and return the guest's answers."""
     stream = await host.backend.console(domain.uuid)
     seen = b""
     try:
-        async with asyncio.timeout(PATIENCE_SECONDS):
+        async with asyncio.timeout(TIMEOUT_SECONDS):
             for _ in range(count):
                 await stream.write(b"x")
                 wanted = len(seen) + 1
@@ -60,14 +60,14 @@ async def type_and_read(host: LibvirtHost, domain: Domain, count: int) -> bytes:
     return seen
 
 
-async def test_a_guest_remembers_what_it_knew_and_nothing_since(host: LibvirtHost):
+async def test_revert_restores_the_guests_memory(host: LibvirtHost):
     base = host.root / "counting.img"
     base.write_bytes(counting_boot_sector().ljust(BASE_BYTES, b"\0"))
     domain = host.domain()
-    domain = REPLACED(domain, overlay=REPLACED(domain.overlay, base_path=str(base)))
+    domain = replace(domain, overlay=replace(domain.overlay, base_path=str(base)))
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     assert await type_and_read(host, domain, 3) == b"abc"
     await host.backend.snapshot_create(domain.uuid, "s1", "")
     assert await type_and_read(host, domain, 2) == b"de"
@@ -78,8 +78,8 @@ async def test_a_guest_remembers_what_it_knew_and_nothing_since(host: LibvirtHos
     assert await type_and_read(host, domain, 1) == b"d"
 
 
-def redefined(domain: Domain, change: str) -> None:
-    """Change the persistent definition behind the backend's back."""
+def redefine_externally(domain: Domain, change: str) -> None:
+    """Change the persistent definition outside the backend."""
     root = ElementTree.fromstring(virsh("dumpxml", "--inactive", domain.uuid))
     if change == "second disk":
         devices = root.find("devices")
@@ -99,18 +99,18 @@ def redefined(domain: Domain, change: str) -> None:
     virsh("define", str(path))
 
 
-@pytest.mark.parametrize("on", [True, False])
-async def test_every_disk_that_can_be_written_goes_back(host: LibvirtHost, on: bool):
+@pytest.mark.parametrize("running", [True, False])
+async def test_revert_restores_every_writable_disk(host: LibvirtHost, running: bool):
     domain = host.domain()
     await host.backend.define(domain)
     data = f"{domain.directory}/data.qcow2"
     subprocess.run(("qemu-img", "create", "-q", "-f", "qcow2", data, "1M"), check=True)
     qemu_io(data, "write -P 0x6f 0 512")
     host.write_disk(domain, b"old")
-    redefined(domain, "second disk")
-    if on:
+    redefine_externally(domain, "second disk")
+    if running:
         await host.backend.start(domain.uuid)
-        await host.booted(domain)
+        await host.wait_booted(domain)
     await host.backend.snapshot_create(domain.uuid, "s1", "")
     await host.backend.destroy(domain.uuid)
     qemu_io(data, "write -P 0x6e 0 512")
@@ -121,14 +121,14 @@ async def test_every_disk_that_can_be_written_goes_back(host: LibvirtHost, on: b
     assert "6f 6f" in qemu_io(data, "read -v 0 16")
 
 
-@pytest.mark.parametrize("on", [True, False])
-async def test_firmware_in_flash_is_named(host: LibvirtHost, on: bool):
+@pytest.mark.parametrize("running", [True, False])
+async def test_unsupported_flash_firmware_is_reported(host: LibvirtHost, running: bool):
     if not FLASH.exists():
         pytest.skip("the package ovmf is not installed")
     domain = host.domain()
     await host.backend.define(domain)
-    redefined(domain, "firmware")
-    if on:
+    redefine_externally(domain, "firmware")
+    if running:
         await host.backend.start(domain.uuid)
     before = await host.backend.observe(domain.uuid)
     try:
@@ -138,23 +138,23 @@ async def test_firmware_in_flash_is_named(host: LibvirtHost, on: bool):
         assert "UEFI" in error.message
     else:
         (found,) = await host.backend.snapshots(domain.uuid)
-        assert found.name == "s1", "a libvirt that can has done so"
+        assert found.name == "s1", "this libvirt version supports the snapshot"
     after = await host.backend.observe(domain.uuid)
     assert after is not None
-    assert REPLACED(after, keeps_name=False) == before  # a snapshot holds it, where there is one
+    assert replace(after, keeps_name=False) == before  # a snapshot sets keeps_name
 
 
 @pytest.fixture
 def small_disk(host: LibvirtHost) -> Iterator[Path]:
-    """A file system of 4 MiB on which the host's next domains live."""
+    """A 4 MiB file system that holds the host's new domains."""
     path = host.root / "small"
     path.mkdir()
     mount = ("mount", "-t", "tmpfs", "-o", "size=4m,mode=0711", "bxtest", str(path))
     if subprocess.run(mount, capture_output=True, check=False).returncode != 0:
         pytest.skip("this process may not mount a tmpfs")
-    whole, host.root = host.root, path
+    original_root, host.root = host.root, path
     yield path
-    host.root = whole
+    host.root = original_root
     for domain in host._domains.values():
         if domain.uuid in virsh("list", "--uuid"):
             virsh("destroy", domain.uuid)
@@ -162,18 +162,18 @@ def small_disk(host: LibvirtHost) -> Iterator[Path]:
     subprocess.run(("umount", str(path)), check=True)
 
 
-@pytest.mark.parametrize("looks_first", [True, False])
+@pytest.mark.parametrize("checks_space", [True, False])
 async def test_a_full_disk_fails_the_snapshot_and_not_the_guest(
-    host: LibvirtHost, small_disk: Path, monkeypatch: pytest.MonkeyPatch, looks_first: bool
+    host: LibvirtHost, small_disk: Path, monkeypatch: pytest.MonkeyPatch, checks_space: bool
 ):
-    if not looks_first:  # as if others had filled it meanwhile
+    if not checks_space:  # as if the disk had filled up after the check
         monkeypatch.setattr(
             "blixard.hypervisor.libvirt.snapshots.operations._check_space", lambda domain: None
         )
     domain = host.domain(memory_mib=64)
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     filler = small_disk / "filler"
     with filler.open("wb", buffering=0) as file, pytest.raises(OSError, match="No space"):
         while True:
@@ -194,27 +194,29 @@ async def test_a_full_disk_fails_the_snapshot_and_not_the_guest(
     assert subprocess.run(checked, check=False).returncode == 0
     filler.unlink()
     await host.backend.snapshot_create(domain.uuid, "s1", "")
-    assert [one.name for one in await host.backend.snapshots(domain.uuid)] == ["s1"]
+    assert [snapshot.name for snapshot in await host.backend.snapshots(domain.uuid)] == ["s1"]
 
 
 @pytest.mark.parametrize(
-    ("on", "keeps_snapshot", "bus"),
+    ("running", "keeps_snapshot", "bus"),
     [(True, False, DiskBus.VIRTIO), (True, True, DiskBus.SATA), (False, True, DiskBus.VIRTIO)],
 )
 async def test_saved_memory_is_not_readable_in_a_grown_disk(
-    host: LibvirtHost, on: bool, keeps_snapshot: bool, bus: DiskBus
+    host: LibvirtHost, running: bool, keeps_snapshot: bool, bus: DiskBus
 ):
     domain = host.domain(disk_bus=bus)
     await host.backend.define(domain)
     await host.backend.start(domain.uuid)
-    await host.booted(domain)
+    await host.wait_booted(domain)
     await host.backend.snapshot_create(domain.uuid, "s1", "")
     await host.backend.snapshot_revert(domain.uuid, "s1")
     if not keeps_snapshot:
         await host.backend.snapshot_delete(domain.uuid, "s1")
-    if not on:
+    if not running:
         await host.backend.destroy(domain.uuid)
-    assert saved_memory.erase_commands(Path(domain.overlay.path)), "the revert left it there"
+    assert saved_memory.erase_commands(Path(domain.overlay.path)), (
+        "the revert left saved memory in the disk"
+    )
     await host.backend.grow_disk(domain.uuid, 2**30)
     await host.backend.destroy(domain.uuid)
     assert "failed" not in qemu_io(domain.overlay.path, "read -P 0 512M 64M")
@@ -222,4 +224,4 @@ async def test_saved_memory_is_not_readable_in_a_grown_disk(
         await host.backend.snapshot_revert(domain.uuid, "s1")
         seen = await host.backend.observe(domain.uuid)
         assert seen is not None
-        assert seen.state is DomainState.RUNNING, "the snapshot has its memory still"
+        assert seen.state is DomainState.RUNNING, "the snapshot still has its memory"

@@ -1,4 +1,4 @@
-"""What a domain that goes leaves in its volumes, on libvirt's test driver."""
+"""Deleting a domain's snapshots from its volumes, on libvirt's test driver."""
 
 from __future__ import annotations
 
@@ -35,14 +35,14 @@ def domain_with(connect: Any, alias: str) -> Any:
     return domain
 
 
-def test_a_volume_keeps_no_snapshot_of_a_domain_that_goes(connect: Any) -> None:
+def test_snapshots_are_deleted_if_the_domain_has_a_volume(connect: Any) -> None:
     domain = domain_with(connect, ALIAS)
     delete_volume_snapshots(domain)
     assert domain.listAllSnapshots() == []
     delete_volume_snapshots(domain)
 
 
-def test_what_goes_with_the_domain_is_not_cleared_first(connect: Any) -> None:
+def test_snapshots_are_kept_if_the_domain_has_no_volume(connect: Any) -> None:
     domain = domain_with(connect, "")
     delete_volume_snapshots(domain)
     assert len(domain.listAllSnapshots()) == 2

@@ -1,4 +1,4 @@
-"""The definition: golden files, libvirt's schema, and names that try to break out."""
+"""Domain XML: golden files, libvirt's schema, and escaping of hostile names."""
 
 from __future__ import annotations
 
@@ -71,8 +71,8 @@ def is_valid(schema, xml: str) -> bool:
 
 
 @pytest.mark.parametrize("case", CASES)
-def test_golden(case: str):
-    """After an intended change: write the new text to the file and read the difference."""
+def test_xml_matches_the_golden_file(case: str):
+    """After an intended change, write the new XML to the golden file and review the diff."""
     assert domain_xml(*CASES[case]) == (GOLDEN / f"{case}.xml").read_text()
 
 
@@ -92,7 +92,7 @@ def test_any_accepted_domain_fits_the_schema(schema, domain: Domain):
 
 
 @given(domain=domains())
-def test_what_is_written_is_read_back(domain: Domain):
+def test_definition_round_trips(domain: Domain):
     xml = domain_xml(domain, Accelerator.KVM, CacheMode.NONE, "node-7")
     assert read_definition(xml) == Definition(
         uuid=domain.uuid,
@@ -127,22 +127,22 @@ def test_paths_arrive_unchanged_and_add_no_elements(domain: Domain):
     assert len(root.findall("devices/interface")) == len(domain.nics)
 
 
-def test_a_cpu_for_another_accelerator_is_left_to_the_host():
-    """KVM may have come or gone with a boot of the host."""
+def test_cpu_model_for_another_accelerator_is_ignored():
+    """KVM may have become available or unavailable at a host reboot."""
     xml = domain_xml(example_domain(platform=PLATFORM), Accelerator.TCG, CacheMode.NONE)
     root = ElementTree.fromstring(xml)
     assert root.find("cpu").get("mode") == "maximum"
     assert root.find("os/type").get("machine") == PLATFORM.machine
 
 
-def test_a_running_guest_keeps_the_platform_of_its_boot_in_its_mark():
-    mark = ElementTree.fromstring(
+def test_metadata_records_the_platform_at_boot():
+    metadata = ElementTree.fromstring(
         mark_xml(example_domain(platform=PLATFORM), "n", boot_revision=1, platform=1)
     )
-    assert mark.get("platform") == "1"
+    assert metadata.get("platform") == "1"
 
 
-def test_nothing_listens_for_viewers():
+def test_vnc_has_no_listening_socket():
     root = ElementTree.fromstring(domain_xml(*CASES["uefi-vnc-limits"]))
     (graphics,) = root.findall("devices/graphics")
     assert graphics.attrib == {"type": "vnc"}
@@ -164,35 +164,35 @@ def test_the_seed_is_read_only_and_raw():
     assert seed.find("driver").get("type") == "raw"
 
 
-def test_an_owner_that_is_no_name_is_refused():
+def test_invalid_owner_is_refused():
     with pytest.raises(BlixardError) as caught:
         domain_xml(example_domain(), Accelerator.TCG, CacheMode.NONE, 'x"y')
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "owner")
 
 
-def test_a_definition_without_our_mark_is_not_ours():
+def test_definition_without_blixard_metadata_is_foreign():
     assert read_definition("<domain><name>x</name><metadata/></domain>") is None
     assert read_definition("<domain><name>x</name></domain>") is None
 
 
-def test_a_mark_of_another_namespace_is_not_ours():
+def test_metadata_of_another_namespace_is_foreign():
     xml = domain_xml(*CASES["tcg"]).replace("xmlns/domain/1", "xmlns/domain/2")
     assert read_definition(xml) is None
 
 
-def test_what_is_not_xml_is_an_error():
+def test_malformed_xml_is_an_error():
     with pytest.raises(BlixardError, match="malformed") as caught:
         read_definition("<domain>")
     assert caught.value.code is Code.INTERNAL
 
 
 @pytest.mark.parametrize("edited", ["", "x", "-1", "9" * 5000])
-def test_an_edited_revision_reads_as_the_oldest(edited: str):
+def test_invalid_revision_reads_as_zero(edited: str):
     xml = domain_xml(*CASES["tcg"]).replace('revision="3"', f'revision="{edited}"')
     assert read_definition(xml).revision == 0
 
 
-def test_values_no_backend_accepts_are_refused():
+def test_invalid_domain_is_refused():
     with pytest.raises(BlixardError) as caught:
         domain_xml(example_domain(name="a\x00b"), Accelerator.TCG, CacheMode.NONE)
     assert (caught.value.code, caught.value.field) == (Code.INVALID_ARGUMENT, "name")
