@@ -53,21 +53,21 @@ class AgentSession(Protocol):
 
 
 class AgentRefusedError(BlixardError):
-    """The agent returned an error. `reason` is the agent's sanitized message."""
+    """The agent returned an error. `agent_message` is the agent's sanitized message."""
 
-    def __init__(self, name: str, command: str, reason: str) -> None:
-        self.reason = sanitize(reason)
+    def __init__(self, name: str, command: str, agent_message: str) -> None:
+        self.agent_message = sanitize(agent_message)
         hint = ""
-        if _FROZEN_TEXT in reason:
+        if _FROZEN_TEXT in agent_message:
             hint = "; the guest's file systems were frozen and have not been thawed"
-        elif "has not been found" in reason or "disabled" in reason:
+        elif "has not been found" in agent_message or "disabled" in agent_message:
             hint = (
                 "; the guest's qemu-ga configuration may not allow the command: see block-rpcs "
                 "and allow-rpcs in the guest's /etc/qemu/qemu-ga.conf or /etc/sysconfig/qemu-ga"
             )
         super().__init__(
             Code.FAILED_PRECONDITION,
-            f"the guest agent of {name} refused {command}: {self.reason}{hint}",
+            f"the guest agent of {name} refused {command}: {self.agent_message}{hint}",
         )
 
 
@@ -79,7 +79,7 @@ async def retry_while_frozen(call: Callable[[], Awaitable[T]]) -> T:
         try:
             return await call()
         except AgentRefusedError as refused:
-            if _FROZEN_TEXT not in refused.reason or now() >= until:
+            if _FROZEN_TEXT not in refused.agent_message or now() >= until:
                 raise
         await asyncio.sleep(0.1)  # the agent sends no event on thaw
 
