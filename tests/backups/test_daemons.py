@@ -103,7 +103,7 @@ async def test_backup_commands_work_end_to_end(
 
     assert "missing: specify one of local, nas" in await run("vm backup web1", 1)
     assert "'blixard vm backup init local'" in await run("vm backup web1 --store local", 1)
-    assert "is a store now" in await run("vm backup init local --node node1")
+    assert "is initialized as a backup store" in await run("vm backup init local --node node1")
     assert "has no blixard-store.json" in await run("vm backup stores")
     assert "is in store local: 0 B read" in await run("vm backup --label team=shop --store local")
     assert "of changes read" in await run("vm backup create --all --store local")

@@ -124,7 +124,7 @@ async def test_known_damage_is_shown_until_it_is_repaired(node: InProcessNode) -
     store = await store_status(node)
     assert (store.damaged_backups, store.damaged_packs, store.problem) == (1, 1, "")
     error = await expect_error(restore(node, new_name="copy", dry_run=True))
-    assert "cannot be restored: it has chunks that are missing or damaged" in error.message
+    assert "cannot be restored: the backup has chunks that are missing or damaged" in error.message
 
     await back_up(node)
     assert (await damage(node), await status_count(node)) == (["", ""], 0)

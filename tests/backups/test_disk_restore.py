@@ -9,7 +9,7 @@ import pytest
 from blixard.hypervisor.fake import content
 from blixard.model import governing_requests as g
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.governing import Amounts
 from blixard.model.vm import DiskSpec
 from blixard.model.volume import VolumeState
@@ -98,8 +98,9 @@ async def test_policies_and_quotas_apply(node: InProcessNode) -> None:
         *("VolumeService/CreateVolume", "VmImageService/GetVmImage"),
     ):
         await set_policy(node, f'forbid (principal, action == Action::"{method}", resource);')
-        with pytest.raises(BlixardError, match="by policy night"):
+        with pytest.raises(BlixardError, match="by policy night") as caught:
             await restore_disk(node)
+        assert caught.value.reason == Reason.POLICY_FORBIDS
     quota = g.SetTenantQuotaRequest(tenant="default", limits=Amounts(disk_mib=100))
     await node.call("QuotaService/SetTenantQuota", quota)
     assert "quota disk_mib" in (await expect_error(restore_disk(node, disk="data"))).message

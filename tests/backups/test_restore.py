@@ -18,7 +18,7 @@ from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.boot_state import BootState
 from blixard.model.cluster import Role
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.governing import Amounts
 from blixard.model.secret import user_data_of
 from blixard.model.vm import DesiredState, DiskSpec, Firmware, Power, WaitCondition
@@ -189,7 +189,7 @@ async def test_vm_is_restored_on_a_new_cluster_with_its_identity(
     nvram_tpm.write(Layout(node.root).vm(node.vm("uefi").uuid), state, secure_boot=False)
     await asyncio.gather(back_up(node), back_up(node, "uefi"))
     error = await expect_error(restore(other, keep_identity=True))
-    assert "pki/secrets.key of that cluster" in error.message
+    assert "that cluster's file pki/secrets.key" in error.message
     assert not other.state.images
     await restore(other, new_name="bare", without_user_data=True, dry_run=True)
     shutil.copy(node.root / "pki" / "secrets.key", tmp_path / "old.key")
@@ -244,7 +244,8 @@ async def test_backups_are_visible_only_to_their_tenant(node: InProcessNode) -> 
     denied = await expect_error(restore(node, "mine", tenant="other", **ACME))
     assert denied.code is Code.PERMISSION_DENIED
     over = await expect_error(restore(node, "mine", new_name="web1", replace=True, **ACME))
-    assert "the name web1 is taken" in over.message
+    assert "the name web1 is already in use" in over.message
+    assert over.reason == Reason.NAME_UNAVAILABLE
     mixed = await expect_error(restore(node, "mine", new_name="web1", replace=True))
     assert "belongs to tenant default" in mixed.message
     await restore(node, "mine")
@@ -294,4 +295,6 @@ async def test_policies_see_the_labels_in_a_backup(node: InProcessNode) -> None:
     text = 'forbid (principal, action, resource) when { resource.labels.contains("team=shop") };'
     await node.call("PolicyService/SetPolicy", g.SetPolicyRequest(name="night", text=text))
     for call in (list_backups(node), delete(node, backup)):
-        assert "by policy night" in (await expect_error(call)).message
+        error = await expect_error(call)
+        assert "by policy night" in error.message
+        assert error.reason == Reason.POLICY_FORBIDS

@@ -404,9 +404,9 @@ async def test_replicas_count_against_the_quota(guest: Guest) -> None:
     more = c.ChangeVm(uuid=guest.uuid, expect_revision=guest.vm.revision, spec=spec)
     refused = guest.hosts.log.propose(more, "n1")
     assert refused.field == "spec.protect"
-    assert refused.message.endswith("is 192: 192 used, 64 more asked")
+    assert refused.message.endswith("is 192: 192 used, 64 more requested")
     grown = replace(more, spec=replace(guest.vm.spec, disk_mib=65), disk_bytes=65 * MIB)
-    assert guest.hosts.log.propose(grown, "n1").message.endswith("192 used, 3 more asked")
+    assert guest.hosts.log.propose(grown, "n1").message.endswith("192 used, 3 more requested")
 
 
 @pytest.mark.parametrize("to_replica_node", [False, True])

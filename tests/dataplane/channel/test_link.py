@@ -193,10 +193,10 @@ def test_frame_split_across_partial_tls_records_arrives() -> None:
             SocketLink(server, "a", Carrier.LANE),
         )
         body = random.Random(1).randbytes(60_000)
-        links[0].send(b"whole", body)
+        links[0].send(b"header", body)
         received = pool.submit(links[1].receive_snapshot)
         try:
-            assert received.result(10) == (b"whole", body)
+            assert received.result(10) == (b"header", body)
         finally:
             for link in links:
                 link.close()

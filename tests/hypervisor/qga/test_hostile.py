@@ -108,7 +108,9 @@ async def test_a_command_that_never_ends_is_killed_by_its_pid() -> None:
 
 
 async def test_hung_script_times_out(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("blixard.hypervisor.qga.shell.run.__kwdefaults__", {"seconds": 0.05})
+    monkeypatch.setattr(
+        "blixard.hypervisor.qga.shell.run.__kwdefaults__", {"timeout_seconds": 0.05}
+    )
     error = await expect_error(ScriptedAgent(CREATE_STDIO_FILES={"exited": False}))
     assert (error.code, error.field) == (Code.UNAVAILABLE, "agent")
 
@@ -183,7 +185,11 @@ async def test_temporary_file_is_removed_if_the_write_fails(answers: dict[str, A
 @pytest.mark.parametrize(
     ("stat_reply", "answer", "expected"),
     [
-        (exited(out="9 644\n"), {"count": 0, "buf-b64": "", "eof": True}, "changed while it was"),
+        (
+            exited(out="9 644\n"),
+            {"count": 0, "buf-b64": "", "eof": True},
+            "changed during the copy",
+        ),
         (exited(out="x"), None, "malformed reply"),
         (exited(out="9" * 30 + " 644"), None, "malformed reply"),
         (exited(1, "special"), None, "is not a regular file"),
@@ -197,7 +203,7 @@ async def test_unreadable_file_is_reported(
 
 
 @pytest.mark.parametrize(
-    ("digest", "expected"), [("0" * 64, "changed while it was"), ("x", "malformed reply")]
+    ("digest", "expected"), [("0" * 64, "changed during the copy"), ("x", "malformed reply")]
 )
 async def test_hash_from_the_guest_must_match(digest: str, expected: str) -> None:
     with pytest.raises(BlixardError, match=expected):
