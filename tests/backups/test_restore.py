@@ -285,7 +285,9 @@ async def test_restore_cannot_bypass_a_forbidding_policy(
     await stop(node)
     text = f'forbid (principal, action == Action::"{action}", resource);'
     await node.call("PolicyService/SetPolicy", g.SetPolicyRequest(name="night", text=text))
-    assert "by policy night" in (await expect_error(restore(node, **options))).message
+    error = await expect_error(restore(node, **options))
+    assert "by policy night" in error.message
+    assert error.reason == Reason.POLICY_FORBIDS
 
 
 async def test_policies_see_the_labels_in_a_backup(node: InProcessNode) -> None:
