@@ -1,8 +1,8 @@
-"""Creates the kept data of a released version: what a node of that version leaves when stopped.
+"""Creates the data archive of a released version: the files that a stopped node leaves.
 
     python -m tests.system.compatibility.make_data 0.10.0
 
-Needs a checkout whose history has that version. The archive also has what a caller saw in the data.
+Needs a checkout whose history has that version. The archive also contains the API's replies.
 """
 
 from __future__ import annotations
@@ -22,65 +22,67 @@ from tests.system.compatibility.version import (
     ROOT_MARK,
     V0_5,
     Release,
-    moved,
-    worked,
-    worked_0_10,
+    rewrite_paths,
+    run_workload,
+    run_workload_0_10,
 )
 
 SETTINGS = {"consensus.snapshot_every_entries": "20"}
 
 
-def make(release: Release) -> None:
-    """Fill a node, stop it, and pack what it leaves."""
+def create_archive(release: Release) -> None:
+    """Populate a node, stop it, and archive its files."""
     with tempfile.TemporaryDirectory() as name, scratch_directory() as root:
         work = Path(name)
-        earlier = extract_version(release.commit, work / "earlier")
+        old_version = extract_version(release.commit, work / "earlier")
         if release is V0_5:
-            daemon = _single_node(earlier, root, work)
+            daemon = _single_node(old_version, root, work)
         else:
-            daemon = asyncio.run(_replica_node(earlier, root, work))
+            daemon = asyncio.run(_replica_node(old_version, root, work))
         (work / "token").rename(daemon.data_dir / "token")
-        moved(daemon.data_dir, str(daemon.root), ROOT_MARK)
+        rewrite_paths(daemon.data_dir, str(daemon.root), ROOT_MARK)
         with tarfile.open(release.data, "w:xz") as packed:
             for folder in ("data", "nas", "qcow2"):
                 if (daemon.root / folder).exists():
-                    packed.add(daemon.root / folder, folder, filter=_nobodys)
+                    packed.add(daemon.root / folder, folder, filter=_reset_owner)
 
 
-def _single_node(earlier: Path, root: Path, work: Path) -> DaemonProcess:
-    daemon = DaemonProcess(root, program=earlier, settings=SETTINGS)
+def _single_node(old_version: Path, root: Path, work: Path) -> DaemonProcess:
+    daemon = DaemonProcess(root, program=old_version, settings=SETTINGS)
     try:
         daemon.start()
-        worked(earlier, "fill", daemon.endpoint, str(work))
-        (daemon.data_dir / "seen.json").write_text(worked(earlier, "look", daemon.endpoint))
+        run_workload(old_version, "fill", daemon.endpoint, str(work))
+        (daemon.data_dir / "seen.json").write_text(
+            run_workload(old_version, "look", daemon.endpoint)
+        )
         daemon.stop()
     finally:
         daemon.close()
     return daemon
 
 
-async def _replica_node(earlier: Path, root: Path, work: Path) -> DaemonProcess:
+async def _replica_node(old_version: Path, root: Path, work: Path) -> DaemonProcess:
     """The only voter of a cluster, with a backup store and the replica of an agent node's VM."""
 
-    def fill(founder: DaemonProcess) -> None:
-        (founder.root / "nas").mkdir()
-        (founder.root / "qcow2").mkdir()
-        worked(earlier, "fill", founder.endpoint, str(work))
-        worked_0_10(earlier, "back-up", founder.endpoint, str(founder.data_dir))
-        worked_0_10(earlier, "write-replica", str(founder.root / "qcow2"))
+    def fill(voter: DaemonProcess) -> None:
+        (voter.root / "nas").mkdir()
+        (voter.root / "qcow2").mkdir()
+        run_workload(old_version, "fill", voter.endpoint, str(work))
+        run_workload_0_10(old_version, "back-up", voter.endpoint, str(voter.data_dir))
+        run_workload_0_10(old_version, "write-replica", str(voter.root / "qcow2"))
 
-    def finish(founder: DaemonProcess, agent: DaemonProcess) -> None:
-        worked_0_10(earlier, "replicate", founder.endpoint, str(agent.data_dir))
+    def finish(voter: DaemonProcess, agent: DaemonProcess) -> None:
+        run_workload_0_10(old_version, "replicate", voter.endpoint, str(agent.data_dir))
         agent.kill()
-        for file, look in (("seen.json", worked), ("seen-backups.json", worked_0_10)):
-            (founder.data_dir / file).write_text(look(earlier, "look", founder.endpoint))
-        founder.stop()
+        for file, run in (("seen.json", run_workload), ("seen-backups.json", run_workload_0_10)):
+            (voter.data_dir / file).write_text(run(old_version, "look", voter.endpoint))
+        voter.stop()
 
     cluster = Cluster(
         root,
         size=1,
         agents=1,
-        program=earlier,
+        program=old_version,
         settings=SETTINGS | dict.fromkeys(("p2p.bind_address", "migration.bind_address"), ANY_PORT),
         member_settings={"n1": {"backup.stores": f"nas={root}/n1/nas"}},
         on_bootstrapped=fill,
@@ -90,8 +92,8 @@ async def _replica_node(earlier: Path, root: Path, work: Path) -> DaemonProcess:
     return cluster.daemons["n1"]
 
 
-def _nobodys(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
-    """Without who made it; sockets are no data."""
+def _reset_owner(member: tarfile.TarInfo) -> tarfile.TarInfo | None:
+    """Remove the user and group of the archive's creator."""
     member.uid = member.gid = 0
     member.uname = member.gname = "root"
     return member
@@ -102,6 +104,6 @@ if __name__ == "__main__":
     if len(sys.argv) != 2 or sys.argv[1] not in by_version:
         sys.exit(f"usage: python -m tests.system.compatibility.make_data {'|'.join(by_version)}")
     try:
-        make(by_version[sys.argv[1]])
+        create_archive(by_version[sys.argv[1]])
     except subprocess.CalledProcessError as error:
         sys.exit(f"{error}\n{error.stderr}")

@@ -1,4 +1,4 @@
-"""Data that released versions left, opened whole by today's daemon."""
+"""The current daemon opens the data of released versions without losing anything."""
 
 from __future__ import annotations
 
@@ -15,26 +15,33 @@ from blixard.model.placement import PlacementRules
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.conftest import Daemons
 from tests.support.programs.daemon import ROOT, DaemonProcess
-from tests.system.compatibility.version import RELEASES, ROOT_MARK, V0_5, Release, moved, worked
+from tests.system.compatibility.version import (
+    RELEASES,
+    ROOT_MARK,
+    V0_5,
+    Release,
+    rewrite_paths,
+    run_workload,
+)
 from tests.system.compatibility.work import USER_DATA
 
 
-def differences(old: Any, new: Any, place: str = "") -> Iterator[str]:
-    """Where something is not as it was. What is there beside it is a later version's."""
+def differences(old: Any, new: Any, path: str = "") -> Iterator[str]:
+    """Yield the values that changed. Additions are ignored, because later versions add fields."""
     if isinstance(old, dict) and isinstance(new, dict):
         for key, value in old.items():
-            yield from differences(value, new.get(key), f"{place}.{key}")
+            yield from differences(value, new.get(key), f"{path}.{key}")
     elif isinstance(old, list) and isinstance(new, list) and len(old) <= len(new):
         for index, value in enumerate(old):
-            yield from differences(value, new[index], f"{place}[{index}]")
+            yield from differences(value, new[index], f"{path}[{index}]")
     elif old != new:
-        yield f"{place}: {old!r} became {new!r}"
+        yield f"{path}: {old!r} became {new!r}"
 
 
-def started_on(daemon: DaemonProcess, release: Release) -> DaemonProcess:
-    """The daemon, started on a copy of a release's data."""
+def start_on_release_data(daemon: DaemonProcess, release: Release) -> DaemonProcess:
+    """Start the daemon on a copy of a release's data."""
     subprocess.run(["tar", "-xJf", release.data, "-C", daemon.root], check=True)
-    moved(daemon.data_dir, ROOT_MARK, str(daemon.root))
+    rewrite_paths(daemon.data_dir, ROOT_MARK, str(daemon.root))
     if (daemon.root / "nas").exists():
         daemon.settings["backup.stores"] = f"nas={daemon.root}/nas"
     daemon.start()
@@ -42,25 +49,26 @@ def started_on(daemon: DaemonProcess, release: Release) -> DaemonProcess:
 
 
 @pytest.mark.parametrize("release", RELEASES, ids=lambda release: release.version)
-def test_everything_is_there_and_goes_on(daemons: Daemons, release: Release) -> None:
-    kept = started_on(daemons(), release)
-    before = json.loads((kept.data_dir / "seen.json").read_text())
-    after = json.loads(worked(ROOT, "look", kept.endpoint))
-    for seen in (before, after):  # those that come with a version are not in the data
-        seen["policies"] = [one for one in seen["policies"] if not one["built_in"]]
-        # This entry is no record either: it says that a node which is down was not asked.
-        seen["audit"] = [event for event in seen["audit"] if event["method"] != "unread"]
-        for vm in seen["vms"]:  # the lag of a replica follows the clock; test_data_0_10 uses it
-            protection = vm["status"].get("protection") or {}
-            for part in (protection, *protection.get("copies", ())):
+def test_data_of_a_release_is_complete_and_usable(daemons: Daemons, release: Release) -> None:
+    daemon = start_on_release_data(daemons(), release)
+    before = json.loads((daemon.data_dir / "seen.json").read_text())
+    after = json.loads(run_workload(ROOT, "look", daemon.endpoint))
+    for replies in (before, after):  # built-in policies belong to the version, not to the data
+        replies["policies"] = [policy for policy in replies["policies"] if not policy["built_in"]]
+        # This entry is not a stored record. It reports that an unreachable node was not queried.
+        replies["audit"] = [event for event in replies["audit"] if event["method"] != "unread"]
+        # replication lag depends on the clock; test_data_0_10 tests the replica
+        for vm in replies["vms"]:
+            replication = vm["status"].get("protection") or {}
+            for part in (replication, *replication.get("copies", ())):
                 for key in ("age_seconds", "late", "message"):
                     part.pop(key, None)
     assert list(differences(before, after)) == []
 
-    token = (kept.data_dir / "token").read_text()
-    with Client(kept.https_endpoint, token=token, ca_file=kept.ca_file) as client:
+    token = (daemon.data_dir / "token").read_text()
+    with Client(daemon.https_endpoint, token=token, ca_file=daemon.ca_file) as client:
         client.wait_vm("web", [WaitCondition.RUNNING], timeout_seconds=600.0)
-        for seed in kept.data_dir.glob("vms/*/seed.iso"):
+        for seed in daemon.data_dir.glob("vms/*/seed.iso"):
             seed.unlink()
         client.stop_vm("web", force=True)
         client.wait_vm("web", [WaitCondition.STOPPED], timeout_seconds=600.0)
@@ -69,35 +77,37 @@ def test_everything_is_there_and_goes_on(daemons: Daemons, release: Release) -> 
             client.start_vm(name)
             client.wait_vm(name, [WaitCondition.RUNNING], timeout_seconds=600.0)
         client.update_vm(VmSpec(name="off", description="changed by a later version"))
-        client.export_image("base", "1", kept.root / "base.raw")
+        client.export_image("base", "1", daemon.root / "base.raw")
         assert client.verify_audit().whole
-    seeds = [seed.read_bytes() for seed in kept.data_dir.glob("vms/*/seed.iso")]
-    assert [USER_DATA.encode() in seed for seed in seeds].count(True) == 1, "a sealed text is lost"
-    assert (kept.root / "base.raw").read_bytes() == b"boot" * 2**14
+    seeds = [seed.read_bytes() for seed in daemon.data_dir.glob("vms/*/seed.iso")]
+    assert [USER_DATA.encode() in seed for seed in seeds].count(True) == 1, (
+        "encrypted user-data was lost"
+    )
+    assert (daemon.root / "base.raw").read_bytes() == b"boot" * 2**14
 
 
-def test_who_makes_more_vms_than_fit_is_only_warned(daemons: Daemons) -> None:
-    """As long as nobody has set a limit: nothing was refused for it in 0.5.0."""
-    kept = started_on(daemons(), V0_5)
-    heard: list[str] = []
+def test_exceeding_capacity_only_warns_until_a_limit_is_set(daemons: Daemons) -> None:
+    """Version 0.5.0 never refused a VM for lack of capacity."""
+    daemon = start_on_release_data(daemons(), V0_5)
+    warnings: list[str] = []
 
-    def make(client: Client, number: int) -> None:
+    def create_vm(client: Client, number: int) -> None:
         client.create_vm(VmSpec(name=f"more-{number}", image="base"), power=Power.RUNNING)
 
-    with Client(kept.endpoint, on_warning=heard.append) as client:
+    with Client(daemon.endpoint, on_warning=warnings.append) as client:
         for number in range(40):
-            make(client, number)
-            if heard:
+            create_vm(client, number)
+            if warnings:
                 break
-        assert "gives its guests" in heard[0]
+        assert "has a capacity of" in warnings[0]
         rules = client.placement_rules().rules
         assert not rules.enforced
         client.set_placement_rules(PlacementRules(), ["memory_per_mille"])
-        with pytest.raises(BlixardError, match="gives its guests"):
-            make(client, 40)
+        with pytest.raises(BlixardError, match="has a capacity of"):
+            create_vm(client, 40)
 
 
-def test_a_difference_is_seen() -> None:
+def test_differences_reports_changes_and_ignores_additions() -> None:
     old = {"a": [{"b": 1}], "c": 2}
     assert list(differences(old, {"a": [{"b": 1, "new": 0}, {}], "c": 2, "d": 3})) == []
     assert list(differences(old, {"a": [], "c": 2})) == [".a: [{'b': 1}] became []"]

@@ -1,4 +1,4 @@
-"""The backup store and the replicas that version 0.10.0 left, used by today's code."""
+"""The current code uses the backup store and the replicas of version 0.10.0."""
 
 from __future__ import annotations
 
@@ -21,16 +21,16 @@ from blixard.replication.store import ReplicaStore
 from tests.conftest import Daemons
 from tests.support.programs.daemon import ROOT, DaemonProcess
 from tests.system.compatibility import work_0_10
-from tests.system.compatibility.test_data import differences, started_on
-from tests.system.compatibility.version import V0_10, worked_0_10
+from tests.system.compatibility.test_data import differences, start_on_release_data
+from tests.system.compatibility.version import V0_10, run_workload_0_10
 from tests.system.compatibility.work_0_10 import BLOCKS, until
 
 pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
-def kept(daemons: Daemons) -> DaemonProcess:
-    return started_on(daemons(), V0_10)
+def upgraded(daemons: Daemons) -> DaemonProcess:
+    return start_on_release_data(daemons(), V0_10)
 
 
 def check_disk(daemon: DaemonProcess, client: Client, name: str) -> None:
@@ -38,25 +38,27 @@ def check_disk(daemon: DaemonProcess, client: Client, name: str) -> None:
     assert {offset: disk.read(offset, len(data)) for offset, data in BLOCKS.items()} == BLOCKS
 
 
-def test_its_backups_are_listed_restored_and_built_on(kept: DaemonProcess) -> None:
-    before = json.loads((kept.data_dir / "seen-backups.json").read_text())
+def test_old_backups_are_listed_restored_and_continued_incrementally(
+    upgraded: DaemonProcess,
+) -> None:
+    before = json.loads((upgraded.data_dir / "seen-backups.json").read_text())
     assert [backup["incremental"] for backup in before["backups"]] == [False, True, False]
-    after = json.loads(worked_0_10(ROOT, "look", kept.endpoint))
+    after = json.loads(run_workload_0_10(ROOT, "look", upgraded.endpoint))
     assert list(differences(before, after)) == []
-    with Client(kept.endpoint) as client:
+    with Client(upgraded.endpoint) as client:
         client.restore_vm("web", new_name="old")
         client.wait_vm("old", [WaitCondition.DEFINED], timeout_seconds=600.0)
-        check_disk(kept, client, "old")
+        check_disk(upgraded, client, "old")
         assert client.backup_vm("web").incremental
         work_0_10.restore(client)
-        check_disk(kept, client, "again")
+        check_disk(upgraded, client, "again")
         client.stop_vm("web", force=True)
         client.wait_vm("web", [WaitCondition.STOPPED], timeout_seconds=600.0)
         client.restore_vm("web", replace=True)
 
 
-def test_its_schedule_still_prunes_its_own_backups(kept: DaemonProcess) -> None:
-    with Client(kept.endpoint) as client:
+def test_old_schedule_prunes_its_own_backups(upgraded: DaemonProcess) -> None:
+    with Client(upgraded.endpoint) as client:
         (old,) = client.vm_backups("off")
         client.set_backup_schedule(
             BackupScheduleSpec(name="weekly", every_seconds=60),
@@ -67,16 +69,17 @@ def test_its_schedule_still_prunes_its_own_backups(kept: DaemonProcess) -> None:
         assert len(client.vm_backups("web")) == 2
 
 
-def test_a_vm_fails_over_to_its_replica(kept: DaemonProcess) -> None:
+@pytest.mark.smoke
+def test_vm_fails_over_to_an_old_replica(upgraded: DaemonProcess) -> None:
     """The data is that of the replica node; the VM's own node a1 is gone."""
-    with Client(kept.endpoint) as client:
+    with Client(upgraded.endpoint) as client:
         client.recover_vm("db", host_is_off=True)
         client.wait_vm("db", [WaitCondition.RUNNING], timeout_seconds=600.0)
         assert client.vm("db").node == "n1"
-        check_disk(kept, client, "db")
+        check_disk(upgraded, client, "db")
 
 
-async def test_a_replica_in_qcow2_files_becomes_the_disk(tmp_path: Path) -> None:
+async def test_old_qcow2_replica_is_promoted_to_the_vms_disk(tmp_path: Path) -> None:
     backend = pytest.importorskip("blixard.hypervisor.libvirt.backend").LibvirtBackend(
         Accelerator.TCG
     )

@@ -19,12 +19,12 @@ from tests.system.compatibility.version import V0_10
 pytestmark = pytest.mark.long
 
 
-async def test_images_go_both_ways_over_lanes(tmp_path: Path) -> None:
-    """Today's node speaks only TLS, so an image that arrives over a lane came over TLS."""
-    earlier = await asyncio.to_thread(extract_version, V0_10.commit, tmp_path / "earlier")
-    lanes = {"p2p.bind_address": ANY_PORT}
+async def test_images_are_transferred_in_both_directions_over_data_channels(tmp_path: Path) -> None:
+    """The current node supports only TLS, so a transfer over a data channel used TLS."""
+    old_version = await asyncio.to_thread(extract_version, V0_10.commit, tmp_path / "earlier")
+    settings = {"p2p.bind_address": ANY_PORT}
     with scratch_directory() as root:
-        async with Cluster(root, size=2, program=earlier, settings=lanes) as cluster:
+        async with Cluster(root, size=2, program=old_version, settings=settings) as cluster:
             await upgrade(cluster, "n1")
             for source, target in (("n1", "n2"), ("n2", "n1")):
                 image = tmp_path / f"from-{source}"

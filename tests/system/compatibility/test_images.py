@@ -1,4 +1,4 @@
-"""Images between members of version 0.5.0 and today's, while a cluster is upgraded and after."""
+"""Image transfers between nodes of version 0.5.0 and current nodes, during and after an upgrade."""
 
 from __future__ import annotations
 
@@ -34,20 +34,20 @@ async def upgrade(cluster: Cluster, name: str) -> None:
 async def spread(
     cluster: Cluster, file: Path, first: str, *others: str
 ) -> tuple[set[HashKind], list[bool | None]]:
-    """Import a file on one node, and have the others fetch it in turn, from whoever has it.
+    """Import a file on one node, and let the other nodes fetch it in turn.
 
-    The kinds of manifest that they have then, and whether each fetched by a confirmed one.
+    Returns the kinds of manifest on these nodes, and whether each fetch used a confirmed manifest.
     """
     async with AsyncClient(cluster.endpoint(first)) as client:
         await client.upload_image(file, file.name, "1")
         sha256 = (await client.image(file.name)).sha256
         for node in others:
 
-            async def has_it(node: str = node) -> bool:
+            async def has_replica(node: str = node) -> bool:
                 return node in (await client.image(file.name)).holders
 
             await client.prefetch_image(file.name, "1", [node])
-            await until(has_it)
+            await until(has_replica)
     kinds, confirmed = set(), []
     for node in (first, *others):
         daemon = cluster.daemons[node]
@@ -57,40 +57,40 @@ async def spread(
         confirmed += [
             event.get("confirmed")
             for event in daemon.events
-            if (event["event"], event.get("sha256")) == ("fetches an image", sha256)
+            if (event["event"], event.get("sha256")) == ("fetching image", sha256)
         ][-1:]
     return kinds, confirmed
 
 
-async def test_a_member_that_is_not_upgraded_gets_and_gives_images(tmp_path: Path) -> None:
-    earlier = extract_version(COMMIT, tmp_path / "earlier")
-    got, given, new = (tmp_path / name for name in ("got", "given", "new"))
-    for file in (got, given):
+async def test_node_that_is_not_upgraded_receives_and_serves_images(tmp_path: Path) -> None:
+    old_version = extract_version(COMMIT, tmp_path / "earlier")
+    sent_to_old, sent_by_old, new = (tmp_path / name for name in ("got", "given", "new"))
+    for file in (sent_to_old, sent_by_old):
         file.write_bytes(os.urandom(3 * MIB) + bytes(MIB))
-    new.write_bytes(given.read_bytes() + os.urandom(MIB))
+    new.write_bytes(sent_by_old.read_bytes() + os.urandom(MIB))
     with scratch_directory() as root:
-        async with Cluster(root, program=earlier) as cluster:
+        async with Cluster(root, program=old_version) as cluster:
             await upgrade(cluster, "n1")
             await upgrade(cluster, "n2")
-            assert await spread(cluster, got, "n1", "n3", "n2") == (
+            assert await spread(cluster, sent_to_old, "n1", "n3", "n2") == (
                 {HashKind.SHA256},
                 [None, False],
             )
-            assert await spread(cluster, given, "n3", "n2") == ({HashKind.SHA256}, [False])
+            assert await spread(cluster, sent_by_old, "n3", "n2") == ({HashKind.SHA256}, [False])
 
             await upgrade(cluster, "n3")
             async with AsyncClient(cluster.endpoint("n1")) as client:
 
-                async def activated() -> bool:
+                async def is_level_active() -> bool:
                     return (await client.members()).level == FEATURE_LEVEL
 
-                await until(activated)
+                await until(is_level_active)
                 assert await spread(cluster, new, "n1", "n2", "n3") == (
                     {HashKind.BLAKE3}, [False, True],
                 )  # fmt: skip
-                # What the new image has in common with an old one did not travel.
+                # The chunks that the new image shares with an old image were not transferred.
                 transfers = (await client.image_transfers("new", node="n3")).transfers
-                assert [one.reused_bytes for one in transfers] == [3 * MIB]
-            await spread(cluster, given, "n3", "n1")  # an old image, by its old manifest
+                assert [transfer.reused_bytes for transfer in transfers] == [3 * MIB]
+            await spread(cluster, sent_by_old, "n3", "n1")  # an old image keeps its old manifest
             store = Layout(cluster.daemons["n1"].data_dir / "images")
             assert sorted(path.suffix for path in store.manifests.iterdir()) == ["", "", ".blake3"]

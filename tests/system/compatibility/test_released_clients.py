@@ -1,6 +1,6 @@
-"""The command, the Python client and the collection of released versions against today's daemon.
+"""The CLI, the Python client and the collection of released versions work with the current daemon.
 
-They run with today's packages beside them: what is judged is what they say on the wires.
+They run with the current third-party packages, so these tests cover only the protocol.
 """
 
 from __future__ import annotations
@@ -20,7 +20,14 @@ from tests.support.programs.daemon import ROOT, DaemonProcess
 from tests.support.programs.released_versions import extract_version
 from tests.support.programs.short_intervals import SHORT_INTERVALS
 from tests.system.compatibility.test_data import differences
-from tests.system.compatibility.version import RELEASES, V0_5, V0_10, run_with, worked, worked_0_10
+from tests.system.compatibility.version import (
+    RELEASES,
+    V0_5,
+    V0_10,
+    run_with,
+    run_workload,
+    run_workload_0_10,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -40,9 +47,9 @@ PLAY = """
         disks: [{volume: data}]
     - {name: Read, blixard.core.blixard_vm_info: {name: web}, register: it}
     - {name: Read images, blixard.core.blixard_image_info: {}}
-    - {name: Judge, ansible.builtin.assert: {that: "it.vms[0].status.state == 'running'"}}
+    - {name: Check, ansible.builtin.assert: {that: "it.vms[0].status.state == 'running'"}}
 """
-CLEAN = """
+CLEANUP_PLAY = """
 - hosts: localhost
   gather_facts: false
   tasks:
@@ -58,74 +65,83 @@ BACKUP_PLAY = """
   tasks:
     - {name: Backup, blixard.core.blixard_backup: {name: web, max_age: 1d}}
     - {name: List, blixard.core.blixard_backup_info: {name: web}, register: listed}
-    - {name: Judge, ansible.builtin.assert: {that: "listed.backups | length > 0"}}
+    - {name: Check, ansible.builtin.assert: {that: "listed.backups | length > 0"}}
     - {name: Quota, blixard.core.blixard_quota: {tenant: acme}}
 """
 
 
 @pytest.fixture(scope="module", params=RELEASES, ids=lambda release: release.version)
-def earlier(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def old_version(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Path:
     """The package and the collection of a released version."""
     directory = tmp_path_factory.mktemp("earlier") / request.param.version
     return extract_version(request.param.commit, directory, "blixard", "ansible_collections")
 
 
-def play(earlier: Path, daemon: DaemonProcess, directory: Path, book: str) -> str:
-    """Run a playbook with that version's collection; the line of the recap."""
+def run_playbook(old_version: Path, daemon: DaemonProcess, directory: Path, playbook: str) -> str:
+    """Run a playbook with the old version's collection, and return the recap line."""
     path = directory / "play.yml"
-    path.write_text(book)
-    told = run_with(
-        earlier,
+    path.write_text(playbook)
+    output = run_with(
+        old_version,
         str(Path(sys.executable).with_name("ansible-playbook")),
         *("-e", f"disk={directory / 'disk.raw'}", str(path)),
-        ANSIBLE_COLLECTIONS_PATH=str(earlier),
+        ANSIBLE_COLLECTIONS_PATH=str(old_version),
         ANSIBLE_HOME=str(directory / "ansible"),
         ANSIBLE_NOCOLOR="1",
         BLIXARD_ENDPOINT=daemon.endpoint,
     )
-    return " ".join(told.rstrip().splitlines()[-1].split())
+    return " ".join(output.rstrip().splitlines()[-1].split())
 
 
-def test_backups_by_the_client_command_and_collection_of_0_10(
-    daemons: Daemons, tmp_path: Path
-) -> None:
-    earlier = extract_version(V0_10.commit, tmp_path / "earlier", "blixard", "ansible_collections")
+def test_client_cli_and_collection_of_0_10_manage_backups(daemons: Daemons, tmp_path: Path) -> None:
+    old_version = extract_version(
+        V0_10.commit, tmp_path / "earlier", "blixard", "ansible_collections"
+    )
     (tmp_path / "nas").mkdir()
     daemon = daemons(settings={"backup.stores": f"nas={tmp_path}/nas"})
     daemon.start()
-    worked(earlier, "fill", daemon.endpoint, str(tmp_path))
-    worked_0_10(earlier, "back-up", daemon.endpoint, str(daemon.data_dir))
-    worked_0_10(earlier, "restore", daemon.endpoint)
-    seen, today = (
-        json.loads(worked_0_10(program, "look", daemon.endpoint)) for program in (earlier, ROOT)
+    run_workload(old_version, "fill", daemon.endpoint, str(tmp_path))
+    run_workload_0_10(old_version, "back-up", daemon.endpoint, str(daemon.data_dir))
+    run_workload_0_10(old_version, "restore", daemon.endpoint)
+    replies, current = (
+        json.loads(run_workload_0_10(program, "look", daemon.endpoint))
+        for program in (old_version, ROOT)
     )
-    assert [backup["name"] for backup in seen["backups"]] == ["web", "web", "off"]
-    assert list(differences(seen, today)) == []
-    for words, expected in (
+    assert [backup["name"] for backup in replies["backups"]] == ["web", "web", "off"]
+    assert list(differences(replies, current)) == []
+    for args, expected in (
         ("vm backup list", "web"),
         ("vm backup stores", "nas"),
         ("vm backup schedule list", "weekly"),
         ("vm backup restore off --name copy", "copy"),
         ("node list", "n1"),
     ):
-        command = ("-m", "blixard.cli", *words.split())
-        assert expected in run_with(earlier, *command, BLIXARD_ENDPOINT=daemon.endpoint)
-    assert "changed=0 unreachable=0 failed=0" in play(earlier, daemon, tmp_path, BACKUP_PLAY)
+        command = ("-m", "blixard.cli", *args.split())
+        assert expected in run_with(old_version, *command, BLIXARD_ENDPOINT=daemon.endpoint)
+    assert "changed=0 unreachable=0 failed=0" in run_playbook(
+        old_version, daemon, tmp_path, BACKUP_PLAY
+    )
 
 
-def test_the_python_client(earlier: Path, daemon: DaemonProcess, tmp_path: Path) -> None:
-    worked(earlier, "fill", daemon.endpoint, str(tmp_path))
-    seen = json.loads(worked(earlier, "look", daemon.endpoint))
-    assert [vm["spec"]["name"] for vm in seen["vms"]] == ["off", "web"]
-    assert [vm["status"]["state"] for vm in seen["vms"]] == ["stopped", "running"]
-    assert (seen["volumes"][0]["attached_to"], seen["audit_holds"]) == ("web", True)
-    today = json.loads(worked(ROOT, "look", daemon.endpoint))
-    assert list(differences(seen, today)) == []
+def test_released_python_client_works(
+    old_version: Path, daemon: DaemonProcess, tmp_path: Path
+) -> None:
+    run_workload(old_version, "fill", daemon.endpoint, str(tmp_path))
+    replies = json.loads(run_workload(old_version, "look", daemon.endpoint))
+    assert [vm["spec"]["name"] for vm in replies["vms"]] == ["off", "web"]
+    assert [vm["status"]["state"] for vm in replies["vms"]] == ["stopped", "running"]
+    assert (replies["volumes"][0]["attached_to"], replies["audit_holds"]) == ("web", True)
+    current = json.loads(run_workload(ROOT, "look", daemon.endpoint))
+    assert list(differences(replies, current)) == []
 
 
-def test_quiet_streams_gzip_and_newer_statuses(daemons: Daemons, tmp_path: Path) -> None:
+def test_clients_of_0_5_accept_keepalives_gzip_and_newer_statuses(
+    daemons: Daemons, tmp_path: Path
+) -> None:
     """Version 0.5.0 predates all three."""
-    earlier = extract_version(V0_5.commit, tmp_path / "earlier", "blixard", "ansible_collections")
+    old_version = extract_version(
+        V0_5.commit, tmp_path / "earlier", "blixard", "ansible_collections"
+    )
     limits = {"limits.calls_per_second": "5", "limits.calls_at_once": "1"}
     daemon = daemons(
         settings={**limits, "transport.http.max_body_size": "8192"}, prelude=SHORT_INTERVALS
@@ -140,35 +156,39 @@ def test_quiet_streams_gzip_and_newer_statuses(daemons: Daemons, tmp_path: Path)
         token = client.create_token("old", Role.OPERATOR)
     program = str(Path(__file__).with_name("transport_probe.py"))
     endpoints = (daemon.https_endpoint, daemon.grpc_tls_endpoint)
-    told = run_with(earlier, program, *endpoints, daemon.ca_file, token)
-    assert json.loads(told) == {
+    output = run_with(old_version, program, *endpoints, daemon.ca_file, token)
+    assert json.loads(output) == {
         "labels": [5000, 5000],
-        "quiet": ["", "", []],
-        "too often": [["resource_exhausted", True]] * 2,
+        "keepalive": ["", "", []],
+        "rate limited": [["resource_exhausted", True]] * 2,
         "too long": ["resource_exhausted"] * 2,
     }
 
 
-def test_the_command(earlier: Path, daemon: DaemonProcess, tmp_path: Path) -> None:
+def test_released_cli_works(old_version: Path, daemon: DaemonProcess, tmp_path: Path) -> None:
     disk = tmp_path / "disk.raw"
     disk.write_bytes(b"boot" * 2**14)
 
-    def blixard(*words: str) -> Any:
-        told = run_with(earlier, "-m", "blixard.cli", *words, BLIXARD_ENDPOINT=daemon.endpoint)
-        return json.loads(told) if "json" in words else told
+    def blixard(*args: str) -> Any:
+        output = run_with(old_version, "-m", "blixard.cli", *args, BLIXARD_ENDPOINT=daemon.endpoint)
+        return json.loads(output) if "json" in args else output
 
     blixard("image", "import", str(disk), "--name", "disk", "--version", "1")
     blixard("vm", "create", "web", "--image", "disk:1")
     blixard("vm", "wait", "web")
     assert "web" in blixard("vm", "list")
     assert "disk" in blixard("image", "list")
-    for words in (("status",), ("cluster", "status"), ("token", "list"), ("volume", "list")):
-        assert blixard(*words)
+    for args in (("status",), ("cluster", "status"), ("token", "list"), ("volume", "list")):
+        assert blixard(*args)
     blixard("vm", "delete", "web", "--force", "--yes")
     assert "web" not in blixard("vm", "list")
 
 
-def test_the_collection(earlier: Path, daemon: DaemonProcess, tmp_path: Path) -> None:
+def test_released_collection_works(
+    old_version: Path, daemon: DaemonProcess, tmp_path: Path
+) -> None:
     (tmp_path / "disk.raw").write_bytes(b"boot" * 2**14)
-    for book, changed in ((PLAY, 3), (PLAY, 0), (CLEAN, 5)):
-        assert f"changed={changed} unreachable=0 failed=0" in play(earlier, daemon, tmp_path, book)
+    for playbook, changed in ((PLAY, 3), (PLAY, 0), (CLEANUP_PLAY, 5)):
+        assert f"changed={changed} unreachable=0 failed=0" in run_playbook(
+            old_version, daemon, tmp_path, playbook
+        )

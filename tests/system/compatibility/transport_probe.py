@@ -1,6 +1,8 @@
-"""Runs with an earlier version: what its client and its collection make of today's wires.
+"""Runs with an old version, and reports how its client and collection handle current replies.
 
-wires.py HTTPS GRPC CA_FILE TOKEN: the token may call five times a second, and the VM web runs.
+    transport_probe.py HTTPS GRPC CA_FILE TOKEN
+
+The token must be limited to five calls per second, and the VM web must be running.
 """
 
 from __future__ import annotations
@@ -17,21 +19,21 @@ from blixard.client import Client, RetryPolicy
 from blixard.model.errors import BlixardError
 from blixard.model.vm import VmSpec
 
-LONG = "x" * 9000
+LONG_TEXT = "x" * 9000
 
 
-def refusal(call: Callable[[], object], *, with_time: bool) -> Any:
-    """The first error that calls end with which has a time to come back, or the first without."""
+def first_error(call: Callable[[], object], *, with_retry_after: bool) -> Any:
+    """Repeat a call until it fails with an error that has, or lacks, a retry delay."""
     while True:
         try:
             call()
         except (BlixardError, _errors.ApiError) as error:
-            if (error.retry_after is not None) == with_time:
+            if (error.retry_after is not None) == with_retry_after:
                 return error
 
 
-def patiently(call: Callable[[], Any]) -> Any:
-    """The reply of a call that is made again when the daemon says."""
+def with_retries(call: Callable[[], Any]) -> Any:
+    """Return a call's reply, retrying after the delay that the daemon asks for."""
     while True:
         try:
             return call()
@@ -41,37 +43,39 @@ def patiently(call: Callable[[], Any]) -> Any:
             time.sleep(error.retry_after)
 
 
-def third(pieces: Iterator[Any]) -> Any:
-    """After the log, and after a first one that tells nothing."""
-    return next(islice(pieces, 2, None))
+def third_item(items: Iterator[Any]) -> Any:
+    """Skip the console log and the first keepalive."""
+    return next(islice(items, 2, None))
 
 
 def main(https: str, grpc: str, ca_file: str, token: str) -> None:
-    who = {"token": token, "ca_file": ca_file}
-    seen: dict[str, list[Any]] = {"quiet": []}
+    credentials = {"token": token, "ca_file": ca_file}
+    results: dict[str, list[Any]] = {"keepalive": []}
     for endpoint in (https, grpc):
-        with Client(endpoint, members=False, **who) as client:
-            seen["quiet"].append(
-                patiently(lambda: third(client.console("web", follow=True))).decode()
+        with Client(endpoint, members=False, **credentials) as client:
+            results["keepalive"].append(
+                with_retries(lambda: third_item(client.console("web", follow=True))).decode()
             )
-    module = _client.Client([https], retries=0, **who)
+    module = _client.Client([https], retries=0, **credentials)
     watch = ("VmImageService/WatchImageTransfers", {"timeout_seconds": 1})
-    seen["quiet"].append(patiently(lambda: module.final(*watch))["transfers"])
-    (listed,) = patiently(lambda: module.call("VmService/ListVms", {}))["vms"]
-    with Client(https, members=False, **who) as client:
-        both = (patiently(client.list_vms)[0].spec.labels, listed["spec"]["labels"])
-    seen["labels"] = [len("".join(labels.values())) for labels in both]
+    results["keepalive"].append(with_retries(lambda: module.final(*watch))["transfers"])
+    (listed,) = with_retries(lambda: module.call("VmService/ListVms", {}))["vms"]
+    with Client(https, members=False, **credentials) as client:
+        both = (with_retries(client.list_vms)[0].spec.labels, listed["spec"]["labels"])
+    results["labels"] = [len("".join(labels.values())) for labels in both]
 
-    with Client(https, retry=RetryPolicy(attempts=1), members=False, **who) as client:
-        often = (client.status, lambda: module.call("VmService/ListVms", {}))
-        errors = [refusal(call, with_time=True) for call in often]
-        seen["too often"] = [[str(one.code), one.retry_after > 0] for one in errors]
-        long = (
-            lambda: client.create_vm(VmSpec(name="a", user_data=LONG)),
-            lambda: module.call("VmService/ListVms", {"node": LONG}),
+    with Client(https, retry=RetryPolicy(attempts=1), members=False, **credentials) as client:
+        frequent_calls = (client.status, lambda: module.call("VmService/ListVms", {}))
+        errors = [first_error(call, with_retry_after=True) for call in frequent_calls]
+        results["rate limited"] = [[str(error.code), error.retry_after > 0] for error in errors]
+        oversized_calls = (
+            lambda: client.create_vm(VmSpec(name="a", user_data=LONG_TEXT)),
+            lambda: module.call("VmService/ListVms", {"node": LONG_TEXT}),
         )
-        seen["too long"] = [str(refusal(call, with_time=False).code) for call in long]
-    json.dump(seen, sys.stdout)
+        results["too long"] = [
+            str(first_error(call, with_retry_after=False).code) for call in oversized_calls
+        ]
+    json.dump(results, sys.stdout)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""The versions whose data, commands, client and collection have to go on working."""
+"""The released versions whose data, CLI, client and collection must keep working."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ class Release(NamedTuple):
 
     @property
     def data(self) -> Path:
-        """What a node of that version left; `make_data` creates it."""
+        """The archive of a node's data, created by `make_data`."""
         return Path(__file__).with_name(f"data-{self.version}.tar.xz")
 
 
@@ -26,20 +26,20 @@ V0_10 = Release("0.10.0", "3cfcc7683e353ce5e1bf36426630a90d559abd99")
 RELEASES = (V0_5, V0_10)
 COMMIT = V0_5.commit
 ROOT_MARK = "/THE-ROOT"
-"""Stands in it for the directory that the node ran in."""
+"""The placeholder in an archive for the directory in which the node ran."""
 WORK = Path(__file__).with_name("work.py")
 
 
-def moved(data_dir: Path, old: str, new: str) -> None:
-    """Let the fake hypervisor find its files elsewhere; what the node itself keeps has no paths."""
+def rewrite_paths(data_dir: Path, old: str, new: str) -> None:
+    """Rewrite the absolute paths in the fake hypervisor's files. The node's own data has none."""
     patterns = ("fake/**/*.json", "vms/*/root.qcow2", "standby/*/disk-*.qcow2")
     for path in (path for pattern in patterns for path in data_dir.glob(pattern)):
         path.write_bytes(path.read_bytes().replace(old.encode(), new.encode()))
 
 
 def run_with(program: Path, *command: str, **environment: str) -> str:
-    """What a Python program prints that runs with another version of the package."""
-    done = subprocess.run(
+    """Run a Python program with another version of the package, and return its output."""
+    result = subprocess.run(
         [sys.executable, *command],
         cwd=program,
         env=os.environ | {"PYTHONPATH": str(program)} | environment,
@@ -47,15 +47,15 @@ def run_with(program: Path, *command: str, **environment: str) -> str:
         text=True,
         check=False,
     )
-    assert done.returncode == 0, f"{command} ended with {done.returncode}:\n{done.stderr}"
-    return done.stdout
+    assert result.returncode == 0, f"{command} ended with {result.returncode}:\n{result.stderr}"
+    return result.stdout
 
 
-def worked(program: Path, *command: str) -> str:
-    """What work.py prints with that version's client."""
+def run_workload(program: Path, *command: str) -> str:
+    """Run work.py with the given version's client, and return its output."""
     return run_with(program, str(WORK), *command)
 
 
-def worked_0_10(program: Path, *command: str) -> str:
-    """What work_0_10.py prints with that version's client."""
+def run_workload_0_10(program: Path, *command: str) -> str:
+    """Run work_0_10.py with the given version's client, and return its output."""
     return run_with(program, str(WORK.with_name("work_0_10.py")), *command)

@@ -1,10 +1,11 @@
-"""What a program of version 0.5.0 does with the Python client.
+"""A program written for the Python client of version 0.5.0.
 
-    work.py fill ENDPOINT DIRECTORY    make one of each thing; DIRECTORY is for its files
-    work.py look ENDPOINT              print what is there as JSON
+    work.py fill ENDPOINT DIRECTORY    create one resource of each kind; files go to DIRECTORY
+    work.py look ENDPOINT              print the resources as JSON
 
-It runs with the package that PYTHONPATH names and keeps to what 0.5.0 has: with that version's
-client it shows that old programs go on, with today's that they need no change.
+It runs with the package that PYTHONPATH names, and uses only the API of 0.5.0. With an old client
+it shows that the protocol is compatible. With the current client it shows that old programs need no
+change.
 """
 
 from __future__ import annotations
@@ -26,7 +27,7 @@ POLICY = 'forbid (principal, action == Action::"VmService/ExecInVm", resource);'
 
 
 def fill(client: Client, directory: Path) -> None:
-    """One of each thing that the replicated state and the data directory hold."""
+    """Create one resource of each kind that the replicated state and the data directory hold."""
     base = directory / "base.raw"
     base.write_bytes(b"boot" * 2**14)
     client.upload_image(base, "base", "1", metadata={"os": "none"})
@@ -49,13 +50,13 @@ def fill(client: Client, directory: Path) -> None:
     client.set_policy("night", POLICY)
     token = client.create_token("ci", Role.ADMIN)
     (directory / "token").write_text(token)
-    for number in range(30):  # more than the log keeps: what follows comes after a snapshot
+    for number in range(30):  # enough changes to make the log take a snapshot
         client.update_vm(VmSpec(name="off", description=f"change {number}"))
 
 
-def look(client: Client) -> dict[str, Any]:
-    """All that a caller sees of it."""
-    seen = {
+def describe(client: Client) -> dict[str, Any]:
+    """Return everything that a client can read."""
+    replies = {
         "vms": client.list_vms(),
         "images": client.images(),
         "volumes": client.volumes(),
@@ -66,17 +67,17 @@ def look(client: Client) -> dict[str, Any]:
         "audit": tuple(client.audit_events()),
         "audit_holds": client.verify_audit().whole,
     }
-    found: dict[str, Any] = msgspec.to_builtins(seen, str_keys=True)
-    return found
+    encoded: dict[str, Any] = msgspec.to_builtins(replies, str_keys=True)
+    return encoded
 
 
 def main(command: str, endpoint: str, directory: str = "") -> None:
-    """Carry out one of the commands."""
+    """Run one of the commands."""
     with Client(endpoint) as client:
         if command == "fill":
             fill(client, Path(directory))
         else:
-            json.dump(look(client), sys.stdout, indent=1, sort_keys=True)
+            json.dump(describe(client), sys.stdout, indent=1, sort_keys=True)
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""What a program written for version 0.10.0 does with backups and replicas.
+"""A program written for the backup and replication API of version 0.10.0.
 
     work_0_10.py back-up ENDPOINT DATA_DIR      after `work.py fill`: backups and a schedule
     work_0_10.py replicate ENDPOINT DATA_DIR    a VM on node a1 (DATA_DIR is a1's) with a replica
@@ -40,7 +40,7 @@ REPLICA_BYTES = 2**20
 
 
 def until(holds: Callable[[], object]) -> None:
-    """Poll: version 0.10.0 has no call that waits for a schedule or a replica."""
+    """Poll, because version 0.10.0 has no call that waits for a schedule or a replica."""
     deadline = time.monotonic() + 600
     while not holds():
         assert time.monotonic() < deadline
@@ -91,7 +91,7 @@ def restore(client: Client) -> None:
 
 
 def look(client: Client) -> None:
-    """Print what a caller sees."""
+    """Print the backups and schedules."""
     seen = {
         "backups": client.vm_backups(),
         "schedules": [schedule.spec for schedule in client.backup_schedules()],
@@ -117,7 +117,7 @@ async def write_replica(directory: Path) -> None:
     replica = Copy(Disks(place, LibvirtBackend(Accelerator.TCG), lambda _: image))
     state = boot.packed(BootState())
     for number, (offset, data) in enumerate(BLOCKS.items()):
-        told = Point(
+        requested = Point(
             checkpoint=f"checkpoint-{number}",
             taken_at_ms=number + 1,
             epoch=0,
@@ -127,7 +127,7 @@ async def write_replica(directory: Path) -> None:
             boot=boot.digest(state),
             disks={ROOT: Kept(file="", size_bytes=REPLICA_BYTES)},
         )
-        point = replica.point_for(told, set() if number else {ROOT})
+        point = replica.point_for(requested, set() if number else {ROOT})
         extent = Extent(offset, BLOCK)
         async with replica.arrival(point, {ROOT: [extent]}, state) as arrival:
             await arrival.put(*pieces.made_of(ROOT, [(extent, data.ljust(BLOCK, b"\0"))]))
@@ -135,7 +135,7 @@ async def write_replica(directory: Path) -> None:
 
 
 def main(command: str, target: str, *more: str) -> None:
-    """Carry out one of the commands."""
+    """Run one of the commands."""
     if command == "write-replica":
         asyncio.run(write_replica(Path(target)))
         return

@@ -1,7 +1,8 @@
-"""No effect can be had by a way with weaker rules: a policy on a method binds each way to do the
-same, and who may only call that method may have the same declared.
+"""A policy on a method applies to every other call that has the same effect.
 
-A new method that changes something goes into WAYS, or into ALONE if nothing else does what it does.
+A forbid cannot be bypassed with another method, and a permit also covers the declarative form of
+the method. Add each new mutating method to ALTERNATIVES, or to WITHOUT_ALTERNATIVE if no other call
+has its effect.
 """
 
 from __future__ import annotations
@@ -19,7 +20,7 @@ from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.cluster import Role
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.foreign import ForeignDomain
 from blixard.model.image import Placing
 from blixard.model.vm import DesiredState, DiskSpec, Power, VmSpec, WaitCondition
@@ -32,117 +33,128 @@ SHA256 = hashlib.sha256(CONTENT).hexdigest()
 ARCHIVE = valid_archive(MANIFEST, CONTENT * 3)
 
 
-class Way(NamedTuple):
-    """Another call that does the same. `alone`: the right to the method is enough for it."""
+class Alternative(NamedTuple):
+    """Another call with the same effect as a method.
+
+    :param permit_suffices: a permit for that method is enough to make this call.
+    """
 
     method: str
     request: Value
-    alone: bool = True
+    permit_suffices: bool = True
 
 
-def _vm(name: str = "on", **more: Any) -> Way:
-    spec = {key: more.pop(key) for key in list(more) if key in VmSpec.__struct_fields__}
-    return Way("VmService/ApplyVm", r.ApplyVmRequest(spec=VmSpec(name=name, **spec), **more))
+def _vm(name: str = "on", **fields: Any) -> Alternative:
+    spec = {key: fields.pop(key) for key in list(fields) if key in VmSpec.__struct_fields__}
+    return Alternative(
+        "VmService/ApplyVm", r.ApplyVmRequest(spec=VmSpec(name=name, **spec), **fields)
+    )
 
 
-def _volume(**more: Any) -> Way:
-    return Way("VolumeService/ApplyVolume", r.ApplyVolumeRequest(**more))
+def _volume(**fields: Any) -> Alternative:
+    return Alternative("VolumeService/ApplyVolume", r.ApplyVolumeRequest(**fields))
 
 
-def _image(**more: Any) -> Way:
-    request = r.ApplyVmImageRequest(**{"name": "tiny", "version": "1"} | more)
-    return Way("VmImageService/ApplyVmImage", request)
+def _image(**fields: Any) -> Alternative:
+    request = r.ApplyVmImageRequest(**{"name": "tiny", "version": "1"} | fields)
+    return Alternative("VmImageService/ApplyVmImage", request)
 
 
-def _placing(**more: Any) -> Way:
-    return _image(sha256=SHA256, placing=Placing(**more), placing_mask=tuple(more))
+def _placement(**fields: Any) -> Alternative:
+    return _image(sha256=SHA256, placing=Placing(**fields), placing_mask=tuple(fields))
 
 
 S = DesiredState
 _NEW_DISK = (DiskSpec(volume="fresh", size_mib=1),)
-_CLONE = Way("VmService/CloneVm", r.CloneVmRequest(name="off", spec=VmSpec(name="new")), False)
-_IMPORT = Way("VmService/ImportVm", r.ImportVmRequest(name="new"), False)
-_ADOPT = Way("VmService/AdoptVm", r.AdoptVmRequest(domain="old", spec=VmSpec(name="new")), False)
-_MOVES = (
-    _vm("off", new_tenant="acme")._replace(alone=False),
-    Way("VmService/UpdateVm", r.UpdateVmRequest(spec=VmSpec(name="off"), new_tenant="acme"), False),
+_CLONE = Alternative(
+    "VmService/CloneVm", r.CloneVmRequest(name="off", spec=VmSpec(name="new")), False
 )
-"""One tenant loses a VM by it, and another one gets one."""
-WAYS: dict[str, tuple[Way, ...]] = {
+_IMPORT = Alternative("VmService/ImportVm", r.ImportVmRequest(name="new"), False)
+_ADOPT = Alternative(
+    "VmService/AdoptVm", r.AdoptVmRequest(domain="old", spec=VmSpec(name="new")), False
+)
+_TENANT_TRANSFERS = (
+    _vm("off", new_tenant="acme")._replace(permit_suffices=False),
+    Alternative(
+        "VmService/UpdateVm", r.UpdateVmRequest(spec=VmSpec(name="off"), new_tenant="acme"), False
+    ),
+)
+"""A transfer deletes a VM from one tenant and creates it in another."""
+ALTERNATIVES: dict[str, tuple[Alternative, ...]] = {
     "VmService/CreateVm": (
         _vm("new", image="tiny"),
         _CLONE,
-        _vm("new", clone_of="off")._replace(alone=False),
+        _vm("new", clone_of="off")._replace(permit_suffices=False),
         _IMPORT,
         _ADOPT,
-        *_MOVES,
+        *_TENANT_TRANSFERS,
     ),
-    "VmService/UpdateVm": (_vm(vcpus=2), *_MOVES),
-    "VmService/DeleteVm": (_vm(state=S.ABSENT, force=True), *_MOVES),
+    "VmService/UpdateVm": (_vm(vcpus=2), *_TENANT_TRANSFERS),
+    "VmService/DeleteVm": (_vm(state=S.ABSENT, force=True), *_TENANT_TRANSFERS),
     "VmService/StartVm": (
         _vm("off", state=S.STARTED),
-        _vm("new", image="tiny", state=S.STARTED)._replace(alone=False),
-        Way("VmService/RestartVm", r.RestartVmRequest(name="off"), alone=False),
-        Way(
+        _vm("new", image="tiny", state=S.STARTED)._replace(permit_suffices=False),
+        Alternative("VmService/RestartVm", r.RestartVmRequest(name="off"), permit_suffices=False),
+        Alternative(
             "VmService/CreateVm",
             r.CreateVmRequest(spec=VmSpec(name="new", image="tiny"), power=Power.RUNNING),
-            alone=False,
+            permit_suffices=False,
         ),
-        Way(
+        Alternative(
             "VmService/CloneVm",
             r.CloneVmRequest(name="off", spec=VmSpec(name="new"), power=Power.RUNNING),
-            alone=False,
+            permit_suffices=False,
         ),
     ),
     "VmService/StopVm": (
         _vm(state=S.STOPPED),
-        Way(
+        Alternative(
             "VmService/RevertVmSnapshot",
             r.RevertVmSnapshotRequest(name="on", snapshot="s", power=Power.STOPPED),
-            alone=False,
+            permit_suffices=False,
         ),
     ),
     "VmService/PauseVm": (_vm(state=S.PAUSED),),
     "VmService/ResumeVm": (
-        _vm("paused", state=S.STARTED)._replace(alone=False),
-        Way("VmService/StartVm", r.StartVmRequest(name="paused"), alone=False),
+        _vm("paused", state=S.STARTED)._replace(permit_suffices=False),
+        Alternative("VmService/StartVm", r.StartVmRequest(name="paused"), permit_suffices=False),
     ),
     "VmService/RestartVm": (_vm(state=S.RESTARTED),),
     "VmService/CloneVm": (_vm("new", clone_of="off"),),
     "VmService/RenameVm": (_vm("off", new_name="new"),),
     "VolumeService/CreateVolume": (
         _volume(name="fresh", size_mib=1),
-        _vm("off", disks=_NEW_DISK)._replace(alone=False),
-        _vm("new", image="tiny", disks=_NEW_DISK)._replace(alone=False),
+        _vm("off", disks=_NEW_DISK)._replace(permit_suffices=False),
+        _vm("new", image="tiny", disks=_NEW_DISK)._replace(permit_suffices=False),
     ),
     "VolumeService/ResizeVolume": (
         _volume(name="data", size_mib=2),
-        _vm("off", disks=(DiskSpec(volume="data", size_mib=2),))._replace(alone=False),
+        _vm("off", disks=(DiskSpec(volume="data", size_mib=2),))._replace(permit_suffices=False),
     ),
     "VolumeService/DeleteVolume": (_volume(name="data", absent=True),),
     "QuotaService/RemoveTenantQuota": (
-        Way("QuotaService/SetTenantQuota", g.SetTenantQuotaRequest(tenant="acme"), False),
+        Alternative("QuotaService/SetTenantQuota", g.SetTenantQuotaRequest(tenant="acme"), False),
     ),
     "VmImageService/GetVmImage": (
-        _vm("new", image="tiny")._replace(alone=False),
-        _vm("new", image=f"sha256:{SHA256}")._replace(alone=False),
-        _vm("off", cdrom="tiny")._replace(alone=False),
-        _vm("new", clone_of="off")._replace(alone=False),
+        _vm("new", image="tiny")._replace(permit_suffices=False),
+        _vm("new", image=f"sha256:{SHA256}")._replace(permit_suffices=False),
+        _vm("off", cdrom="tiny")._replace(permit_suffices=False),
+        _vm("new", clone_of="off")._replace(permit_suffices=False),
         _CLONE,
-        Way("VmService/ExportVm", r.ExportVmRequest(name="off"), False),
-        Way(
+        Alternative("VmService/ExportVm", r.ExportVmRequest(name="off"), False),
+        Alternative(
             "VmImageService/ExportVmImage", r.ExportVmImageRequest(name="tiny", version="1"), False
         ),
     ),
     "VmImageService/DeleteVmImage": (_image(version="2", absent=True),),
-    "VmImageService/PinVmImage": (_placing(pins=("n1",)),),
-    "VmImageService/PrefetchVmImage": (_placing(prefetch=("zone=a",)),),
-    "VmImageService/ReplicateVmImage": (_placing(replicas=1),),
+    "VmImageService/PinVmImage": (_placement(pins=("n1",)),),
+    "VmImageService/PrefetchVmImage": (_placement(prefetch=("zone=a",)),),
+    "VmImageService/ReplicateVmImage": (_placement(replicas=1),),
 }
-"""By method, the other ways to what it does."""
-STANDING = {"VmService/ApplyVm", "VolumeService/ApplyVolume", "VmImageService/ApplyVmImage"}
-"""They do what others do: the rows of those have them."""
-ALONE = {
+"""For each method, the other calls that have the same effect."""
+DECLARATIVE = {"VmService/ApplyVm", "VolumeService/ApplyVolume", "VmImageService/ApplyVmImage"}
+"""These methods have the effects of other methods, and are listed as their alternatives."""
+WITHOUT_ALTERNATIVE = {
     *("VmService/ResetVm", "VmService/OpenVmConsole", "VmService/OpenVmDisplay"),
     *("VmService/ExecInVm", "VmService/CopyToVm", "VmService/CopyFromVm"),
     *(f"VmService/{verb}VmSnapshot" for verb in ("Create", "Delete", "Revert")),
@@ -168,12 +180,12 @@ ALONE = {
     *("NodeService/DrainNode", "NodeService/ReturnVms", "ClusterService/BalanceCluster"),
     *("OperationService/CancelOperation", "OperationService/ResolveOperation"),
 }
-"""Nothing else does what these do; a new image of known content is tested below."""
+"""No other call has the effect of these methods. Reuse of known image content is tested below."""
 
 
 @pytest.fixture
 async def node(tmp_path: Path) -> AsyncIterator[InProcessNode]:
-    """With VMs that run, are off and are paused, a volume, and an image in two versions."""
+    """A node with a running, a stopped and a paused VM, a volume, and two versions of an image."""
     node = InProcessNode(tmp_path)
     await node.start()
     disk = tmp_path / "old.img"
@@ -186,8 +198,8 @@ async def node(tmp_path: Path) -> AsyncIterator[InProcessNode]:
         state = S.PRESENT if name == "off" else S.STARTED
         await node.apply(name, image="tiny:1", state=state)
         await node.wait(name, WaitCondition.DEFINED if name == "off" else WaitCondition.RUNNING)
-    taken = r.CreateVmSnapshotRequest(name="on", snapshot="s")
-    await node.call("VmService/CreateVmSnapshot", taken)
+    create_snapshot = r.CreateVmSnapshotRequest(name="on", snapshot="s")
+    await node.call("VmService/CreateVmSnapshot", create_snapshot)
     snapshot = r.WaitVmSnapshotRequest(name="on", snapshot="s", timeout_seconds=60)
     await node.call("VmService/WaitVmSnapshot", snapshot)
     await node.apply("paused", state=S.PAUSED)
@@ -202,72 +214,87 @@ async def set_policy(node: InProcessNode, text: str) -> None:
     await node.call("PolicyService/SetPolicy", g.SetPolicyRequest(name="night", text=text))
 
 
-async def carry_out(
+async def call_method(
     node: InProcessNode, method: str, request: Value, role: Role = Role.ADMIN
 ) -> list[Any]:
-    """Do it to the end; a VM that is imported comes in an archive."""
+    """Run a call to completion. Uploads get a VM archive as their body."""
     if BY_KEY[method].kind is Kind.SERVER_STREAM:
         return [item async for item in node.stream(method, request, role=role)]
     return [await node.call(method, request, role=role, body=iter_chunks(ARCHIVE))]
 
 
-def _on(method: str) -> str:
+def _scope(method: str) -> str:
     return f'(principal, action == Action::"{method}", resource);'
 
 
-def test_each_method_that_changes_something_is_in_the_table() -> None:
+def test_every_mutating_method_is_classified() -> None:
     changing = {method.key for method in METHODS if method.effect is not Effect.READ}
-    assert changing == {*WAYS, *STANDING, *ALONE} - {"VmImageService/GetVmImage"}
+    assert changing == {*ALTERNATIVES, *DECLARATIVE, *WITHOUT_ALTERNATIVE} - {
+        "VmImageService/GetVmImage"
+    }
 
 
-@pytest.mark.parametrize("method", WAYS)
-async def test_what_is_forbidden_cannot_be_had_another_way(
+@pytest.mark.parametrize("method", ALTERNATIVES)
+async def test_forbid_applies_to_every_call_with_the_same_effect(
     node: InProcessNode, method: str
 ) -> None:
-    await set_policy(node, f"forbid {_on(method)}")
+    await set_policy(node, f"forbid {_scope(method)}")
     before = node.state
-    for way in WAYS[method]:
-        dry = hasattr(way.request, "dry_run")
-        for request in (way.request, *([replace(way.request, dry_run=True)] if dry else [])):
+    for alternative in ALTERNATIVES[method]:
+        has_dry_run = hasattr(alternative.request, "dry_run")
+        for request in (
+            alternative.request,
+            *([replace(alternative.request, dry_run=True)] if has_dry_run else []),
+        ):
             with pytest.raises(BlixardError, match="by policy night") as caught:
-                await carry_out(node, way.method, request)
+                await call_method(node, alternative.method, request)
             assert caught.value.code is Code.PERMISSION_DENIED
+            assert caught.value.reason == Reason.POLICY_FORBIDS
     assert (before.vms, before.volumes) == (node.state.vms, node.state.volumes)
     assert before.images == node.state.images
 
 
-@pytest.mark.parametrize("method", WAYS)
-async def test_what_is_permitted_may_be_declared(node: InProcessNode, method: str) -> None:
-    for way in WAYS[method]:
-        if not way.alone:
+@pytest.mark.parametrize("method", ALTERNATIVES)
+async def test_permit_covers_the_declarative_call(node: InProcessNode, method: str) -> None:
+    for alternative in ALTERNATIVES[method]:
+        if not alternative.permit_suffices:
             continue
         with pytest.raises(BlixardError, match="lacks the permission"):
-            await node.call(way.method, way.request, role=Role.VIEWER)
-        await set_policy(node, f"permit {_on(method)}")
-        assert (await node.call(way.method, way.request, role=Role.VIEWER)).changed
+            await node.call(alternative.method, alternative.request, role=Role.VIEWER)
+        await set_policy(node, f"permit {_scope(method)}")
+        assert (await node.call(alternative.method, alternative.request, role=Role.VIEWER)).changed
         other = _vm("paused", vcpus=4) if "Delete" in method else _vm("paused", state=S.ABSENT)
         with pytest.raises(BlixardError, match="lacks the permission"):
             await node.call(other.method, other.request, role=Role.VIEWER)
 
 
-@pytest.mark.parametrize("way", [_CLONE, _IMPORT, _ADOPT], ids=lambda way: way.method)
-async def test_a_permit_for_one_way_to_a_new_vm_is_enough(node: InProcessNode, way: Way) -> None:
-    """CreateVm takes these away, and need not give them: permits are older than that."""
-    await set_policy(node, f"permit {_on(way.method)}")
-    done = await carry_out(node, way.method, way.request, role=Role.VIEWER)
-    assert done[-1].vm.spec.name == "new"
+@pytest.mark.parametrize(
+    "way", [_CLONE, _IMPORT, _ADOPT], ids=lambda alternative: alternative.method
+)
+async def test_permit_for_clone_import_or_adopt_is_sufficient(
+    node: InProcessNode, alternative: Alternative
+) -> None:
+    """A forbid on CreateVm applies to these calls, but they need no permit for CreateVm.
+
+    Requiring one would invalidate existing permits.
+    """
+    await set_policy(node, f"permit {_scope(alternative.method)}")
+    result = await call_method(node, alternative.method, alternative.request, role=Role.VIEWER)
+    assert result[-1].vm.spec.name == "new"
 
 
-async def test_a_call_that_names_what_declares_binds_as_ever(node: InProcessNode) -> None:
-    await set_policy(node, f"permit {_on('VmService/ApplyVm')}")
+async def test_policy_on_apply_vm_applies_to_all_its_effects(node: InProcessNode) -> None:
+    await set_policy(node, f"permit {_scope('VmService/ApplyVm')}")
     await node.apply("off", vcpus=2, role=Role.VIEWER)
     await node.apply("off", state=S.ABSENT, role=Role.VIEWER)
-    await set_policy(node, f"forbid {_on('VmService/ApplyVm')}")
+    await set_policy(node, f"forbid {_scope('VmService/ApplyVm')}")
     with pytest.raises(BlixardError, match="by policy night"):
         await node.apply("on", vcpus=2)
 
 
-async def test_a_vm_moves_to_no_node_where_it_could_not_be_made(node: InProcessNode) -> None:
+async def test_vm_cannot_migrate_to_a_node_where_creating_it_is_forbidden(
+    node: InProcessNode,
+) -> None:
     for number in (8, 9):
         await node.join(number)
         name = f"n{number}"
@@ -275,14 +302,14 @@ async def test_a_vm_moves_to_no_node_where_it_could_not_be_made(node: InProcessN
     named = r.MigrateVmRequest(vm_name="off", target_node_id="n8", dry_run=True)
     for method in ("CreateVm", "MigrateVm"):
         where = 'when { resource.node == "n8" };'
-        await set_policy(node, f"forbid {_on(f'VmService/{method}')[:-1]} {where}")
+        await set_policy(node, f"forbid {_scope(f'VmService/{method}')[:-1]} {where}")
         with pytest.raises(BlixardError, match="by policy night"):
             await node.call("VmService/MigrateVm", named)
         chosen = await node.call("VmService/MigrateVm", replace(named, target_node_id=""))
         assert chosen.operation.target == "n9"
 
 
-async def test_both_names_of_a_rename_are_judged(node: InProcessNode) -> None:
+async def test_rename_is_authorized_on_both_names(node: InProcessNode) -> None:
     await set_policy(node, 'forbid (principal, action, resource == Vm::"prod");')
     for key, request in (
         ("VmService/RenameVm", r.RenameVmRequest(name="off", new_name="prod")),
@@ -292,8 +319,8 @@ async def test_both_names_of_a_rename_are_judged(node: InProcessNode) -> None:
             await node.call(key, request)
 
 
-async def test_a_hash_does_not_give_what_a_policy_hides(node: InProcessNode) -> None:
-    """The caller is asked for the bytes, as where only another tenant has them."""
+async def test_hash_gives_no_access_to_an_image_that_a_policy_hides(node: InProcessNode) -> None:
+    """The caller must upload the content, as if only another tenant had the image."""
     mine = r.ApplyVmImageRequest(name="mine", version="1", sha256=SHA256)
     for hidden in ("VmImageService/GetVmImage", "VmImageService/UploadVmImage"):
         await set_policy(

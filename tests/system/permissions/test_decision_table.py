@@ -1,9 +1,8 @@
-"""Principal x method x resource x wire: the same decision on every wire, and the right one.
+"""Every transport makes the correct authorization decision for each principal, method and resource.
 
-    pytest tests/system/permissions
-
-A real node judges each call; only what would then be done is replaced by saying so, and whether the
-caller sees what the call is about. A further wire is one more line of WIRES.
+A real node authorizes each call. Its handlers are replaced with stubs, which report that the call
+was allowed and whether the caller can see the resource. To cover a new transport, add it to
+TRANSPORTS.
 """
 
 from __future__ import annotations
@@ -43,14 +42,14 @@ from tests.transport.quic import harness as quic
 
 HOST = "127.0.0.1"
 Connect = Callable[[str], Endpoint]
-"""From a token to an endpoint; without one, by a Unix socket."""
+"""Connects with a token, or over a Unix socket if the token is empty."""
 
 
 @asynccontextmanager
 async def _inproc(dispatcher: Dispatcher, folder: Path) -> AsyncIterator[Connect]:
     def connect(token: str) -> Endpoint:
-        who = dispatcher.authenticate(token) if token else dispatcher.unix_principal(0)
-        return InprocTransport(dispatcher, who)
+        principal = dispatcher.authenticate(token) if token else dispatcher.unix_principal(0)
+        return InprocTransport(dispatcher, principal)
 
     yield connect
 
@@ -74,13 +73,13 @@ async def _http(dispatcher: Dispatcher, folder: Path) -> AsyncIterator[Connect]:
 async def _grpc(dispatcher: Dispatcher, folder: Path) -> AsyncIterator[Connect]:
     server = GrpcServer(dispatcher)
     await server.listen_unix(folder / "grpc.sock")
-    own = certificates()
-    port = await server.listen_tls(HOST, 0, certificate=own.server, key=own.key)
+    pki = certificates()
+    port = await server.listen_tls(HOST, 0, certificate=pki.server, key=pki.key)
 
     def connect(token: str) -> Endpoint:
         if not token:
             return GrpcClient.unix(folder / "grpc.sock")
-        return GrpcClient.tls(HOST, port, token=token, ca=own.ca)
+        return GrpcClient.tls(HOST, port, token=token, ca=pki.ca)
 
     yield connect
     await server.close(0.5)
@@ -95,18 +94,18 @@ async def _quic(dispatcher: Dispatcher, folder: Path) -> AsyncIterator[Connect]:
         yield lambda token: quic.client(engine, node.port, token=token)
 
 
-WIRES: dict[str, Callable[[Dispatcher, Path], AbstractAsyncContextManager[Connect]]] = {
+TRANSPORTS: dict[str, Callable[[Dispatcher, Path], AbstractAsyncContextManager[Connect]]] = {
     "inproc": _inproc,
     "http": _http,
     "grpc": _grpc,
     "quic": _quic,
 }
 WITHOUT_SOCKETS = {"quic"}
-"""The wires that nobody uses from the host itself, without a token."""
+"""The transports that have no Unix socket, and therefore always need a token."""
 
 
 class Caller(NamedTuple):
-    """Whose token it is; without a role, somebody on the host itself."""
+    """The owner of a token. A caller without a role is a local user on the Unix socket."""
 
     role: Role | None
     tenants: tuple[str, ...] = ()
@@ -119,17 +118,17 @@ CALLERS = (
     *(Caller(role, ("acme",)) for role in Role if role is not Role.METRICS),
     *(Caller(role, ("acme",), delegated=True) for role in (Role.ADMIN, Role.AUDITOR)),
 )
-THINGS = {"mine": "acme", "theirs": "default", "common": "shared", "absent": ""}
-"""Names of a VM, a volume and an image each, and whose they are; VMs and volumes are not shared."""
+OWNERS = {"mine": "acme", "theirs": "default", "common": "shared", "absent": ""}
+"""The tenant for each name of a VM, a volume and an image. Only images can be shared."""
 SERVICES = ("VmService", "VolumeService", "VmImageService")
-MAY = "may; sees it: "
+ALLOWED = "allowed; visible: "
 POLICIES = """
 forbid (principal, action == Action::"VmService/ExecInVm", resource)
 when { resource.name == "mine" };
 permit (principal, action == Action::"VmService/StartVm", resource)
 when { principal.role == "viewer" };
 """
-FILL: dict[str, Any] = {
+FIELD_VALUES: dict[str, Any] = {
     "version": "1",
     "new_name": "fresh",
     "domain": "foreign",
@@ -150,8 +149,8 @@ FILL: dict[str, Any] = {
     "addresses": ("127.0.0.1:1",),
     "enrolment_token": enrolment.mint(secrets.token_bytes, "ab" * 32)[0],
 }
-"""What requests need beside a name to be good ones."""
-ONE: dict[str, dict[str, Any]] = {
+"""Values that make a request valid, by field name."""
+REQUEST_VALUES: dict[str, dict[str, Any]] = {
     "LocateMemberRequest": {"address": "127.0.0.1:1"},
     "CreateTokenRequest": {"role": Role.VIEWER},
     "SetMemberRoleRequest": {"role": MemberRole.LEARNER},
@@ -160,39 +159,39 @@ ONE: dict[str, dict[str, Any]] = {
     "SetImageRulesRequest": {"update_mask": ("replicas",)},
     "SetPlacementRulesRequest": {"update_mask": ("strategy",)},
 }
-"""What one request needs, by its name."""
+"""Further values for individual requests, by request type."""
 
 
-class Scene(NamedTuple):
-    """A node that judges, and says what it would do; and a token for each caller."""
+class Environment(NamedTuple):
+    """A node with stub handlers, and a token for each caller."""
 
     node: InProcessNode
     tokens: dict[Caller, str]
 
 
 @pytest.fixture(params=["roles", "policies"])
-async def scene(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Scene]:
-    """With the roles and tenants alone, and with policies beside them."""
+async def env(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[Environment]:
+    """Runs each test with roles and tenants only, and again with additional policies."""
     node = InProcessNode(tmp_path)
     await node.start()
-    for name, tenant in THINGS.items():
+    for name, tenant in OWNERS.items():
         if tenant:
             await node.upload(name.encode() * 200, name=name, tenant=tenant)
     for name in ("mine", "theirs"):
         disks = (DiskSpec(volume=name, size_mib=1),)
-        await node.apply(name, image="common", disks=disks, tenant=THINGS[name])
-    found = {caller: await token_of(node, caller) for caller in CALLERS}
+        await node.apply(name, image="common", disks=disks, tenant=OWNERS[name])
+    caller_tokens = {caller: await create_token(node, caller) for caller in CALLERS}
     if request.param == "policies":
         policy = g.SetPolicyRequest(name="night", text=POLICIES)
         await node.call("PolicyService/SetPolicy", policy)
     handlers = node.pipeline._handlers
-    node.pipeline._handlers = {method.key: _verdict(method) for method in METHODS}
-    yield Scene(node, found)
+    node.pipeline._handlers = {method.key: _stub_handler(method) for method in METHODS}
+    yield Environment(node, caller_tokens)
     node.pipeline._handlers = handlers
     await node.stop()
 
 
-async def token_of(node: InProcessNode, caller: Caller) -> str:
+async def create_token(node: InProcessNode, caller: Caller) -> str:
     if caller.role is None:
         return ""
     text, stored = tokens.mint(secrets.token_bytes)
@@ -208,24 +207,24 @@ async def token_of(node: InProcessNode, caller: Caller) -> str:
     return text
 
 
-def _verdict(method: Method) -> Callable[..., Any]:
-    def say(ctx: Any, request: Any) -> BlixardError:
+def _stub_handler(method: Method) -> Callable[..., Any]:
+    def allowed_error(ctx: Any, request: Any) -> BlixardError:
         state, name = ctx.node_ctx.state, _name(request)
-        seen = {
+        visible = {
             "VmService": lambda: state.vm(name),
             "VolumeService": lambda: state.volumes.get(name),
             "VmImageService": lambda: state.images.get(f"{name}:1"),
         }.get(method.service, lambda: None)()
-        return BlixardError(Code.FAILED_PRECONDITION, f"{MAY}{seen is not None}")
+        return BlixardError(Code.FAILED_PRECONDITION, f"{ALLOWED}{visible is not None}")
 
-    async def one(ctx: Any, request: Any) -> Value:
-        raise say(ctx, request)
+    async def unary(ctx: Any, request: Any) -> Value:
+        raise allowed_error(ctx, request)
 
-    async def several(ctx: Any, request: Any) -> AsyncGenerator[Value, None]:
-        raise say(ctx, request)
+    async def streaming(ctx: Any, request: Any) -> AsyncGenerator[Value, None]:
+        raise allowed_error(ctx, request)
         yield
 
-    return several if method.kind in {Kind.SERVER_STREAM, Kind.BIDIRECTIONAL} else one
+    return streaming if method.kind in {Kind.SERVER_STREAM, Kind.BIDIRECTIONAL} else unary
 
 
 def _name(request: Any) -> str:
@@ -236,9 +235,9 @@ def _name(request: Any) -> str:
 
 
 def request_for(method: Method, name: str) -> Value:
-    """A good request of a method, about a thing where it is about one."""
+    """Build a valid request for a method, which names the resource if the method has one."""
     fields = method.request.__struct_fields__
-    values = {key: value for key, value in FILL.items() if key in fields}
+    values = {key: value for key, value in FIELD_VALUES.items() if key in fields}
     if method.name == "CopyToVm":
         values["path"] = "/a/b"
     if "spec" in fields:
@@ -247,20 +246,22 @@ def request_for(method: Method, name: str) -> Value:
     values |= {key: name for key in ("name", "vm_name") if key in fields}
     if "tenant" in fields and method.service == "QuotaService":
         values["tenant"] = "acme"
-    return method.request(**values | ONE.get(method.request.__name__, {}))
+    return method.request(**values | REQUEST_VALUES.get(method.request.__name__, {}))
 
 
-ON_THE_HOST = {Permission.CLUSTER_ENTER, Permission.VM_ALONE}
+LOCAL_ONLY = {Permission.CLUSTER_ENTER, Permission.VM_ALONE}
 
 
 Decision = tuple[Code, str, str]
 
 
 async def decision(endpoint: Endpoint, method: Method, request: Value) -> Decision:
-    """What a call is answered: always an error, for nothing is done here."""
+    """Return the error of a call. Every call fails, because the stub handlers raise an
+    error too.
+    """
     try:
         if method.kind in {Kind.SERVER_STREAM, Kind.BIDIRECTIONAL}:
-            inputs = _none() if method.kind is Kind.BIDIRECTIONAL else None
+            inputs = _no_inputs() if method.kind is Kind.BIDIRECTIONAL else None
             async with aclosing(endpoint.stream(method, request, inputs=inputs)) as items:
                 async for _ in items:
                     pass
@@ -268,98 +269,113 @@ async def decision(endpoint: Endpoint, method: Method, request: Value) -> Decisi
             body = iter_chunks(b"") if method.kind is Kind.UPLOAD else None
             await endpoint.unary(method, request, body=body)
     except BlixardError as error:
-        # gRPC does not see who is on the other side of a Unix socket.
+        # gRPC cannot identify the user of a Unix socket.
         return error.code, re.sub(r"unix:\S+", "unix:somebody", error.message), error.field
-    raise AssertionError(f"{method.key} was carried out")
+    raise AssertionError(f"{method.key} succeeded")
 
 
-async def _none() -> AsyncIterator[Value]:
+async def _no_inputs() -> AsyncIterator[Value]:
     for item in ():
         yield item
 
 
-def expected(caller: Caller, method: Method, name: str, *, policies: bool) -> bool | None:
-    """Whether the caller sees what the call is about; None where it is refused."""
-    permission, owner = Permission(method.permission), THINGS[name]
+def expected_visibility(
+    caller: Caller, method: Method, name: str, *, policies: bool
+) -> bool | None:
+    """Return whether the caller can see the resource, or None if the call must be denied."""
+    permission, owner = Permission(method.permission), OWNERS[name]
     if permission not in BY_ROLE:
-        return False if caller.role is None and permission in ON_THE_HOST else None
-    about = _name(request_for(method, name)) if method.service in SERVICES else ""
-    there = bool(about and owner) and (owner != "shared" or method.service == "VmImageService")
-    seen = there and (not caller.tenants or owner in {*caller.tenants, "shared"})
+        return False if caller.role is None and permission in LOCAL_ONLY else None
+    subject = _name(request_for(method, name)) if method.service in SERVICES else ""
+    exists = bool(subject and owner) and (owner != "shared" or method.service == "VmImageService")
+    visible = exists and (not caller.tenants or owner in {*caller.tenants, "shared"})
     if caller.role is None:
-        return seen
-    may = has_permission(caller.role, permission)
-    # ApplyVm may start a VM for them: what else it would do, is refused when that is decided.
+        return visible
+    allowed = has_permission(caller.role, permission)
+    # ApplyVm may start a VM for a viewer. Its other effects are denied later, by the handler.
     if policies and method.name in {"StartVm", "ApplyVm"} and caller.role is Role.VIEWER:
-        may = True
+        allowed = True
     if policies and method.name == "ExecInVm" and name == "mine":
-        may = False
+        allowed = False
     if caller.tenants:
         delegated = caller.delegated and method.key in delegation.DELEGATED_METHODS
-        may = may and (permission in TENANT_PERMISSIONS or delegated)
-        # A shared image is theirs to look at and to have, not to change.
-        harmless = permission is Permission.READ or method.name == "ExportVmImage"
-        may = may and (owner != "shared" or not seen or harmless)
-    return seen if may else None
+        allowed = allowed and (permission in TENANT_PERMISSIONS or delegated)
+        # A tenant may read and export a shared image, but not change it.
+        read_only = permission is Permission.READ or method.name == "ExportVmImage"
+        allowed = allowed and (owner != "shared" or not visible or read_only)
+    return visible if allowed else None
 
 
 @pytest.mark.slow
-async def test_every_wire_decides_alike_and_right(
-    scene: Scene, pytestconfig: pytest.Config
+async def test_all_transports_make_the_expected_decision(
+    env: Environment, pytestconfig: pytest.Config
 ) -> None:
-    """A long run asks everything over every wire; else the three with a network take turns, so that
-    each is asked everything, but for another caller or of another thing.
+    """With --long, every case runs over every transport.
+
+    Otherwise the three network transports take turns, so that each transport still sees every
+    method, but with different callers and resources.
     """
-    node, found = scene
-    wrong, count = [], 0
+    node, caller_tokens = env
+    mismatches, count = [], 0
     async with AsyncExitStack() as stack:
         folder = stack.enter_context(short_directory())
         connect = {
-            wire: await stack.enter_async_context(open_(node.pipeline, folder))
-            for wire, open_ in WIRES.items()
+            transport: await stack.enter_async_context(open_(node.pipeline, folder))
+            for transport, open_ in TRANSPORTS.items()
         }
-        for at, (caller, token) in enumerate(found.items()):
-            ends = {
-                wire: make(token)
-                for wire, make in connect.items()
-                if token or wire not in WITHOUT_SOCKETS
+        for offset, (caller, token) in enumerate(caller_tokens.items()):
+            endpoints = {
+                transport: make(token)
+                for transport, make in connect.items()
+                if token or transport not in WITHOUT_SOCKETS
             }
-            for turn, method in enumerate(METHODS, start=at):
-                names = THINGS if method.service in SERVICES else ("absent",)
-                for place, name in enumerate(names):
-                    chosen = ends
+            for rotation, method in enumerate(METHODS, start=offset):
+                names = OWNERS if method.service in SERVICES else ("absent",)
+                for position, name in enumerate(names):
+                    chosen = endpoints
                     if not pytestconfig.getoption("--long"):
-                        one = sorted(ends.keys() - {"inproc"})[(turn + place) % (len(ends) - 1)]
-                        chosen = {wire: ends[wire] for wire in ("inproc", one)}
+                        selected = sorted(endpoints.keys() - {"inproc"})[
+                            (rotation + position) % (len(endpoints) - 1)
+                        ]
+                        chosen = {
+                            transport: endpoints[transport] for transport in ("inproc", selected)
+                        }
                     call = request_for(method, name)
-                    decided = {w: await decision(end, method, call) for w, end in chosen.items()}
-                    right = expected(caller, method, name, policies=bool(node.state.policies))
-                    code, message, _ = next(iter(decided.values()))
-                    said = None if code is Code.PERMISSION_DENIED else message == f"{MAY}True"
+                    decisions = {
+                        key: await decision(endpoint, method, call)
+                        for key, endpoint in chosen.items()
+                    }
+                    wanted = expected_visibility(
+                        caller, method, name, policies=bool(node.state.policies)
+                    )
+                    code, message, _ = next(iter(decisions.values()))
+                    outcome = (
+                        None if code is Code.PERMISSION_DENIED else message == f"{ALLOWED}True"
+                    )
                     if (
-                        len(set(decided.values())) > 1
-                        or said is not right
-                        or not (said is None or message.startswith(MAY))
+                        len(set(decisions.values())) > 1
+                        or outcome is not wanted
+                        or not (outcome is None or message.startswith(ALLOWED))
                     ):
-                        wrong.append((caller, method.key, name, right, decided))
-                    count += len(decided)
-            for end in ends.values():
-                await end.close()
-    assert not wrong, f"{len(wrong)} of {count}: {wrong[:10]}"
+                        mismatches.append((caller, method.key, name, wanted, decisions))
+                    count += len(decisions)
+            for endpoint in endpoints.values():
+                await endpoint.close()
+    assert not mismatches, f"{len(mismatches)} of {count}: {mismatches[:10]}"
     assert count > 5000
 
 
-async def test_who_is_unknown_is_refused_on_every_wire(scene: Scene) -> None:
+async def test_unknown_token_is_rejected_on_every_transport(env: Environment) -> None:
     text, _ = tokens.mint(secrets.token_bytes)
-    method, said = METHODS[0], set()
+    method, errors = METHODS[0], set()
     with short_directory() as folder:
-        for open_ in WIRES.values():
-            async with open_(scene.node.pipeline, folder) as connect:
+        for open_ in TRANSPORTS.values():
+            async with open_(env.node.pipeline, folder) as connect:
                 try:
-                    end = connect(text)
+                    endpoint = connect(text)
                 except BlixardError as error:
-                    said.add((error.code, error.message, error.field))
+                    errors.add((error.code, error.message, error.field))
                     continue
-                said.add(await decision(end, method, request_for(method, "mine")))
-                await end.close()
-    assert said == {(Code.UNAUTHENTICATED, "the token is unknown here", "")}
+                errors.add(await decision(endpoint, method, request_for(method, "mine")))
+                await endpoint.close()
+    assert errors == {(Code.UNAUTHENTICATED, "the token is unknown to this cluster", "")}

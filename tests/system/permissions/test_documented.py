@@ -12,11 +12,16 @@ import pytest
 
 ROOT = Path(__file__).parents[3]
 
-TABLE = "system/permissions/test_decision_table.py::test_every_wire_decides_alike_and_right"
+TABLE = "system/permissions/test_decision_table.py::test_all_transports_make_the_expected_decision"
 ROLES = "security/test_policy.py::test_exactly_the_roles_of_the_table_hold_a_permission"
-OTHER_WAY = "system/permissions/test_actions.py::test_what_is_forbidden_cannot_be_had_another_way"
+OTHER_WAY = (
+    "system/permissions/test_actions.py::test_forbid_applies_to_every_call_with_the_same_effect"
+)
 BACKUP_QUOTA = "backups/test_quota.py::test_backups_are_limited_by_number_and_size"
-NAMING = "system/permissions/test_resource_naming.py::test_a_forbid_applies_however_the_resource_is_named"
+NAMING = (
+    "system/permissions/test_resource_naming.py"
+    "::test_a_forbid_applies_however_the_resource_is_named"
+)
 NOT_SKIPPED = (
     "system/permissions/test_resource_naming.py::test_a_forbidden_backup_is_not_skipped_silently"
 )
@@ -31,12 +36,15 @@ FURTHER = "services/access/test_delegation.py::test_what_it_makes_reaches_no_fur
 OUTLIVES = "services/access/test_delegation.py::test_what_it_has_made_outlives_it_and_is_known"
 ITS_OWN = "services/access/test_delegation.py::test_a_team_makes_lists_and_revokes_its_own"
 ITS_LOG = "services/access/test_delegation.py::test_a_team_reads_its_own_part_of_the_log"
-GOES = "services/vm/test_tenant_transfer.py::test_it_goes_with_its_volumes_and_the_image_that_nobody_else_needs"
+GOES = (
+    "services/vm/test_tenant_transfer.py"
+    "::test_it_goes_with_its_volumes_and_the_image_that_nobody_else_needs"
+)
 EXACTLY = "services/access/test_quotas.py::test_exactly_to_the_limit_and_not_one_more"
 DEFAULT_QUOTA = "services/access/test_quotas.py::test_tenants_without_a_quota_have_the_default_one"
 FILTERS = "services/audit/test_search.py::test_each_filter"
 DRAINS = "services/migration/test_drain.py::test_a_policy_binds_each_vm_that_a_drain_moves"
-TUTORIAL = "lab/test_tutorial.py::test_every_command_runs"
+TUTORIAL = "system/lab/test_tutorial.py::test_every_command_runs"
 TRIED = "services/audit/test_search.py::test_who_tried_to_change_or_see_what_is_anothers"
 
 PROMISES = {
@@ -57,7 +65,8 @@ PROMISES = {
     "each valid token has a unique name": "daemon/access/test_tokens.py::test_a_name_is_one_tokens",
     "and streams are terminated": "services/test_sessions.py::test_it_is_revoked",
     "token list --all": "cli/test_image_token_status.py::test_tokens_are_listed_and_revoked",
-    "After 30 days": "state/access/test_token_cleanup.py::test_api_tokens_go_a_while_after_they_ended",
+    "After 30 days": "state/access/test_token_cleanup.py"
+    "::test_api_tokens_go_a_while_after_they_ended",
     "A client certificate works like a token": CERTIFICATE,
     "is listed and revoked with the tokens": CERTIFICATE,
     "Web pages cannot call": "daemon/access/test_client_certificates.py"
@@ -99,7 +108,8 @@ PROMISES = {
     "`'*'` is the quota": DEFAULT_QUOTA,
     "are exempt from it": DEFAULT_QUOTA,
     "Stopped VMs count too": EXACTLY,
-    "A running guest counts": "services/access/test_quotas.py::test_a_running_guest_counts_as_it_runs",
+    "A running guest counts": "services/access/test_quotas.py"
+    "::test_a_running_guest_counts_as_it_runs",
     "that would exceed a limit is": EXACTLY,
     "above a new limit keeps": "services/access/test_quotas.py"
     "::test_who_is_above_a_new_limit_keeps_what_it_has_and_may_shrink",
@@ -120,17 +130,19 @@ PROMISES = {
     "**Authorization checks a call's effects**": OTHER_WAY,
     "with `state: absent`": OTHER_WAY,
     "in check mode too": OTHER_WAY,
-    "Creating a running VM": "system/permissions/test_actions.py::test_both_names_of_a_rename_are_judged",
+    "Creating a running VM": "system/permissions/test_actions.py"
+    "::test_rename_is_authorized_on_both_names",
     "A policy on `ApplyVm` itself": "system/permissions/test_actions.py"
-    "::test_a_call_that_names_what_declares_binds_as_ever",
+    "::test_policy_on_apply_vm_applies_to_all_its_effects",
     "A caller that is forbidden `CreateVm`": OTHER_WAY,
     "A permit for one of these": "system/permissions/test_actions.py"
-    "::test_a_permit_for_one_way_to_a_new_vm_is_enough",
-    "To move a VM to another tenant": "services/vm/test_tenant_transfer.py::test_policies_bind_on_both_sides",
+    "::test_permit_for_clone_import_or_adopt_is_sufficient",
+    "To move a VM to another tenant": "services/vm/test_tenant_transfer.py"
+    "::test_policies_bind_on_both_sides",
     "requires `MigrateVm`": "system/permissions/test_actions.py"
-    "::test_a_vm_moves_to_no_node_where_it_could_not_be_made",
+    "::test_vm_cannot_migrate_to_a_node_where_creating_it_is_forbidden",
     "The policy on `n3` above": "system/permissions/test_actions.py"
-    "::test_a_vm_moves_to_no_node_where_it_could_not_be_made",
+    "::test_vm_cannot_migrate_to_a_node_where_creating_it_is_forbidden",
     "can watch its migrations": TABLE,
     "can confirm that a host is fenced": TABLE,
     "is authorized on both nodes": "state/replication/test_failover.py"
@@ -144,7 +156,7 @@ PROMISES = {
     "A clone also requires access": "services/access/test_policies.py"
     "::test_a_copy_is_judged_by_what_it_is_made_of",
     "that cannot see an image": "system/permissions/test_actions.py"
-    "::test_a_hash_does_not_give_what_a_policy_hides",
+    "::test_hash_gives_no_access_to_an_image_that_a_policy_hides",
     "Backups are limited by": BACKUP_QUOTA,
     "with the full size of its disks": BACKUP_QUOTA,
     "Backups of deleted VMs count": "backups/test_quota.py::test_which_backups_count",
@@ -201,7 +213,8 @@ PROMISES = {
     "::test_what_tokens_policies_and_quotas_changed_to",
     "Records written before feature level 8": "services/audit/test_search.py"
     "::test_records_of_older_levels_stay_as_members_that_know_no_more_write_them",
-    "tamper detection is explained": "services/audit/test_audit.py::test_tampering_is_named_by_the_api",
+    "tamper detection is explained": "services/audit/test_audit.py"
+    "::test_tampering_is_named_by_the_api",
     "[decision 7]": "services/audit/test_audit.py::test_tampering_is_named_by_the_api",
 }
 COLLECTION = "ansible_collections/blixard/core/tests/unit/plugins/module_utils/test_vm.py"
@@ -220,16 +233,16 @@ def sentences() -> list[str]:
     return found
 
 
-def test_each_sentence_has_its_test() -> None:
+def test_every_sentence_has_a_test() -> None:
     found = sentences()
-    for one in found:
-        assert [words for words in PROMISES if words in one], one
-    for words in PROMISES:
-        assert len([one for one in found if words in one]) == 1, words
+    for sentence in found:
+        assert [phrase for phrase in PROMISES if phrase in sentence], sentence
+    for phrase in PROMISES:
+        assert len([sentence for sentence in found if phrase in sentence]) == 1, phrase
 
 
 @pytest.mark.parametrize("test", sorted(set(PROMISES.values())))
-def test_each_test_is_there(test: str) -> None:
+def test_referenced_test_exists(test: str) -> None:
     place, _, name = test.rpartition(":")
     file = ROOT / COLLECTION if place == "collection" else ROOT / "tests" / place.rstrip(":")
     assert re.search(rf"^(async )?def {name}\(", file.read_text(), re.M), test

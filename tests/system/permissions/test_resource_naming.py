@@ -58,15 +58,19 @@ UNNAMED = {"ListVmImages", "ListImageTransfers", "WatchImageTransfers", "ListVmI
 """Their names and hashes are filters of a list, and a list is authorized as a whole."""
 
 
-class Scene(NamedTuple):
-    """A node whose VM `halt_on_error` was backed up under an old name, before it got its label."""
+class Environment(NamedTuple):
+    """A node whose VM `guarded` was backed up under an old name, before it got its label."""
 
     node: InProcessNode
     backup: VmBackup
 
 
 class Case(NamedTuple):
-    """`resource` is what the audit log has to name. Empty: the identifier identifies nothing."""
+    """One way to name a resource in a request.
+
+    :param resource: the resource that the audit log must name. Empty if the identifier matches
+        nothing.
+    """
 
     naming: str
     method: Method
@@ -75,7 +79,7 @@ class Case(NamedTuple):
 
 
 @pytest.fixture
-async def scene(tmp_path: Path) -> AsyncIterator[Scene]:
+async def env(tmp_path: Path) -> AsyncIterator[Environment]:
     node = InProcessNode(tmp_path)
     await node.start()
     await init(node)
@@ -85,12 +89,14 @@ async def scene(tmp_path: Path) -> AsyncIterator[Scene]:
     backup = await back_up(node, OLD_NAME)
     await node.apply(OLD_NAME, new_name=NAME, labels=LABELS)
     await node.until(lambda: node.vm(NAME).settled)
-    yield Scene(node, backup)
+    yield Environment(node, backup)
     await node.stop()
 
 
 async def begin_migration(node: InProcessNode) -> str:
-    """Migrate the VM `guarded-too` to a node that never answers; the operation's ID."""
+    """Start migrating the VM `guarded-too` to an unreachable node, and return the
+    operation's ID.
+    """
     await node.apply("guarded-too", image="common", labels=LABELS)
     await node.wait("guarded-too", WaitCondition.DEFINED)
     await node.join(8)
@@ -108,8 +114,8 @@ def methods_of(service: str, *fields: str) -> Iterator[Method]:
             yield method
 
 
-def vm_cases(scene: Scene, operation: str) -> Iterator[Case]:
-    vm, resource = scene.node.vm(NAME), f"vm/{NAME}"
+def vm_cases(env: Environment, operation: str) -> Iterator[Case]:
+    vm, resource = env.node.vm(NAME), f"vm/{NAME}"
     for method in methods_of("VmService", "name", "vm_name", "spec"):
         of_backups = method.where is BY_KEY["VmService/ListVmBackups"].where
         yield Case("name", method, request_for(method, NAME), resource)
@@ -121,7 +127,7 @@ def vm_cases(scene: Scene, operation: str) -> Iterator[Case]:
             yield Case("UUID", method, request_for(method, vm.uuid), "")
     for method in methods_of("VmService", *BACKUP_FIELDS):
         (field,) = BACKUP_FIELDS & set(method.request.__struct_fields__)
-        given = {field: scene.backup.id if field == "backup" else (scene.backup.id,)}
+        given = {field: env.backup.id if field == "backup" else (env.backup.id,)}
         for name in (NAME, OLD_NAME, *[""] * (field == "backups")):
             request = replace(request_for(method, name), **given)
             yield Case(f"backup ID and name {name!r}", method, request, resource)
@@ -172,9 +178,11 @@ async def denied(node: InProcessNode) -> list[AuditEvent]:
 
 
 @pytest.mark.parametrize("condition", [BY_NAME, BY_LABEL])
-async def test_a_forbid_applies_however_the_resource_is_named(scene: Scene, condition: str) -> None:
-    node = scene.node
-    cases = list(vm_cases(scene, await begin_migration(node)))
+async def test_a_forbid_applies_however_the_resource_is_named(
+    env: Environment, condition: str
+) -> None:
+    node = env.node
+    cases = list(vm_cases(env, await begin_migration(node)))
     if condition == BY_NAME:
         await node.upload(CONTENT, name=NAME)
         await node.call("VolumeService/CreateVolume", r.CreateVolumeRequest(name=NAME, size_mib=1))
@@ -183,7 +191,7 @@ async def test_a_forbid_applies_however_the_resource_is_named(scene: Scene, cond
         cases += other_cases(node)
     assert {case.naming for case in cases} >= {"name", "old name", "UUID", "operation ID"}
     await set_policy(node, f"forbid (principal, action, resource) when {{ {condition} }};")
-    before, wrong = node.vm(NAME), []
+    before, mismatches = node.vm(NAME), []
     for number, case in enumerate(cases):
         # Denied reads are logged once per caller and resource, so each case has its own caller.
         caller = replace(ROLES[Role.ADMIN], name=f"case-{number}")
@@ -194,8 +202,8 @@ async def test_a_forbid_applies_however_the_resource_is_named(scene: Scene, cond
         lists_nothing = not case.resource and case.method.name == "ListVmBackups"
         expected = Code.PERMISSION_DENIED if case.resource else Code.NOT_FOUND
         if code is not (None if lists_nothing else expected):
-            wrong.append((case.method.key, case.naming, code))
-    assert not wrong
+            mismatches.append((case.method.key, case.naming, code))
+    assert not mismatches
     logged = {event.principal.split()[0]: event.resource for event in await denied(node)}
     assert logged == {
         f"token:case-{number}": case.resource for number, case in enumerate(cases) if case.resource
@@ -213,17 +221,17 @@ async def test_a_forbid_applies_however_the_resource_is_named(scene: Scene, cond
     ],
 )
 async def test_a_permit_applies_however_a_backup_is_named(
-    scene: Scene, role: Role, policy: str
+    env: Environment, role: Role, policy: str
 ) -> None:
-    node, backup = scene
+    node, backup = env
     await set_policy(node, policy)
     for name in (NAME, OLD_NAME, ""):
         assert await verify_backups(node, name, backups=(backup.id,), role=role) == {backup.id: ""}
     assert (await delete(node, backup, role=role)).deleted == (backup.id,)
 
 
-async def test_a_permit_with_an_exception_is_not_widened_by_an_id(scene: Scene) -> None:
-    node, backup = scene
+async def test_a_permit_with_an_exception_is_not_widened_by_an_id(env: Environment) -> None:
+    node, backup = env
     action = 'action in [Action::"VmService/DeleteVmBackups"]'
     await set_policy(node, f"permit (principal, {action}, resource) unless {{ {BY_LABEL} }};")
     assert (
@@ -236,8 +244,8 @@ async def test_a_permit_with_an_exception_is_not_widened_by_an_id(scene: Scene) 
     assert error.code is Code.PERMISSION_DENIED
 
 
-async def test_an_unreadable_backup_is_protected_too(scene: Scene) -> None:
-    node, backup = scene
+async def test_an_unreadable_backup_is_protected_too(env: Environment) -> None:
+    node, backup = env
     (manifest,) = store_files(store_path(node), "backups")
     manifest.write_bytes(b"damaged")
     await set_policy(node, f"forbid (principal, action, resource) when {{ {BY_LABEL} }};")
@@ -245,8 +253,8 @@ async def test_an_unreadable_backup_is_protected_too(scene: Scene) -> None:
     assert manifest.exists()
 
 
-async def test_a_forbidden_backup_is_not_skipped_silently(scene: Scene) -> None:
-    node, older = scene
+async def test_a_forbidden_backup_is_not_skipped_silently(env: Environment) -> None:
+    node, older = env
     newer = await back_up(node, NAME)
     await node.apply(NAME, state=DesiredState.ABSENT)
     await node.wait(NAME, WaitCondition.ABSENT)
@@ -266,37 +274,37 @@ async def test_a_forbidden_backup_is_not_skipped_silently(scene: Scene) -> None:
 
 
 async def test_another_tenants_backup_stays_invisible_and_the_attempt_is_audited(
-    scene: Scene,
+    env: Environment,
 ) -> None:
-    node, backup = scene
-    stranger: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("acme",)}
+    node, backup = env
+    other_tenant: dict[str, Any] = {"role": Role.OPERATOR, "tenants": ("acme",)}
     await set_policy(node, f"forbid (principal, action, resource) when {{ {BY_LABEL} }};")
-    assert not (await delete(node, backup, **stranger)).deleted
+    assert not (await delete(node, backup, **other_tenant)).deleted
     assert (
-        await expect_error(verify_backups(node, backups=(backup.id,), **stranger))
+        await expect_error(verify_backups(node, backups=(backup.id,), **other_tenant))
     ).code is Code.NOT_FOUND
     events = [(event.resource, event.tenant) for event in await denied(node)]
     assert events == [(f"vm/{OLD_NAME}", "default")] * 2
 
 
-async def test_the_old_tenant_keeps_its_backups_after_a_vm_changes_tenant(scene: Scene) -> None:
-    node, backup = scene
+async def test_the_old_tenant_keeps_its_backups_after_a_vm_changes_tenant(env: Environment) -> None:
+    node, backup = env
     await node.apply(NAME, new_tenant="acme")
     await set_policy(node, f"forbid (principal, action, resource) when {{ {BY_LABEL} }};")
     reply = await delete(node, backup, role=Role.OPERATOR, tenants=("default",))
     assert reply.deleted == (backup.id,)
 
 
-async def test_an_old_disk_is_authorized_on_its_vm(scene: Scene) -> None:
-    vm, state = scene.node.vm(NAME), scene.node.state
+async def test_an_old_disk_is_authorized_on_its_vm(env: Environment) -> None:
+    vm, state = env.node.vm(NAME), env.node.state
     disk = OldDiskRecord(id="old", vm=vm.uuid, name=OLD_NAME, node="n2", at_ms=1)
     state = replace(state, old_disks=state.old_disks.insert(disk.id, disk))
     (action,) = command_actions(state, DeleteOldDisk(id=disk.id), "NodeService/DeleteOldDisk")
     assert action.resource == resource_of(vm)
 
 
-async def test_an_operation_keeps_its_tenant_when_its_vm_is_gone(scene: Scene) -> None:
-    node = scene.node
+async def test_an_operation_keeps_its_tenant_when_its_vm_is_gone(env: Environment) -> None:
+    node = env.node
     operation = await begin_migration(node)
     await node.apply("guarded-too", state=DesiredState.ABSENT, force=True)
     await node.wait("guarded-too", WaitCondition.ABSENT)
