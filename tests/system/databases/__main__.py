@@ -1,12 +1,11 @@
-"""A guest runs SQLite and PostgreSQL under load. Backups and copies of it are taken at random
-instants, and each is started on another host: is every transaction there that was acknowledged?
+"""Checks that backups and replicas of a loaded database guest have every acknowledged transaction.
 
-    python -m tests.system.databases                  # 100 instants
-    python -m tests.system.databases --plant          # with a mistake in the daemons, which it has
-    to find
+    python -m tests.system.databases            # 100 instants
+    python -m tests.system.databases --plant    # with a planted bug, which must be detected
 
-Exit codes: 0 all is there, 1 something is wrong, 2 wrong usage. Needs what scripts/lab needs; the
-hosts are removed afterwards, but for those of a lab that --lab names.
+The guest runs SQLite and PostgreSQL. Backups and replicas are taken at random instants, and each is
+started on another host. Exit codes: 0 success, 1 failure, 2 usage error. Has the requirements of
+scripts/lab. The hosts are removed afterwards, unless --lab is given.
 """
 
 from __future__ import annotations
@@ -20,42 +19,45 @@ import time
 from collections import Counter
 from functools import partial
 
-from tests.system.databases.transactions import Wrong
+from tests.system.databases.transactions import CheckFailed
 from tests.system.databases.trial import Trial, build_guest, prepare
-from tests.system.lab.moves.cluster import standing
+from tests.system.lab.moves.cluster import lab_environment
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run the command; the exit code."""
+    """Run the command and return its exit code."""
     parser = _parser()
     options = parser.parse_args(arguments)
     if options.instants < 1:
-        parser.error("--instants has to be 1 or more")
+        parser.error("--instants must be at least 1")
     if options.plant and options.lab:
-        parser.error("--plant spoils its hosts, and so takes new ones: leave --lab out")
+        parser.error("--plant modifies its hosts, so it cannot be used with --lab")
     print(f"seed {options.seed}", flush=True)
     build_guest()
-    seen = Counter[tuple[str, bool]]()
-    with standing(
+    totals = Counter[tuple[str, bool]]()
+    with lab_environment(
         "databases", options.lab, prepare=partial(prepare, planted=options.plant)
-    ) as stand:
-        began = time.monotonic()
+    ) as env:
+        started = time.monotonic()
         try:
-            for one in Trial(stand, options.seed).instants(
-                options.instants, began + options.minutes * 60
+            for instant in Trial(env, options.seed).instants(
+                options.instants, started + options.minutes * 60
             ):
-                seen[one.kind, one.frozen] += 1
-                how = "frozen" if one.frozen else "as it ran"
-                print(f"ok   {seen.total():>3} {one.kind:<6} {how:<9} {one.said}", flush=True)
-        except Wrong as wrong:
-            print(f"FAIL {seen.total() + 1:>3} {wrong}", flush=True)
+                totals[instant.kind, instant.frozen] += 1
+                how = "quiesced" if instant.frozen else "running"
+                print(
+                    f"ok   {totals.total():>3} {instant.kind:<7} {how:<9} {instant.report}",
+                    flush=True,
+                )
+        except CheckFailed as error:
+            print(f"FAIL {totals.total() + 1:>3} {error}", flush=True)
             return 1
-        minutes = (time.monotonic() - began) / 60
+        minutes = (time.monotonic() - started) / 60
     counts = (
-        f"{seen[kind, True] + seen[kind, False]} {name} ({seen[kind, True]} frozen)"
-        for kind, name in (("backup", "backups"), ("copy", "copies"))
+        f"{totals[kind, True] + totals[kind, False]} {name} ({totals[kind, True]} quiesced)"
+        for kind, name in (("backup", "backups"), ("replica", "replicas"))
     )
-    print(f"{' and '.join(counts)} started elsewhere, none lacked anything ({minutes:.0f} min)")
+    print(f"{' and '.join(counts)} started on other hosts, no data lost ({minutes:.0f} min)")
     return 0
 
 
@@ -64,15 +66,21 @@ def _parser() -> argparse.ArgumentParser:
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
     parser.add_argument("--instants", type=int, default=100, metavar="N")
     parser.add_argument(
-        "--minutes", type=float, default=math.inf, metavar="N", help="take no more after that"
+        "--minutes",
+        type=float,
+        default=math.inf,
+        metavar="N",
+        help="take no more instants after that time",
     )
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), metavar="N")
-    parser.add_argument("--lab", default="", help="a lab of three hosts that is up, and stays")
-    parser.add_argument("--plant", action="store_true", help="changes of the volume are forgotten")
+    parser.add_argument("--lab", default="", help="use and keep this running lab of three hosts")
+    parser.add_argument(
+        "--plant", action="store_true", help="plant a bug that skips the volume's changes"
+    )
     return parser
 
 
 if __name__ == "__main__":
-    # Whoever ends the command wants its hosts gone as well.
+    # Exit normally on SIGTERM, so that the hosts are removed.
     signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))
     sys.exit(main())

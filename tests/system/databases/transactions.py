@@ -1,4 +1,4 @@
-"""What the guest with the databases says on its console, and whether another boot has all that."""
+"""Parses the database guest's console, and checks a later boot against the acknowledged commits."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ from pathlib import Path
 from typing import NamedTuple, Self
 
 DATABASES = ("sqlite", "postgres")
-LOOK_SECONDS = 0.02
-_SAID = re.compile(r"guest: (\w+) (has|did|does|\d+ goes) ([\w ]+)\.")
+POLL_SECONDS = 0.02
+_REPORT = re.compile(r"guest: (\w+) (has|did|does|\d+ goes) ([\w ]+)\.")
 _TROUBLE = re.compile(r"guest: failed: .*|Kernel panic.*|PANIC: .*|EXT4-fs error.*")
 
 
-class Wrong(AssertionError):
-    """What was promised is not so."""
+class CheckFailed(AssertionError):
+    """Data was lost or is inconsistent."""
 
 
-class Has(NamedTuple):
-    """What a database has at a boot: its last transaction, how many, and their sum in accounts."""
+class Contents(NamedTuple):
+    """A database's contents at boot: the last transaction, the row count, and the total balance."""
 
     last: int
     rows: int
@@ -28,68 +28,78 @@ class Has(NamedTuple):
 
 
 class Ledger:
-    """One boot of the guest. Times are those at which the host heard of it, in ms of Unix time."""
+    """The events of one boot. Times are when the host read each line, in Unix milliseconds."""
 
     def __init__(self) -> None:
-        self.has: dict[str, Has] = {}
+        self.contents: dict[str, Contents] = {}
         self.boot: int | None = None
-        """Its number, once the guest has checked its databases and goes on."""
+        """The boot's number, set when the guest has checked its databases."""
         self.trouble = ""
         self.frozen_at_ms = 0
-        self._did: dict[str, list[tuple[int, int]]] = {name: [] for name in DATABASES}
+        self._commits: dict[str, list[tuple[int, int]]] = {name: [] for name in DATABASES}
 
-    def hear(self, line: str, at_ms: int) -> None:
-        """Take in a line of the console."""
+    def add_line(self, line: str, at_ms: int) -> None:
+        """Process one line of the console."""
         if found := _TROUBLE.search(line):
             self.trouble = self.trouble or found[0].strip()
-        elif found := _SAID.search(line):
-            who, verb, what = found.groups()
+        elif found := _REPORT.search(line):
+            subject, verb, value = found.groups()
             if verb == "did":
-                self._did[who].append((at_ms, int(what)))
+                self._commits[subject].append((at_ms, int(value)))
             elif verb == "has":
-                self.has[who] = Has(*map(int, what.split()))
-            elif who == "boot":
+                self.contents[subject] = Contents(*map(int, value.split()))
+            elif subject == "boot":
                 self.boot = int(verb.split()[0])
-            elif what == "freeze":
+            elif value == "freeze":
                 self.frozen_at_ms = at_ms
 
     def acknowledged(self, database: str, before_ms: float = float("inf")) -> int:
-        """The last transaction of which the host knew before that time that it is durable."""
-        earlier = (number for at_ms, number in reversed(self._did[database]) if at_ms < before_ms)
-        return next(earlier, self.has[database].last)
+        """Return the last transaction that the host knew to be durable before `before_ms`."""
+        earlier = (
+            number for at_ms, number in reversed(self._commits[database]) if at_ms < before_ms
+        )
+        return next(earlier, self.contents[database].last)
 
 
-def judged(later: Ledger, earlier: Ledger, checkpoint_ms: int) -> str:
-    """What a boot has of the one whose disks it was given, in words.
+def check_boot(later: Ledger, earlier: Ledger, checkpoint_ms: int) -> str:
+    """Check a boot against the earlier boot whose disks it received, and describe the result.
 
-    :raises Wrong: where that is not all that was acknowledged before the checkpoint, or not what
-        the disks were at one instant.
+    :raises CheckFailed: if a transaction acknowledged before the checkpoint is missing, or the
+        disks are not from a single instant.
     """
     if later.trouble:
-        raise Wrong(later.trouble)
+        raise CheckFailed(later.trouble)
     for name in DATABASES:
-        has, owed = later.has[name], earlier.acknowledged(name, checkpoint_ms)
-        if has.last < owed:
-            raise Wrong(f"{name} had acknowledged transaction {owed}, and has {has.last}")
-        if has.rows != has.last:
-            raise Wrong(f"{name} has {has.rows} of its first {has.last} transactions")
-        if has.balance != has.last * (has.last + 1) // 2:
-            raise Wrong(f"the accounts of {name} are not those of {has.last} whole transactions")
-    volume, root = (later.has[name].last for name in DATABASES)
-    if volume - root not in {0, 1}:  # the guest takes turns
-        raise Wrong(f"the disks are of two instants: sqlite has {volume}, and postgres {root}")
-    owed = earlier.acknowledged("postgres", checkpoint_ms)
-    return f"{owed} transactions were acknowledged, {root} are there"
+        contents, required = later.contents[name], earlier.acknowledged(name, checkpoint_ms)
+        if contents.last < required:
+            raise CheckFailed(
+                f"{name} had acknowledged transaction {required}, and has {contents.last}"
+            )
+        if contents.rows != contents.last:
+            raise CheckFailed(
+                f"{name} has {contents.rows} of its first {contents.last} transactions"
+            )
+        if contents.balance != contents.last * (contents.last + 1) // 2:
+            raise CheckFailed(
+                f"the accounts of {name} are not those of {contents.last} complete transactions"
+            )
+    volume, root = (later.contents[name].last for name in DATABASES)
+    if volume - root not in {0, 1}:  # the guest alternates between the databases
+        raise CheckFailed(
+            f"the disks are from two instants: sqlite has {volume}, and postgres {root}"
+        )
+    required = earlier.acknowledged("postgres", checkpoint_ms)
+    return f"{required} transactions were acknowledged, {root} are present"
 
 
 class Listener:
-    """Fills a `ledger` from a console's log, which need not be there yet, until it is left."""
+    """A context manager that fills a `ledger` from a console log, which may not exist yet."""
 
     def __init__(self, log: Path) -> None:
         self.ledger = Ledger()
         self.last_lines: list[str] = []
         self._log = log
-        self._over = threading.Event()
+        self._stop = threading.Event()
         self._thread = threading.Thread(target=self._listen, daemon=True)
         self._thread.start()
 
@@ -97,19 +107,19 @@ class Listener:
         return self
 
     def __exit__(self, *_exc: object) -> None:
-        self._over.set()
+        self._stop.set()
         self._thread.join()
 
     def _listen(self) -> None:
         while not self._log.exists():
-            if self._over.wait(LOOK_SECONDS):
+            if self._stop.wait(POLL_SECONDS):
                 return
-        begun = b""
+        partial_line = b""
         with self._log.open("rb", buffering=0) as file:
-            while not self._over.wait(LOOK_SECONDS):
-                *lines, begun = (begun + os.read(file.fileno(), 1 << 20)).split(b"\n")
-                at_ms = -(-time.time_ns() // 1_000_000)  # after the read: never too early
+            while not self._stop.wait(POLL_SECONDS):
+                *lines, partial_line = (partial_line + os.read(file.fileno(), 1 << 20)).split(b"\n")
+                at_ms = -(-time.time_ns() // 1_000_000)  # taken after the read, so never too early
                 texts = [line.decode(errors="replace").strip() for line in lines]
                 for text in texts:
-                    self.ledger.hear(text, at_ms)
+                    self.ledger.add_line(text, at_ms)
                 self.last_lines = [*self.last_lines, *texts][-20:]

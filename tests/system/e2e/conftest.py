@@ -1,4 +1,4 @@
-"""A real node on real libvirt with the demo's guest image, for the tests of the whole way."""
+"""Fixtures for end-to-end tests: a real node on real libvirt, and the demo's guest image."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def node() -> Iterator[DaemonProcess]:
     """A daemon on libvirt; its guests are removed afterwards."""
     if not _libvirt_works():
         pytest.skip("qemu:///system cannot be opened on this host")
-    remove_stale_domains()  # a domain of a killed run would keep its name from this one
+    remove_stale_domains()  # a domain left by a killed run would block its name
     with scratch_directory() as root:
         settings = {"vm.backend": "libvirt", "vm.accelerator": "tcg"}
         settings["backup.stores"] = f"nas={root}/nas"
@@ -43,7 +43,7 @@ def node() -> Iterator[DaemonProcess]:
         try:
             yield daemon
         finally:
-            daemon.close()  # first: while it runs it makes again what it misses
+            daemon.close()  # first, because a running daemon defines missing domains again
             remove_domains(daemon.data_dir)
 
 
@@ -66,10 +66,10 @@ def ansible_environment(home: Path, extra: Mapping[str, str]) -> dict[str, str]:
 def ansible(node: DaemonProcess, tmp_path: Path) -> Playbook:
     """Run an Ansible command against the node; returns the finished process."""
 
-    def run(*words: str, **extra: str) -> subprocess.CompletedProcess[str]:
+    def run(*args: str, **extra: str) -> subprocess.CompletedProcess[str]:
         endpoint = {"BLIXARD_ENDPOINT": node.endpoint}
         return subprocess.run(
-            words,
+            args,
             cwd=tmp_path,
             env=ansible_environment(tmp_path / "ansible", {**endpoint, **extra}),
             capture_output=True,

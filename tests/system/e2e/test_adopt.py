@@ -1,4 +1,4 @@
-"""A machine that libvirt had before: adopted, booted, exported, and made again from the archive."""
+"""An existing libvirt domain is adopted, booted, exported, and imported from the archive."""
 
 from __future__ import annotations
 
@@ -34,17 +34,17 @@ XML = """
 
 @pytest.fixture
 def disk(guest_image: Path, tmp_path: Path) -> Iterator[Path]:
-    """The disk of a domain that somebody else has defined."""
+    """The disk of a domain that was defined outside Blixard."""
     disk = shutil.copy(guest_image, tmp_path / "legacy.qcow2")
     definition = tmp_path / "legacy.xml"
     definition.write_text(XML.format(name=DOMAIN, disk=disk))
-    remove_domain(DOMAIN)  # of a run that was killed
+    remove_domain(DOMAIN)  # left by a killed run
     assert virsh("define", str(definition))
     yield disk
     remove_domain(DOMAIN)
 
 
-def test_a_foreign_domain_becomes_a_vm_and_an_archive(
+def test_unmanaged_domain_is_adopted_exported_and_imported(
     node: DaemonProcess, disk: Path, tmp_path: Path
 ) -> None:
     content = disk.read_bytes()

@@ -1,4 +1,4 @@
-"""A real guest is backed up while it runs, and comes back: in place, and on a new cluster."""
+"""A running guest is backed up, then restored in place and on a new cluster."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ ROOT = "/dev/vda"
 
 @contextmanager
 def cluster(store: Path, key: Path) -> Iterator[Client]:
-    """One of a single node, which leaves its key."""
+    """Run a single-node cluster, and copy its secrets key to `key` afterwards."""
     with scratch_directory() as root:
         settings = {"vm.backend": "libvirt", "vm.accelerator": "tcg"}
         settings |= {"backup.stores": f"nas={store}", "backup.old_keys": str(key)}
@@ -39,7 +39,7 @@ def cluster(store: Path, key: Path) -> Iterator[Client]:
             remove_domains(daemon.data_dir)
 
 
-def said(client: Client, script: str) -> str:
+def in_guest(client: Client, script: str) -> str:
     client.wait_vm(NAME, [WaitCondition.RUNNING, WaitCondition.AGENT], timeout_seconds=600)
     items = list(client.exec_vm(NAME, ["sh", "-ec", script], timeout_seconds=300))
     assert items[-1].exit_code == 0, items
@@ -47,19 +47,21 @@ def said(client: Client, script: str) -> str:
 
 
 def write(client: Client, mib: int) -> str:
-    """Change both disks; what they hold then."""
+    """Write to both disks, and return their checksums."""
     for disk in (DATA, ROOT):
-        said(client, f"dd if=/dev/urandom of={disk} bs=1M seek={mib} count=1 conv=fsync,notrunc")
-    return held(client)
+        in_guest(
+            client, f"dd if=/dev/urandom of={disk} bs=1M seek={mib} count=1 conv=fsync,notrunc"
+        )
+    return checksums(client)
 
 
-def held(client: Client) -> str:
-    return said(
+def checksums(client: Client) -> str:
+    return in_guest(
         client, f"for d in {DATA} {ROOT}; do dd if=$d bs=1M skip=200 count=3 | md5sum; done"
     )
 
 
-def test_there_and_back(guest_image: Path, tmp_path: Path) -> None:
+def test_backup_restores_disks_tpm_and_user_data(guest_image: Path, tmp_path: Path) -> None:
     store, key = tmp_path / "store", tmp_path / "old.key"
     spec = VmSpec(
         name=NAME,
@@ -75,21 +77,27 @@ def test_there_and_back(guest_image: Path, tmp_path: Path) -> None:
     with cluster(store, key) as client:
         client.upload_image(guest_image, "tiny", "1")
         client.init_vm_backup_store()
-        was = client.create_vm(spec, power=Power.RUNNING)
-        said(client, tpm.store_shell_line(b"its keys"))
-        kept = said(client, tpm.READ_SHELL_LINE)
-        assert "its keys" in kept
-        then, first = write(client, 200), client.backup_vm(NAME)
-        now, second = write(client, 201), client.backup_vm(NAME)
+        original = client.create_vm(spec, power=Power.RUNNING)
+        in_guest(client, tpm.store_shell_line(b"its keys"))
+        tpm_content = in_guest(client, tpm.READ_SHELL_LINE)
+        assert "its keys" in tpm_content
+        first_sums, first = write(client, 200), client.backup_vm(NAME)
+        second_sums, second = write(client, 201), client.backup_vm(NAME)
         assert (second.incremental, second.quiesced) == (True, True)
         assert 2 << 20 <= second.read_bytes < 3 << 20
         client.stop_vm(NAME, force=True)
         client.wait_vm(NAME, [WaitCondition.STOPPED])
         client.restore_vm(NAME, backup=first.id, replace=True, power=Power.RUNNING)
-        assert (held(client), said(client, tpm.READ_SHELL_LINE)) == (then, kept)
+        assert (checksums(client), in_guest(client, tpm.READ_SHELL_LINE)) == (
+            first_sums,
+            tpm_content,
+        )
         client.delete_vm_backups([first.id])
     with cluster(store, key) as client:
-        back = client.restore_vm(NAME, keep_identity=True, power=Power.RUNNING)
-        assert (back.uuid, back.spec) == (was.uuid, was.spec)
-        assert (held(client), said(client, tpm.READ_SHELL_LINE)) == (now, kept)
+        restored = client.restore_vm(NAME, keep_identity=True, power=Power.RUNNING)
+        assert (restored.uuid, restored.spec) == (original.uuid, original.spec)
+        assert (checksums(client), in_guest(client, tpm.READ_SHELL_LINE)) == (
+            second_sums,
+            tpm_content,
+        )
         client.wait_vm(NAME, [WaitCondition.CONSOLE], console_text="its user-data")

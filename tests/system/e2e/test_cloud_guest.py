@@ -1,4 +1,4 @@
-"""Debian with its own cloud-init: made in one line and logged into, and cloned while it runs."""
+"""Debian with real cloud-init: created with one command, logged into, and cloned while running."""
 
 from __future__ import annotations
 
@@ -14,8 +14,8 @@ import pytest
 from blixard.client import Client
 from blixard.model.vm import WaitCondition
 from tests.support.programs.daemon import ROOT
-from tests.system.e2e.test_console import Person
-from tests.system.e2e.test_nat import Inside, daemon_inside
+from tests.system.e2e.test_console import Terminal
+from tests.system.e2e.test_nat import NamespacedDaemon, namespaced_daemon
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.long, pytest.mark.timeout(3600)]
 
@@ -23,7 +23,7 @@ SECONDS = 1200
 PASSWORD = "grüne 'Äpfel' $1: #"
 VARIABLE = "/sys/firmware/efi/efivars/Kept-7f3b1c52-0a4e-4d1b-9c55-2f1e6b8a9d30"
 
-# It counts on the root disk and then on the volume, and never syncs.
+# The guest writes a counter to the root disk and then to the volume, and never syncs.
 COUNTING = f"""
 printf '\\7\\0\\0\\0kept' >{VARIABLE}
 mkfs.ext4 -q -L data /dev/disk/by-id/ata-*_data && mkdir /data && mount -L data /data
@@ -35,41 +35,41 @@ until test -s /data/count; do sleep 1; done
 
 
 class User:
-    """Types commands on a host."""
+    """Runs CLI commands on a host."""
 
-    def __init__(self, node: Inside, client: Client) -> None:
+    def __init__(self, node: NamespacedDaemon, client: Client) -> None:
         self.node, self.client = node, client
 
-    def run(self, *words: object, typed: str = "") -> str:
-        ended = subprocess.run(
-            (sys.executable, "-m", "blixard.cli", *map(str, words)),
+    def run(self, *args: object, stdin: str = "") -> str:
+        result = subprocess.run(
+            (sys.executable, "-m", "blixard.cli", *map(str, args)),
             env=os.environ | {"BLIXARD_ENDPOINT": self.node.endpoint},
-            input=typed,
+            input=stdin,
             capture_output=True,
             encoding="utf-8",
             check=False,
         )
-        print("$ blixard", *words, f"\n{ended.stdout}{ended.stderr}")
-        assert ended.returncode == 0 and "warning" not in ended.stderr
-        return ended.stdout
+        print("$ blixard", *args, f"\n{result.stdout}{result.stderr}")
+        assert result.returncode == 0 and "warning" not in result.stderr
+        return result.stdout
 
     def shell(self, name: str, lines: str) -> str:
         return self.run("vm", "exec", name, "--timeout", SECONDS, "--", "sh", "-ec", lines).strip()
 
-    def booted(self, name: str) -> None:
-        """Wait for the end of cloud-init, which has found no fault."""
+    def wait_for_boot(self, name: str) -> None:
+        """Wait until cloud-init has finished without warnings."""
         ready = [WaitCondition.CONSOLE, WaitCondition.AGENT]
         self.client.wait_vm(name, ready, console_text=" finished at ", timeout_seconds=SECONDS)
-        said = self.shell(
+        output = self.shell(
             name, "cloud-init status --wait; grep WARNING /var/log/cloud-init.log ||:"
         )
-        assert said.lstrip(".\n") == "status: done"
+        assert output.lstrip(".\n") == "status: done"
 
     def ssh(self, key: Path, line: str) -> subprocess.CompletedProcess[str]:
         options = ("BatchMode=yes", "IdentitiesOnly=yes", "StrictHostKeyChecking=accept-new")
-        words = ["ssh", "-F", "none", "-i", str(key), "-p", "2222"]
-        words += [f"-o{one}" for one in (*options, f"UserKnownHostsFile={key.parent}/known")]
-        command = self.node.host.entering(*words, "debian@127.0.0.1", line)
+        args = ["ssh", "-F", "none", "-i", str(key), "-p", "2222"]
+        args += [f"-o{option}" for option in (*options, f"UserKnownHostsFile={key.parent}/known")]
+        command = self.node.host.entering(*args, "debian@127.0.0.1", line)
         return subprocess.run(command, capture_output=True, text=True, check=False)
 
 
@@ -80,63 +80,63 @@ def new_key(file: Path, kind: str) -> Path:
 
 @pytest.fixture(scope="module")
 def user() -> Iterator[User]:
-    """Has made desk1, with the hardware of a Windows guest, at a libvirtd of its own."""
+    """A user who has created desk1, with the hardware of a Windows guest, on a private libvirtd."""
     image = ROOT / ".cache" / "guest" / "cloud-debian.qcow2"
     subprocess.run([ROOT / "scripts" / "cloud-image", image], check=True, stdin=subprocess.DEVNULL)
-    with daemon_inside() as node, Client(endpoint=node.endpoint) as client:
-        made, home = User(node, client), node.root
-        made.run("image", "import", image, "--name", "debian", "--version", "12")
+    with namespaced_daemon() as node, Client(endpoint=node.endpoint) as client:
+        user, home = User(node, client), node.root
+        user.run("image", "import", image, "--name", "debian", "--version", "12")
         first, second = new_key(home / "first", "ed25519"), new_key(home / "second", "ecdsa")
         (home / "own.yaml").write_text("#cloud-config\npackages: [tree]\n")
-        made.run(
+        user.run(
             *("vm", "create", "desk1", "--image", "debian:12", "--memory", "512M"),
             *("--ssh-key", f"{first}.pub", "--ssh-key", second.with_suffix(".pub").read_text()),
             *("--password", "-", "--packages", "hello", "--user-data", home / "own.yaml"),
             *("--nic", "network=nat,forward=2222:22", "--volume", "data,size=32M"),
             *("--firmware", "uefi", "--disk-bus", "sata", "--nic-model", "e1000e"),
-            typed=f"{PASSWORD}\n",
+            stdin=f"{PASSWORD}\n",
         )
-        made.booted("desk1")
-        yield made
+        user.wait_for_boot("desk1")
+        yield user
 
 
-def test_each_key_opens_it_and_no_other(user: User) -> None:
+def test_only_the_given_ssh_keys_are_accepted(user: User) -> None:
     home = user.node.root
     for key in ("first", "second"):
         assert user.ssh(home / key, "hostname").stdout == "desk1\n"
     assert "Permission denied" in user.ssh(new_key(home / "other", "ed25519"), "true").stderr
 
 
-def test_it_has_the_packages_of_the_option_and_of_the_file(user: User) -> None:
-    said = user.shell("desk1", "hello; tree -d /srv")
-    assert "Hello, world!" in said and "archive" in said
+def test_packages_from_the_option_and_the_user_data_are_installed(user: User) -> None:
+    output = user.shell("desk1", "hello; tree -d /srv")
+    assert "Hello, world!" in output and "archive" in output
 
 
-def test_the_password_opens_its_console(user: User) -> None:
-    with closing(Person(user.node.endpoint, name="desk1")) as person:
-        person.until(b"Ctrl-] to detach")
-        for typed, answer in (("", "login: "), ("debian", "Password: "), (PASSWORD, ":~$ ")):
-            person.type(f"{typed}\r".encode())
-            person.until(answer.encode())
-        person.leave()
+def test_password_logs_in_on_the_console(user: User) -> None:
+    with closing(Terminal(user.node.endpoint, name="desk1")) as terminal:
+        terminal.until(b"Ctrl-] to detach")
+        for stdin, answer in (("", "login: "), ("debian", "Password: "), (PASSWORD, ":~$ ")):
+            terminal.type(f"{stdin}\r".encode())
+            terminal.until(answer.encode())
+        terminal.detach()
 
 
-def test_it_is_cloned_while_it_writes_and_the_clone_boots(user: User) -> None:
+def test_clone_of_a_writing_guest_is_consistent_and_boots(user: User) -> None:
     assert set(user.shell("desk1", "lsblk -dnro TRAN").split()) == {"sata"}
     user.shell("desk1", COUNTING)
     last, host_key = "tail -qn 1 /count /data/count", "cat /etc/ssh/ssh_host_ed25519_key.pub"
-    before, its_key = int(user.shell("desk1", last).split()[1]), user.shell("desk1", host_key)
+    before, source_key = int(user.shell("desk1", last).split()[1]), user.shell("desk1", host_key)
 
     user.run("vm", "clone", "desk1", "desk2")
     user.client.wait_vm("desk2", [WaitCondition.DEFINED], timeout_seconds=SECONDS)
     after = int(user.shell("desk1", f"sleep 1; {last}").split()[1])
     user.shell("desk1", "systemctl stop counting")
     user.run("vm", "start", "desk2")
-    user.booted("desk2")
+    user.wait_for_boot("desk2")
     on_root, on_volume = map(int, user.shell("desk2", last).split())
-    assert before <= on_volume < after, "what it had not written out is there, and it ran on"
-    assert on_root - on_volume in {0, 1}, "both disks are of one moment"
+    assert before <= on_volume < after, "the clone has unsynced writes, and the source kept running"
+    assert on_root - on_volume in {0, 1}, "both disks are from the same instant"
     assert user.shell("desk2", f"hostname; tail -c 4 {VARIABLE}").split() == ["desk2", "kept"]
-    assert user.shell("desk2", host_key) != its_key
+    assert user.shell("desk2", host_key) != source_key
     address = user.client.vm("desk2").spec.nics[0].address
     assert f" {address}/" in user.shell("desk2", "ip -4 -o address show scope global")

@@ -16,7 +16,7 @@ pytestmark = [pytest.mark.libvirt, pytest.mark.slow, pytest.mark.timeout(1800)]
 
 def test_every_target_passes(node: DaemonProcess, guest_image: Path) -> None:
     clean = {k: v for k, v in os.environ.items() if not k.startswith(("ANSIBLE_", "BLIXARD_"))}
-    done = subprocess.run(
+    result = subprocess.run(
         [ROOT / "scripts" / "check-collection-live"],
         env={
             **clean,
@@ -28,5 +28,5 @@ def test_every_target_passes(node: DaemonProcess, guest_image: Path) -> None:
         text=True,
         check=False,
     )
-    assert done.returncode == 0, done.stdout[-4000:] + done.stderr[-2000:]
-    assert done.stdout.count("failed=0") >= 4
+    assert result.returncode == 0, result.stdout[-4000:] + result.stderr[-2000:]
+    assert result.stdout.count("failed=0") >= 4

@@ -1,4 +1,4 @@
-"""A person's terminal, the command, the daemon, libvirt, and a shell in a real guest."""
+"""The console from end to end: a terminal, the CLI, the daemon, libvirt and a guest's shell."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ NAME = "e2e-console1"
 SECONDS = 120.0
 
 
-class Person:
-    """At a terminal on which ``blixard console`` runs."""
+class Terminal:
+    """A pseudo-terminal on which ``blixard console`` runs."""
 
     def __init__(self, endpoint: str, *arguments: str, name: str = NAME) -> None:
         self._outer, self._inner = pty.openpty()
@@ -42,21 +42,21 @@ class Person:
         os.write(self._outer, keys)
 
     def until(self, wanted: bytes, seconds: float = SECONDS) -> bytes:
-        """What the terminal showed until that; fails where it never does."""
-        seen, deadline = b"", time.monotonic() + seconds
-        while wanted not in seen:
+        """Read the terminal's output until it contains `wanted`. Fails on timeout."""
+        output, deadline = b"", time.monotonic() + seconds
+        while wanted not in output:
             ready, _, _ = select.select([self._outer], [], [], deadline - time.monotonic())
-            assert ready, f"{wanted!r} never came: {seen[-2000:]!r}"
-            seen += os.read(self._outer, 65536)
-        return seen
+            assert ready, f"{wanted!r} did not appear: {output[-2000:]!r}"
+            output += os.read(self._outer, 65536)
+        return output
 
     def prompt(self) -> None:
         self.until(b"Ctrl-] to detach")
         self.type(b"\r")
         self.until(b"# ")
 
-    def leave(self) -> None:
-        """Type the escape; the command ends well and the terminal is as it was."""
+    def detach(self) -> None:
+        """Type the escape key, and check that the command succeeds and restores the terminal."""
         self.type(b"\x1d")
         self.until(b"Detached from the console of")
         assert self.process.wait(SECONDS) == 0
@@ -71,7 +71,7 @@ class Person:
 
 @pytest.fixture(scope="module")
 def log(node: DaemonProcess, guest_image: Path) -> Iterator[Path]:
-    """The console's log of a guest with a shell at its prompt."""
+    """The console log of a guest whose shell is at its prompt."""
     with Client(endpoint=node.endpoint) as client:
         client.upload_image(guest_image, "tiny-console", "1")
         spec = VmSpec(name=NAME, image="tiny-console:1", vcpus=1, memory_mib=128)
@@ -86,48 +86,51 @@ def endpoint(request: pytest.FixtureRequest, node: DaemonProcess) -> str:
     return found
 
 
-def test_the_shell_counts_and_the_log_has_it(endpoint: str, log: Path) -> None:
-    person = Person(endpoint)
+@pytest.mark.smoke
+def test_shell_is_interactive_and_its_output_is_logged(endpoint: str, log: Path) -> None:
+    terminal = Terminal(endpoint)
     try:
-        person.prompt()
-        person.type(b"echo $((6*7))\r")
-        person.until(b"\r\n42\r\n")
-        # Ctrl-C ends what runs in the guest, not the command.
-        person.type(b"echo go$((1+1)); cat\r")
-        person.until(b"go2\r\n")  # printed when the shell has let go of the terminal
-        person.type(b"purr\r")
-        person.until(b"purr\r\npurr\r\n")
-        person.type(b"\x03")
-        person.until(b"# ")
-        person.type(b"for i in $(seq 3000); do echo line $i; done\r")
-        shown = person.until(b"line 3000\r\n")
+        terminal.prompt()
+        terminal.type(b"echo $((6*7))\r")
+        terminal.until(b"\r\n42\r\n")
+        # Ctrl-C interrupts the guest's program, not the CLI.
+        terminal.type(b"echo go$((1+1)); cat\r")
+        terminal.until(b"go2\r\n")  # printed after the shell has handed the terminal to the command
+        terminal.type(b"purr\r")
+        terminal.until(b"purr\r\npurr\r\n")
+        terminal.type(b"\x03")
+        terminal.until(b"# ")
+        terminal.type(b"for i in $(seq 3000); do echo line $i; done\r")
+        shown = terminal.until(b"line 3000\r\n")
         assert b"\r\nline 1\r\n" in shown
-        person.leave()
+        terminal.detach()
     finally:
-        person.close()
+        terminal.close()
     assert b"\n42\r\n" in log.read_bytes()
     assert b"line 3000\r\n" in log.read_bytes()
 
 
-def test_one_at_a_time_unless_by_force(node: DaemonProcess, endpoint: str, log: Path) -> None:
-    first, refused = Person(endpoint), None
+def test_second_session_needs_force_and_ends_the_first(
+    node: DaemonProcess, endpoint: str, log: Path
+) -> None:
+    first, refused = Terminal(endpoint), None
     second = None
     try:
         first.prompt()
-        refused = Person(endpoint)
+        refused = Terminal(endpoint)
         refused.until(b"has the console of")
         assert refused.process.wait(SECONDS) == 1
-        second = Person(endpoint, "--force")
-        first.until(b"took the console of")
+        second = Terminal(endpoint, "--force")
+        first.until(b"took over the console of")
         assert first.process.wait(SECONDS) == 1
         second.prompt()
         second.type(b"echo $((2*4))\r")
         second.until(b"\r\n8\r\n")
-        second.leave()
+        second.detach()
     finally:
-        for person in (first, refused, second):
-            if person is not None:
-                person.close()
+        for terminal in (first, refused, second):
+            if terminal is not None:
+                terminal.close()
     opened = [event for event in node.events if event["event"] == "console opened"]
     assert {event["vm"] for event in opened} == {NAME}
     with Client(endpoint=node.endpoint) as client:

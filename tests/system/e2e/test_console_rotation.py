@@ -1,4 +1,4 @@
-"""A guest that prints more than virtlogd keeps in one file, read while it prints."""
+"""The console log can be read while virtlogd rotates it."""
 
 from __future__ import annotations
 
@@ -16,14 +16,15 @@ from tests.support.programs.daemon import DaemonProcess
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
 
-NAME = "truth-prints"
+NAME = "e2e-rotation"
 LINE_BYTES = 9
 SECONDS = 120.0
 
 
 def counting_boot_sector() -> bytes:
-    """A guest that counts on the first serial port, for ever: eight letters A to P a line, which
-    are the digits 0 to 15 of a number.
+    """Return a guest that prints an endless counter on the first serial port.
+
+    Each line has eight hexadecimal digits, written as the letters A to P.
     """
     code = b"\x66\x31\xdb\xba\xf8\x03"  # xor ebx, ebx; mov dx, 0x3f8
     code += b"\xb9\x08\x00"  # line: mov cx, 8
@@ -33,14 +34,14 @@ def counting_boot_sector() -> bytes:
     return code.ljust(510, b"\0") + b"\x55\xaa"
 
 
-def number(line: bytes) -> int:
+def decode_number(line: bytes) -> int:
     value = 0
     for letter in line:
         value = value * 16 + letter - ord("A")
     return value
 
 
-def letters(value: int) -> str:
+def encode_number(value: int) -> str:
     return "".join(chr(ord("A") + (value >> shift & 15)) for shift in range(28, -4, -4))
 
 
@@ -55,45 +56,45 @@ def client(node: DaemonProcess) -> Iterator[Client]:
 
 @pytest.fixture
 def directory(client: Client, node: DaemonProcess) -> Path:
-    """Of a guest that is off and has never run."""
+    """The directory of a VM that has never run."""
     vm = client.create_vm(VmSpec(name=NAME, image="counts:1", memory_mib=32), power=Power.STOPPED)
     client.wait_vm(NAME, [WaitCondition.DEFINED], timeout_seconds=SECONDS)
     return node.data_dir / "vms" / vm.uuid
 
 
-def rotated(directory: Path, times: int) -> None:
+def wait_for_rotations(directory: Path, times: int) -> None:
     deadline = time.monotonic() + SECONDS
     while not (directory / f"console.log.{times - 1}").exists():
         assert time.monotonic() < deadline, f"not rotated {times} times"
         time.sleep(0.05)
 
 
-def check_counts_on(data: bytes) -> int:
-    """Each line is the number after the line before; how many there are."""
+def check_consecutive(data: bytes) -> int:
+    """Check that the lines are consecutive numbers, and return their count."""
     lines = data.split(b"\n")[1:-1]
-    numbers = [number(line) for line in lines]
+    numbers = [decode_number(line) for line in lines]
     assert numbers == list(range(numbers[0], numbers[0] + len(numbers)))
     return len(numbers)
 
 
-def test_a_reader_a_waiter_and_a_tail_see_one_stream(
+def test_follow_wait_and_tail_see_one_stream_across_rotations(
     client: Client, node: DaemonProcess, directory: Path
 ) -> None:
-    got = bytearray()
+    followed = bytearray()
 
     def follow() -> None:
         with Client(endpoint=node.endpoint) as other:
             for data in other.console(NAME, follow=True):
-                got.extend(data)
+                followed.extend(data)
 
     def wait() -> None:
-        # The line stands in a file that has been renamed twice by then.
+        # By the time this line is printed, the log has been rotated twice.
         with Client(endpoint=node.endpoint) as other:
             found.append(
                 other.wait_vm(
                     NAME,
                     [WaitCondition.CONSOLE],
-                    console_text=letters(500_000),
+                    console_text=encode_number(500_000),
                     timeout_seconds=SECONDS,
                 ).console_line
             )
@@ -104,17 +105,17 @@ def test_a_reader_a_waiter_and_a_tail_see_one_stream(
     client.wait_vm(NAME, [WaitCondition.RUNNING], timeout_seconds=SECONDS)
     for thread in threads:
         thread.start()
-    rotated(directory, 3)
+    wait_for_rotations(directory, 3)
     client.stop_vm(NAME, force=True)
     client.wait_vm(NAME, [WaitCondition.STOPPED], timeout_seconds=SECONDS)
     threads[1].join(SECONDS)
-    assert found == [letters(500_000)]
-    whole = b"".join(client.console(NAME))
-    assert len(whole) > 6 << 20
-    check_counts_on(whole[whole.index(b"AAAAAAAA\n") :])
+    assert found == [encode_number(500_000)]
+    full_log = b"".join(client.console(NAME))
+    assert len(full_log) > 6 << 20
+    check_consecutive(full_log[full_log.index(b"AAAAAAAA\n") :])
     tail = b"".join(client.console(NAME, tail_bytes=5 << 20))
-    assert tail == whole[-(5 << 20) :]
-    # The next boot begins in the newest file; what is waited for is not found in older ones.
+    assert tail == full_log[-(5 << 20) :]
+    # The next boot begins in the newest file, and a wait must not match text in older files.
     offset = (directory / "console.log").stat().st_size
     client.start_vm(NAME)
     client.wait_vm(NAME, [WaitCondition.CONSOLE], console_text="AAAAAAAA", timeout_seconds=SECONDS)
@@ -124,5 +125,5 @@ def test_a_reader_a_waiter_and_a_tail_see_one_stream(
     client.delete_vm(NAME, force=True)
     client.wait_vm(NAME, [WaitCondition.ABSENT], timeout_seconds=SECONDS)
     threads[0].join(SECONDS)
-    assert bytes(got).startswith(whole), "the follower missed something"
+    assert bytes(followed).startswith(full_log), "the follower missed something"
     assert not directory.exists(), "rotated logs are left behind"

@@ -1,4 +1,4 @@
-"""Directories into a real guest and out of it, by the command."""
+"""The CLI copies directories into and out of a real guest."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ pytestmark = [pytest.mark.libvirt, pytest.mark.long, pytest.mark.timeout(1200)]
 NAME = "e2e-directories"
 
 
-def test_a_directory_goes_there_and_back(
+def test_directory_is_copied_into_and_out_of_a_guest(
     node: DaemonProcess, guest_image: Path, tmp_path: Path
 ) -> None:
     with Client(endpoint=node.endpoint) as client:
@@ -29,12 +29,12 @@ def test_a_directory_goes_there_and_back(
     (site / "café").mkdir(parents=True)
     (site / "café" / "a b").write_bytes(os.urandom(100_000))
     (site / "menu").symlink_to("café/a b")
-    there = blixard(node, "vm", "cp", "-r", str(site), f"{NAME}:/root/")
-    assert there.returncode == 0, there.stderr
+    copied_in = blixard(node, "vm", "cp", "-r", str(site), f"{NAME}:/root/")
+    assert copied_in.returncode == 0, copied_in.stderr
     blixard(
         node, "vm", "exec", NAME, "--", "sh", "-c", "cd /root/site; ln -s /etc out; mkfifo pipe"
     )
-    here = blixard(node, "vm", "cp", "-r", f"{NAME}:/root/site", str(tmp_path / "back"))
-    assert (here.returncode, here.stderr.count(b"left out")) == (0, 2), here.stderr
+    copied_out = blixard(node, "vm", "cp", "-r", f"{NAME}:/root/site", str(tmp_path / "back"))
+    assert (copied_out.returncode, copied_out.stderr.count(b"skipped")) == (0, 2), copied_out.stderr
     assert sorted(path.name for path in (tmp_path / "back").iterdir()) == ["café", "menu"]
     assert (tmp_path / "back" / "menu").read_bytes() == (site / "menu").read_bytes()

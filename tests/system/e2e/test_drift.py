@@ -1,6 +1,4 @@
-"""What a node says of its guests after others had their hands on them. docs/operations/drift.md
-lists it.
-"""
+"""How a node reports changes made outside Blixard, as listed in docs/operations/drift.md."""
 
 from __future__ import annotations
 
@@ -23,9 +21,9 @@ from tests.support.programs.stale_domains import remove_domains, virsh
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
 
-PATIENCE_SECONDS = 180.0
-# What is not announced is looked for each second here instead of each minute.
-OFTEN = AFTER_IMPORTS + "from blixard.reconcile.vm import loop\nloop.LOOK_SECONDS = 1.0\n"
+TIMEOUT_SECONDS = 180.0
+# Resync every second instead of every minute, to find changes that cause no libvirt event.
+FAST_RESYNC = AFTER_IMPORTS + "from blixard.reconcile.vm import loop\nloop.RESYNC_SECONDS = 1.0\n"
 
 
 def panicking_boot_sector() -> bytes:
@@ -41,7 +39,7 @@ def rebooting_boot_sector() -> bytes:
 
 
 class Guest:
-    """One VM, asked by the API, and touched by virsh and by signals."""
+    """A VM that is observed through the API, and changed with virsh and signals."""
 
     def __init__(self, client: Client, vm: Vm, root: Path) -> None:
         self.client = client
@@ -53,28 +51,29 @@ class Guest:
     def status(self) -> VmStatus:
         return self.client.vm(self.name).status
 
-    def until(self, holds: Callable[[VmStatus], bool], what: str) -> VmStatus:
-        """The first status, now or later, of which that holds."""
-        deadline = time.monotonic() + PATIENCE_SECONDS
-        while not holds(status := self.status):
-            assert time.monotonic() < deadline, f"never {what}: {status}"
+    def until(self, condition: Callable[[VmStatus], bool], what: str) -> VmStatus:
+        """Wait for a status that satisfies the condition, and return it."""
+        deadline = time.monotonic() + TIMEOUT_SECONDS
+        while not condition(status := self.status):
+            assert time.monotonic() < deadline, f"timed out waiting until {what}: {status}"
             time.sleep(0.05)
         return status
 
-    def comes_to(self, state: VmState, message: str = "") -> VmStatus:
+    def wait_for_state(self, state: VmState, message: str = "") -> VmStatus:
         return self.until(
-            lambda one: one.state is state and message in one.message, f"{state} {message!r}"
+            lambda status: status.state is state and message in status.message,
+            f"{state} {message!r}",
         )
 
-    def virsh(self, command: str, *words: str) -> str:
-        done = subprocess.run(
-            ["virsh", "-q", "-c", "qemu:///system", command, self.uuid, *words],
+    def virsh(self, command: str, *args: str) -> str:
+        result = subprocess.run(
+            ["virsh", "-q", "-c", "qemu:///system", command, self.uuid, *args],
             capture_output=True,
             text=True,
             check=False,
         )
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+        assert result.returncode == 0, result.stderr
+        return result.stdout
 
     @property
     def pid(self) -> int:
@@ -90,9 +89,9 @@ class Guest:
 
 @pytest.fixture(scope="module")
 def daemon(node: DaemonProcess) -> DaemonProcess:
-    """The module's node, which looks often."""
+    """The module's node, restarted with a short resync interval."""
     assert node.stop() == 0
-    node.prelude = OFTEN
+    node.prelude = FAST_RESYNC
     node.start()
     return node
 
@@ -114,24 +113,24 @@ def client(daemon: DaemonProcess) -> Iterator[Client]:
 
 @pytest.fixture
 def guests(client: Client, daemon: DaemonProcess) -> Iterator[Callable[..., Guest]]:
-    """Makes guests that run; they are deleted afterwards, whatever was done to them."""
-    made: list[str] = []
+    """Creates running guests, and deletes them afterwards whatever their state."""
+    names: list[str] = []
 
     def make(image: str = "calm", *, on: bool = True) -> Guest:
-        name = f"truth-{image}-{len(made)}"
-        made.append(name)
+        name = f"drift-{image}-{len(names)}"
+        names.append(name)
         spec = VmSpec(name=name, image=f"{image}:1", memory_mib=32)
         client.create_vm(spec, power=Power.RUNNING if on else Power.STOPPED)
         wanted = WaitCondition.RUNNING if on else WaitCondition.DEFINED
-        vm = client.wait_vm(name, [wanted], timeout_seconds=PATIENCE_SECONDS).vm
+        vm = client.wait_vm(name, [wanted], timeout_seconds=TIMEOUT_SECONDS).vm
         assert vm is not None
         return Guest(client, vm, daemon.data_dir)
 
     yield make
-    for name in made:
+    for name in names:
         client.delete_vm(name, force=True)
-    for name in made:
-        client.wait_vm(name, [WaitCondition.ABSENT], timeout_seconds=PATIENCE_SECONDS)
+    for name in names:
+        client.wait_vm(name, [WaitCondition.ABSENT], timeout_seconds=TIMEOUT_SECONDS)
 
 
 @pytest.fixture
@@ -144,92 +143,96 @@ def guest(guests: Callable[..., Guest]) -> Guest:
 
 def test_virsh_destroy_and_start(guest: Guest) -> None:
     guest.virsh("destroy")
-    assert guest.comes_to(VmState.STOPPED, "destroyed").addresses == ()
+    assert guest.wait_for_state(VmState.STOPPED, "destroyed").addresses == ()
     guest.virsh("start")
-    guest.comes_to(VmState.RUNNING)
+    guest.wait_for_state(VmState.RUNNING)
 
 
 def test_virsh_suspend_and_resume(guest: Guest) -> None:
     guest.virsh("suspend")
-    guest.comes_to(VmState.PAUSED, "paused on request")
+    guest.wait_for_state(VmState.PAUSED, "paused on request")
     guest.virsh("resume")
-    guest.comes_to(VmState.RUNNING)
+    guest.wait_for_state(VmState.RUNNING)
 
 
 def test_virsh_shutdown(guest: Guest) -> None:
-    time_out = time.monotonic() + PATIENCE_SECONDS
-    while guest.status.state is VmState.RUNNING and time.monotonic() < time_out:
-        virsh("shutdown", guest.uuid)  # a guest that still boots does not hear the first one
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while guest.status.state is VmState.RUNNING and time.monotonic() < deadline:
+        virsh("shutdown", guest.uuid)  # a guest that is still booting ignores the request
         time.sleep(0.5)
-    guest.comes_to(VmState.STOPPED, "shut down")
+    guest.wait_for_state(VmState.STOPPED, "shut down")
 
 
-def test_virsh_reset_is_no_change(guest: Guest) -> None:
+def test_virsh_reset_does_not_change_the_status(guest: Guest) -> None:
     pid, before = guest.pid, guest.status
     guest.virsh("reset")
     assert (guest.pid, guest.status) == (pid, before)
 
 
-def test_a_guests_own_reboot_is_no_change(guests: Callable[..., Guest]) -> None:
+def test_guest_reboot_does_not_change_the_status(guests: Callable[..., Guest]) -> None:
     guest = guests("reboots")
     pid, before = guest.pid, guest.status
     log = guest.directory / "console.log"
-    deadline = time.monotonic() + PATIENCE_SECONDS
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while log.read_bytes().count(b"R") < 3:
-        assert time.monotonic() < deadline, "it never came up three times"
+        assert time.monotonic() < deadline, "the guest did not boot three times"
         time.sleep(0.05)
     assert (guest.pid, guest.status) == (pid, before)
 
 
-def test_a_panic_is_a_failure(guests: Callable[..., Guest]) -> None:
-    guests("panics").comes_to(VmState.FAILED, "crashed")
+def test_guest_panic_is_reported_as_a_failure(guests: Callable[..., Guest]) -> None:
+    guests("panics").wait_for_state(VmState.FAILED, "crashed")
 
 
-def test_virsh_managedsave_and_what_goes_on_from_it(guest: Guest) -> None:
+def test_start_after_virsh_managedsave_restores_the_saved_guest(guest: Guest) -> None:
     guest.client.update_vm(VmSpec(name=guest.name, memory_mib=48))
-    guest.until(lambda one: one.reboot_required, "in want of a boot")
+    guest.until(lambda status: status.reboot_required, "a reboot is required")
     guest.virsh("managedsave")
-    guest.comes_to(VmState.STOPPED, "saved")
+    guest.wait_for_state(VmState.STOPPED, "saved")
     guest.client.start_vm(guest.name)
-    guest.comes_to(VmState.RUNNING)
-    # It goes on where it was, hence with the memory that it had.
+    guest.wait_for_state(VmState.RUNNING)
+    # The guest resumes from its saved state, so it still has the old memory size.
     assert guest.status.reboot_required
     assert ">32768<" in guest.virsh("dumpxml")
     guest.virsh("destroy")
-    guest.comes_to(VmState.STOPPED)
+    guest.wait_for_state(VmState.STOPPED)
     guest.client.start_vm(guest.name)
-    guest.until(lambda one: one.state is VmState.RUNNING and not one.reboot_required, "booted")
+    guest.until(
+        lambda status: status.state is VmState.RUNNING and not status.reboot_required, "booted"
+    )
 
 
-def test_a_guest_that_was_renamed_and_then_saved_goes_on(guest: Guest) -> None:
+def test_renamed_guest_resumes_after_virsh_managedsave(guest: Guest) -> None:
     pid = guest.pid
     old, guest.name = guest.name, "renamed"
     guest.client.rename_vm(old, guest.name)
     guest.virsh("managedsave")
-    guest.comes_to(VmState.STOPPED, "saved")
-    with pytest.raises(BlixardError, match="start it, and stop it"):
+    guest.wait_for_state(VmState.STOPPED, "saved")
+    with pytest.raises(BlixardError, match="start the VM, then stop it"):
         guest.client.clone_vm(guest.name, VmSpec(name="copy"))
     guest.client.start_vm(guest.name)
-    guest.comes_to(VmState.RUNNING)
+    guest.wait_for_state(VmState.RUNNING)
     assert guest.pid != pid
     assert guest.virsh("domname").strip() == old
     guest.virsh("destroy")
-    guest.comes_to(VmState.STOPPED)
+    guest.wait_for_state(VmState.STOPPED)
     guest.client.start_vm(guest.name)
-    guest.comes_to(VmState.RUNNING)
+    guest.wait_for_state(VmState.RUNNING)
     assert guest.virsh("domname").strip() == guest.name
     guest.client.rename_vm(guest.name, old)
     guest.name = old
 
 
-def test_a_boot_that_virsh_does_takes_up_what_waited_for_one(guest: Guest) -> None:
+def test_virsh_start_applies_pending_changes(guest: Guest) -> None:
     guest.client.update_vm(VmSpec(name=guest.name, memory_mib=48))
-    guest.until(lambda one: one.reboot_required, "in want of a boot")
-    # The status says so before the node has written the new definition.
+    guest.until(lambda status: status.reboot_required, "a reboot is required")
+    # The status changes before the node has written the new definition.
     guest.until(lambda _: f">{48 * 1024}</memory>" in guest.definition, "redefined")
     guest.virsh("destroy")
     guest.virsh("start")
-    guest.until(lambda one: one.state is VmState.RUNNING and not one.reboot_required, "booted")
+    guest.until(
+        lambda status: status.state is VmState.RUNNING and not status.reboot_required, "booted"
+    )
 
 
 # --- QEMU
@@ -237,35 +240,35 @@ def test_a_boot_that_virsh_does_takes_up_what_waited_for_one(guest: Guest) -> No
 
 def test_qemu_killed(guest: Guest) -> None:
     os.kill(guest.pid, signal.SIGKILL)
-    guest.comes_to(VmState.FAILED, "crashed")
+    guest.wait_for_state(VmState.FAILED, "crashed")
     guest.client.start_vm(guest.name)
-    guest.comes_to(VmState.RUNNING)
+    guest.wait_for_state(VmState.RUNNING)
 
 
 def test_qemu_stopped_by_a_signal(guest: Guest) -> None:
     pid = guest.pid
     os.kill(pid, signal.SIGSTOP)
-    guest.comes_to(VmState.PAUSED, "SIGSTOP")
+    guest.wait_for_state(VmState.PAUSED, "SIGSTOP")
     os.kill(pid, signal.SIGCONT)
-    guest.comes_to(VmState.RUNNING)
+    guest.wait_for_state(VmState.RUNNING)
 
 
-@pytest.mark.parametrize("asked_first", [False, True])
-def test_qemu_stopped_by_a_signal_is_switched_off_by_force(guest: Guest, asked_first: bool) -> None:
+@pytest.mark.parametrize("graceful_first", [False, True])
+def test_suspended_qemu_is_stopped_by_force(guest: Guest, graceful_first: bool) -> None:
     os.kill(guest.pid, signal.SIGSTOP)
-    guest.comes_to(VmState.PAUSED, "SIGSTOP")
-    if asked_first:
+    guest.wait_for_state(VmState.PAUSED, "SIGSTOP")
+    if graceful_first:
         guest.client.stop_vm(guest.name, timeout_seconds=3600)
         while "occupied" not in guest.virsh("domcontrol"):
             time.sleep(0.05)
     guest.client.stop_vm(guest.name, force=True)
-    guest.comes_to(VmState.STOPPED)
+    guest.wait_for_state(VmState.STOPPED)
 
 
-def test_qemu_stopped_by_a_signal_is_ended_after_its_grace(guest: Guest) -> None:
+def test_suspended_qemu_is_killed_after_the_stop_timeout(guest: Guest) -> None:
     os.kill(guest.pid, signal.SIGSTOP)
     guest.client.stop_vm(guest.name, timeout_seconds=1)
-    guest.comes_to(VmState.STOPPED)
+    guest.wait_for_state(VmState.STOPPED)
 
 
 # --- definitions
@@ -276,71 +279,74 @@ def test_virsh_undefine(guests: Callable[..., Guest], on: bool) -> None:
     guest = guests(on=on)
     state = guest.status.state
     guest.virsh("undefine")
-    deadline = time.monotonic() + PATIENCE_SECONDS
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while guest.uuid not in virsh("list", "--all", "--persistent", "--uuid"):
-        assert time.monotonic() < deadline, "it is not defined again"
+        assert time.monotonic() < deadline, "the domain was not defined again"
         time.sleep(0.05)
-    guest.comes_to(state)
+    guest.wait_for_state(state)
 
 
 @pytest.mark.parametrize("on", [True, False])
 def test_virsh_metadata_remove(guests: Callable[..., Guest], on: bool) -> None:
     guest = guests(on=on)
-    state, mark = guest.status.state, 'owner="' in guest.definition or "owner='" in guest.definition
-    assert mark
+    state, has_metadata = (
+        guest.status.state,
+        'owner="' in guest.definition or "owner='" in guest.definition,
+    )
+    assert has_metadata
     where = ["--config", "--live"] if on else ["--config"]
     guest.virsh("metadata", "https://blixard.dev/xmlns/domain/1", *where, "--remove")
-    deadline = time.monotonic() + PATIENCE_SECONDS
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while "blixard:domain" not in guest.definition:
-        assert time.monotonic() < deadline, "the mark is not set again"
+        assert time.monotonic() < deadline, "the metadata was not restored"
         time.sleep(0.05)
-    guest.comes_to(state)
+    guest.wait_for_state(state)
     guest.client.stop_vm(guest.name, force=True)
-    guest.comes_to(VmState.STOPPED)
+    guest.wait_for_state(VmState.STOPPED)
 
 
 @pytest.mark.parametrize(
-    ("words", "message"),
+    ("args", "message"),
     [
         (("setmem", "16M", "--config"), "(memory)"),
         (("setmaxmem", "64M", "--config"), "(memory)"),
         (("attach-disk", "{disk}", "vdz", "--config"), "(disks)"),
         (("detach-disk", "vdb", "--config"), "(disks)"),
-        (("detach-interface", "user", "--config"), "(network cards)"),
+        (("detach-interface", "user", "--config"), "(network interfaces)"),
     ],
 )
-def test_a_changed_definition_is_told_and_stands_until_the_next_change(
-    guest: Guest, daemon: DaemonProcess, words: tuple[str, ...], message: str
+def test_edited_definition_is_reported_and_kept_until_the_next_update(
+    guest: Guest, daemon: DaemonProcess, args: tuple[str, ...], message: str
 ) -> None:
     extra = daemon.root / "extra.raw"
     extra.write_bytes(bytes(1 << 20))
     before = guest.definition
-    command, *rest = (word.format(disk=extra) for word in words)
+    command, *rest = (word.format(disk=extra) for word in args)
     guest.virsh(command, *rest)
     edited = guest.definition
     assert edited != before
-    guest.comes_to(VmState.RUNNING, f"changed outside Blixard {message}")
+    guest.wait_for_state(VmState.RUNNING, f"changed outside Blixard {message}")
     assert guest.definition == edited
     guest.client.update_vm(VmSpec(name=guest.name, vcpus=2))
-    guest.until(lambda one: "changed outside" not in one.message, "quiet")
+    guest.until(lambda status: "changed outside" not in status.message, "the drift message is gone")
     assert "vdz" not in guest.definition and "vdb" in guest.definition
 
 
-def test_virsh_edit_of_memory_and_vcpus_is_told(guests: Callable[..., Guest]) -> None:
+def test_virsh_edit_of_memory_and_vcpus_is_reported(guests: Callable[..., Guest]) -> None:
     guest = guests(on=False)
     path = guest.directory.parent / f"{guest.uuid}.xml"
     path.write_text(
         guest.definition.replace(">32768<", ">65536<").replace(">1</vcpu>", ">2</vcpu>")
     )
-    done = subprocess.run(
+    result = subprocess.run(
         ["virsh", "-c", "qemu:///system", "define", path], capture_output=True, check=False
     )
     path.unlink()
-    assert done.returncode == 0, done.stderr
-    guest.comes_to(VmState.STOPPED, "changed outside Blixard (memory, vCPUs)")
+    assert result.returncode == 0, result.stderr
+    guest.wait_for_state(VmState.STOPPED, "changed outside Blixard (memory, vCPUs)")
 
 
-def test_what_is_plugged_into_a_running_guest_alone_goes_with_its_next_boot(
+def test_disk_attached_live_with_virsh_is_gone_after_the_next_boot(
     guest: Guest, daemon: DaemonProcess
 ) -> None:
     extra = daemon.root / "extra.raw"
@@ -348,17 +354,17 @@ def test_what_is_plugged_into_a_running_guest_alone_goes_with_its_next_boot(
     guest.virsh("attach-disk", str(extra), "vdz", "--live")
     assert "changed outside" not in guest.status.message
     guest.virsh("destroy")
-    guest.comes_to(VmState.STOPPED)
+    guest.wait_for_state(VmState.STOPPED)
     guest.client.start_vm(guest.name)
-    guest.comes_to(VmState.RUNNING)
+    guest.wait_for_state(VmState.RUNNING)
     assert "vdz" not in guest.virsh("dumpxml")
 
 
-# --- the daemon away meanwhile
+# --- changes while the daemon is down
 
 
 @contextmanager
-def away(daemon: DaemonProcess) -> Iterator[None]:
+def daemon_down(daemon: DaemonProcess) -> Iterator[None]:
     daemon.kill()
     try:
         yield
@@ -366,39 +372,39 @@ def away(daemon: DaemonProcess) -> Iterator[None]:
         daemon.start()
 
 
-def test_changes_while_the_daemon_is_away(
+def test_changes_made_while_the_daemon_is_down_are_detected(
     guests: Callable[..., Guest], daemon: DaemonProcess
 ) -> None:
-    destroyed, killed, suspended, forgotten, stripped, started = (guests() for _ in range(6))
+    destroyed, killed, suspended, undefined, stripped, started = (guests() for _ in range(6))
     started.client.stop_vm(started.name, force=True)
-    started.comes_to(VmState.STOPPED)
-    with away(daemon):
+    started.wait_for_state(VmState.STOPPED)
+    with daemon_down(daemon):
         destroyed.virsh("destroy")
         os.kill(killed.pid, signal.SIGKILL)
         suspended.virsh("suspend")
-        forgotten.virsh("undefine")
+        undefined.virsh("undefine")
         stripped.virsh(
             "metadata", "https://blixard.dev/xmlns/domain/1", "--config", "--live", "--remove"
         )
         started.virsh("start")
-    destroyed.comes_to(VmState.STOPPED)
-    killed.comes_to(VmState.FAILED)
-    suspended.comes_to(VmState.PAUSED)
-    started.comes_to(VmState.RUNNING)
-    for guest in (forgotten, stripped):
-        guest.comes_to(VmState.RUNNING)
-        guest.until(lambda _, one=guest: "blixard:domain" in one.definition, "defined")
+    destroyed.wait_for_state(VmState.STOPPED)
+    killed.wait_for_state(VmState.FAILED)
+    suspended.wait_for_state(VmState.PAUSED)
+    started.wait_for_state(VmState.RUNNING)
+    for guest in (undefined, stripped):
+        guest.wait_for_state(VmState.RUNNING)
+        guest.until(lambda _, vm=guest: "blixard:domain" in vm.definition, "defined")
 
 
-def test_a_new_daemon_does_not_disturb_guests(guest: Guest, daemon: DaemonProcess) -> None:
+def test_daemon_restart_does_not_disturb_guests(guest: Guest, daemon: DaemonProcess) -> None:
     pid = guest.pid
-    with away(daemon):
+    with daemon_down(daemon):
         pass
-    guest.comes_to(VmState.RUNNING)
+    guest.wait_for_state(VmState.RUNNING)
     assert guest.pid == pid
 
 
-def test_nothing_of_ours_is_left_behind(daemon: DaemonProcess, client: Client) -> None:
+def test_no_vms_or_files_remain(daemon: DaemonProcess, client: Client) -> None:
     assert client.list_vms() == ()
     remove_domains(daemon.data_dir)
     assert list((daemon.data_dir / "vms").iterdir()) == []

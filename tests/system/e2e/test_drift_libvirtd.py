@@ -1,4 +1,4 @@
-"""What a node says of its guests once libvirtd is back: restarted, killed, hung."""
+"""How a node reports its guests after libvirtd was restarted, killed or hung."""
 
 from __future__ import annotations
 
@@ -11,12 +11,12 @@ import pytest
 from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
 from tests.hypervisor.hosts import BASE_BYTES, boot_sector
 from tests.system.e2e.test_drift import Guest
-from tests.system.faults.environment import Place, Unable, place
+from tests.system.faults.environment import Environment, Unable, daemon_environment
 from tests.system.faults.libvirt_host import LibvirtHost, libvirt_host
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
 
-QUICK = """
+SHORT_TIMEOUT = """
 from blixard.hypervisor.libvirt.backend import LibvirtBackend
 LibvirtBackend.__init__.__kwdefaults__["call_timeout_seconds"] = 3
 """
@@ -34,61 +34,63 @@ def host() -> Iterator[LibvirtHost]:
 
 
 @pytest.fixture
-def here(host: LibvirtHost) -> Iterator[Place]:
-    with place(libvirt=host.uri, prelude=QUICK) as here:
-        here.image(data=boot_sector(heeds_power_button=True).ljust(BASE_BYTES, b"\0"))
-        yield here
+def env(host: LibvirtHost) -> Iterator[Environment]:
+    with daemon_environment(libvirt=host.uri, prelude=SHORT_TIMEOUT) as env:
+        env.image(data=boot_sector(heeds_power_button=True).ljust(BASE_BYTES, b"\0"))
+        yield env
 
 
-def running(here: Place, name: str) -> Guest:
+def start_guest(env: Environment, name: str) -> Guest:
     spec = VmSpec(name=name, image="disk:1", memory_mib=32)
-    here.client.create_vm(spec, power=Power.RUNNING)
-    vm = here.client.wait_vm(name, [WaitCondition.RUNNING], timeout_seconds=60).vm
+    env.client.create_vm(spec, power=Power.RUNNING)
+    vm = env.client.wait_vm(name, [WaitCondition.RUNNING], timeout_seconds=60).vm
     assert vm is not None
-    return Guest(here.client, vm, here.daemon.data_dir)
+    return Guest(env.client, vm, env.daemon.data_dir)
 
 
 @pytest.mark.parametrize("killed", [False, True])
-def test_guests_that_ended_while_libvirtd_was_away(
-    host: LibvirtHost, here: Place, killed: bool
+def test_guest_that_died_while_libvirtd_was_down_is_reported(
+    host: LibvirtHost, env: Environment, killed: bool
 ) -> None:
-    alive, dead = running(here, "alive"), running(here, "dead")
+    alive, dead = start_guest(env, "alive"), start_guest(env, "dead")
     pid = alive.pid
     if killed:
         host.signal(signal.SIGKILL)
     else:
         host.stop()
     os.kill(dead.pid, signal.SIGKILL)
-    assert len(here.client.list_vms()) == 2, "reads do not go on"
+    assert len(env.client.list_vms()) == 2, "reads fail"
     host.start()
-    dead.comes_to(VmState.FAILED)
-    alive.comes_to(VmState.RUNNING)
+    dead.wait_for_state(VmState.FAILED)
+    alive.wait_for_state(VmState.RUNNING)
     assert alive.pid == pid
 
 
-def test_a_failure_is_still_one_after_a_restart_of_libvirtd(host: LibvirtHost, here: Place) -> None:
-    guest = running(here, "dead")
+def test_failure_is_still_reported_after_daemon_and_libvirtd_restarts(
+    host: LibvirtHost, env: Environment
+) -> None:
+    guest = start_guest(env, "dead")
     os.kill(guest.pid, signal.SIGKILL)
-    why = guest.comes_to(VmState.FAILED).message
-    for restart in (here.daemon.kill, host.stop):
+    message = guest.wait_for_state(VmState.FAILED).message
+    for restart in (env.daemon.kill, host.stop):
         restart()
         if restart == host.stop:
             host.start()
-            here.daemon.wait_event("connected again to libvirt at " + host.uri)
+            env.daemon.wait_event("reconnected to libvirt at " + host.uri)
         else:
-            here.daemon.start()
-        assert guest.comes_to(VmState.FAILED).message == why
+            env.daemon.start()
+        assert guest.wait_for_state(VmState.FAILED).message == message
 
 
-def test_orders_and_deletions_wait_for_a_hung_libvirtd(host: LibvirtHost, here: Place) -> None:
-    stopped, deleted = running(here, "stopped"), running(here, "deleted")
+def test_stop_and_delete_wait_for_a_hung_libvirtd(host: LibvirtHost, env: Environment) -> None:
+    stopped, deleted = start_guest(env, "stopped"), start_guest(env, "deleted")
     host.signal(signal.SIGSTOP)
     try:
-        here.client.stop_vm(stopped.name, force=True)
-        here.client.delete_vm(deleted.name, force=True)
-        stopped.until(lambda one: "libvirt" in one.message, "told what it waits for")
+        env.client.stop_vm(stopped.name, force=True)
+        env.client.delete_vm(deleted.name, force=True)
+        stopped.until(lambda status: "libvirt" in status.message, "the status mentions libvirt")
     finally:
         host.signal(signal.SIGCONT)
-    stopped.comes_to(VmState.STOPPED)
-    here.client.wait_vm(deleted.name, [WaitCondition.ABSENT], timeout_seconds=60)
+    stopped.wait_for_state(VmState.STOPPED)
+    env.client.wait_vm(deleted.name, [WaitCondition.ABSENT], timeout_seconds=60)
     assert not deleted.directory.exists()

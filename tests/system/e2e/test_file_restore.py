@@ -24,7 +24,7 @@ until found=$(grep -lx {0} /sys/block/*/serial); do usleep 100000; done
 mkdir -p /dev/disk/by-id
 ln -sf /dev/$(basename $(dirname $found)) /dev/disk/by-id/virtio-{0}
 """
-"""What udev does in an ordinary guest. The test guest has none."""
+"""Creates the link that udev creates in an ordinary guest. The test guest has no udev."""
 DIGEST = "dd if={0} bs=1M count=64 | md5sum"
 
 
@@ -35,8 +35,8 @@ def documented_commands() -> list[list[str]]:
     return [shlex.split(line, comments=True)[1:] for line in lines]
 
 
-def run(daemon: DaemonProcess, words: list[str]) -> None:
-    command = [sys.executable, "-m", "blixard.cli", "--endpoint", daemon.endpoint, *words]
+def run(daemon: DaemonProcess, args: list[str]) -> None:
+    command = [sys.executable, "-m", "blixard.cli", "--endpoint", daemon.endpoint, *args]
     subprocess.run(command, stdin=subprocess.DEVNULL, check=True)
 
 
@@ -46,7 +46,7 @@ def in_guest(client: Client, script: str) -> str:
     return b"".join(item.stdout for item in items).decode()
 
 
-def test_a_file_and_a_root_disk_come_back(
+def test_file_and_root_disk_are_restored_from_a_backup(
     guest_image: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -76,10 +76,10 @@ def test_a_file_and_a_root_disk_come_back(
                 client.backup_vm(NAME)
                 in_guest(client, "rm /data/report.txt")
 
-                for words in documented_commands():
-                    if "mount -o ro" in words[-1]:
+                for args in documented_commands():
+                    if "mount -o ro" in args[-1]:
                         in_guest(client, LINK.format("rescue"))
-                    run(daemon, words)
+                    run(daemon, args)
                 assert Path("report.txt").read_text() == "figures\n"
                 assert [volume.name for volume in client.volumes()] == ["data"]
 

@@ -1,4 +1,4 @@
-"""Machines of Proxmox, virt-manager and VMware become VMs by the commands of the docs, and boot."""
+"""VMs from Proxmox, virt-manager and VMware are imported with the documented commands, and boot."""
 
 from __future__ import annotations
 
@@ -32,34 +32,34 @@ VIRTIO_DISK, VIRTIO_SCSI = "0x1af4 0x1042", "0x1af4 0x1048"
 
 
 class User:
-    """Types commands, and looks into guests."""
+    """Runs CLI commands, and inspects guests."""
 
     def __init__(self, node: DaemonProcess, client: Client, scratch: Path) -> None:
         self.node, self.client, self.scratch = node, client, scratch
 
-    def run(self, *words: object, status: int = 0) -> str:
-        ended = subprocess.run(
-            (sys.executable, "-m", "blixard.cli", "vm", *map(str, words)),
+    def run(self, *args: object, status: int = 0) -> str:
+        result = subprocess.run(
+            (sys.executable, "-m", "blixard.cli", "vm", *map(str, args)),
             env=os.environ | {"BLIXARD_ENDPOINT": self.node.endpoint},
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
             check=False,
         )
-        print("$ blixard vm", *words, f"\n{ended.stdout}")
-        assert ended.returncode == status
-        return ended.stdout
+        print("$ blixard vm", *args, f"\n{result.stdout}")
+        assert result.returncode == status
+        return result.stdout
 
     def shell(self, name: str, line: str) -> str:
         self.client.wait_vm(name, [WaitCondition.AGENT], timeout_seconds=SECONDS)
-        printed = b"".join(one.stdout for one in self.client.exec_vm(name, ["sh", "-c", line]))
+        printed = b"".join(item.stdout for item in self.client.exec_vm(name, ["sh", "-c", line]))
         return printed.decode("latin-1")
 
     def has_data(self, name: str) -> bool:
         file = self.node.data_dir / "volumes" / f"{self.client.volume(name).uuid}.qcow2"
         return foreign_vms.has_sample_data(file, self.scratch)
 
-    def variables(self, name: str) -> bytes:
+    def uefi_variables(self, name: str) -> bytes:
         return (self.node.data_dir / "vms" / self.client.vm(name).uuid / "nvram.fd").read_bytes()
 
 
@@ -73,40 +73,42 @@ def user(node: DaemonProcess, tmp_path: Path) -> Iterator[User]:
             assert not Path("/var/lib/libvirt/swtpm", vm.uuid).exists()
 
 
-def tpm_of_proxmox(directory: Path, word: bytes) -> bytes:
-    """The state of a TPM that has stored a word, in the one file that Proxmox has swtpm use."""
+def tpm_of_proxmox(directory: Path, secret: bytes) -> bytes:
+    """Return the state of a TPM that stores a secret, in the single-file format that
+    Proxmox uses.
+    """
     file = directory / "tpm.raw"
     file.write_bytes(bytes(4 << 20))
-    ours, its = socket.socketpair()
-    command = ["swtpm", "chardev", "--tpm2", "--fd", str(its.fileno())]
+    ours, theirs = socket.socketpair()
+    command = ["swtpm", "chardev", "--tpm2", "--fd", str(theirs.fileno())]
     command += [
         "--tpmstate",
         f"backend-uri=file://{file}",
         "--flags",
         "not-need-init,startup-clear",
     ]
-    with ours, its, subprocess.Popen(command, pass_fds=[its.fileno()]) as swtpm:
+    with ours, theirs, subprocess.Popen(command, pass_fds=[theirs.fileno()]) as swtpm:
         ours.settimeout(SECONDS)
         try:
-            for asked in tpm.store_commands(word):
-                ours.sendall(asked)
-                assert ours.recv(4096)[6:10] == bytes(4), "the TPM's code of success"
+            for request in tpm.store_commands(secret):
+                ours.sendall(request)
+                assert ours.recv(4096)[6:10] == bytes(4), "the TPM command failed"
         finally:
             swtpm.terminate()
     return file.read_bytes()
 
 
-def test_from_proxmox(user: User, guest_image: Path, tmp_path: Path) -> None:
+def test_proxmox_vm_is_imported(user: User, guest_image: Path, tmp_path: Path) -> None:
     variables = Path("/usr/share/OVMF/OVMF_VARS_4M.fd")
     state = tpm_of_proxmox(tmp_path, b"from pve")
     conf = foreign_vms.write_proxmox_vm(tmp_path, guest_image, variables, state)
-    words = ("import", conf, "--disks", tmp_path / "var/lib/vz")
-    before = user.run(*words, "--dry-run")
+    args = ("import", conf, "--disks", tmp_path / "var/lib/vz")
+    before = user.run(*args, "--dry-run")
     assert not user.client.list_vms()
-    after = user.run(*words)
+    after = user.run(*args)
     differences = [line for line in after.splitlines() if "warning" in line]
     assert differences and all(line in before for line in differences)
-    assert user.variables("books-pve") == variables.read_bytes()
+    assert user.uefi_variables("books-pve") == variables.read_bytes()
     assert user.has_data("disk2-books-pve")
     user.run("start", "books-pve")
     devices = user.shell("books-pve", DEVICES)
@@ -116,10 +118,12 @@ def test_from_proxmox(user: User, guest_image: Path, tmp_path: Path) -> None:
     assert cpus.split() == ["0", "0"], "cores of one socket"
 
 
-def test_from_vmware(user: User, guest_image: Path, tmp_path: Path) -> None:
+def test_vmware_vm_is_imported(user: User, guest_image: Path, tmp_path: Path) -> None:
     foreign_vms.write_ovf_export(tmp_path, guest_image)
     (tmp_path / "shop.ova").write_bytes(foreign_vms.ova(tmp_path))
-    assert "is on sata, not lsilogicsas" in user.run("import", tmp_path / "shop.ovf", "--dry-run")
+    assert "is on bus sata instead of lsilogicsas" in user.run(
+        "import", tmp_path / "shop.ovf", "--dry-run"
+    )
     user.run("import", tmp_path / "shop.ova", "--name", "e2e-shop", "--start")
     devices = user.shell("e2e-shop", f"{DEVICES}; ls -d /sys/firmware/efi")
     assert devices.count(VMXNET3) == 2 and VIRTIO_DISK not in devices and "efi" in devices
@@ -128,29 +132,29 @@ def test_from_vmware(user: User, guest_image: Path, tmp_path: Path) -> None:
 
 
 def in_domain(line: str) -> None:
-    """Run a line in the guest of the foreign domain, once it has booted."""
+    """Run a shell command in the unmanaged domain's guest, once the guest has booted."""
 
-    def ask(execute: str, **arguments: object) -> dict[str, object]:
-        asked = json.dumps({"execute": execute, "arguments": arguments})
-        printed = virsh("qemu-agent-command", DOMAIN, asked).strip()
+    def agent_command(execute: str, **arguments: object) -> dict[str, object]:
+        request = json.dumps({"execute": execute, "arguments": arguments})
+        printed = virsh("qemu-agent-command", DOMAIN, request).strip()
         answer: dict[str, object] = json.loads(printed or "{}")
         return answer
 
     deadline = time.monotonic() + SECONDS
     script = base64.b64encode(line.encode()).decode()
-    while not (began := ask("guest-exec", path="/bin/sh", **{"input-data": script})):
+    while not (started := agent_command("guest-exec", path="/bin/sh", **{"input-data": script})):
         assert time.monotonic() < deadline
-        time.sleep(1)  # what a guest does by itself announces nothing
-    process = began["return"]
+        time.sleep(1)  # poll, because no event reports that the guest has booted
+    process = started["return"]
     assert isinstance(process, dict)
-    while "exitcode" not in str(ask("guest-exec-status", **process)):
+    while "exitcode" not in str(agent_command("guest-exec-status", **process)):
         assert time.monotonic() < deadline
         time.sleep(0.2)
 
 
 @pytest.fixture
-def books(guest_image: Path) -> Iterator[Path]:
-    """A domain that has run, with a word in its TPM; the directory of its files."""
+def foreign_domain(guest_image: Path) -> Iterator[Path]:
+    """The directory of a stopped, unmanaged domain that has stored a secret in its TPM."""
     directory = guest_directory()
     shutil.copy(guest_image, directory / "système.qcow2")
     (directory / "data.img").write_bytes(foreign_vms.DATA)
@@ -168,12 +172,12 @@ def books(guest_image: Path) -> Iterator[Path]:
         remove_guest_directory(directory)
 
 
-def test_from_virt_manager_on_the_node(user: User, books: Path) -> None:
+def test_virt_manager_domain_on_the_node_is_adopted(user: User, foreign_domain: Path) -> None:
     assert "can be adopted" in user.run("adopt", "--list").partition(DOMAIN)[2].split("\n")[0]
     before = user.run("adopt", DOMAIN, "--name", "e2e-books2", "--dry-run")
-    assert "the sound card does not come along" in before and not user.client.list_vms()
+    assert "the sound card is not imported" in before and not user.client.list_vms()
     user.run("adopt", DOMAIN, "--name", "e2e-books2")
-    assert user.variables("e2e-books2") == (books / "books_VARS.fd").read_bytes()
+    assert user.uefi_variables("e2e-books2") == (foreign_domain / "books_VARS.fd").read_bytes()
     assert user.has_data("disk2-e2e-books2")
     user.run("start", "e2e-books2")
     devices = user.shell("e2e-books2", DEVICES)
@@ -181,10 +185,14 @@ def test_from_virt_manager_on_the_node(user: User, books: Path) -> None:
     assert "from kim" in user.shell("e2e-books2", tpm.READ_SHELL_LINE)
 
 
-def test_from_virt_manager_elsewhere_and_on(user: User, books: Path, tmp_path: Path) -> None:
-    """Then through all that copies a VM: the keys come along, or it is refused."""
+def test_imported_virt_manager_vm_keeps_its_keys_when_copied(
+    user: User, foreign_domain: Path, tmp_path: Path
+) -> None:
+    """Each way to copy a VM either preserves the UEFI variables and the TPM state, or is
+    refused.
+    """
     state = f"tpm=/var/lib/libvirt/swtpm/{virsh('domuuid', DOMAIN).strip()}/tpm2/tpm2-00.permall"
-    user.run("import", books / "books.xml", "--name", "e2e-one", "--file", state)
+    user.run("import", foreign_domain / "books.xml", "--name", "e2e-one", "--file", state)
     user.run("update", "e2e-one", "--no-volumes")
     user.client.wait_vm("e2e-one", [WaitCondition.DETACHED])
     assert "TPM" in user.run("snapshot", "create", "e2e-one", "s1", status=1)
@@ -193,18 +201,20 @@ def test_from_virt_manager_elsewhere_and_on(user: User, books: Path, tmp_path: P
     user.run("export", "e2e-one", tmp_path / "one.tar")
     user.run("import", tmp_path / "one.tar", "--name", "e2e-two")
     for name in ("e2e-clone", "e2e-two"):
-        assert user.variables(name) == (books / "books_VARS.fd").read_bytes()
+        assert user.uefi_variables(name) == (foreign_domain / "books_VARS.fd").read_bytes()
     user.run("start", "e2e-two")
     assert "from kim" in user.shell("e2e-two", tpm.READ_SHELL_LINE)
 
 
-def test_a_new_windows_11_machine_starts(user: User, guest_image: Path, tmp_path: Path) -> None:
-    """With no Windows at hand: as far as its firmware, which refuses the test guest's loader."""
+def test_new_windows_11_vm_starts(user: User, guest_image: Path, tmp_path: Path) -> None:
+    """Windows is not available, so the test ends when secure boot rejects the test
+    guest's loader.
+    """
     (tmp_path / "drivers.iso").write_bytes(b"drivers".ljust(1 << 16, b"\0"))
     user.client.upload_image(tmp_path / "drivers.iso", "drivers", "1")
     user.client.upload_image(guest_image, "tiny", "1")
-    words = ("--image", "tiny", "--os", "windows-11", "--drivers", "drivers", "--memory", "256MiB")
-    user.run("create", "e2e-desk", *words, "--vcpus", "1")
+    args = ("--image", "tiny", "--os", "windows-11", "--drivers", "drivers", "--memory", "256MiB")
+    user.run("create", "e2e-desk", *args, "--vcpus", "1")
     conditions = [WaitCondition.CONSOLE]
     user.client.wait_vm("e2e-desk", conditions, console_text="Denied", timeout_seconds=SECONDS)
     user.run("show", "e2e-desk")

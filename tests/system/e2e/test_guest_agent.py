@@ -1,4 +1,4 @@
-"""A daemon, libvirt and a real guest whose agent works, dies, hangs and lies."""
+"""A daemon, libvirt and a real guest whose agent works, dies, hangs or sends invalid replies."""
 
 from __future__ import annotations
 
@@ -31,38 +31,38 @@ def client(node: DaemonProcess, guest_image: Path) -> Iterator[Client]:
         client.upload_image(guest_image, "tiny-agent", "1")
         spec = VmSpec(name=NAME, image="tiny-agent:1", vcpus=1, memory_mib=192)
         client.create_vm(spec, power=Power.RUNNING)
-        agent(client)
+        wait_for_agent(client)
         yield client
 
 
-def agent(client: Client) -> None:
+def wait_for_agent(client: Client) -> None:
     client.wait_vm(NAME, [WaitCondition.AGENT], timeout_seconds=SECONDS)
 
 
-def run(client: Client, *argv: str, **more: int) -> tuple[bytes, ExecInVmReply]:
-    """What a program printed, and how it ended."""
-    items = list(client.exec_vm(NAME, argv, **more))
+def run(client: Client, *argv: str, **options: int) -> tuple[bytes, ExecInVmReply]:
+    """Run a program in the guest, and return its output and the final reply."""
+    items = list(client.exec_vm(NAME, argv, **options))
     return b"".join(item.stdout for item in items), items[-1]
 
 
-def refusal(client: Client, *argv: str) -> BlixardError:
+def exec_error(client: Client, *argv: str) -> BlixardError:
     with pytest.raises(BlixardError) as caught:
         run(client, *argv)
     return caught.value
 
 
-def until(holds: Callable[[], bool]) -> None:
+def until(condition: Callable[[], bool]) -> None:
     deadline = time.monotonic() + SECONDS
-    while not holds():
+    while not condition():
         assert time.monotonic() < deadline
-        time.sleep(0.1)  # what a guest or another process did announces nothing
+        time.sleep(0.1)  # poll, because no event reports the change
 
 
 def blixard(
-    node: DaemonProcess, *words: str, stdin: bytes = b""
+    node: DaemonProcess, *messages: str, stdin: bytes = b""
 ) -> subprocess.CompletedProcess[bytes]:
     return subprocess.run(
-        [sys.executable, "-m", "blixard.cli", *words],
+        [sys.executable, "-m", "blixard.cli", *messages],
         cwd=ROOT,
         env={**os.environ, "BLIXARD_ENDPOINT": node.endpoint},
         input=stdin,
@@ -72,43 +72,46 @@ def blixard(
     )
 
 
-def test_the_guests_own_addresses_are_in_the_status(client: Client) -> None:
+def test_status_has_the_addresses_from_the_agent(client: Client) -> None:
     status = client.vm(NAME).status
     assert (status.agent_connected, status.addresses) == (True, ("10.0.2.15",))
 
 
-def test_the_command_passes_everything_on(node: DaemonProcess, client: Client) -> None:
+@pytest.mark.smoke
+def test_exec_passes_on_input_output_and_exit_code(node: DaemonProcess, client: Client) -> None:
     script = "cat; uname -s; echo oops >&2; exit 9"
-    done = blixard(node, "vm", "exec", NAME, "--", "sh", "-c", script, stdin=b"in\n")
-    assert (done.returncode, done.stdout, done.stderr) == (9, b"in\nLinux\n", b"oops\n")
+    result = blixard(node, "vm", "exec", NAME, "--", "sh", "-c", script, stdin=b"in\n")
+    assert (result.returncode, result.stdout, result.stderr) == (9, b"in\nLinux\n", b"oops\n")
     missing = blixard(node, "vm", "exec", NAME, "--", "no-such-program")
     assert missing.returncode == 255
     assert b"has no program 'no-such-program'" in missing.stderr
 
 
-def test_files_are_copied_by_the_command(node: DaemonProcess, tmp_path: Path) -> None:
+def test_cp_copies_a_file_in_both_directions(node: DaemonProcess, tmp_path: Path) -> None:
     source, back = tmp_path / "source", tmp_path / "back"
     source.write_bytes(os.urandom(1_200_000))
     source.chmod(0o750)
-    there = blixard(node, "vm", "cp", str(source), f"{NAME}:/root/")
-    assert there.returncode == 0, there.stderr
-    here = blixard(node, "vm", "cp", f"{NAME}:/root/source", str(back))
-    assert here.returncode == 0, here.stderr
+    copied_in = blixard(node, "vm", "cp", str(source), f"{NAME}:/root/")
+    assert copied_in.returncode == 0, copied_in.stderr
+    copied_out = blixard(node, "vm", "cp", f"{NAME}:/root/source", str(back))
+    assert copied_out.returncode == 0, copied_out.stderr
     assert back.read_bytes() == source.read_bytes()
     assert back.stat().st_mode & 0o777 == 0o750
-    assert b"not verified" not in there.stderr + here.stderr
+    assert b"not verified" not in copied_in.stderr + copied_out.stderr
 
 
 @pytest.mark.parametrize(
-    "wire", [pytest.param("endpoint", marks=pytest.mark.long), "grpc_endpoint"]
+    "endpoint_name", [pytest.param("endpoint", marks=pytest.mark.long), "grpc_endpoint"]
 )
-def test_more_output_than_one_message_takes(node: DaemonProcess, client: Client, wire: str) -> None:
-    with Client(endpoint=getattr(node, wire)) as other:
+def test_output_larger_than_one_message_is_complete(
+    node: DaemonProcess, client: Client, endpoint_name: str
+) -> None:
+    with Client(endpoint=getattr(node, endpoint_name)) as other:
         out, last = run(other, "seq", "600000", timeout_seconds=100)
     assert (last.exit_code, out.count(b"\n"), out[-7:]) == (0, 600_000, b"600000\n")
 
 
-def test_a_paused_guest_is_refused_and_its_command_goes_on(client: Client) -> None:
+def test_pause_fails_exec_but_the_guest_command_continues(client: Client) -> None:
     items = client.exec_vm(NAME, ("sh", "-c", "echo on; sleep 3; echo > /root/went-on"))
     assert next(items).stdout == b"on\n"
     client.pause_vm(NAME)
@@ -116,28 +119,31 @@ def test_a_paused_guest_is_refused_and_its_command_goes_on(client: Client) -> No
         client.wait_vm(NAME, [WaitCondition.PAUSED])
         with pytest.raises(BlixardError) as caught:
             list(items)
-        # The pause comes between two questions to the agent, or amid one.
-        words = {Code.FAILED_PRECONDITION: "off or paused", Code.UNAVAILABLE: "did not answer"}
-        assert words[caught.value.code] in caught.value.message
-        assert "off or paused" in refusal(client, "true").message
+        # The pause happens either between two requests to the agent, or during a request.
+        messages = {
+            Code.FAILED_PRECONDITION: "stopped or paused",
+            Code.UNAVAILABLE: "did not respond",
+        }
+        assert messages[caught.value.code] in caught.value.message
+        assert "stopped or paused" in exec_error(client, "true").message
     finally:
         client.resume_vm(NAME)
         client.wait_vm(NAME, [WaitCondition.RUNNING])
-    until(lambda: _runs_again(client))
+    until(lambda: _can_exec(client))
     until(lambda: run(client, "test", "-e", "/root/went-on")[1].exit_code == 0)
 
 
-def test_an_agent_that_is_killed_leaves_the_outcome_open(client: Client) -> None:
+def test_killed_agent_leaves_the_outcome_unknown(client: Client) -> None:
     run(client, "ip", "addr", "add", "192.0.2.7/24", "dev", "eth0")
-    error = refusal(client, "sh", "-c", "kill -9 $(pidof qemu-ga); sleep 5")
+    error = exec_error(client, "sh", "-c", "kill -9 $(pidof qemu-ga); sleep 5")
     assert (error.code, error.field) == (Code.UNAVAILABLE, "agent")
-    assert "may have been done" in error.message
-    until(lambda: _runs_again(client))
-    # That it came back is an event, at which its addresses are asked for anew.
+    assert "may have been executed" in error.message
+    until(lambda: _can_exec(client))
+    # The agent's reconnection is an event, which makes the daemon query the addresses again.
     until(lambda: client.vm(NAME).status.addresses == ("10.0.2.15", "192.0.2.7"))
 
 
-def _runs_again(client: Client) -> bool:
+def _can_exec(client: Client) -> bool:
     try:
         return run(client, "echo", "back")[0] == b"back\n"
     except BlixardError as error:
@@ -145,38 +151,38 @@ def _runs_again(client: Client) -> bool:
         return False
 
 
-def test_a_caller_who_hangs_up_amid_a_copy_leaves_the_old_file(
+def test_client_disconnect_during_a_copy_keeps_the_old_file(
     node: DaemonProcess, client: Client, tmp_path: Path
 ) -> None:
     source, big = tmp_path / "old", tmp_path / "big"
     source.write_bytes(b"old")
     client.copy_to_vm(source, NAME, "/root/copied")
     big.write_bytes(bytes(30_000_000))
-    with _copying(node, big) as process:
-        _begun(client)
+    with _start_copy(node, big) as process:
+        _wait_for_partial_copy(client)
         process.kill()
     until(lambda: b".blixard-" not in run(client, "ls", "-A", "/root")[0])
     assert run(client, "cat", "/root/copied")[0] == b"old"
 
 
-def test_a_daemon_that_is_killed_amid_a_copy_leaves_the_old_file(
+def test_daemon_crash_during_a_copy_keeps_the_old_file(
     node: DaemonProcess, client: Client, tmp_path: Path
 ) -> None:
     big = tmp_path / "big"
     big.write_bytes(bytes(30_000_000))
-    with _copying(node, big) as process:
-        _begun(client)
+    with _start_copy(node, big) as process:
+        _wait_for_partial_copy(client)
         node.kill()
-        told, _ = process.communicate(timeout=SECONDS)
-    assert process.returncode != 0, "it must not be told that it is done"
-    assert b"/root/copied (" not in told
+        output, _ = process.communicate(timeout=SECONDS)
+    assert process.returncode != 0, "the copy must not report success"
+    assert b"/root/copied (" not in output
     node.start()
-    agent(client)
+    wait_for_agent(client)
     assert run(client, "cat", "/root/copied")[0] == b"old"
     assert run(client, "sh", "-c", "rm /root/.blixard-*")[1].exit_code == 0
 
 
-def _copying(node: DaemonProcess, source: Path) -> subprocess.Popen[bytes]:
+def _start_copy(node: DaemonProcess, source: Path) -> subprocess.Popen[bytes]:
     return subprocess.Popen(
         [sys.executable, "-m", "blixard.cli", "vm", "cp", str(source), f"{NAME}:/root/copied"],
         cwd=ROOT,
@@ -186,7 +192,7 @@ def _copying(node: DaemonProcess, source: Path) -> subprocess.Popen[bytes]:
     )
 
 
-def _begun(client: Client) -> None:
+def _wait_for_partial_copy(client: Client) -> None:
     """Wait until some of the copy is in the guest."""
     size = "cat /root/.blixard-* | wc -c"
     until(lambda: int(run(client, "sh", "-c", size)[0] or b"0") > 100_000)
@@ -202,16 +208,16 @@ kill -STOP "$agent"
 """
 
 
-def test_an_agent_that_hangs_holds_up_nobody(node: DaemonProcess, client: Client) -> None:
+def test_hung_agent_does_not_block_other_calls(node: DaemonProcess, client: Client) -> None:
     client.create_vm(VmSpec(name="e2e-agent2", image="tiny-agent:1", vcpus=1, memory_mib=64))
     client.wait_vm("e2e-agent2", [WaitCondition.STOPPED], timeout_seconds=SECONDS)
-    stopped = threading.Thread(target=refusal, args=(client, "sh", "-c", STOP))
+    stopped = threading.Thread(target=exec_error, args=(client, "sh", "-c", STOP))
     stopped.start()
-    told = "AGENT-STOPPED"
-    client.wait_vm(NAME, [WaitCondition.CONSOLE], console_text=told, timeout_seconds=SECONDS)
+    output = "AGENT-STOPPED"
+    client.wait_vm(NAME, [WaitCondition.CONSOLE], console_text=output, timeout_seconds=SECONDS)
     failed: list[BlixardError] = []
     callers = [
-        threading.Thread(target=lambda: failed.append(refusal(client, "true"))) for _ in range(3)
+        threading.Thread(target=lambda: failed.append(exec_error(client, "true"))) for _ in range(3)
     ]
     for caller in callers:
         caller.start()
@@ -224,16 +230,16 @@ def test_an_agent_that_hangs_holds_up_nobody(node: DaemonProcess, client: Client
         client.stop_vm("e2e-agent2", force=True)
         client.wait_vm("e2e-agent2", [WaitCondition.STOPPED], timeout_seconds=SECONDS)
         rounds += any(caller.is_alive() for caller in callers)
-    assert rounds, "another VM came and went only when they were done"
+    assert rounds, "the other VM could not be started and stopped while the calls hung"
     stopped.join()
     assert len(failed) == 3
     assert {error.code for error in failed} == {Code.UNAVAILABLE}
     client.delete_vm("e2e-agent2", force=True)
-    client.reset_vm(NAME)  # the way out of it
-    until(lambda: _runs_again(client))
+    client.reset_vm(NAME)  # recovers from the hung agent
+    until(lambda: _can_exec(client))
 
 
-LIAR = r"""
+BOGUS_AGENT = r"""
 port=$(grep -l org.qemu.guest_agent.0 /sys/class/virtio-ports/*/name)
 port=/dev/$(basename "$(dirname "$port")")
 for process in /proc/[0-9]*; do
@@ -266,7 +272,7 @@ INTERFACES = r"""awk 'BEGIN {
 
 
 @pytest.mark.parametrize(
-    "lie",
+    "reply",
     [
         pytest.param(
             INTERFACES.replace("COUNT", "10000").replace("ADDRESS", "192.0.2.66"),
@@ -280,27 +286,32 @@ INTERFACES = r"""awk 'BEGIN {
     ],
     ids=["interfaces", "addresses", "length"],
 )
-def test_an_agent_that_lies_harms_its_own_guest_alone(
-    node: DaemonProcess, client: Client, tmp_path: Path, lie: str
+def test_invalid_agent_replies_affect_only_their_own_guest(
+    node: DaemonProcess, client: Client, tmp_path: Path, reply: str
 ) -> None:
-    liar = tmp_path / "liar"
-    liar.write_text(LIAR.replace("LYING", lie))
-    client.copy_to_vm(liar, NAME, "/root/liar", mode=0o755)
-    asked = node.log.count("did not tell its addresses")
+    script = tmp_path / "liar"
+    script.write_text(BOGUS_AGENT.replace("LYING", reply))
+    client.copy_to_vm(script, NAME, "/root/liar", mode=0o755)
+    failures_before = node.log.count("did not report its IP addresses")
     detached = "setsid sh /root/liar >/root/liar.log 2>&1 &"
     assert run(client, "sh", "-c", detached)[1].exit_code == 0
-    until(lambda: _lies(client))
-    # What is told of no card of the VM's is passed over; what cannot be read is logged.
-    until(lambda: "ip-address" in lie or node.log.count("did not tell its addresses") > asked)
+    until(lambda: _is_agent_replaced(client))
+    # Addresses of interfaces that the VM does not have are ignored. Unreadable replies are logged.
+    until(
+        lambda: (
+            "ip-address" in reply
+            or node.log.count("did not report its IP addresses") > failures_before
+        )
+    )
     status = client.vm(NAME).status
     assert status.state is VmState.RUNNING
     assert set(status.addresses) <= {"10.0.2.15", "192.0.2.7"}
     client.reset_vm(NAME)
-    until(lambda: _runs_again(client))
+    until(lambda: _can_exec(client))
 
 
-def _lies(client: Client) -> bool:
-    """Whether another agent has taken the place of the guest's own."""
+def _is_agent_replaced(client: Client) -> bool:
+    """Return whether the bogus agent has replaced the guest's real agent."""
     try:
         return not run(client, "true")
     except BlixardError as error:
@@ -308,7 +319,7 @@ def _lies(client: Client) -> bool:
         return "no guest agent is connected" not in error.message
 
 
-def test_each_of_them_is_in_the_audit_log(client: Client) -> None:
+def test_exec_calls_are_audited_without_their_arguments(client: Client) -> None:
     events = [event for event in client.audit_events(vm=NAME) if event.method.endswith("InVm")]
     assert ("command=seq",) in {event.fields for event in events}
     assert all("kill" not in repr(event) for event in events)

@@ -52,7 +52,7 @@ def play(node: DaemonProcess, directory: Path, name: str) -> None:
     inventory.write_text(
         f"plugin: blixard.core.blixard\nendpoint: {node.endpoint}\nguest_connection: always\n"
     )
-    done = subprocess.run(
+    result = subprocess.run(
         ["ansible-playbook", "-i", inventory, "-e", f"here={directory}", PLAYS / name],
         cwd=directory,
         env=ansible_environment(
@@ -63,8 +63,8 @@ def play(node: DaemonProcess, directory: Path, name: str) -> None:
         text=True,
         check=False,
     )
-    assert done.returncode == 0, done.stdout[-4000:] + done.stderr
-    assert re.search(rf"{NAME} +: ok=", done.stdout), done.stdout + done.stderr
+    assert result.returncode == 0, result.stdout[-4000:] + result.stderr
+    assert re.search(rf"{NAME} +: ok=", result.stdout), result.stdout + result.stderr
 
 
 def pack_python(archive: Path) -> None:
@@ -94,5 +94,5 @@ def test_modules_files_and_pipelining(node: DaemonProcess, client: Client, tmp_p
     play(node, tmp_path, "modules.yml")
     assert (tmp_path / "fetched").read_bytes() == data
     assert b"ansible-blixard" not in shell(client, "ls -a /tmp")
-    records = [one for one in client.audit_events(vm=NAME) if one.caller == "pipelined"]
-    assert [one.method for one in records] == ["VmService/ExecInVm"]
+    records = [event for event in client.audit_events(vm=NAME) if event.caller == "pipelined"]
+    assert [record.method for record in records] == ["VmService/ExecInVm"]

@@ -1,4 +1,4 @@
-"""A real guest that grows while it runs, is looked at by a viewer, and boots by UEFI."""
+"""CPU and memory hotplug, the VNC display and UEFI boot, with a real guest."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
 
 NAME = "e2e-machine1"
 SECONDS = 150.0
-SLACK_KIB = 16 * 1024  # what the guest itself takes or frees meanwhile
+SLACK_KIB = 16 * 1024  # tolerance for memory that the guest allocates or frees meanwhile
 
 T = TypeVar("T")
 
@@ -42,7 +42,7 @@ def client(node: DaemonProcess, guest_image: Path) -> Iterator[Client]:
 
 @pytest.fixture(scope="module")
 def vm(client: Client) -> Vm:
-    """A guest by UEFI with a screen and room to grow, at its shell's prompt."""
+    """A UEFI guest with a display and headroom for hotplug, at its shell's prompt."""
     spec = VmSpec(
         name=NAME,
         image="tiny-machine:1",
@@ -58,66 +58,68 @@ def vm(client: Client) -> Vm:
     return vm
 
 
-def until(look: Callable[[], T], holds: Callable[[T], bool]) -> T:
-    """Look until it holds: what a guest does by itself announces nothing."""
+def until(probe: Callable[[], T], condition: Callable[[T], bool]) -> T:
+    """Poll until the probe's result satisfies the condition, and return that result."""
     deadline = time.monotonic() + SECONDS
-    while not holds(seen := look()):
-        assert time.monotonic() < deadline, seen
+    while not condition(observed := probe()):
+        assert time.monotonic() < deadline, observed
         time.sleep(0.2)
-    return seen
+    return observed
 
 
-async def typed(node: DaemonProcess, command: str, wanted: str) -> str:
-    """What the guest's shell prints for a command, up to a line that matches."""
+async def run_on_console(node: DaemonProcess, command: str, wanted: str) -> str:
+    """Type a command on the guest's console, and return the first group that `wanted` matches."""
 
     async def keys() -> AsyncIterator[bytes]:
         yield command.encode() + b"\r"
 
-    seen = b""
+    observed = b""
     async with AsyncClient(endpoint=node.endpoint) as client, asyncio.timeout(SECONDS):
-        # By force: the daemon may still be closing the session before this one.
+        # Use force, because the daemon may still be closing the previous session.
         console = client.open_console(NAME, keys(), force=True)
         async with aclosing(console):
             async for data in console:
-                seen += data
-                if found := re.search(wanted.encode(), seen):
+                observed += data
+                if found := re.search(wanted.encode(), observed):
                     return found[1].decode()
-    raise AssertionError(f"the console ended after {seen!r}")
+    raise AssertionError(f"the console ended after {observed!r}")
 
 
-def test_it_boots_by_uefi_with_variables_of_its_own(node: DaemonProcess, vm: Vm) -> None:
+def test_guest_boots_with_uefi_and_its_own_variables(node: DaemonProcess, vm: Vm) -> None:
     directory = node.data_dir / "vms" / vm.uuid
     assert b"BdsDxe: starting Boot" in (directory / "console.log").read_bytes()
     assert (directory / "nvram.fd").is_file()
 
 
-async def test_it_has_the_machine_and_the_cpu_of_the_cluster(
+async def test_guest_has_the_clusters_machine_type_and_cpu_model(
     node: DaemonProcess, client: Client, vm: Vm
 ) -> None:
-    """With what the newest distributions ask of a processor."""
+    """The CPU model has the features that current distributions require."""
     platform = await asyncio.to_thread(lambda: client.platform().current)
     assert platform is not None
-    seen = await asyncio.to_thread(
+    observed = await asyncio.to_thread(
         until, lambda: client.vm(NAME), lambda vm: vm.status.machine != ""
     )
-    assert (seen.platform, seen.status.machine) == (platform.number, platform.machine)
+    assert (observed.platform, observed.status.machine) == (platform.number, platform.machine)
     (cpu,) = platform.cpus
     wanted = {"avx2", "bmi2", "fma", "movbe"}
     assert wanted <= set(cpu.features)
-    look = f"for f in {' '.join(sorted(wanted))}; do grep -qw $f /proc/cpuinfo && echo has-$f; done"
-    assert await typed(node, look, r"has-avx2\s+has-bmi2\s+has-fma\s+has-(movbe)") == "movbe"
+    probe = (
+        f"for f in {' '.join(sorted(wanted))}; do grep -qw $f /proc/cpuinfo && echo has-$f; done"
+    )
+    assert (
+        await run_on_console(node, probe, r"has-avx2\s+has-bmi2\s+has-fma\s+has-(movbe)") == "movbe"
+    )
 
 
-async def test_its_cpus_and_memory_follow_while_it_runs(
-    node: DaemonProcess, client: Client, vm: Vm
-) -> None:
+async def test_cpus_and_memory_are_hotplugged(node: DaemonProcess, client: Client, vm: Vm) -> None:
     before = await asyncio.to_thread(
         until, lambda: client.vm(NAME), lambda vm: vm.status.memory_mib == 256
     )
     assert (before.status.vcpus, before.status.message) == (1, "")
-    # What the balloon holds counts as used: it may be had back before programs are ended.
-    question, free = "grep MemFree /proc/meminfo", r"MemFree: +([0-9]+) kB"
-    small = int(await typed(node, question, free))
+    # Ballooned memory counts as used, because the guest can reclaim it before it kills programs.
+    command, free = "grep MemFree /proc/meminfo", r"MemFree: +([0-9]+) kB"
+    small = int(await run_on_console(node, command, free))
     changed = client.update_vm(VmSpec(name=NAME, vcpus=3, memory_mib=384))
     assert not changed.status.reboot_required
     after = await asyncio.to_thread(
@@ -128,36 +130,36 @@ async def test_its_cpus_and_memory_follow_while_it_runs(
     assert (after.status.state, after.status.message) == (VmState.RUNNING, "")
     assert re.search(r"current +live +3", virsh("vcpucount", vm.uuid))
     assert "actual 393216" in virsh("dommemstat", vm.uuid)
-    large = int(await typed(node, question, free))
+    large = int(await run_on_console(node, command, free))
     assert abs(large - small - 128 * 1024) < SLACK_KIB
     online = "for c in 1 2; do echo 1 > /sys/devices/system/cpu/cpu$c/online; done"
-    assert await typed(node, f"{online}; echo has $(nproc)", r"has ([0-9]+)\r") == "3"
+    assert await run_on_console(node, f"{online}; echo has $(nproc)", r"has ([0-9]+)\r") == "3"
     client.update_vm(VmSpec(name=NAME, memory_mib=288))
     await asyncio.to_thread(until, lambda: client.vm(NAME), lambda vm: vm.status.memory_mib == 288)
-    small = int(await typed(node, question, free))
+    small = int(await run_on_console(node, command, free))
     assert abs(large - small - 96 * 1024) < SLACK_KIB
     assert client.update_vm(VmSpec(name=NAME, vcpus=2)).status.reboot_required
     client.update_vm(VmSpec(name=NAME, vcpus=3))
 
 
-async def test_a_guest_asked_for_too_much_keeps_what_it_needs(
+async def test_balloon_does_not_take_memory_that_the_guest_needs(
     node: DaemonProcess, client: Client, vm: Vm
 ) -> None:
     client.update_vm(VmSpec(name=NAME, memory_mib=40))
-    seen = await asyncio.to_thread(
+    observed = await asyncio.to_thread(
         until, lambda: client.vm(NAME), lambda vm: 40 < vm.status.memory_mib < 128
     )
-    assert "not 40 MiB: its balloon driver has not followed" in seen.status.message
-    assert await typed(node, "echo alive $((6*7))", r"alive ([0-9]+)\r") == "42"
+    assert "instead of 40 MiB: the balloon driver" in observed.status.message
+    assert await run_on_console(node, "echo alive $((6*7))", r"alive ([0-9]+)\r") == "42"
     client.update_vm(VmSpec(name=NAME, memory_mib=256))
-    seen = await asyncio.to_thread(
+    observed = await asyncio.to_thread(
         until, lambda: client.vm(NAME), lambda vm: vm.status.memory_mib == 256
     )
-    assert seen.status.message == ""
+    assert observed.status.message == ""
 
 
 @pytest.mark.parametrize("endpoint", ["endpoint", "grpc_endpoint"])
-async def test_a_viewer_sees_its_screen(node: DaemonProcess, vm: Vm, endpoint: str) -> None:
+async def test_vnc_viewer_sees_the_screen(node: DaemonProcess, vm: Vm, endpoint: str) -> None:
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "blixard.cli", "vm", "display", NAME, "--output", "json"),
         cwd=ROOT,
@@ -168,8 +170,8 @@ async def test_a_viewer_sees_its_screen(node: DaemonProcess, vm: Vm, endpoint: s
     try:
         assert process.stdout is not None
         async with asyncio.timeout(SECONDS):
-            said = await process.stdout.readuntil(b"}\n")
-            path = json.loads(said)["listen"].removeprefix("unix:")
+            output = await process.stdout.readuntil(b"}\n")
+            path = json.loads(output)["listen"].removeprefix("unix:")
             reader, writer = await asyncio.open_unix_connection(path)
 
             async def write(data: bytes) -> None:
@@ -195,7 +197,7 @@ async def test_a_viewer_sees_its_screen(node: DaemonProcess, vm: Vm, endpoint: s
     node.wait_event("display closed")
 
 
-def test_nothing_listens_for_viewers(node: DaemonProcess, vm: Vm) -> None:
+def test_qemu_has_no_tcp_listener(node: DaemonProcess, vm: Vm) -> None:
     assert "<listen type='none'/>" in virsh("dumpxml", vm.uuid)
     pid = Path(f"/run/libvirt/qemu/{NAME}.pid").read_text()
     sockets = set()
@@ -203,22 +205,22 @@ def test_nothing_listens_for_viewers(node: DaemonProcess, vm: Vm) -> None:
         try:
             target = str(descriptor.readlink())
         except FileNotFoundError:
-            continue  # closed since
+            continue  # closed in the meantime
         if target.startswith("socket:["):
             sockets.add(target[len("socket:[") : -1])
     for table in ("tcp", "tcp6"):
         for line in Path(f"/proc/net/{table}").read_text().splitlines()[1:]:
-            assert line.split()[9] not in sockets, "QEMU has a socket of TCP"
+            assert line.split()[9] not in sockets, "QEMU has a TCP socket"
 
 
-def test_what_it_cannot_be_is_refused(client: Client, vm: Vm) -> None:
+def test_memory_above_the_maximum_is_refused(client: Client, vm: Vm) -> None:
     with pytest.raises(BlixardError) as caught:
         client.update_vm(VmSpec(name=NAME, memory_mib=512))
     assert caught.value.field == "spec.memory_mib"
     assert "raise both" in caught.value.message
 
 
-def test_by_bios_at_its_next_start_and_gone_without_a_trace(
+def test_firmware_change_applies_at_restart_and_delete_removes_everything(
     node: DaemonProcess, client: Client, vm: Vm
 ) -> None:
     changed = client.update_vm(VmSpec(name=NAME), update_mask=["firmware", "graphics"])

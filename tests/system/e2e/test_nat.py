@@ -1,4 +1,4 @@
-"""Real guests on nat, at a libvirtd of their own: names and a forwarded port through restarts."""
+"""Guest names and port forwards on the NAT network survive restarts. Uses a private libvirtd."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ FETCH = (
 )
 
 
-class Inside(DaemonProcess):
-    """A daemon in the namespaces of a host, whose ports and bridges are that host's alone."""
+class NamespacedDaemon(DaemonProcess):
+    """A daemon in the namespaces of a private libvirtd, with its own ports and bridges."""
 
     host: LibvirtHost
 
@@ -39,11 +39,12 @@ class Inside(DaemonProcess):
         return self.host.entering("env", "-C", str(self.program), *super().command())
 
     def launch(self) -> None:
-        with patch("tests.support.programs.daemon._fork_servers", []):  # a fork would be outside
+        # a forked daemon would run outside the namespaces
+        with patch("tests.support.programs.daemon._fork_servers", []):
             super().launch()
 
     def boot(self) -> None:
-        """Start as after a boot of its host."""
+        """Start the daemon with a new boot ID, as after a host reboot."""
         self.prelude = (
             f"import os; os.environ['BOOT_ID'] = '{uuid.uuid4()}'\n"
             f"open('{self.root}/pid', 'w').write(str(os.getpid()))"
@@ -56,11 +57,11 @@ class Inside(DaemonProcess):
 
 
 @contextmanager
-def daemon_inside() -> Iterator[Inside]:
+def namespaced_daemon() -> Iterator[NamespacedDaemon]:
     with scratch_directory() as root, libvirt_host() as host:
         host.inside("ip", "link", "set", "lo", "up")
         host.inside("ln", "-s", "/proc/self/fd", "/dev/fd")
-        daemon = Inside(root, settings={"vm.backend": "libvirt", "vm.accelerator": "tcg"})
+        daemon = NamespacedDaemon(root, settings={"vm.backend": "libvirt", "vm.accelerator": "tcg"})
         daemon.host = host
         daemon.boot()
         try:
@@ -70,44 +71,46 @@ def daemon_inside() -> Iterator[Inside]:
 
 
 @pytest.fixture
-def daemon() -> Iterator[Inside]:
-    with daemon_inside() as made:
-        yield made
+def daemon() -> Iterator[NamespacedDaemon]:
+    with namespaced_daemon() as daemon:
+        yield daemon
 
 
-def until(holds: Callable[[], bool], otherwise: str) -> None:
+def until(condition: Callable[[], bool], failure_message: str) -> None:
     deadline = time.monotonic() + SECONDS
-    while not holds():
-        assert time.monotonic() < deadline, otherwise
-        time.sleep(1)  # a guest does not announce that it listens
+    while not condition():
+        assert time.monotonic() < deadline, failure_message
+        time.sleep(1)  # poll, because no event reports that a guest is listening
 
 
 def is_served(host: LibvirtHost) -> bool:
-    done = subprocess.run(
+    result = subprocess.run(
         host.entering(sys.executable, "-c", FETCH), capture_output=True, check=False
     )
-    return done.returncode == 0
+    return result.returncode == 0
 
 
 def in_guest(client: Client, *command: str) -> str:
     return b"".join(item.stdout for item in client.exec_vm("db", command)).decode()
 
 
-def all_works(client: Client, host: LibvirtHost, name: str) -> None:
+def check_names_and_port(client: Client, host: LibvirtHost, name: str) -> None:
     client.wait_vm(name, [W.RUNNING, W.CONSOLE], console_text="SERVING", timeout_seconds=SECONDS)
     client.wait_vm("db", [W.RUNNING, W.AGENT], timeout_seconds=SECONDS)
     address = client.vm(name).spec.nics[0].address
-    until(lambda: is_served(host), "the port leads nowhere")
-    for asked in (name, f"{name}.blixard.internal"):
+    until(lambda: is_served(host), "the forwarded port does not reach the guest")
+    for hostname in (name, f"{name}.blixard.internal"):
         until(
-            lambda asked=asked: (
-                f"Address: {address}\n" in in_guest(client, "nslookup", "-type=a", asked)
+            lambda hostname=hostname: (
+                f"Address: {address}\n" in in_guest(client, "nslookup", "-type=a", hostname)
             ),
-            f"{asked} is not found",
+            f"{hostname} is not found",
         )
 
 
-def test_names_and_ports_are_back_after_each_restart(daemon: Inside, guest_image: Path) -> None:
+def test_names_and_port_forwards_survive_restarts(
+    daemon: NamespacedDaemon, guest_image: Path
+) -> None:
     host = daemon.host
     with Client(endpoint=daemon.endpoint) as client:
         client.upload_image(guest_image, "tiny", "1")
@@ -118,7 +121,7 @@ def test_names_and_ports_are_back_after_each_restart(daemon: Inside, guest_image
         ):
             spec = VmSpec(name=name, image="tiny", memory_mib=160, nics=(nic,), user_data=user_data)
             client.create_vm(spec, power=Power.RUNNING)
-        all_works(client, host, "web")
+        check_names_and_port(client, host, "web")
         assert in_guest(client, "wget", "-qO-", "http://web.blixard.internal/") == "hello\n"
 
         in_guest(
@@ -133,25 +136,25 @@ def test_names_and_ports_are_back_after_each_restart(daemon: Inside, guest_image
 
         daemon.kill_inside()
         daemon.start()
-        all_works(client, host, "web")
+        check_names_and_port(client, host, "web")
 
         host.stop()
-        assert is_served(host), "it takes no libvirtd"
+        assert is_served(host), "port forwarding must not need libvirtd"
         client.rename_vm("web", "shop")
         host.start()
-        all_works(client, host, "shop")
+        check_names_and_port(client, host, "shop")
 
         daemon.kill_inside()
-        for words in (("destroy", "web"), ("destroy", "db"), ("net-destroy", "blixard-nat")):
-            host.inside("virsh", *words)
+        for args in (("destroy", "web"), ("destroy", "db"), ("net-destroy", "blixard-nat")):
+            host.inside("virsh", *args)
         daemon.boot()
-        until(lambda: is_served(host), "the port is not back")
-        all_works(client, host, "shop")
+        until(lambda: is_served(host), "the port was not restored")
+        check_names_and_port(client, host, "shop")
 
         client.delete_vm("shop", force=True)
         client.wait_vm("shop", [W.ABSENT], timeout_seconds=SECONDS)
         assert not is_served(host)
         until(
             lambda: "NXDOMAIN" in in_guest(client, "nslookup", "-type=a", "shop.blixard.internal"),
-            "the name stays",
+            "the name still resolves",
         )

@@ -1,4 +1,4 @@
-"""Real guests on the node's NAT network and on a bridge of the host, and moved while they run."""
+"""Real guests on the NAT network and on a host bridge, with interface changes while they run."""
 
 from __future__ import annotations
 
@@ -22,9 +22,10 @@ BRIDGE, NAT, SUBNET = "bxe2e-br", "bxe2e-nat", "10.217.200.0/24"
 HOST, FIRST, SECOND = "10.218.77.1", "10.218.77.11", "10.218.77.12"
 SECONDS = 300.0
 
-GIVEN, CHANGED = "10.217.200.77", "10.217.200.78"
+STATIC, CHANGED = "10.217.200.77", "10.217.200.78"
 
-# It asks again when its link comes back, as most DHCP clients do; that of busybox does not.
+# The guest renews its lease when the link returns. Most DHCP clients do that, but busybox's does
+# not.
 FIRST_DATA = f"""#!/bin/sh
 ip link set eth1 up
 ip addr add {FIRST}/24 dev eth1
@@ -98,12 +99,12 @@ def create(client: Client, name: str, nics: tuple[NicSpec, ...], user_data: str)
     client.create_vm(spec, power=Power.RUNNING)
 
 
-def says(client: Client, name: str, text: str) -> None:
+def wait_for_console(client: Client, name: str, text: str) -> None:
     client.wait_vm(name, [WaitCondition.CONSOLE], console_text=text, timeout_seconds=SECONDS)
 
 
-def becomes(client: Client, name: str, wanted: Callable[[Vm], bool]) -> Vm:
-    """The VM once it is as wanted: the API has no condition for a certain address."""
+def wait_until(client: Client, name: str, wanted: Callable[[Vm], bool]) -> Vm:
+    """Poll the VM, because the API has no wait condition for a specific address."""
     deadline = time.monotonic() + SECONDS
     while not wanted(vm := client.vm(name)):
         assert time.monotonic() < deadline, vm.status
@@ -116,52 +117,52 @@ def leased(vm: Vm) -> list[str]:
     return [text for text in vm.status.addresses if ipaddress.ip_address(text) in subnet]
 
 
-def reached(address: str) -> None:
-    """The host comes to the guest, which says itself that nobody listens there."""
+def check_reachable(address: str) -> None:
+    """Check that the host reaches the guest, which refuses a connection to a closed port."""
     deadline = time.monotonic() + SECONDS
     while True:
         try:
             socket.create_connection((address, 9), timeout=20).close()
         except ConnectionRefusedError:
             return
-        except OSError as error:  # a slow guest: three ARP requests in three seconds were in vain
+        except OSError as error:  # a slow guest did not answer the ARP requests in time
             assert time.monotonic() < deadline, error
         else:
-            pytest.fail(f"somebody listens at {address}")
+            pytest.fail(f"unexpected listener at {address}")
 
 
-def test_guests_are_leased_addresses_meet_on_a_bridge_and_change_networks(client: Client) -> None:
-    nat, lan = NicSpec(network="nat", address=GIVEN), NicSpec(network="lan")
+def test_guests_get_leases_communicate_on_a_bridge_and_change_networks(client: Client) -> None:
+    nat, lan = NicSpec(network="nat", address=STATIC), NicSpec(network="lan")
     create(client, "e2e-net1", (nat, lan), FIRST_DATA)
     create(client, "e2e-net2", (lan,), SECOND_DATA)
     client.wait_vm("e2e-net1", [WaitCondition.ADDRESS], timeout_seconds=SECONDS)
-    # That one can be the bridge's, where the two guests speak to each other, and the host hears it.
-    assert leased(becomes(client, "e2e-net1", lambda vm: bool(leased(vm)))) == [GIVEN]
+    # The first address may be on the bridge, where the host sees the traffic between the guests.
+    assert leased(wait_until(client, "e2e-net1", lambda vm: bool(leased(vm)))) == [STATIC]
     assert "no" in virsh("net-info", NAT).split("Persistent:")[1].split()[0]
 
-    says(client, "e2e-net1", "FIRST-UP")
-    says(client, "e2e-net2", "PING-OK")
-    for there in (GIVEN, FIRST, SECOND):  # the host, too, reaches them
-        reached(there)
-    becomes(client, "e2e-net1", lambda vm: vm.status.addresses == (GIVEN, FIRST))
-    second = becomes(client, "e2e-net2", lambda vm: vm.status.addresses == (SECOND,))
+    wait_for_console(client, "e2e-net1", "FIRST-UP")
+    wait_for_console(client, "e2e-net2", "PING-OK")
+    for address in (STATIC, FIRST, SECOND):  # the host reaches the guests too
+        check_reachable(address)
+    wait_until(client, "e2e-net1", lambda vm: vm.status.addresses == (STATIC, FIRST))
+    second = wait_until(client, "e2e-net2", lambda vm: vm.status.addresses == (SECOND,))
 
     (lan,) = second.spec.nics
     both = VmSpec(name="e2e-net2", nics=(lan, NicSpec(network="nat")))
     assert not client.update_vm(both, update_mask=("nics",)).status.reboot_required
-    says(client, "e2e-net2", "PLUGGED")
-    plugged = becomes(client, "e2e-net2", lambda vm: bool(leased(vm)))
-    assert plugged.status.addresses == (SECOND, *leased(plugged))  # in the order of the cards
+    wait_for_console(client, "e2e-net2", "PLUGGED")
+    plugged = wait_until(client, "e2e-net2", lambda vm: bool(leased(vm)))
+    assert plugged.status.addresses == (SECOND, *leased(plugged))  # in interface order
 
     client.update_vm(VmSpec(name="e2e-net2", nics=(lan,)), update_mask=("nics",))
-    says(client, "e2e-net2", "UNPLUGGED")
-    after = becomes(client, "e2e-net2", lambda vm: vm.status.addresses == (SECOND,))
+    wait_for_console(client, "e2e-net2", "UNPLUGGED")
+    after = wait_until(client, "e2e-net2", lambda vm: vm.status.addresses == (SECOND,))
     assert after.status.message == ""
-    assert after.status.since_ms == second.status.since_ms, "it ran on"
+    assert after.status.since_ms == second.status.since_ms, "the guest must not restart"
 
     other = VmSpec(
         name="e2e-net1", nics=(NicSpec(network="nat", address=CHANGED), NicSpec(network="lan"))
     )
     assert not client.update_vm(other, update_mask=("nics",)).status.reboot_required
-    becomes(client, "e2e-net1", lambda vm: leased(vm) == [CHANGED])
-    reached(CHANGED)
+    wait_until(client, "e2e-net1", lambda vm: leased(vm) == [CHANGED])
+    check_reachable(CHANGED)

@@ -1,4 +1,4 @@
-"""libvirt's hook in a libvirtd: who may start what, and that it ends no guest."""
+"""The libvirt hook refuses to start a VM without a run permit, and never stops a running guest."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
 from tests.hypervisor.host.test_permit_files import HOOK
 from tests.hypervisor.hosts import BASE_BYTES, boot_sector
 from tests.system.e2e.test_drift import Guest
-from tests.system.faults.environment import Place, Unable, place, until
+from tests.system.faults.environment import Environment, Unable, daemon_environment, until
 from tests.system.faults.libvirt_host import LibvirtHost, libvirt_host
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
@@ -37,106 +37,108 @@ def host() -> Iterator[LibvirtHost]:
 
 
 @pytest.fixture
-def here(host: LibvirtHost) -> Iterator[Place]:
-    with place(libvirt=host.uri) as here:
-        here.image(data=boot_sector(heeds_power_button=True).ljust(BASE_BYTES, b"\0"))
-        yield here
+def env(host: LibvirtHost) -> Iterator[Environment]:
+    with daemon_environment(libvirt=host.uri) as env:
+        env.image(data=boot_sector(heeds_power_button=True).ljust(BASE_BYTES, b"\0"))
+        yield env
 
 
-def made(here: Place, name: str, power: Power) -> Guest:
+def create_guest(env: Environment, name: str, power: Power) -> Guest:
     spec = VmSpec(name=name, image="disk:1", memory_mib=32)
-    here.client.create_vm(spec, power=power)
+    env.client.create_vm(spec, power=power)
     state = WaitCondition.RUNNING if power is Power.RUNNING else WaitCondition.DEFINED
-    vm = here.client.wait_vm(name, [state], timeout_seconds=60).vm
+    vm = env.client.wait_vm(name, [state], timeout_seconds=60).vm
     assert vm is not None
-    return Guest(here.client, vm, here.daemon.data_dir)
+    return Guest(env.client, vm, env.daemon.data_dir)
 
 
-def virsh(here: Place, *words: str) -> str:
-    """What virsh complains of."""
-    command = ["virsh", "-q", "-c", here.uri, *words]
+def virsh(env: Environment, *args: str) -> str:
+    """Run virsh and return its error output."""
+    command = ["virsh", "-q", "-c", env.uri, *args]
     return subprocess.run(command, capture_output=True, text=True, check=False).stderr
 
 
-def restarted(host: LibvirtHost) -> None:
-    """libvirtd anew: it asks the hook about each running guest."""
+def restart_libvirtd(host: LibvirtHost) -> None:
+    """Restart libvirtd, which then calls the hook for each running guest."""
     host.stop()
     host.start()
 
 
-def test_guests_run_on_and_start_only_with_a_permit(
-    host: LibvirtHost, here: Place, tmp_path: Path
+def test_guests_keep_running_and_start_only_with_a_permit(
+    host: LibvirtHost, env: Environment, tmp_path: Path
 ) -> None:
-    on = made(here, "on", Power.RUNNING)
-    made(here, "off", Power.STOPPED)
+    on = create_guest(env, "on", Power.RUNNING)
+    create_guest(env, "off", Power.STOPPED)
     foreign = tmp_path / "theirs.xml"
     foreign.write_text(FOREIGN)
-    assert virsh(here, "define", str(foreign)) == ""
-    assert virsh(here, "start", "theirs") == ""
+    assert virsh(env, "define", str(foreign)) == ""
+    assert virsh(env, "start", "theirs") == ""
     pid = on.pid
 
-    def lives() -> bool:
-        # This waits until libvirtd is done with the guest, where it has just started.
-        running = all("running" in here.virsh("domstate", name) for name in ("on", "theirs"))
+    def guests_survived() -> bool:
+        # After a restart, this call waits until libvirtd has reconnected to the guest.
+        running = all("running" in env.virsh("domstate", name) for name in ("on", "theirs"))
         return running and on.pid == pid
 
     host.add_hook(HOOK)
-    restarted(host)
-    assert lives(), "with the daemon running"
-    until(lambda: here.client.vm("on").status.state is VmState.RUNNING, lambda: here.daemon.log)
+    restart_libvirtd(host)
+    assert guests_survived(), "with the daemon running"
+    until(lambda: env.client.vm("on").status.state is VmState.RUNNING, lambda: env.daemon.log)
 
-    here.daemon.stop()
-    restarted(host)
-    assert lives(), "with the daemon stopped"
-    assert virsh(here, "start", "off") == ""
-    assert virsh(here, "managedsave", "off") == ""  # so that the next start restores it
+    env.daemon.stop()
+    restart_libvirtd(host)
+    assert guests_survived(), "with the daemon stopped"
+    assert virsh(env, "start", "off") == ""
+    assert virsh(env, "managedsave", "off") == ""  # so that the next start restores it
 
-    permits = here.daemon.run_dir / "permits"
-    for permit in permits.iterdir():  # as a boot of the host does, but for the guests
+    permits = env.daemon.run_dir / "permits"
+    for permit in permits.iterdir():  # as a host reboot does, except that the guests keep running
         permit.unlink()
-    restarted(host)
-    assert lives(), "without any permit"
-    assert "does not let VM off run on this host now" in virsh(here, "start", "off")
-    assert virsh(here, "destroy", "theirs") == ""
-    assert virsh(here, "start", "theirs") == ""
+    restart_libvirtd(host)
+    assert guests_survived(), "without any permit"
+    assert "does not let VM off run on this host now" in virsh(env, "start", "off")
+    assert virsh(env, "destroy", "theirs") == ""
+    assert virsh(env, "start", "theirs") == ""
 
-    here.daemon.start()
-    until(lambda: len(list(permits.iterdir())) == 2, lambda: here.daemon.log)
-    assert virsh(here, "start", "off") == ""
-    here.client.wait_vm("off", [WaitCondition.RUNNING], timeout_seconds=60)
-    here.client.stop_vm("off", force=True)
-    here.client.wait_vm("off", [WaitCondition.STOPPED], timeout_seconds=60)
+    env.daemon.start()
+    until(lambda: len(list(permits.iterdir())) == 2, lambda: env.daemon.log)
+    assert virsh(env, "start", "off") == ""
+    env.client.wait_vm("off", [WaitCondition.RUNNING], timeout_seconds=60)
+    env.client.stop_vm("off", force=True)
+    env.client.wait_vm("off", [WaitCondition.STOPPED], timeout_seconds=60)
 
-    here.daemon.stop()
-    (here.daemon.data_dir / "permits").unlink()
-    restarted(host)
-    assert lives(), "with the daemon removed"
-    assert virsh(here, "start", "off") == "", "whose files they are is their owner's business then"
-    here.daemon.start()
+    env.daemon.stop()
+    (env.daemon.data_dir / "permits").unlink()
+    restart_libvirtd(host)
+    assert guests_survived(), "with the daemon removed"
+    assert virsh(env, "start", "off") == "", "without Blixard's data, the hook allows the start"
+    env.daemon.start()
 
 
-BOOTED = """
+NEW_BOOT_ID = """
 from blixard.reconcile.host.autostart_loop import AutostartLoop
-made = AutostartLoop.__init__
-AutostartLoop.__init__ = lambda self, ports, **rest: made(
+original_init = AutostartLoop.__init__
+AutostartLoop.__init__ = lambda self, ports, **rest: original_init(
     self, ports, **(rest | {"boot_id": "next"})
 )
 """
 
 
-def test_after_a_boot_guests_are_on_again(host: LibvirtHost, here: Place) -> None:
-    on = made(here, "on", Power.RUNNING)
-    made(here, "off", Power.STOPPED)
+def test_running_guests_are_started_after_a_host_reboot(
+    host: LibvirtHost, env: Environment
+) -> None:
+    on = create_guest(env, "on", Power.RUNNING)
+    create_guest(env, "off", Power.STOPPED)
     host.add_hook(HOOK)
-    here.daemon.stop()
+    env.daemon.stop()
     os.kill(on.pid, signal.SIGKILL)
-    restarted(host)
-    for permit in (here.daemon.run_dir / "permits").iterdir():
+    restart_libvirtd(host)
+    for permit in (env.daemon.run_dir / "permits").iterdir():
         permit.unlink()
-    assert "does not let VM on run" in virsh(here, "start", "on"), "as libvirt-guests may try"
+    assert "does not let VM on run" in virsh(env, "start", "on"), "as libvirt-guests may try"
 
-    here.daemon.prelude = BOOTED
-    here.daemon.start()
-    until(lambda: "running" in here.virsh("domstate", "on"), lambda: here.daemon.log)
-    here.client.wait_vm("on", [WaitCondition.RUNNING], timeout_seconds=60)
-    assert here.client.vm("off").status.state is VmState.STOPPED
+    env.daemon.prelude = NEW_BOOT_ID
+    env.daemon.start()
+    until(lambda: "running" in env.virsh("domstate", "on"), lambda: env.daemon.log)
+    env.client.wait_vm("on", [WaitCondition.RUNNING], timeout_seconds=60)
+    assert env.client.vm("off").status.state is VmState.STOPPED

@@ -1,4 +1,4 @@
-"""The first whole way: a playbook, the daemon, libvirt, a guest at its prompt."""
+"""The quickstart from end to end: a playbook, the daemon, libvirt and a booted guest."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ NONCE = secrets.token_hex(4)
 
 def quickstart(image: Path, *extra: str) -> tuple[str, ...]:
     playbook = str(ROOT / "playbooks" / "quickstart.yml")
-    given = ("-e", f"nonce={NONCE}", "-e", f"image_path={image}", "-e", "vm_name=e2e-web1")
-    return ("ansible-playbook", playbook, *given, *extra)
+    variables = ("-e", f"nonce={NONCE}", "-e", f"image_path={image}", "-e", "vm_name=e2e-web1")
+    return ("ansible-playbook", playbook, *variables, *extra)
 
 
 def pid_of(uuid: str) -> int:
-    """The process of that guest's qemu."""
+    """Return the process ID of a guest's QEMU."""
     wanted = f"-uuid\0{uuid}".encode()
     (found,) = (
         int(directory.name)
@@ -47,7 +47,7 @@ def command_line(process: Path) -> bytes:
 def web1(node: DaemonProcess, guest_image: Path, tmp_path_factory: pytest.TempPathFactory) -> str:
     """The quickstart's VM after its first run; returns its UUID."""
     home = tmp_path_factory.mktemp("home")
-    done = subprocess.run(
+    result = subprocess.run(
         quickstart(guest_image),
         env=ansible_environment(home, {"BLIXARD_ENDPOINT": node.endpoint}),
         capture_output=True,
@@ -55,14 +55,15 @@ def web1(node: DaemonProcess, guest_image: Path, tmp_path_factory: pytest.TempPa
         timeout=200,
         check=False,
     )
-    assert done.returncode == 0, done.stdout + done.stderr + node.log
-    assert "ok=3" in done.stdout
-    assert "changed=2" in done.stdout
+    assert result.returncode == 0, result.stdout + result.stderr + node.log
+    assert "ok=3" in result.stdout
+    assert "changed=2" in result.stdout
     with Client(endpoint=node.endpoint) as client:
         return client.vm("e2e-web1").uuid
 
 
-def test_the_guest_is_libvirts_with_the_apis_uuid(node: DaemonProcess, web1: str) -> None:
+@pytest.mark.smoke
+def test_playbook_boots_a_libvirt_domain_with_the_vms_uuid(node: DaemonProcess, web1: str) -> None:
     assert web1 in virsh("list", "--uuid").split()
     os.kill(pid_of(web1), 0)
     log = node.data_dir / "vms" / web1 / "console.log"
@@ -70,36 +71,36 @@ def test_the_guest_is_libvirts_with_the_apis_uuid(node: DaemonProcess, web1: str
 
 
 def test_a_second_run_changes_nothing(web1: str, ansible: Playbook, guest_image: Path) -> None:
-    done = ansible(*quickstart(guest_image))
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert "changed=0" in done.stdout
+    result = ansible(*quickstart(guest_image))
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert "changed=0" in result.stdout
 
 
 def test_check_and_diff_of_a_changed_vm(node: DaemonProcess, web1: str, ansible: Playbook) -> None:
     with Client(endpoint=node.endpoint) as client:
         before = client.vm("e2e-web1")
         arguments = "name=e2e-web1 memory=256MiB description='the second'"
-        done = ansible(*adhoc(arguments), "--check", "--diff")
-        assert done.returncode == 0, done.stdout + done.stderr
-        assert "CHANGED" in done.stdout
-        assert "-memory_mib: 128" in done.stdout
-        assert "+memory_mib: 256" in done.stdout
-        assert "+description: the second" in done.stdout
+        result = ansible(*adhoc(arguments), "--check", "--diff")
+        assert result.returncode == 0, result.stdout + result.stderr
+        assert "CHANGED" in result.stdout
+        assert "-memory_mib: 128" in result.stdout
+        assert "+memory_mib: 256" in result.stdout
+        assert "+description: the second" in result.stdout
         assert client.vm("e2e-web1") == before
 
 
-def test_check_of_an_unchanged_vm_says_ok(web1: str, ansible: Playbook) -> None:
-    done = ansible(*adhoc("name=e2e-web1 state=started memory=128MiB"), "--check", "--diff")
-    assert done.returncode == 0, done.stdout + done.stderr
-    assert "SUCCESS" in done.stdout
-    assert "CHANGED" not in done.stdout
+def test_check_mode_reports_no_change_for_an_unchanged_vm(web1: str, ansible: Playbook) -> None:
+    result = ansible(*adhoc("name=e2e-web1 state=started memory=128MiB"), "--check", "--diff")
+    assert result.returncode == 0, result.stdout + result.stderr
+    assert "SUCCESS" in result.stdout
+    assert "CHANGED" not in result.stdout
 
 
-def test_a_bad_value_is_refused_by_name(web1: str, ansible: Playbook) -> None:
-    done = ansible(*adhoc("name=e2e-web1 image=other"))
-    assert done.returncode != 0
-    assert "image" in done.stdout
-    assert "cannot change" in done.stdout
+def test_changing_an_immutable_option_fails_and_names_it(web1: str, ansible: Playbook) -> None:
+    result = ansible(*adhoc("name=e2e-web1 image=other"))
+    assert result.returncode != 0
+    assert "image" in result.stdout
+    assert "cannot be changed" in result.stdout
 
 
 def test_user_data_is_in_no_output_and_no_log(
@@ -107,15 +108,13 @@ def test_user_data_is_in_no_output_and_no_log(
 ) -> None:
     secret = f"hunter2-{secrets.token_hex(8)}"
     arguments = f"name=e2e-secret image=tiny-debian user_data=#{secret}"
-    done = ansible(*adhoc(arguments), "--check", "--diff", "-vvv")
-    assert "CHANGED" in done.stdout, done.stdout + done.stderr
-    assert secret not in done.stdout + done.stderr
+    result = ansible(*adhoc(arguments), "--check", "--diff", "-vvv")
+    assert "CHANGED" in result.stdout, result.stdout + result.stderr
+    assert secret not in result.stdout + result.stderr
     assert secret not in node.log
 
 
-def test_the_daemon_comes_and_goes_without_touching_the_guest(
-    node: DaemonProcess, web1: str
-) -> None:
+def test_daemon_restarts_do_not_affect_the_guest(node: DaemonProcess, web1: str) -> None:
     pid = pid_of(web1)
     node.kill()
     node.start()
@@ -144,10 +143,10 @@ def test_a_killed_guest_is_reported(
 def test_stop_is_graceful_and_absent_leaves_nothing(
     node: DaemonProcess, web1: str, ansible: Playbook
 ) -> None:
-    done = ansible(*adhoc("name=e2e-web1 state=stopped stop_timeout=60"))
-    assert "CHANGED" in done.stdout, done.stdout
+    result = ansible(*adhoc("name=e2e-web1 state=stopped stop_timeout=60"))
+    assert "CHANGED" in result.stdout, result.stdout
     log = (node.data_dir / "vms" / web1 / "console.log").read_text(errors="replace")
-    assert "ower" in log  # the guest's own words on the power button
+    assert "ower" in log  # the guest's message about the power button
     assert "SUCCESS" in ansible(*adhoc("name=e2e-web1 state=stopped")).stdout
     assert "CHANGED" in ansible(*adhoc("name=e2e-web1 state=absent")).stdout
     assert "SUCCESS" in ansible(*adhoc("name=e2e-web1 state=absent")).stdout

@@ -1,4 +1,6 @@
-"""A real guest is copied to another daemon, and its copy compared with its disks by qemu-img."""
+"""A real guest is replicated to another daemon, and qemu-img compares the replica with
+its disks.
+"""
 
 from __future__ import annotations
 
@@ -34,14 +36,16 @@ SECONDS = 400.0
 class Guest:
     def __init__(self, cluster: Cluster, client: AsyncClient) -> None:
         self.cluster, self.client = cluster, client
-        self.here, self.holder = (Layout(cluster.daemons[name].data_dir) for name in ("n1", "n2"))
+        self.source, self.replica = (
+            Layout(cluster.daemons[name].data_dir) for name in ("n1", "n2")
+        )
         self._every = EVERY_SECONDS_MAX
 
-    async def up(self) -> None:
+    async def wait_for_agent(self) -> None:
         await self.client.wait_vm(NAME, [WaitCondition.AGENT], timeout_seconds=SECONDS)
 
     async def write(self, serial: str, at_mib: int, mib: int, source: str = "urandom") -> None:
-        """To a volume, once the guest has it."""
+        """Write to a volume, as soon as the guest sees it."""
         script = f"""
         until disk=$(grep -l '^{serial}' /sys/block/vd*/serial); do sleep 1; done
         dd if=/dev/{source} of=/dev/$(echo $disk | cut -d/ -f4) bs=1M seek={at_mib} count={mib} \
@@ -50,30 +54,32 @@ class Guest:
         items = [item async for item in self.client.exec_vm(NAME, ("sh", "-ec", script))]
         assert items[-1].exit_code == 0, items
 
-    async def renewed(self) -> Vm:
-        """Once the copy has all that was written before."""
+    async def wait_for_replica(self) -> Vm:
+        """Wait until the replica has everything that was written before this call."""
         now_ms, self._every = time.time() * 1000, self._every - 1
         spec = VmSpec(name=NAME, protect=Protect(copies=1, every_seconds=self._every))
         await self.client.update_vm(spec, update_mask=("protect",))
         async with asyncio.timeout(SECONDS):
             while True:
                 vm = await self.client.vm(NAME)
-                if (seen := vm.status.protection) and seen.taken_at_ms >= now_ms:
+                if (status := vm.status.protection) and status.taken_at_ms >= now_ms:
                     return vm
                 await asyncio.sleep(0.1)
 
-    async def disks_of_copy(self) -> dict[str, str]:
-        vm = await self.renewed()
-        whole = index.read(self.holder.replicas / vm.uuid).whole
-        assert whole is not None
-        return {key: disk.file for key, disk in whole.disks.items()}
+    async def replica_disks(self) -> dict[str, str]:
+        vm = await self.wait_for_replica()
+        point = index.read(self.replica.replicas / vm.uuid).whole
+        assert point is not None
+        return {key: disk.file for key, disk in point.disks.items()}
 
 
-def same(one: Path, other: Path) -> bool:
-    return not subprocess.run(["qemu-img", "compare", "-U", one, other], check=False).returncode
+def are_identical(first: Path, other: Path) -> bool:
+    return not subprocess.run(["qemu-img", "compare", "-U", first, other], check=False).returncode
 
 
-async def test_a_copy_is_the_disks_after_all_that_happens_to_a_guest(guest_image: Path) -> None:
+async def test_replica_matches_the_disks_after_resizes_reverts_and_crashes(
+    guest_image: Path,
+) -> None:
     settings = {"vm.backend": "libvirt", "vm.accelerator": "tcg"}
     with scratch_directory() as root:
         try:
@@ -82,20 +88,20 @@ async def test_a_copy_is_the_disks_after_all_that_happens_to_a_guest(guest_image
                 AsyncClient(cluster.endpoint("n1"), timeout=SECONDS) as client,
             ):
                 await client.upload_image(guest_image, "tiny", "1")
-                await live(Guest(cluster, client))
+                await exercise(Guest(cluster, client))
         finally:
             remove_domains(root)
 
 
-async def live(guest: Guest) -> None:
+async def exercise(guest: Guest) -> None:
     client, first = guest.client, DiskSpec(volume="first", size_mib=64)
     spec = VmSpec(name=NAME, image="tiny:1", memory_mib=192, disks=(first,))
     vm = await client.create_vm(spec, power=Power.RUNNING, on_node="n1")
-    await guest.up()
+    await guest.wait_for_agent()
     await guest.write("first", 0, 8)
-    files = await guest.disks_of_copy()
+    files = await guest.replica_disks()
 
-    # A volume comes, another grows, data becomes zeros, both daemons are killed: one chain.
+    # One chain survives a new volume, a resize, zeroed data and a crash of both daemons.
     disks = (DiskSpec(volume="first", size_mib=96), DiskSpec(volume="second", size_mib=16))
     await client.update_vm(VmSpec(name=NAME, disks=disks), update_mask=("disks",))
     await guest.write("second", 1, 2)
@@ -103,18 +109,18 @@ async def live(guest: Guest) -> None:
     for name in ("n1", "n2"):
         await guest.cluster.kill(name)
         await guest.cluster.recover()
-        await guest.up()
+        await guest.wait_for_agent()
         await guest.write("first", 80, 1)
-        assert files.items() < (await guest.disks_of_copy()).items()
+        assert files.items() < (await guest.replica_disks()).items()
 
     await client.create_snapshot(NAME, "before")
     await client.wait_snapshot(NAME, "before")
     await guest.write("first", 20, 2)
-    files = await guest.disks_of_copy()
+    files = await guest.replica_disks()
     await client.revert_vm(NAME, "before")
     await client.wait_snapshot(NAME, "before")
-    await guest.up()
-    assert not files.items() & (await guest.disks_of_copy()).items()
+    await guest.wait_for_agent()
+    assert not files.items() & (await guest.replica_disks()).items()
 
     await guest.write("first", 30, 2)
     (pid_file,) = Path("/run/libvirt/qemu").glob(f"*{NAME}.pid")
@@ -123,8 +129,8 @@ async def live(guest: Guest) -> None:
         while (await client.vm(NAME)).status.state is VmState.RUNNING:
             await asyncio.sleep(0.1)
     await client.start_vm(NAME)
-    await guest.up()
-    await guest.renewed()
+    await guest.wait_for_agent()
+    await guest.wait_for_replica()
 
     await guest.write("second", 8, 3)
     await client.stop_vm(NAME)
@@ -135,17 +141,17 @@ async def live(guest: Guest) -> None:
 
 
 async def compare(guest: Guest, vm: Vm) -> None:
-    """Both daemons are gone."""
-    (image,) = guest.holder.vms.parent.rglob(f"sha256/*/{vm.image_sha256}")
+    """Promote the replica and compare it with the disks. Both daemons must be stopped."""
+    (image,) = guest.replica.vms.parent.rglob(f"sha256/*/{vm.image_sha256}")
     backend = await make_backend(Settings(vm=VmSettings(accelerator="tcg")), owner=NAME)
     await backend.open()
     try:
-        volumes = [path.stem for path in guest.here.volumes.glob("*.qcow2")]
-        store = ReplicaStore(guest.holder, backend, lambda _: image)
+        volumes = [path.stem for path in guest.source.volumes.glob("*.qcow2")]
+        store = ReplicaStore(guest.replica, backend, lambda _: image)
         await store.promote(record_of(vm), volumes)
     finally:
         await backend.close()
     assert len(volumes) == 2
-    assert same(guest.here.vm(vm.uuid).disk, guest.holder.vm(vm.uuid).disk)
+    assert are_identical(guest.source.vm(vm.uuid).disk, guest.replica.vm(vm.uuid).disk)
     for uuid in volumes:
-        assert same(guest.here.volume(uuid), guest.holder.volume(uuid))
+        assert are_identical(guest.source.volume(uuid), guest.replica.volume(uuid))

@@ -1,4 +1,4 @@
-"""Snapshots of a real guest, with the daemon killed in the middle of taking and of reverting."""
+"""Snapshots of a real guest, with the daemon killed while it takes or reverts to a snapshot."""
 
 from __future__ import annotations
 
@@ -33,42 +33,43 @@ def uuid(node: DaemonProcess, guest_image: Path) -> Iterator[str]:
         yield vm.uuid
 
 
-async def told(node: DaemonProcess, line: str, wanted: bytes) -> None:
-    """Type a line on the guest's console and wait for an answer."""
+async def run_on_console(node: DaemonProcess, line: str, wanted: bytes) -> None:
+    """Type a line on the guest's console, and wait for the expected output."""
 
-    async def typed() -> AsyncIterator[bytes]:
+    async def keys() -> AsyncIterator[bytes]:
         yield b"\r" + line.encode() + b"\r"
         await asyncio.Event().wait()
 
     client = AsyncClient(node.endpoint)
-    seen = b""
+    output = b""
     try:
         async with (
             asyncio.timeout(SECONDS),
-            aclosing(client.open_console(NAME, typed(), force=True)) as chunks,
+            aclosing(client.open_console(NAME, keys(), force=True)) as chunks,
         ):
             async for data in chunks:
-                seen += data
-                if wanted in seen:
+                output += data
+                if wanted in output:
                     return
-        raise AssertionError(f"the console ended after {seen!r}")
+        raise AssertionError(f"the console ended after {output!r}")
     finally:
         await client.close()
 
 
-def stepped(node: DaemonProcess, step: str, times: int = 1) -> None:
-    """Wait until the daemon has begun that step so often."""
+def wait_for_step(node: DaemonProcess, step: str, times: int = 1) -> None:
+    """Wait until the daemon has logged the start of a step `times` times."""
     deadline = time.monotonic() + SECONDS
     while sum(event.get("step") == step for event in node.events) < times:
         assert time.monotonic() < deadline, node.log
-        time.sleep(0.005)  # a regular file cannot be waited for
+        time.sleep(0.005)  # poll, because the log is a regular file
 
 
-def test_a_daemon_killed_while_it_takes_a_snapshot(node: DaemonProcess, uuid: str) -> None:
-    asyncio.run(told(node, "echo old > /tmp/x; cat /tmp/x", b"\nold\r\n"))
+@pytest.mark.smoke
+def test_snapshot_completes_after_a_daemon_crash(node: DaemonProcess, uuid: str) -> None:
+    asyncio.run(run_on_console(node, "echo old > /tmp/x; cat /tmp/x", b"\nold\r\n"))
     with Client(endpoint=node.endpoint) as client:
         client.create_snapshot(NAME, "s1", description="x < y")
-    stepped(node, "take")
+    wait_for_step(node, "take")
     node.kill()
     node.start()
     with Client(endpoint=node.endpoint) as client:
@@ -81,24 +82,24 @@ def test_a_daemon_killed_while_it_takes_a_snapshot(node: DaemonProcess, uuid: st
         )
         assert virsh("snapshot-list", uuid, "--name").split() == ["s1"]
         client.wait_vm(NAME, [WaitCondition.RUNNING], timeout_seconds=SECONDS)
-    asyncio.run(told(node, "cat /tmp/x", b"\nold\r\n"))
+    asyncio.run(run_on_console(node, "cat /tmp/x", b"\nold\r\n"))
 
 
-def test_a_daemon_killed_while_it_reverts(node: DaemonProcess, uuid: str) -> None:
-    asyncio.run(told(node, "echo new > /tmp/x; cat /tmp/x", b"\nnew\r\n"))
+def test_revert_completes_after_a_daemon_crash(node: DaemonProcess, uuid: str) -> None:
+    asyncio.run(run_on_console(node, "echo new > /tmp/x; cat /tmp/x", b"\nnew\r\n"))
     with Client(endpoint=node.endpoint) as client:
         client.revert_vm(NAME, "s1")
-    stepped(node, "revert")
+    wait_for_step(node, "revert")
     node.kill()
     node.start()
     with Client(endpoint=node.endpoint) as client:
         vm = client.wait_snapshot(NAME, "s1", timeout_seconds=SECONDS).vm
         assert vm is not None
         assert (vm.status.state, vm.reverting_to) == (VmState.RUNNING, "")
-    asyncio.run(told(node, "cat /tmp/x", b"\nold\r\n"))
+    asyncio.run(run_on_console(node, "cat /tmp/x", b"\nold\r\n"))
 
 
-def test_a_guest_with_snapshots_leaves_nothing(node: DaemonProcess, uuid: str) -> None:
+def test_deleting_a_vm_with_snapshots_removes_everything(node: DaemonProcess, uuid: str) -> None:
     with Client(endpoint=node.endpoint) as client:
         client.delete_vm(NAME, force=True)
         client.wait_vm(NAME, [WaitCondition.ABSENT], timeout_seconds=SECONDS)

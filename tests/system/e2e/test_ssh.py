@@ -1,4 +1,4 @@
-"""The same module on a remote node: over ssh, to the node's own Unix socket."""
+"""The modules run on a remote node over SSH, and use that node's Unix socket."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
 
 @pytest.fixture(scope="module")
 def ssh_host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    """An sshd of our own on loopback; returns the inventory line of the host it makes."""
+    """Start a private sshd on loopback, and yield its inventory line."""
     sshd = shutil.which("sshd", path="/usr/sbin:/usr/bin")
     if sshd is None:
         pytest.skip("sshd is not installed")
@@ -55,22 +55,23 @@ def ssh_host(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         server.wait()
 
 
-def test_a_remote_node_over_ssh(
+def test_modules_run_on_a_remote_node_over_ssh(
     node: DaemonProcess, ssh_host: str, guest_image: Path, ansible: Playbook, tmp_path: Path
 ) -> None:
     inventory = tmp_path / "hosts"
     inventory.write_text(ssh_host + "\n")
 
     def on_node(module: str, arguments: str) -> str:
-        # The socket is named in the task: the environment is the controller's, not the node's.
+        # The task names the socket, because the environment variable applies only to the
+        # controller.
         task = ("-m", module, "-a", f"endpoint={node.endpoint} {arguments}")
         command = ("ansible", "node", "-i", str(inventory), *task, "-vvv")
-        done = ansible(*command, BLIXARD_ENDPOINT="unix:///nowhere")
-        assert done.returncode == 0, done.stdout + done.stderr
-        assert "ESTABLISH SSH CONNECTION" in done.stdout
-        return done.stdout
+        result = ansible(*command, BLIXARD_ENDPOINT="unix:///nowhere")
+        assert result.returncode == 0, result.stdout + result.stderr
+        assert "ESTABLISH SSH CONNECTION" in result.stdout
+        return result.stdout
 
-    # path is a file of the target, which is this same machine here.
+    # `path` refers to the target host, which is this machine.
     shared = on_node("blixard.core.blixard_image", f"name=tiny-ssh path={guest_image}")
     assert "CHANGED" in shared
     vm = "name=e2e-ssh image=tiny-ssh memory=128MiB state=stopped"

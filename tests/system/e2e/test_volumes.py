@@ -1,4 +1,4 @@
-"""A guest with an operating system gets a volume while it runs, sees it grow, and lets it go."""
+"""A volume is attached to a running Linux guest, resized and detached."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from tests.support.programs.stale_domains import virsh
 pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
 
 NAME = "e2e-volumes1"
-# Prints each change of what the guest's kernel has as disks with a serial: its own view.
+# Prints the guest kernel's list of disks with a serial number whenever that list changes.
 WATCH = """#!/bin/sh
 (
     count=0
@@ -37,16 +37,16 @@ WATCH = """#!/bin/sh
 """
 
 
-def seen(client: Client, text: str) -> None:
-    """Wait until the guest has printed that."""
+def wait_for_console(client: Client, text: str) -> None:
     client.wait_vm(NAME, [WaitCondition.CONSOLE], console_text=text, timeout_seconds=150)
 
 
-def disks(client: Client, *wanted: DiskSpec) -> Vm:
+def set_disks(client: Client, *wanted: DiskSpec) -> Vm:
     return client.update_vm(VmSpec(name=NAME, disks=wanted), update_mask=["disks"])
 
 
-def test_a_volume_comes_grows_and_goes_under_a_running_guest(
+@pytest.mark.smoke
+def test_volume_is_attached_resized_and_detached_while_the_guest_runs(
     node: DaemonProcess, guest_image: Path, tmp_path: Path
 ) -> None:
     iso = tmp_path / "disc.iso"
@@ -56,12 +56,12 @@ def test_a_volume_comes_grows_and_goes_under_a_running_guest(
         client.upload_image(iso, "disc", "1")
         spec = VmSpec(name=NAME, image="tiny-volumes:1", vcpus=1, memory_mib=128, user_data=WATCH)
         vm = client.create_vm(spec, power=Power.RUNNING)
-        seen(client, "disks 1: []")
+        wait_for_console(client, "disks 1: []")
 
-        assert not disks(client, DiskSpec(volume="data", size_mib=8)).status.reboot_required
-        seen(client, "disks 2: [data=16384 ]")
+        assert not set_disks(client, DiskSpec(volume="data", size_mib=8)).status.reboot_required
+        wait_for_console(client, "disks 2: [data=16384 ]")
         client.resize_volume("data", 16)
-        seen(client, "disks 3: [data=32768 ]")
+        wait_for_console(client, "disks 3: [data=32768 ]")
         volume = client.volume("data", wait_seconds=60)
         assert (volume.state, volume.seen_mib, volume.attached_to) == (VolumeState.READY, 16, NAME)
         with pytest.raises(BlixardError, match=NAME) as caught:
@@ -69,8 +69,8 @@ def test_a_volume_comes_grows_and_goes_under_a_running_guest(
         assert caught.value.code is Code.FAILED_PRECONDITION
 
         client.update_vm(VmSpec(name=NAME, cdrom="disc:1"), update_mask=["cdrom"])
-        disks(client)
-        seen(client, "disks 4: []")
+        set_disks(client)
+        wait_for_console(client, "disks 4: []")
         assert str(node.data_dir / "volumes") not in virsh("domblklist", vm.uuid)
         assert client.image("disc").sha256 in virsh("domblklist", vm.uuid)
         with pytest.raises(BlixardError, match="in use"):

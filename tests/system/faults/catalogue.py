@@ -1,4 +1,4 @@
-"""Every fault by name."""
+"""The catalogue of all faults."""
 
 from __future__ import annotations
 
@@ -24,38 +24,38 @@ from tests.system.faults import (
 )
 
 Fault = Callable[[], str]
-"""Does its harm and returns what was answered. :raises Harm: where that is wrong."""
+"""Injects a fault and describes the response. Raises CheckFailed if the response is wrong."""
 
 
-def _named(modules: Iterable[ModuleType]) -> dict[str, Fault]:
+def _by_name(modules: Iterable[ModuleType]) -> dict[str, Fault]:
     return {
         fault.__name__.replace("_", "-"): fault for module in modules for fault in module.FAULTS
     }
 
 
-TRANSPORTS = _named((transport_failures, unauthorized_access, network_paths, floods))
-IMAGES = _named((tickets, image_replicas, image_peers))
-"""Those of images on their way between nodes."""
+TRANSPORTS = _by_name((transport_failures, unauthorized_access, network_paths, floods))
+IMAGES = _by_name((tickets, image_replicas, image_peers))
+"""Faults in image transfers between nodes."""
 FAULTS: dict[str, Fault] = (
-    _named((calls, imports, downloads, disks, processes, guests, snapshots, volumes))
+    _by_name((calls, imports, downloads, disks, processes, guests, snapshots, volumes))
     | TRANSPORTS
     | IMAGES
 )
 GROUPS = {"transports": tuple(TRANSPORTS), "images": tuple(IMAGES)}
-"""Names for several of them."""
+"""Names that select several faults."""
 
 
-def chosen(names: Iterable[str]) -> list[str]:
-    """Faults by their names and those of groups; all where there are none.
+def select_faults(names: Iterable[str]) -> list[str]:
+    """Expand fault and group names to fault names. An empty list selects all faults.
 
-    :raises KeyError: for a name that nothing has.
+    :raises KeyError: for an unknown name.
     """
-    found = [one for name in names for one in GROUPS.get(name, (name,))]
+    found = [group for name in names for group in GROUPS.get(name, (name,))]
     if unknown := [name for name in found if name not in FAULTS]:
         raise KeyError(", ".join(unknown))
     return found or list(FAULTS)
 
 
 def summary(name: str) -> str:
-    """What a fault is, in words."""
+    """Return a fault's description."""
     return (FAULTS[name].__doc__ or "").strip()

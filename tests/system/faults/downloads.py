@@ -1,4 +1,4 @@
-"""Bad downloads: servers that break off, never end, lie, or lead to where nobody may go."""
+"""Bad downloads: truncated and endless responses, and redirects to forbidden addresses."""
 
 from __future__ import annotations
 
@@ -20,13 +20,13 @@ from tests.support.network.web_server import (
     redirect,
     web_server,
 )
-from tests.system.faults.environment import MIB, Place, place, require
+from tests.system.faults.environment import MIB, Environment, daemon_environment, require
 
-# The only address that a daemon here may fetch from although it is not public.
+# The only non-public address from which these daemons may download.
 SERVER = "127.0.0.2"
 ALLOW = {"images.allow_addresses": f"{SERVER}/32"}
-# Attempts follow each other at once: how long the pauses are is not what is tried here.
-_SOON = """
+# Retry without delay, because the backoff is not under test.
+_FAST_RETRIES = """
 from functools import partial
 from blixard.daemon.images import setup as image_parts
 image_parts.DownloadLimits = partial(image_parts.DownloadLimits, first_pause_seconds=0.01)
@@ -35,56 +35,61 @@ SIZE = MIB
 
 
 def truncated_download() -> str:
-    """downloads that break off, again and again, and one that is gone when it is resumed"""
+    """downloads that are interrupted repeatedly, and a file that is gone when the
+    download resumes
+    """
     content = os.urandom(SIZE)
     length = f"Content-Length: {SIZE}"
-    cut = raw_response(head("200 OK", length) + content[: SIZE // 2])
+    truncated = raw_response(head("200 OK", length) + content[: SIZE // 2])
     chunk = f"{SIZE // 2:x}\r\n".encode() + content[: SIZE // 2]
     endless_chunk = raw_response(head("200 OK", "Transfer-Encoding: chunked") + chunk)
-    nothing = raw_response(head("200 OK", length))
+    empty = raw_response(head("200 OK", length))
     gone = raw_response(head("404 Not Found", "Content-Length: 0"))
-    said = ""
-    with place(settings=ALLOW, prelude=_SOON) as here:
-        with here.unharmed():
-            for answers, code in (
-                ((cut, nothing), Code.FAILED_PRECONDITION),
-                ((endless_chunk, nothing), Code.FAILED_PRECONDITION),
-                ((cut, gone), Code.NOT_FOUND),
+    message = ""
+    with daemon_environment(settings=ALLOW, prelude=_FAST_RETRIES) as env:
+        with env.expect_unchanged():
+            for responses, code in (
+                ((truncated, empty), Code.FAILED_PRECONDITION),
+                ((endless_chunk, empty), Code.FAILED_PRECONDITION),
+                ((truncated, gone), Code.NOT_FOUND),
             ):
-                with serving(*answers) as server:
-                    said = _refused(here, server.url(), code)
+                with serving(*responses) as server:
+                    message = _expect_fetch_error(env, server.url(), code)
         digest = hashlib.sha256(content).hexdigest()
         tag = 'ETag: "1"'
         half = raw_response(head("200 OK", length, tag) + content[: SIZE // 2])
         with serving(half, file(content, tag)) as server:
-            *_, last = here.client.fetch_image(server.url(), "disk", "1", sha256=digest)
-        require(last.image is not None and last.image.sha256 == digest, "not what was served")
-    return f"{said}; one that goes on is made whole"
+            *_, last = env.client.fetch_image(server.url(), "disk", "1", sha256=digest)
+        require(
+            last.image is not None and last.image.sha256 == digest,
+            "the image differs from the served file",
+        )
+    return f"{message}; a resumable download completes"
 
 
 def endless_download() -> str:
-    """a download without end, into a store with little space"""
+    """an endless download into a store with little space"""
 
-    async def endless(asked: Request, writer: asyncio.StreamWriter) -> None:
+    async def endless(request: Request, writer: asyncio.StreamWriter) -> None:
         writer.write(head("200 OK", "Transfer-Encoding: chunked"))
         while True:
             writer.write(f"{MIB:x}\r\n".encode() + os.urandom(MIB) + b"\r\n")
             await writer.drain()
 
     with (
-        place(settings=ALLOW, mounts={"data/images": f"size={8 * MIB}"}) as here,
-        here.unharmed(),
+        daemon_environment(settings=ALLOW, mounts={"data/images": f"size={8 * MIB}"}) as env,
+        env.expect_unchanged(),
         serving(endless) as server,
     ):
-        return _refused(here, server.url(), Code.RESOURCE_EXHAUSTED, "full")
+        return _expect_fetch_error(env, server.url(), Code.RESOURCE_EXHAUSTED, "full")
 
 
 def redirect_to_local() -> str:
-    """redirects from a server that may be asked to one that may not"""
-    said = ""
+    """redirects from an allowed server to a forbidden server"""
+    message = ""
     with (
-        place(settings=ALLOW) as here,
-        here.unharmed(),
+        daemon_environment(settings=ALLOW) as env,
+        env.expect_unchanged(),
         serving(file(b"inner" * 512), host="127.0.0.1") as inner,
     ):
         for location in (
@@ -94,11 +99,9 @@ def redirect_to_local() -> str:
             f"http://2130706433:{inner.port}/",
         ):
             with serving(redirect(location)) as server:
-                said = _refused(here, server.url(), Code.PERMISSION_DENIED)
-                require(
-                    len(server.requests) == 1, f"{location}: asked {len(server.requests)} times"
-                )
-        secret = here.root / "secret"
+                message = _expect_fetch_error(env, server.url(), Code.PERMISSION_DENIED)
+                require(len(server.requests) == 1, f"{location}: {len(server.requests)} requests")
+        secret = env.root / "secret"
         secret.write_bytes(b"root:x:0:0" * 100)
         for location in (
             f"file://{secret}",
@@ -106,22 +109,24 @@ def redirect_to_local() -> str:
             f"gopher://127.0.0.1:{inner.port}/",
         ):
             with serving(redirect(location)) as server:
-                _refused(here, server.url(), Code.FAILED_PRECONDITION, "not one of")
-        require(inner.requests == [], f"the inner server was asked: {inner.requests}")
-    return said
+                _expect_fetch_error(env, server.url(), Code.FAILED_PRECONDITION, "not one of")
+        require(inner.requests == [], f"the inner server received requests: {inner.requests}")
+    return message
 
 
-def _refused(here: Place, url: str, code: Code, *says: str) -> str:
-    return here.refused(
-        lambda: list(here.client.fetch_image(url, "disk", "1", sha256="0" * 64)), code, *says
+def _expect_fetch_error(env: Environment, url: str, code: Code, *expected_texts: str) -> str:
+    return env.expect_error(
+        lambda: list(env.client.fetch_image(url, "disk", "1", sha256="0" * 64)),
+        code,
+        *expected_texts,
     )
 
 
 @contextmanager
-def serving(*answers: Responder, host: str = SERVER) -> Iterator[WebServer]:
-    """A web server in a thread of its own while the block runs."""
+def serving(*responses: Responder, host: str = SERVER) -> Iterator[WebServer]:
+    """Run a web server in a separate thread while the block runs."""
     thread = LoopThread()
-    served = web_server(*answers, host=host)
+    served = web_server(*responses, host=host)
     try:
         server = thread.run(served.__aenter__())
         try:

@@ -1,7 +1,7 @@
-"""Three members that call each other over gRPC and QUIC, for the faults of transports.
+"""A cluster of three nodes that are connected by both gRPC and QUIC, for transport faults.
 
-They are started once for all faults, which leave them whole. What is asked of n1 reaches the others
-over gRPC, what is asked of n3 over QUIC; n2 has the VM.
+All faults share the cluster, and must leave it healthy. Node n1 calls the other nodes over gRPC, n3
+calls them over QUIC, and n2 runs the VM.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.support.clusters.daemons import Cluster
 from tests.support.network.transport_partitions import TransportPartitions
 from tests.support.programs.daemon import scratch_directory
-from tests.system.faults.environment import PATIENCE_SECONDS, require
-from tests.system.faults.instrumentation import Tally
+from tests.system.faults.environment import TIMEOUT_SECONDS, require
+from tests.system.faults.instrumentation import Counters
 
 GRPC, IROH = TransportKind.GRPC, TransportKind.IROH
-ASKED = {GRPC: "n1", IROH: "n3"}
-"""The member that calls the others over a transport as long as that works."""
+ENTRY_NODES = {GRPC: "n1", IROH: "n3"}
+"""For each transport, the node that prefers it for calls to other nodes."""
 TARGET = "n2"
 VM = "web"
 MIB = 2**20
@@ -40,54 +40,54 @@ SETTINGS = {
 }
 
 
-class Dual:
-    """The cluster, and clients of its members that try each call once."""
+class DualCluster:
+    """The cluster, and a client for each node. The clients do not retry."""
 
     def __init__(
-        self, root: Path, tally: Tally, cluster: Cluster, clients: dict[str, AsyncClient]
+        self, root: Path, counters: Counters, cluster: Cluster, clients: dict[str, AsyncClient]
     ) -> None:
         assert isinstance(cluster.network, TransportPartitions)
         self.root = root
-        self.tally = tally
+        self.counters = counters
         self.cluster = cluster
-        self.doors = cluster.network
+        self.partitions = cluster.network
         self.clients = clients
         self._numbers = itertools.count(1)
 
-    def asked(self, kind: TransportKind) -> AsyncClient:
-        """A client of the member that prefers a transport."""
-        return self.clients[ASKED[kind]]
+    def client_using(self, kind: TransportKind) -> AsyncClient:
+        """Return a client of the node that prefers a transport."""
+        return self.clients[ENTRY_NODES[kind]]
 
     def new_name(self) -> str:
-        """One that was not there before."""
+        """Return a unique name."""
         return f"mark{next(self._numbers)}"
 
-    async def lead(self, name: str = TARGET) -> None:
-        """Have a member lead."""
+    async def make_leader(self, name: str = TARGET) -> None:
+        """Make a node the leader."""
         if await self.cluster.leader() != name:
             await self.clients[name].transfer_leadership(name)
 
-    async def works(self, kind: TransportKind, to: str = TARGET) -> None:
-        """Wait until a member's calls take the transport that it prefers."""
-        client = self.asked(kind)
+    async def wait_for_transport(self, kind: TransportKind, to: str = TARGET) -> None:
+        """Wait until the node that prefers a transport uses it again."""
+        client = self.client_using(kind)
 
-        async def closed() -> bool:
-            await client.transport_status(to)  # gives a reason to look whether it works again
+        async def is_circuit_closed() -> bool:
+            await client.transport_status(to)  # the call makes the node probe the transport
             links = (await client.transport_status()).links
-            states = [one.state for one in links if (one.node, one.transport) == (to, kind)]
+            states = [link.state for link in links if (link.node, link.transport) == (to, kind)]
             return states == [CircuitState.CLOSED]
 
-        await until(closed, f"{ASKED[kind]} does not reach {to} over {kind} any more")
+        await until(is_circuit_closed, f"{ENTRY_NODES[kind]} cannot reach {to} over {kind}")
 
-    async def mend(self) -> None:
-        """Everybody runs, hears the others, and has the transport back that it prefers."""
+    async def recover(self) -> None:
+        """Start all nodes, heal the network, and wait until the preferred transports are in use."""
         await self.cluster.recover()
-        for kind in ASKED:
-            await self.works(kind)
+        for kind in ENTRY_NODES:
+            await self.wait_for_transport(kind)
 
 
-class _Shared:
-    """The one cluster of this process, with the event loop that its network runs on."""
+class _SharedCluster:
+    """This process's cluster, with the event loop on which its network proxies run."""
 
     def __init__(self) -> None:
         self._thread = LoopThread()
@@ -98,28 +98,30 @@ class _Shared:
             self.close()
             raise
 
-    def run(self, fault: Callable[[Dual], Awaitable[str]]) -> str:
-        """Do harm, and mend it."""
+    def run(self, fault: Callable[[DualCluster], Awaitable[str]]) -> str:
+        """Run a fault, then restore the cluster."""
         return self._thread.run(self._run(fault))
 
     def close(self) -> None:
-        """End the cluster."""
+        """Stop the cluster."""
         self._thread.run(self._stack.aclose())
         self._thread.close()
 
-    async def _run(self, fault: Callable[[Dual], Awaitable[str]]) -> str:
-        async with asyncio.timeout(PATIENCE_SECONDS):
-            said = await fault(self.dual)
-            await self.dual.mend()
+    async def _run(self, fault: Callable[[DualCluster], Awaitable[str]]) -> str:
+        async with asyncio.timeout(TIMEOUT_SECONDS):
+            message = await fault(self.dual)
+            await self.dual.recover()
         for daemon in self.dual.cluster.daemons.values():
             for line in daemon.events:
-                require(line["event"] != "request failed", f"a defect in {daemon.name}: {line}")
-        return said
+                require(
+                    line["event"] != "request failed", f"an internal error on {daemon.name}: {line}"
+                )
+        return message
 
-    async def _start(self) -> Dual:
+    async def _start(self) -> DualCluster:
         enter = self._stack.enter_async_context
         root = self._stack.enter_context(scratch_directory())
-        tally = Tally(root)
+        counters = Counters(root)
         cluster = await enter(
             Cluster(
                 root,
@@ -128,31 +130,32 @@ class _Shared:
                     "n3": {"transport.strategy.prefer_iroh_for": ",".join(ServiceGroup)}
                 },
                 network=TransportPartitions,
-                prelude=tally.prelude,
+                prelude=counters.prelude,
             )
         )
         clients = {
-            name: await enter(AsyncClient(at, retry=NEVER, timeout=PATIENCE_SECONDS))
-            for name, at in cluster.endpoints.items()
+            name: await enter(AsyncClient(endpoint, retry=NEVER, timeout=TIMEOUT_SECONDS))
+            for name, endpoint in cluster.endpoints.items()
         }
         disk = root / "disk.raw"
         disk.write_bytes(b"\x55" * MIB)
-        await clients[TARGET].upload_image(disk, "disk", "1")  # its VMs are where it is
+        # VMs are placed on the node that has the image
+        await clients[TARGET].upload_image(disk, "disk", "1")
         await clients[TARGET].create_vm(VmSpec(name=VM, image="disk:1"), power=Power.RUNNING)
         await clients[TARGET].wait_vm(VM, [WaitCondition.RUNNING])
-        return Dual(root, tally, cluster, clients)
+        return DualCluster(root, counters, cluster, clients)
 
 
-_running: list[_Shared] = []
+_running: list[_SharedCluster] = []
 
 
-def dual(fault: Callable[[Dual], Awaitable[str]]) -> Callable[[], str]:
-    """A fault on the cluster that all of these share. One that fails leaves the next a new one."""
+def dual(fault: Callable[[DualCluster], Awaitable[str]]) -> Callable[[], str]:
+    """Run a fault on the shared cluster. After a failure, the next fault gets a new cluster."""
 
     @functools.wraps(fault)
     def attempt() -> str:
         if not _running:
-            _running.append(_Shared())
+            _running.append(_SharedCluster())
         try:
             return _running[0].run(fault)
         except BaseException:
@@ -163,20 +166,20 @@ def dual(fault: Callable[[Dual], Awaitable[str]]) -> Callable[[], str]:
 
 
 def close() -> None:
-    """End the shared cluster, if there is one."""
+    """Stop the shared cluster, if it is running."""
     while _running:
         _running.pop().close()
 
 
-async def until(holds: Callable[[], Awaitable[bool]], otherwise: str) -> None:
-    """Wait until something holds that nothing announces. :raises Harm: where it never does."""
-    deadline = time.monotonic() + PATIENCE_SECONDS / 2
+async def until(condition: Callable[[], Awaitable[bool]], failure_message: str) -> None:
+    """Poll until a condition holds. Raises CheckFailed on timeout."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS / 2
     while True:
         try:
-            if await holds():
+            if await condition():
                 return
         except BlixardError as error:
             if error.code not in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
                 raise
-        require(time.monotonic() < deadline, otherwise)
+        require(time.monotonic() < deadline, failure_message)
         await asyncio.sleep(0.05)

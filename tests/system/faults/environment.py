@@ -1,4 +1,4 @@
-"""A real daemon to do harm to, and what must be as it was afterwards."""
+"""A real daemon for fault injection, and checks that a fault has left it unchanged."""
 
 from __future__ import annotations
 
@@ -21,30 +21,30 @@ from blixard.model.image import Image
 from blixard.model.vm import Power, Vm, VmSpec, WaitCondition
 from tests.support.programs.daemon import DaemonProcess, scratch_directory
 
-PATIENCE_SECONDS = 180.0
+TIMEOUT_SECONDS = 180.0
 MIB = 2**20
 LIBVIRT_URI = "qemu:///system"
-# Connections that the client keeps open, threads' event descriptors: what a daemon may hold more.
+# Allowed growth in open descriptors, for idle client connections and threads' event descriptors.
 SPARE_DESCRIPTORS = 4
 
 
-class Harm(AssertionError):
-    """A fault was answered wrongly, or something is not as it was."""
+class CheckFailed(AssertionError):
+    """The daemon responded wrongly to a fault, or its state has changed."""
 
 
 class Unable(Exception):
-    """This host lacks what the fault needs."""
+    """This host lacks something that the fault needs."""
 
 
-def require(holds: bool, otherwise: str) -> None:
-    """:raises Harm: where it does not hold."""
-    if not holds:
-        raise Harm(otherwise)
+def require(condition: bool, failure_message: str) -> None:
+    """Raise CheckFailed unless the condition holds."""
+    if not condition:
+        raise CheckFailed(failure_message)
 
 
 @dataclass(frozen=True)
-class Standing:
-    """Everything that a refused call must leave alone."""
+class Inventory:
+    """The resources and files that a refused call must leave unchanged."""
 
     images: tuple[str, ...]
     vms: tuple[str, ...]
@@ -53,25 +53,25 @@ class Standing:
     domains: tuple[str, ...]
 
 
-class Place:
-    """A serving daemon, a client of it, and the look around after a fault."""
+class Environment:
+    """A running daemon with a client, and checks for use after a fault."""
 
     def __init__(self, root: Path, daemon: DaemonProcess, *, uri: str = "") -> None:
         self.root = root
         self.daemon = daemon
         self.uri = uri
-        self.client = Client(daemon.endpoint, retry=NEVER, timeout=PATIENCE_SECONDS)
+        self.client = Client(daemon.endpoint, retry=NEVER, timeout=TIMEOUT_SECONDS)
 
     def close(self) -> None:
-        """End the daemon and remove its guests."""
+        """Stop the daemon and remove its guests."""
         self.client.close()
-        self.daemon.close()  # first: while it runs it makes again what it misses
+        self.daemon.close()  # first, because a running daemon defines missing domains again
         for uuid in self._domains():
             self.virsh("destroy", uuid, check=False)
             self.virsh("undefine", uuid, "--snapshots-metadata")
 
     def image(self, name: str = "disk", data: bytes = b"\x55" * MIB) -> Image:
-        """Store an image, version 1."""
+        """Upload an image as version 1."""
         source = self.root / f"{name}.raw"
         source.write_bytes(data)
         image = self.client.upload_image(source, name, "1").image
@@ -79,7 +79,7 @@ class Place:
         return image
 
     def vm(self, name: str = "web", image: str = "disk:1", *, start: bool = False) -> Vm:
-        """Create a VM and wait until it is there, and runs where it should."""
+        """Create a VM, and wait until it is defined or, with `start`, running."""
         power, state = (
             (Power.RUNNING, WaitCondition.RUNNING)
             if start
@@ -87,36 +87,36 @@ class Place:
         )
         spec = VmSpec(name=name, image=image, memory_mib=32)
         self.client.create_vm(spec, power=power)
-        found = self.client.wait_vm(name, [state], timeout_seconds=PATIENCE_SECONDS).vm
+        found = self.client.wait_vm(name, [state], timeout_seconds=TIMEOUT_SECONDS).vm
         assert found is not None
         return found
 
-    def refused(
-        self, call: Callable[[], object], code: Code, *says: str, field: str | None = None
+    def expect_error(
+        self, call: Callable[[], object], code: Code, *expected_texts: str, field: str | None = None
     ) -> str:
-        """Make a call that must be refused; the answer in words."""
+        """Make a call that must fail, and return the error as text."""
         try:
-            answer = call()
+            reply = call()
         except BlixardError as error:
             wanted = code.value if field is None else f"{code.value} of {field}"
             got = error.code.value if field is None else f"{error.code.value} of {error.field}"
             require(got == wanted, f"wanted {wanted}, got {got}: {error}")
-            for part in says:
-                require(part in str(error), f"{error} does not say {part!r}")
+            for part in expected_texts:
+                require(part in str(error), f"{error} does not contain {part!r}")
             require(len(str(error)) < 1000, f"an error of {len(str(error))} characters")
             require("Traceback" not in str(error), str(error))
             return f"{error.code.value}: {error}"
-        raise Harm(f"accepted with {answer!r:.200}, wanted {code.value}")
+        raise CheckFailed(f"accepted with {reply!r:.200}, wanted {code.value}")
 
-    def ask(
+    def http_request(
         self,
         target: str,
         body: bytes,
         headers: Mapping[str, str] | None = None,
         verb: str = "POST",
     ) -> tuple[int, Any]:
-        """An HTTP request as it is: the status and the JSON answered."""
-        connection = http.client.HTTPConnection("localhost", timeout=PATIENCE_SECONDS)
+        """Send a raw HTTP request, and return the status and the decoded JSON body."""
+        connection = http.client.HTTPConnection("localhost", timeout=TIMEOUT_SECONDS)
         connection.sock = self.connect()
         try:
             connection.request(verb, target, body, dict(headers or {}))
@@ -126,73 +126,73 @@ class Place:
             connection.close()
 
     def connect(self) -> socket.socket:
-        """A connection to the HTTP socket."""
+        """Connect to the daemon's HTTP socket."""
         connection = socket.socket(socket.AF_UNIX)
-        connection.settimeout(PATIENCE_SECONDS)
+        connection.settimeout(TIMEOUT_SECONDS)
         connection.connect(str(self.daemon.run_dir / "api.sock"))
         return connection
 
-    def standing(self) -> Standing:
-        """What is in the state, in the store, in the VMs' directory and in libvirt now."""
+    def inventory(self) -> Inventory:
+        """List the daemon's records, image files, VM files and libvirt domains."""
         data = self.daemon.data_dir
-        return Standing(
-            images=tuple(f"{one.name}:{one.version}" for one in self.client.images()),
+        return Inventory(
+            images=tuple(f"{image.name}:{image.version}" for image in self.client.images()),
             vms=tuple(sorted(vm.spec.name for vm in self.client.list_vms())),
             image_files=_files(data / "images"),
-            vm_files=tuple(name for name in _files(data / "vms") if _is_whole(name)),
+            vm_files=tuple(name for name in _files(data / "vms") if _is_stable(name)),
             domains=self._domains(),
         )
 
     def descriptors(self) -> int:
-        """How many files and sockets the daemon has open."""
+        """Count the daemon's open files and sockets."""
         return len(os.listdir(f"/proc/{self.daemon.pid}/fd"))
 
-    def virsh(self, *words: str, check: bool = True) -> str:
-        """What virsh prints."""
-        command = ["virsh", "-q", "-c", self.uri or LIBVIRT_URI, *words]
-        done = subprocess.run(command, capture_output=True, text=True, check=False)
-        require(not check or done.returncode == 0, f"{' '.join(command)}: {done.stderr}")
-        return done.stdout
+    def virsh(self, *args: str, check: bool = True) -> str:
+        """Run virsh and return its output."""
+        command = ["virsh", "-q", "-c", self.uri or LIBVIRT_URI, *args]
+        result = subprocess.run(command, capture_output=True, text=True, check=False)
+        require(not check or result.returncode == 0, f"{' '.join(command)}: {result.stderr}")
+        return result.stdout
 
     @contextmanager
-    def unharmed(self) -> Iterator[None]:
-        """After the block everything is as before it, and the daemon goes on."""
-        pid, before, descriptors = self.daemon.pid, self.standing(), self.descriptors()
+    def expect_unchanged(self) -> Iterator[None]:
+        """Check that the block leaves the daemon healthy and its inventory unchanged."""
+        pid, before, descriptors = self.daemon.pid, self.inventory(), self.descriptors()
         yield
-        require(self.daemon.process().poll() is None, f"the daemon ended:\n{self.daemon.log}")
-        require(self.daemon.pid == pid, "the daemon is another process")
-        require(self.client.health().healthy, "the daemon does not call itself healthy")
-        until(lambda: self.standing() == before, lambda: f"{before} became {self.standing()}")
+        require(self.daemon.process().poll() is None, f"the daemon exited:\n{self.daemon.log}")
+        require(self.daemon.pid == pid, "the daemon has restarted")
+        require(self.client.health().healthy, "the daemon reports that it is unhealthy")
+        until(lambda: self.inventory() == before, lambda: f"{before} became {self.inventory()}")
         until(
             lambda: self.descriptors() <= descriptors + SPARE_DESCRIPTORS,
             lambda: f"{descriptors} open descriptors became {self.descriptors()}",
         )
         for line in self.daemon.events:
-            require(line["event"] != "request failed", f"a defect in the daemon: {line}")
+            require(line["event"] != "request failed", f"an internal error in the daemon: {line}")
 
     def _domains(self) -> tuple[str, ...]:
-        """The uuids of the domains whose files lie below the daemon's directory."""
+        """Return the UUIDs of the domains whose files are in the daemon's data directory."""
         if not self.uri:
             return ()
         uuids = self.virsh("list", "--all", "--uuid").split()
-        ours = str(self.daemon.data_dir)
+        data_dir = str(self.daemon.data_dir)
         return tuple(
-            sorted(uuid for uuid in uuids if ours in self.virsh("dumpxml", uuid, check=False))
+            sorted(uuid for uuid in uuids if data_dir in self.virsh("dumpxml", uuid, check=False))
         )
 
 
 @contextmanager
-def place(
+def daemon_environment(
     *,
     libvirt: str = "",
     settings: Mapping[str, str | None] | None = None,
     prelude: str = "",
     mounts: Mapping[str, str] | None = None,
-) -> Iterator[Place]:
-    """A place of its own, removed afterwards.
+) -> Iterator[Environment]:
+    """Start a daemon in a temporary directory, and remove both afterwards.
 
-    :param libvirt: the URI of the libvirtd to use; empty: the fake backend.
-    :param mounts: by path below the root, the options of a tmpfs to mount there.
+    :param libvirt: the URI of the libvirtd to use. Empty selects the fake backend.
+    :param mounts: tmpfs options, by mount point relative to the directory.
     """
     backend = {"vm.backend": "fake"}
     if libvirt:
@@ -202,46 +202,47 @@ def place(
         imports.mkdir()
         daemon = DaemonProcess(
             root,
-            name="flt-" + root.name.encode().hex()[-12:],  # owns its domains: nobody else's name
+            # unique, because the name marks the daemon's domains
+            name="flt-" + root.name.encode().hex()[-12:],
             settings={"images.import_dirs": str(imports), **backend, **(settings or {})},
             prelude=prelude,
         )
-        made = None
+        env = None
         try:
             daemon.start()
-            made = Place(root, daemon, uri=libvirt)
-            yield made
+            env = Environment(root, daemon, uri=libvirt)
+            yield env
         finally:
-            daemon.close() if made is None else made.close()
+            daemon.close() if env is None else env.close()
 
 
 @contextmanager
 def mounted(root: Path, mounts: Mapping[str, str]) -> Iterator[None]:
-    """Small file systems below a directory. Needs root."""
-    done: list[Path] = []
+    """Mount small file systems below a directory. Needs root."""
+    result: list[Path] = []
     try:
         for name, options in mounts.items():
             path = root / name
             path.mkdir(parents=True)
             path.parent.chmod(0o711)
             subprocess.run(["mount", "-t", "tmpfs", "-o", options, "tmpfs", path], check=True)
-            done.append(path)
+            result.append(path)
         yield
     finally:
-        for path in reversed(done):
+        for path in reversed(result):
             subprocess.run(["umount", path], check=True)
 
 
-def until(holds: Callable[[], bool], otherwise: Callable[[], str]) -> None:
-    """Wait until something holds that nothing announces. :raises Harm: where it never does."""
-    deadline = time.monotonic() + PATIENCE_SECONDS
-    while not holds():
-        require(time.monotonic() < deadline, otherwise())
+def until(condition: Callable[[], bool], failure_message: Callable[[], str]) -> None:
+    """Poll until a condition holds. Raises CheckFailed on timeout."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not condition():
+        require(time.monotonic() < deadline, failure_message())
         time.sleep(0.05)
 
 
-def libvirt_answers() -> bool:
-    """Whether this host's libvirtd can be used."""
+def is_libvirt_available() -> bool:
+    """Return whether this host's libvirtd can be used."""
     command = ["virsh", "-c", LIBVIRT_URI, "version"]
     return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
@@ -251,6 +252,6 @@ def _files(root: Path) -> tuple[str, ...]:
     return tuple(found)
 
 
-def _is_whole(name: str) -> bool:
-    """A console's log comes and grows with the guest."""
+def _is_stable(name: str) -> bool:
+    """Exclude console logs, which change while a guest runs."""
     return not name.endswith("console.log")

@@ -1,8 +1,7 @@
-"""A client with many calls under way all the time, in a process of its own.
+"""A separate client process that keeps many calls in flight.
 
-Called with an endpoint; token and CA come from the environment, as for every client. Says ``on``
-when as many calls have been answered as are under way, and at the end of its input how long, in
-seconds, one of them took (median).
+The endpoint, token and CA come from the environment. The process prints ``on`` after the first
+OUTSTANDING replies. When its input closes, it prints the median duration of a call in seconds.
 """
 
 from __future__ import annotations
@@ -18,24 +17,24 @@ from tests.support.tasks import start_task
 OUTSTANDING = 200
 
 
-async def again_and_again(client: AsyncClient, seconds: list[float]) -> None:
-    """Ask for the VMs until cancelled, and note how long each call takes."""
+async def call_repeatedly(client: AsyncClient, seconds: list[float]) -> None:
+    """List the VMs until cancelled, and record the duration of each call."""
     while True:
-        begun = time.perf_counter()
+        started = time.perf_counter()
         await client.list_vms()
-        seconds.append(time.perf_counter() - begun)
+        seconds.append(time.perf_counter() - started)
 
 
 async def main() -> None:
-    """See the module."""
+    """Flood the daemon until standard input closes."""
     seconds: list[float] = []
     async with AsyncClient.from_environment() as client:
-        flood = [start_task(again_and_again(client, seconds)) for _ in range(OUTSTANDING)]
+        flood = [start_task(call_repeatedly(client, seconds)) for _ in range(OUTSTANDING)]
         while len(seconds) < OUTSTANDING:
-            await asyncio.wait(flood, timeout=0.01)  # a look at a list that others fill
+            await asyncio.wait(flood, timeout=0.01)  # polls the list that the tasks fill
             for call in flood:
                 if call.done():
-                    call.result()  # it failed
+                    call.result()  # raises the call's error
         print("on", flush=True)
         await asyncio.to_thread(sys.stdin.read)
         for call in flood:

@@ -13,10 +13,10 @@ from blixard.model.vm import Power, Vm, VmSpec, VmState, VmStatus, WaitCondition
 from tests.hypervisor.hosts import BASE_BYTES, boot_sector, writing_boot_sector
 from tests.system.faults.environment import (
     LIBVIRT_URI,
-    Place,
+    Environment,
     Unable,
-    libvirt_answers,
-    place,
+    daemon_environment,
+    is_libvirt_available,
     require,
     until,
 )
@@ -26,218 +26,219 @@ DISK = boot_sector(heeds_power_button=True).ljust(BASE_BYTES, b"\0")
 
 
 @contextmanager
-def running() -> Iterator[tuple[Place, Vm]]:
-    """A VM that runs on this host's libvirtd."""
-    if not libvirt_answers():
+def running() -> Iterator[tuple[Environment, Vm]]:
+    """Start a VM on this host's libvirtd."""
+    if not is_libvirt_available():
         raise Unable(f"{LIBVIRT_URI} cannot be opened")
-    with place(libvirt=LIBVIRT_URI) as here:
-        here.image(data=DISK)
-        yield here, here.vm(_name(here), start=True)
+    with daemon_environment(libvirt=LIBVIRT_URI) as env:
+        env.image(data=DISK)
+        yield env, env.vm(_name(env), start=True)
 
 
-def _name(here: Place) -> str:
-    """A domain's name is unique on its libvirtd, and others use it too."""
-    return here.daemon.name
+def _name(env: Environment) -> str:
+    """Return a unique name, because other tests share this libvirtd."""
+    return env.daemon.name
 
 
 def qemu_killed() -> str:
     """a guest's QEMU killed (kill -9)"""
-    with running() as (here, vm):
+    with running() as (env, vm):
         os.kill(_qemu(vm), signal.SIGKILL)
-        status = _until_state(here, vm, VmState.FAILED)
-        require(bool(status.message), "it does not say why")
-        with here.unharmed():
+        status = _until_state(env, vm, VmState.FAILED)
+        require(bool(status.message), "the status has no message")
+        with env.expect_unchanged():
             pass
-        here.client.start_vm(vm.spec.name)
-        _until_state(here, vm, VmState.RUNNING)
-    return f"the VM is failed: {status.message}; started again by order only"
+        env.client.start_vm(vm.spec.name)
+        _until_state(env, vm, VmState.RUNNING)
+    return f"the VM has failed: {status.message}; it starts again only on request"
 
 
 def full_disk_guest() -> str:
-    """no space for what a running guest writes, and space again"""
-    if not libvirt_answers():
+    """no space for a running guest's writes, then free space again"""
+    if not is_libvirt_available():
         raise Unable(f"{LIBVIRT_URI} cannot be opened")
-    with place(libvirt=LIBVIRT_URI, mounts={"data/vms": "size=1m,mode=711"}) as here:
-        here.image(data=writing_boot_sector().ljust(BASE_BYTES, b"\0"))
-        here.client.create_vm(
-            VmSpec(name=_name(here), image="disk:1", memory_mib=32), power=Power.RUNNING
+    with daemon_environment(libvirt=LIBVIRT_URI, mounts={"data/vms": "size=1m,mode=711"}) as env:
+        env.image(data=writing_boot_sector().ljust(BASE_BYTES, b"\0"))
+        env.client.create_vm(
+            VmSpec(name=_name(env), image="disk:1", memory_mib=32), power=Power.RUNNING
         )
-        vm = here.client.vm(_name(here))
-        status = _until_state(here, vm, VmState.PAUSED)
-        require("no space left" in status.message, f"it does not say why: {status}")
-        here.client.resume_vm(vm.spec.name)
-        status = _until_state(here, vm, VmState.PAUSED)
-        grown = ["mount", "-o", "remount,size=16m", here.daemon.data_dir / "vms"]
-        subprocess.run(grown, check=True)
-        here.client.resume_vm(vm.spec.name)
-        _until_state(here, vm, VmState.RUNNING)
-    return f"the VM is paused: {status.message}; with space, resume lets it go on"
+        vm = env.client.vm(_name(env))
+        status = _until_state(env, vm, VmState.PAUSED)
+        require("no space left" in status.message, f"the status lacks the reason: {status}")
+        env.client.resume_vm(vm.spec.name)
+        status = _until_state(env, vm, VmState.PAUSED)
+        remount = ["mount", "-o", "remount,size=16m", env.daemon.data_dir / "vms"]
+        subprocess.run(remount, check=True)
+        env.client.resume_vm(vm.spec.name)
+        _until_state(env, vm, VmState.RUNNING)
+    return f"the VM is paused: {status.message}; with free space, it can be resumed"
 
 
 def overlay_deleted() -> str:
-    """a VM's disk deleted behind our back, while it runs and while it is off"""
-    with running() as (here, vm):
-        overlay = here.daemon.data_dir / "vms" / vm.uuid / "root.qcow2"
+    """a VM's disk deleted outside Blixard while the VM runs, followed by a restart"""
+    with running() as (env, vm):
+        overlay = env.daemon.data_dir / "vms" / vm.uuid / "root.qcow2"
         overlay.unlink()
-        require(here.client.vm(vm.spec.name).status.state is VmState.RUNNING, "it is off")
-        here.client.stop_vm(vm.spec.name, force=True)
-        _until_state(here, vm, VmState.STOPPED)
-        here.client.start_vm(vm.spec.name)
-        status = _until_state(here, vm, VmState.FAILED)
+        require(env.client.vm(vm.spec.name).status.state is VmState.RUNNING, "the VM has stopped")
+        env.client.stop_vm(vm.spec.name, force=True)
+        _until_state(env, vm, VmState.STOPPED)
+        env.client.start_vm(vm.spec.name)
+        status = _until_state(env, vm, VmState.FAILED)
         require("root.qcow2" in status.message, status.message)
-        require(not overlay.exists(), "an empty disk was put in its place in silence")
-        here.client.delete_vm(vm.spec.name, force=True)
-        here.client.wait_vm(vm.spec.name, [WaitCondition.ABSENT])
-        require(not overlay.parent.exists(), "its directory is left")
-    return f"it runs on; its next start fails: {status.message}"
+        require(not overlay.exists(), "the disk was silently replaced with an empty disk")
+        env.client.delete_vm(vm.spec.name, force=True)
+        env.client.wait_vm(vm.spec.name, [WaitCondition.ABSENT])
+        require(not overlay.parent.exists(), "the VM's directory remains")
+    return f"the guest keeps running; its next start fails: {status.message}"
 
 
 def virsh_destroy() -> str:
-    """virsh destroy behind our back"""
-    with running() as (here, vm):
-        here.virsh("destroy", vm.uuid)
-        status = _until_state(here, vm, VmState.STOPPED, VmState.FAILED)
-        here.client.start_vm(vm.spec.name)
-        _until_state(here, vm, VmState.RUNNING)
+    """virsh destroy outside Blixard"""
+    with running() as (env, vm):
+        env.virsh("destroy", vm.uuid)
+        status = _until_state(env, vm, VmState.STOPPED, VmState.FAILED)
+        env.client.start_vm(vm.spec.name)
+        _until_state(env, vm, VmState.RUNNING)
     return f"the VM is {status.state.value} and stays off until it is started"
 
 
 def virsh_undefine() -> str:
-    """virsh undefine behind our back, of a VM that runs and of one that is off"""
-    with running() as (here, vm):
+    """virsh undefine outside Blixard, of a running and of a stopped VM"""
+    with running() as (env, vm):
         for state in (VmState.RUNNING, VmState.STOPPED):
-            here.virsh("undefine", vm.uuid)
+            env.virsh("undefine", vm.uuid)
             until(
-                lambda: vm.uuid in here.virsh("list", "--all", "--persistent", "--uuid"),
-                lambda: "it is not defined again",
+                lambda: vm.uuid in env.virsh("list", "--all", "--persistent", "--uuid"),
+                lambda: "the domain was not defined again",
             )
-            _until_state(here, vm, state)
+            _until_state(env, vm, state)
             if state is VmState.RUNNING:
-                here.client.stop_vm(vm.spec.name, force=True)
-                _until_state(here, vm, VmState.STOPPED)
-    return "it is defined again; a running guest runs on"
+                env.client.stop_vm(vm.spec.name, force=True)
+                _until_state(env, vm, VmState.STOPPED)
+    return "the domain is defined again; a running guest keeps running"
 
 
 def virsh_edit() -> str:
-    """virsh edit behind our back, of a value and of our mark"""
-    with running() as (here, vm):
-        whole = here.virsh("dumpxml", "--inactive", vm.uuid)
+    """virsh edit outside Blixard, of a setting and of Blixard's metadata"""
+    with running() as (env, vm):
+        xml = env.virsh("dumpxml", "--inactive", vm.uuid)
 
-        def memory(kib: int) -> bool:
-            return f">{kib}</memory>" in here.virsh("dumpxml", "--inactive", vm.uuid)
+        def has_memory(kib: int) -> bool:
+            return f">{kib}</memory>" in env.virsh("dumpxml", "--inactive", vm.uuid)
 
-        _define(here, whole.replace(">32768<", ">65536<"))
-        here.client.update_vm(VmSpec(name=vm.spec.name, description="looked at again"))
-        require(memory(65536), "the edit is gone before anything was changed")
-        here.client.update_vm(VmSpec(name=vm.spec.name, memory_mib=48))
-        until(lambda: memory(49152), lambda: "the change did not reach the definition")
-        # An older revision is what a change that never reached libvirt looks like.
-        older = here.virsh("dumpxml", "--inactive", vm.uuid).replace('revision="2"', 'revision="1"')
-        _define(here, older.replace(">49152<", ">65536<"))
-        until(lambda: memory(49152), lambda: "the definition is not put right")
-        _until_state(here, vm, VmState.RUNNING)
-    return "an edit stands until the next change through Blixard; an older mark is put right"
+        _define(env, xml.replace(">32768<", ">65536<"))
+        env.client.update_vm(VmSpec(name=vm.spec.name, description="triggers a reconciliation"))
+        require(has_memory(65536), "the edit was reverted without a change to the VM's hardware")
+        env.client.update_vm(VmSpec(name=vm.spec.name, memory_mib=48))
+        until(lambda: has_memory(49152), lambda: "the change did not reach the definition")
+        # An older revision looks like a change that never reached libvirt.
+        older = env.virsh("dumpxml", "--inactive", vm.uuid).replace('revision="2"', 'revision="1"')
+        _define(env, older.replace(">49152<", ">65536<"))
+        until(lambda: has_memory(49152), lambda: "the definition was not repaired")
+        _until_state(env, vm, VmState.RUNNING)
+    return "an edit stays until the next change through Blixard; an older revision is repaired"
 
 
-def _define(here: Place, xml: str) -> None:
-    path = here.root / "edited.xml"
+def _define(env: Environment, xml: str) -> None:
+    path = env.root / "edited.xml"
     path.write_text(xml)
-    here.virsh("define", str(path))
+    env.virsh("define", str(path))
 
 
-# A libvirtd that answers nothing counts as gone after 4 s here instead of 20.
-_IMPATIENT = """
+# Detect an unresponsive libvirtd after 4 s instead of 20 s.
+_SHORT_TIMEOUT = """
 from blixard.hypervisor.libvirt.backend import LibvirtBackend
 LibvirtBackend.__init__.__kwdefaults__["call_timeout_seconds"] = 3
 """
 
 
 @contextmanager
-def _private() -> Iterator[tuple[LibvirtHost, Place, Vm]]:
+def _private_libvirtd() -> Iterator[tuple[LibvirtHost, Environment, Vm]]:
     with libvirt_host() as host, ExitStack() as stack:
-        # A new libvirtd first asks QEMU what it can do, for longer than this daemon waits.
+        # A new libvirtd first probes QEMU's capabilities, which takes longer than the short
+        # timeout.
         host.inside("virsh", "--connect", "qemu:///system", "capabilities")
-        here = stack.enter_context(place(libvirt=host.uri, prelude=_IMPATIENT))
-        here.image(data=DISK)
+        env = stack.enter_context(daemon_environment(libvirt=host.uri, prelude=_SHORT_TIMEOUT))
+        env.image(data=DISK)
         try:
-            yield host, here, here.vm(start=True)
+            yield host, env, env.vm(start=True)
         finally:
-            if not host._answers():
+            if not host._is_responding():
                 host.start()
 
 
 def libvirtd_restarted() -> str:
-    """libvirtd ended and started again under a running guest"""
-    with _private() as (host, here, vm):
+    """libvirtd restarted while a guest runs"""
+    with _private_libvirtd() as (host, env, vm):
         for _ in range(2):
             host.stop()
             host.start()
-            _serves(here, vm)
-        with here.unharmed():
+            _check_controllable(env, vm)
+        with env.expect_unchanged():
             pass
-    return "connected again; the guest ran on and is seen"
+    return "the daemon reconnected, and the guest kept running"
 
 
 def libvirtd_stopped() -> str:
-    """libvirtd ended while calls come"""
-    with _private() as (host, here, vm):
-        pid = here.daemon.pid
+    """libvirtd stopped while calls arrive"""
+    with _private_libvirtd() as (host, env, vm):
+        pid = env.daemon.pid
         host.stop()
-        require(here.client.health().healthy, "the daemon is not healthy")
-        require(len(here.client.list_vms()) == 1, "reads do not go on")
-        here.client.stop_vm(vm.spec.name, force=True)
+        require(env.client.health().healthy, "the daemon is not healthy")
+        require(len(env.client.list_vms()) == 1, "reads fail")
+        env.client.stop_vm(vm.spec.name, force=True)
         until(
-            lambda: "libvirt" in here.client.vm(vm.spec.name).status.message,
-            lambda: f"not told: {here.client.vm(vm.spec.name)}",
+            lambda: "libvirt" in env.client.vm(vm.spec.name).status.message,
+            lambda: f"no message about libvirt: {env.client.vm(vm.spec.name)}",
         )
-        said = here.client.vm(vm.spec.name).status.message
+        message = env.client.vm(vm.spec.name).status.message
         host.start()
-        _until_state(here, vm, VmState.STOPPED)
-        require(here.daemon.pid == pid, "the daemon is another process")
-    return f"the VM says: {said}; the order was carried out when it was back"
+        _until_state(env, vm, VmState.STOPPED)
+        require(env.daemon.pid == pid, "the daemon has restarted")
+    return f"status: {message}; the VM was stopped when libvirtd was back"
 
 
 def libvirtd_hung() -> str:
-    """libvirtd hung (SIGSTOP) while calls come"""
-    with _private() as (host, here, vm):
-        pid = here.daemon.pid
+    """libvirtd hung (SIGSTOP) while calls arrive"""
+    with _private_libvirtd() as (host, env, vm):
+        pid = env.daemon.pid
         host.signal(signal.SIGSTOP)
         try:
-            here.client.stop_vm(vm.spec.name, force=True)
+            env.client.stop_vm(vm.spec.name, force=True)
             with ThreadPoolExecutor(4) as threads:
-                calls = [threads.submit(here.client.list_vms) for _ in range(20)]
-                require(all(len(call.result(30)) == 1 for call in calls), "reads do not go on")
+                calls = [threads.submit(env.client.list_vms) for _ in range(20)]
+                require(all(len(call.result(30)) == 1 for call in calls), "reads fail")
             until(
-                lambda: "libvirt" in here.client.vm(vm.spec.name).status.message,
-                lambda: f"not told: {here.client.vm(vm.spec.name)}",
+                lambda: "libvirt" in env.client.vm(vm.spec.name).status.message,
+                lambda: f"no message about libvirt: {env.client.vm(vm.spec.name)}",
             )
-            said = here.client.vm(vm.spec.name).status.message
+            message = env.client.vm(vm.spec.name).status.message
         finally:
             host.signal(signal.SIGCONT)
-        _until_state(here, vm, VmState.STOPPED)
-        require(here.daemon.pid == pid, "the daemon is another process")
-    return f"the VM says: {said}; the order was carried out when it went on"
+        _until_state(env, vm, VmState.STOPPED)
+        require(env.daemon.pid == pid, "the daemon has restarted")
+    return f"status: {message}; the VM was stopped when libvirtd continued"
 
 
-def _serves(here: Place, vm: Vm) -> None:
-    """Orders reach the guest again, which is the one from before."""
-    _until_state(here, vm, VmState.RUNNING)
-    here.client.stop_vm(vm.spec.name, force=True)
-    _until_state(here, vm, VmState.STOPPED)
-    here.client.start_vm(vm.spec.name)
-    _until_state(here, vm, VmState.RUNNING)
+def _check_controllable(env: Environment, vm: Vm) -> None:
+    """Check that the guest is still running, and that it can be stopped and started."""
+    _until_state(env, vm, VmState.RUNNING)
+    env.client.stop_vm(vm.spec.name, force=True)
+    _until_state(env, vm, VmState.STOPPED)
+    env.client.start_vm(vm.spec.name)
+    _until_state(env, vm, VmState.RUNNING)
 
 
-def _until_state(here: Place, vm: Vm, *states: VmState) -> VmStatus:
+def _until_state(env: Environment, vm: Vm, *states: VmState) -> VmStatus:
     def status() -> VmStatus:
-        return here.client.vm(vm.spec.name).status
+        return env.client.vm(vm.spec.name).status
 
     until(lambda: status().state in states, lambda: f"not {states}: {status()}")
     return status()
 
 
 def _qemu(vm: Vm) -> int:
-    """The process id of a guest's QEMU."""
+    """Return the process ID of a guest's QEMU."""
     command = ["pgrep", "-f", f"uuid {vm.uuid}"]
     return int(subprocess.run(command, check=True, capture_output=True).stdout.split()[0])
 

@@ -1,4 +1,4 @@
-"""Images from node to node while peers misbehave, die, or are full. Real movers, no daemons."""
+"""Image transfers with faulty, killed or full peers. Uses real mover processes, but no daemons."""
 
 from __future__ import annotations
 
@@ -32,71 +32,71 @@ from tests.system.faults.environment import MIB, require
 
 SIZE = 48 * MIB
 RATE = 12 * MIB
-"""What a receiver takes in a second where something is to happen meanwhile."""
+"""A rate limit in bytes per second, which leaves time to inject a fault during a transfer."""
 
 
 class Rollout:
-    """An image on node n1, and other nodes that are to have it."""
+    """An image on node n1, and the nodes that will fetch it."""
 
     def __init__(self, root: Path, kind: HashKind = HashKind.BLAKE3) -> None:
         self.kind = kind
         self.root = root
-        self.known: dict[str, MoverHost] = {}
+        self.nodes: dict[str, MoverHost] = {}
         self.content = os.urandom(SIZE)
         self.image: StoredImage | None = None
 
-    async def begin(self, receivers: int) -> None:
-        """Make the nodes, and the image."""
+    async def start(self, receivers: int) -> None:
+        """Create the nodes and the image."""
         for number in range(1, receivers + 2):
-            await MoverHost(self.root, number, self.known).store.open()
-        self.known["n1"].kind = self.kind
-        self.image = await self.known["n1"].import_image(self.content)
+            await MoverHost(self.root, number, self.nodes).store.open()
+        self.nodes["n1"].kind = self.kind
+        self.image = await self.nodes["n1"].import_image(self.content)
 
     def add_bad(self, serve: ServeFunction) -> None:
-        """One more node that has the image, called bad."""
-        self.known["bad"] = BadPeer("bad", serve)  # type: ignore[assignment]
+        """Add a node named "bad" that has the image."""
+        self.nodes["bad"] = BadPeer("bad", serve)  # type: ignore[assignment]
 
     async def fetch(
         self, name: str, *, rate: int | None = None, step: Callable[[Transfer], None] | None = None
     ) -> Transfer:
-        """Fetch the image to a node from all that have it: how it stood last.
+        """Fetch the image to a node from all its sources, and return the final progress.
 
-        :param rate: bytes a second at most.
+        :param rate: the limit in bytes per second.
         """
         assert self.image is not None
         order = FetchOrder(
             sha256=self.image.sha256,
             size_bytes=self.image.size_bytes,
             manifest_digest=self.image.manifest_digest,
-            is_confirmed=True,  # so that the chunks alone have to tell
-            holders=tuple(node for node in ("bad", "n1") if node in self.known),
-            others=tuple(node for node in self.known if node not in {"bad", "n1"}),
+            is_confirmed=True,  # so that only the chunk hashes can detect corruption
+            holders=tuple(node for node in ("bad", "n1") if node in self.nodes),
+            others=tuple(node for node in self.nodes if node not in {"bad", "n1"}),
             max_bytes_per_second=rate,
         )
         last = None
-        async for last in self.known[name].mover.fetch(order):
+        async for last in self.nodes[name].mover.fetch(order):
             if step is not None:
                 step(last)
         assert last is not None
-        arrived = self.known[name].store.path(self.image.sha256).read_bytes()
-        require(arrived == self.content, f"{name} has other bytes")
+        arrived = self.nodes[name].store.path(self.image.sha256).read_bytes()
+        require(arrived == self.content, f"{name} has corrupt content")
         return last
 
     async def close(self) -> None:
-        """End the movers."""
+        """Stop the movers."""
         await asyncio.gather(
-            *(node.mover.close() for name, node in self.known.items() if name != "bad")
+            *(node.mover.close() for name, node in self.nodes.items() if name != "bad")
         )
 
 
-def _carry_out(
+def _run_rollout(
     receivers: int, work: Callable[[Rollout], Awaitable[str]], kind: HashKind = HashKind.BLAKE3
 ) -> str:
     async def run() -> str:
         with scratch_directory() as root:
             rollout = Rollout(root, kind)
             try:
-                await rollout.begin(receivers)
+                await rollout.start(receivers)
                 return await work(rollout)
             finally:
                 await rollout.close()
@@ -104,127 +104,129 @@ def _carry_out(
     return asyncio.run(run())
 
 
-def _beside_a_bad_one(
+def _fetch_with_bad_peer(
     serve: Callable[[Path], ServeFunction], kind: HashKind = HashKind.BLAKE3
 ) -> tuple[Source, Transfer]:
-    """Fetch from a good node and a bad one: what is said of that, and of the transfer."""
+    """Fetch from a good and a bad node. Return the bad node's statistics and the transfer."""
     transfers: list[Transfer] = []
 
     async def work(rollout: Rollout) -> str:
-        rollout.add_bad(serve(rollout.known["n1"].store.root))
+        rollout.add_bad(serve(rollout.nodes["n1"].store.root))
         transfers.append(await rollout.fetch("n2"))
         return ""
 
-    _carry_out(1, work, kind)
-    said = {one.node: one for one in transfers[0].sources}
-    require(said["n1"].problem == "", f"the good one is blamed: {said['n1'].problem}")
-    return said["bad"], transfers[0]
+    _run_rollout(1, work, kind)
+    sources = {source.node: source for source in transfers[0].sources}
+    require(
+        sources["n1"].problem == "", f"the good node is reported as faulty: {sources['n1'].problem}"
+    )
+    return sources["bad"], transfers[0]
 
 
 def peer_sends_wrong_bytes() -> str:
-    """a peer that sends wrong bytes now and then, by either kind of manifest"""
-    return "; ".join(f"{kind}: {_named_for_wrong_bytes(kind)[:70]}" for kind in HashKind)
+    """a peer that sends some corrupt data, with each kind of manifest"""
+    return "; ".join(f"{kind}: {_check_corruption_is_reported(kind)[:70]}" for kind in HashKind)
 
 
-def _named_for_wrong_bytes(kind: HashKind) -> str:
-    bad, transfer = _beside_a_bad_one(lambda root: serve_with_hook(root, corrupt_pieces), kind)
-    require("wrong bytes" in bad.problem, f"it is not named: {bad}")
+def _check_corruption_is_reported(kind: HashKind) -> str:
+    bad, transfer = _fetch_with_bad_peer(lambda root: serve_with_hook(root, corrupt_pieces), kind)
+    require("corrupt data" in bad.problem, f"the peer is not reported: {bad}")
     wasted = transfer.wire_bytes - transfer.total_bytes
-    require(wasted <= MIB, f"it cost {wasted} bytes")
+    require(wasted <= MIB, f"{wasted} bytes were wasted")
     return f"{bad.node}: {bad.problem}"
 
 
 def peer_stalls() -> str:
-    """a peer that stalls in the middle"""
-    bad, _ = _beside_a_bad_one(lambda root: serve_with_hook(root, stalls_after(100)))
-    return f"whole, {bad.bytes} bytes of them from {bad.node}"
+    """a peer that stalls during a transfer"""
+    bad, _ = _fetch_with_bad_peer(lambda root: serve_with_hook(root, stalls_after(100)))
+    return f"complete, with {bad.bytes} bytes from {bad.node}"
 
 
 def peer_vanishes() -> str:
-    """a peer that is gone in the middle, for good"""
-    bad, _ = _beside_a_bad_one(lambda root: serve_with_hook(root, disconnects_after(100)))
-    require(bool(bad.problem), "nothing is said of it")
+    """a peer that disconnects permanently during a transfer"""
+    bad, _ = _fetch_with_bad_peer(lambda root: serve_with_hook(root, disconnects_after(100)))
+    require(bool(bad.problem), "the peer is not reported")
     return f"{bad.node}: {bad.problem}"
 
 
 def peer_lies() -> str:
-    """a peer that says that it has everything, and gives nothing"""
-    bad, _ = _beside_a_bad_one(announce_without_sending)
-    require(bad.bytes == 0, f"it gave {bad.bytes} bytes")
-    return "whole, from the others"
+    """a peer that announces all pieces but sends none"""
+    bad, _ = _fetch_with_bad_peer(announce_without_sending)
+    require(bad.bytes == 0, f"the peer sent {bad.bytes} bytes")
+    return "complete, from the other peers"
 
 
 def peer_is_slow() -> str:
-    """a peer at a small part of the others' rate"""
-    bad, transfer = _beside_a_bad_one(lambda root: serve_with_hook(root, rate_limited(MIB)))
-    require(bad.bytes < transfer.total_bytes / 4, f"it was given {bad.bytes} bytes to send")
-    return f"{bad.bytes} of {transfer.total_bytes} bytes came from it"
+    """a peer that is much slower than the others"""
+    bad, transfer = _fetch_with_bad_peer(lambda root: serve_with_hook(root, rate_limited(MIB)))
+    require(bad.bytes < transfer.total_bytes / 4, f"the slow peer was assigned {bad.bytes} bytes")
+    return f"{bad.bytes} of {transfer.total_bytes} bytes came from the slow peer"
 
 
 def seeder_killed() -> str:
-    """the only node that has an image killed at 30%, with two others that fetch it"""
+    """the only source of an image killed at 30%, while two nodes fetch from it"""
 
     async def work(rollout: Rollout) -> str:
-        strike = _at(rollout, {0.3: "n1"})
+        kill_nodes = _kill_at_progress(rollout, {0.3: "n1"})
         await asyncio.gather(
-            rollout.fetch("n2", rate=RATE, step=strike), rollout.fetch("n3", rate=RATE)
+            rollout.fetch("n2", rate=RATE, step=kill_nodes), rollout.fetch("n3", rate=RATE)
         )
-        require(len(rollout.known["n1"].started) == 2, "it was not killed")
-        return "both have it, once it was back"
+        require(len(rollout.nodes["n1"].started) == 2, "the source was not killed")
+        return "both nodes completed the transfer after the source restarted"
 
-    return _carry_out(2, work)
+    return _run_rollout(2, work)
 
 
 def every_node_killed() -> str:
-    """each of four nodes killed once while an image goes from one to the others"""
+    """each of four nodes killed once during a rollout from one node to the others"""
 
     async def work(rollout: Rollout) -> str:
-        strike = _at(rollout, {0.2: "n1", 0.4: "n3", 0.6: "n4", 0.8: "n2"})
+        kill_nodes = _kill_at_progress(rollout, {0.2: "n1", 0.4: "n3", 0.6: "n4", 0.8: "n2"})
         last = await asyncio.gather(
-            rollout.fetch("n2", rate=RATE, step=strike),
+            rollout.fetch("n2", rate=RATE, step=kill_nodes),
             rollout.fetch("n3", rate=RATE),
             rollout.fetch("n4", rate=RATE),
         )
-        started = [len(node.started) for node in rollout.known.values()]
+        started = [len(node.started) for node in rollout.nodes.values()]
         require(started == [2, 2, 2, 2], f"movers started: {started}")
-        # The mover that took over fetched only what the killed one had not.
+        # The restarted mover fetched only the missing data.
         require(last[0].wire_bytes < SIZE // 2, f"n2 fetched {last[0].wire_bytes} bytes again")
-        return "all have it, and nothing that had arrived was fetched again"
+        return "all nodes have the image, and received data was not fetched again"
 
-    return _carry_out(3, work)
+    return _run_rollout(3, work)
 
 
-def _at(rollout: Rollout, when: dict[float, str]) -> Callable[[Transfer], None]:
-    """Kill nodes as soon as so much of the image is at the one that is watched."""
-    left = dict(when)
+def _kill_at_progress(rollout: Rollout, when: dict[float, str]) -> Callable[[Transfer], None]:
+    """Return a progress callback that kills each node at the given fraction of the transfer."""
+    pending = dict(when)
 
     def step(transfer: Transfer) -> None:
-        for part, name in tuple(left.items()):
-            if transfer.done_bytes >= part * SIZE:
-                del left[part]
-                os.kill(rollout.known[name].started[-1].pid, signal.SIGKILL)
+        for fraction, name in tuple(pending.items()):
+            if transfer.done_bytes >= fraction * SIZE:
+                del pending[fraction]
+                os.kill(rollout.nodes[name].started[-1].pid, signal.SIGKILL)
                 return
 
     return step
 
 
 def receiver_full() -> str:
-    """a receiver whose disk is full, beside one that has room"""
+    """a receiver with a full disk, and another receiver with free space"""
 
     async def work(rollout: Rollout) -> str:
-        with _small_disk(rollout.known["n3"].store.root):
-            await rollout.known["n3"].store.open()
+        with _small_disk(rollout.nodes["n3"].store.root):
+            await rollout.nodes["n3"].store.open()
             full, _ = await asyncio.gather(
                 rollout.fetch("n3"), rollout.fetch("n2"), return_exceptions=True
             )
-            await rollout.known["n3"].mover.close()
-        require(isinstance(full, BlixardError), f"n3 says {full!r}")
+            await rollout.nodes["n3"].mover.close()
+        require(isinstance(full, BlixardError), f"n3 returned {full!r}")
         assert isinstance(full, BlixardError)
-        require(full.code is Code.RESOURCE_EXHAUSTED, f"n3 says {full.code}: {full}")
+        require(full.code is Code.RESOURCE_EXHAUSTED, f"n3 failed with {full.code}: {full}")
         await rollout.fetch("n2")
         return str(full)
 
-    return _carry_out(2, work)
+    return _run_rollout(2, work)
 
 
 @contextmanager
@@ -237,7 +239,7 @@ def _small_disk(root: Path) -> Iterator[None]:
 
 
 def clocks_jump() -> str:
-    """the clocks of a node set a day back and ahead while it fetches an image"""
+    """a node's clocks set back and ahead by a day while it fetches an image"""
 
     async def work(rollout: Rollout) -> str:
         with offset_clock(rollout.root) as set_clock:
@@ -248,9 +250,9 @@ def clocks_jump() -> str:
                     set_clock(next(seconds, 0))
 
             last = await rollout.fetch("n2", rate=RATE, step=step)
-        return f"whole, at {last.wire_bytes} bytes for {last.total_bytes}"
+        return f"complete, with {last.wire_bytes} bytes received for {last.total_bytes}"
 
-    return _carry_out(1, work)
+    return _run_rollout(1, work)
 
 
 FAULTS = (

@@ -1,4 +1,4 @@
-"""Copies of images that come and go at once, and names that would lead elsewhere."""
+"""Races between operations on image replicas, and path traversal in names."""
 
 from __future__ import annotations
 
@@ -13,44 +13,46 @@ from blixard.client.aio import AsyncClient
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Image
 from blixard.model.vm import Power, VmSpec, WaitCondition
-from tests.system.faults.dual_transport import MIB, TARGET, Dual, dual
-from tests.system.faults.environment import PATIENCE_SECONDS, require
+from tests.system.faults.dual_transport import MIB, TARGET, DualCluster, dual
+from tests.system.faults.environment import TIMEOUT_SECONDS, require
 
 ROUNDS = 5
-"""So often the same race is run, with other starts."""
+"""The number of times that each race is run."""
 DELAYS_SECONDS = (-0.5, -0.1, 0.0, 0.01, 0.05)
-"""By how much the drop comes after what it races; negative: before."""
+"""The delay of the drop after the competing operation. Negative values drop first."""
 
 
 @dual
-async def two_imports_of_one_name(here: Dual) -> str:
-    """two members import different files under one name at once"""
+async def two_imports_of_one_name(env: DualCluster) -> str:
+    """two nodes import different files under the same name concurrently"""
     for _ in range(ROUNDS):
-        name, files = here.new_name(), [_file(here) for _ in range(2)]
-        answers = await asyncio.gather(
+        name, files = env.new_name(), [_file(env) for _ in range(2)]
+        results = await asyncio.gather(
             *(
-                here.clients[node].upload_image(file, name, "1")
+                env.clients[node].upload_image(file, name, "1")
                 for node, file in zip(("n1", "n3"), files, strict=True)
             ),
             return_exceptions=True,
         )
-        refusals = [one for one in answers if isinstance(one, BlixardError)]
-        require(len(refusals) == 1, f"{len(refusals)} of two were refused: {answers}")
+        refusals = [answer for answer in results if isinstance(answer, BlixardError)]
+        require(len(refusals) == 1, f"{len(refusals)} of two were refused: {results}")
         require(refusals[0].code is Code.ALREADY_EXISTS, f"refused as {refusals[0].code}")
-        image = await here.clients["n1"].image(name)
+        image = await env.clients["n1"].image(name)
         lost = ({_sha256(file) for file in files} - {image.sha256}).pop()
         for node in ("n1", "n3"):
-            kept = {one.sha256 for one in (await here.clients["n1"].image_copies(node=node)).copies}
-            require(lost not in kept, f"{node} has kept the bytes that were refused")
-        await here.clients["n1"].delete_image(name, "1")
-    return f"one is taken, the other is told: {refusals[0].message}"
+            kept = {
+                copy.sha256 for copy in (await env.clients["n1"].image_copies(node=node)).copies
+            }
+            require(lost not in kept, f"{node} kept the content of the refused import")
+        await env.clients["n1"].delete_image(name, "1")
+    return f"one import succeeds, and the other fails: {refusals[0].message}"
 
 
 @dual
-async def names_that_leave(here: Dual) -> str:
-    """names of images and nodes that would lead out of the store's directory"""
-    client, said = here.clients["n1"], ""
-    file = _file(here)
+async def path_traversal_names(env: DualCluster) -> str:
+    """image and node names that would escape the store's directory"""
+    client, message = env.clients["n1"], ""
+    file = _file(env)
     for bad in ("../etc", "/etc/passwd", "a/../../b", "..", ".", "a\0b", "%2e%2e%2f", "ａ"):
         calls: tuple[Callable[[], Awaitable[object]], ...] = (
             lambda bad=bad: client.upload_image(file, bad, "1"),
@@ -65,136 +67,139 @@ async def names_that_leave(here: Dual) -> str:
                 await call()
             except BlixardError as error:
                 require(error.code is Code.INVALID_ARGUMENT, f"{bad!r}: {error}")
-                said = error.message
+                message = error.message
             else:
-                require(False, f"{bad!r} was taken")
-    return said
+                require(False, f"{bad!r} was accepted")
+    return message
 
 
 @dual
-async def holders_drop_at_once(here: Dual) -> str:
-    """all holders of an image give up their copies at the same moment"""
-    left = set()
+async def concurrent_replica_drops(env: DualCluster) -> str:
+    """all nodes drop their replicas of an image at the same time"""
+    remaining = set()
     for _ in range(ROUNDS):
-        image = await _everywhere(here)
-        answers = await asyncio.gather(
-            *(client.drop_image_copy(image.name, "1") for client in here.clients.values()),
+        image = await _image_on_all_nodes(env)
+        results = await asyncio.gather(
+            *(client.drop_image_copy(image.name, "1") for client in env.clients.values()),
             return_exceptions=True,
         )
-        refusals = [one for one in answers if isinstance(one, BlixardError)]
-        holders = (await here.clients["n1"].image(image.name)).holders
-        require(len(holders) == len(refusals) >= 1, f"{holders} are left: {answers}")
-        left.add(len(holders))
-        await _whole(here, image)
-        await here.clients["n1"].delete_image(image.name, "1")
-    return f"{min(left)} whole copy or more is left each time: {refusals[0].message}"
+        refusals = [answer for answer in results if isinstance(answer, BlixardError)]
+        holders = (await env.clients["n1"].image(image.name)).holders
+        require(len(holders) == len(refusals) >= 1, f"{holders} are left: {results}")
+        remaining.add(len(holders))
+        await _check_replicas(env, image)
+        await env.clients["n1"].delete_image(image.name, "1")
+    return f"at least {min(remaining)} replica remains each time: {refusals[0].message}"
 
 
 @dual
-async def drop_races_boot(here: Dual) -> str:
-    """a copy is given up while a VM is made on it"""
-    client = here.clients["n1"]
+async def drop_races_boot(env: DualCluster) -> str:
+    """a replica is dropped while a VM is created from the image"""
+    client = env.clients["n1"]
 
     async def boot(image: Image) -> None:
         spec = VmSpec(name=image.name, image=f"{image.name}:1", memory_mib=64)
         await client.create_vm(spec, power=Power.RUNNING, on_node=TARGET)
-        await client.wait_vm(image.name, [WaitCondition.RUNNING], timeout_seconds=PATIENCE_SECONDS)
+        await client.wait_vm(image.name, [WaitCondition.RUNNING], timeout_seconds=TIMEOUT_SECONDS)
         holders = (await client.image(image.name)).holders
         require(TARGET in holders, f"a VM runs on {TARGET} without its image")
         await client.delete_vm(image.name, force=True)
-        await client.wait_vm(image.name, [WaitCondition.ABSENT], timeout_seconds=PATIENCE_SECONDS)
+        await client.wait_vm(image.name, [WaitCondition.ABSENT], timeout_seconds=TIMEOUT_SECONDS)
 
-    return f"the VM runs each time; {await _race(here, boot)}"
+    return f"the VM runs each time; {await _race(env, boot)}"
 
 
 @dual
-async def drop_races_prefetch(here: Dual) -> str:
-    """a copy is given up while it is ordered"""
+async def drop_races_prefetch(env: DualCluster) -> str:
+    """a replica is dropped while the image is pinned to the node"""
 
     async def prefetch(image: Image) -> None:
-        await here.clients["n1"].pin_image(image.name, "1", [TARGET])
-        await _until_done(here.clients["n1"], image.name)
-        holders = (await here.clients["n1"].image(image.name)).holders
-        require(TARGET in holders, f"{TARGET} does not have what was pinned there")
+        await env.clients["n1"].pin_image(image.name, "1", [TARGET])
+        await _until_done(env.clients["n1"], image.name)
+        holders = (await env.clients["n1"].image(image.name)).holders
+        require(TARGET in holders, f"{TARGET} lacks the pinned image")
 
-    return f"it is there each time; {await _race(here, prefetch)}"
+    return f"the replica exists each time; {await _race(env, prefetch)}"
 
 
 @dual
-async def drop_races_import(here: Dual) -> str:
-    """a copy is given up while the same bytes are imported under another name"""
+async def drop_races_import(env: DualCluster) -> str:
+    """a replica is dropped while the same content is imported as another version"""
 
-    async def again(image: Image) -> None:
-        file = Path(here.root, f"{image.sha256}.raw")
-        await here.clients[TARGET].upload_image(file, image.name, "again")
-        await here.clients["n1"].delete_image(image.name, "again")
+    async def import_again(image: Image) -> None:
+        file = Path(env.root, f"{image.sha256}.raw")
+        await env.clients[TARGET].upload_image(file, image.name, "again")
+        await env.clients["n1"].delete_image(image.name, "again")
 
-    return f"each import is kept or refused whole; {await _race(here, again)}"
+    return f"each import is atomic; {await _race(env, import_again)}"
 
 
-async def _race(here: Dual, other: Callable[[Image], Awaitable[None]]) -> str:
-    """Drop TARGET's copy while something else is done with it."""
-    gone = 0
+async def _race(env: DualCluster, other: Callable[[Image], Awaitable[None]]) -> str:
+    """Drop the replica on TARGET while another operation uses the image."""
+    drop_count = 0
     for delay in DELAYS_SECONDS:
-        image = await _everywhere(here)
+        image = await _image_on_all_nodes(env)
 
         async def drop(image: Image = image, delay: float = delay) -> bool:
             await asyncio.sleep(max(0.0, delay))
             try:
-                await here.clients[TARGET].drop_image_copy(image.name, "1")
+                await env.clients[TARGET].drop_image_copy(image.name, "1")
             except BlixardError as error:
                 require(error.code is Code.FAILED_PRECONDITION, f"refused as {error}")
                 return False
             return True
 
-        async def against(image: Image = image, delay: float = delay) -> None:
+        async def compete(image: Image = image, delay: float = delay) -> None:
             await asyncio.sleep(max(0.0, -delay))
             await other(image)
 
-        dropped, _ = await asyncio.gather(drop(), against())
-        gone += dropped
-        await _whole(here, image)
-        await here.clients["n1"].unpin_image(image.name, "1")
-        await here.clients["n1"].delete_image(image.name, "1")
-    return f"the copy had gone before in {gone} of {len(DELAYS_SECONDS)} races"
+        dropped, _ = await asyncio.gather(drop(), compete())
+        drop_count += dropped
+        await _check_replicas(env, image)
+        await env.clients["n1"].unpin_image(image.name, "1")
+        await env.clients["n1"].delete_image(image.name, "1")
+    return f"the drop succeeded in {drop_count} of {len(DELAYS_SECONDS)} races"
 
 
-async def _everywhere(here: Dual) -> Image:
-    """A new image that all members have, and none is held to."""
-    client, name = here.clients["n1"], here.new_name()
-    await client.upload_image(_file(here), name, "1")
+async def _image_on_all_nodes(env: DualCluster) -> Image:
+    """Create an image that all nodes have, and that is not pinned."""
+    client, name = env.clients["n1"], env.new_name()
+    await client.upload_image(_file(env), name, "1")
     await client.pin_image(name, "1", ["*"])
     await _until_done(client, name)
     await client.unpin_image(name, "1")
     image = await client.image(name)
-    require(len(image.holders) == 3, f"it is on {image.holders} alone")
+    require(len(image.holders) == 3, f"the image is only on {image.holders}")
     return image
 
 
 async def _until_done(client: AsyncClient, name: str) -> None:
     watched = client.watch_image_transfers(
-        name, until_done=True, timeout_seconds=int(PATIENCE_SECONDS)
+        name, until_done=True, timeout_seconds=int(TIMEOUT_SECONDS)
     )
     async with aclosing(watched) as items:
         last = [item async for item in items][-1]
-    require(not [one for one in last.transfers if one.reason], f"still due: {last}")
+    require(
+        not [transfer for transfer in last.transfers if transfer.reason],
+        f"transfers are still pending: {last}",
+    )
 
 
-async def _whole(here: Dual, image: Image) -> None:
-    """Each node that is said to have the image has it, bit for bit."""
-    holders = (await here.clients["n1"].image(image.name)).holders
-    require(bool(holders), "nobody has it any more")
+async def _check_replicas(env: DualCluster, image: Image) -> None:
+    """Check that each listed replica exists and has the correct content."""
+    holders = (await env.clients["n1"].image(image.name)).holders
+    require(bool(holders), "no replica remains")
     for node in holders:
-        root = here.cluster.daemons[node].data_dir / "images" / "sha256"
+        root = env.cluster.daemons[node].data_dir / "images" / "sha256"
         path = root / image.sha256[:2] / image.sha256
-        require(path.exists(), f"{node} is said to have the image, and does not")
-        require(_sha256(path) == image.sha256, f"the copy on {node} has other bytes")
+        require(path.exists(), f"the replica on {node} is listed, but its file is missing")
+        require(_sha256(path) == image.sha256, f"the replica on {node} is corrupt")
 
 
-def _file(here: Dual) -> Path:
-    """A file of new bytes, named by its hash."""
+def _file(env: DualCluster) -> Path:
+    """Create a file with random content, named after its hash."""
     content = os.urandom(MIB)
-    path = Path(here.root, f"{hashlib.sha256(content).hexdigest()}.raw")
+    path = Path(env.root, f"{hashlib.sha256(content).hexdigest()}.raw")
     path.write_bytes(content)
     return path
 
@@ -205,8 +210,8 @@ def _sha256(path: Path) -> str:
 
 FAULTS = (
     two_imports_of_one_name,
-    names_that_leave,
-    holders_drop_at_once,
+    path_traversal_names,
+    concurrent_replica_drops,
     drop_races_boot,
     drop_races_prefetch,
     drop_races_import,

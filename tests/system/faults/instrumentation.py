@@ -1,4 +1,4 @@
-"""What daemons do that their answers do not prove: written down by a fault planted in them."""
+"""Instruments daemons to record actions that their replies do not reveal."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 from tests.support.programs.daemon import AFTER_IMPORTS
 
-# While there is a file PATH.hold, the N-th step of taking in a snapshot waits for PATH.N.
+# While the file PATH.hold exists, step N of receiving a snapshot waits for the file PATH.N.
 _COUNTED = """\
 import json, os, time
 from blixard.consensus.raft.inbound_snapshots import _Transfer
@@ -50,38 +50,37 @@ _Transfer.__init__, _Transfer.close = _begin_noted, _close_noted
 """
 
 
-class Tally:
-    """Counts the programs that guests run, by path, the files that they are given, and the steps of
-    taking in a snapshot, as ``snapshot``.
+class Counters:
+    """Counts guest programs and copied files by path, and snapshot steps as ``snapshot``.
 
-    :param root: a directory for it.
+    :param root: the directory for the record file.
     """
 
     def __init__(self, root: Path) -> None:
         self._path = root / "runs"
         self.prelude = AFTER_IMPORTS + _COUNTED.format(path=str(self._path))
-        """For the daemons that are to be watched."""
+        """The startup code for the daemons to instrument."""
 
     def runs(self) -> Counter[str]:
-        """How often each of them was begun."""
+        """Return how often each action has started."""
         lines = self._path.read_text().splitlines() if self._path.exists() else []
         return Counter(map(json.loads, lines))
 
     async def reached(self, what: str, count: int) -> bool:
-        """Whether it was begun so often."""
+        """Return whether an action has started at least `count` times."""
         return self.runs()[what] >= count
 
-    async def cut_off(self) -> bool:
-        """Whether nobody sends a snapshot any more, as the one who takes it in sees it."""
+    async def has_no_sender(self) -> bool:
+        """Return whether the receiver has closed every snapshot transfer that it opened."""
         runs = self.runs()
         return runs["sender"] == runs["sender gone"]
 
     def hold(self) -> None:
-        """Have each step of taking in a snapshot wait until it is released."""
+        """Make each step of receiving a snapshot wait until it is released."""
         self._path.with_suffix(".hold").touch()
 
     def release(self, step: int = 0) -> None:
-        """Let one step go on, by its number from 1; 0: all."""
+        """Release one step, numbered from 1, or all steps if `step` is 0."""
         if step:
             self._path.with_suffix(f".{step}").touch()
         else:

@@ -1,4 +1,4 @@
-"""A libvirtd of its own, in namespaces, to be stopped, hung and restarted at will."""
+"""A private libvirtd in its own namespaces, which tests can stop, hang and restart."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ _NAMESPACES = ("--mount", "--pid", "--net", "--ipc", "--uts")
 
 
 class LibvirtHost:
-    """Namespaces with directories below `root`; libvirtd comes and goes, guests stay."""
+    """Namespaces with directories below `root`. Guests survive a restart of libvirtd."""
 
     def __init__(self, root: Path) -> None:
         self.root = root
@@ -30,23 +30,23 @@ class LibvirtHost:
         )
         assert self._launcher.stdout is not None
         if self._launcher.stdout.readline().strip() != "ready":
-            _, why = self._launcher.communicate()
-            raise Unable(f"no namespaces here: {why.strip()}")
+            _, stderr = self._launcher.communicate()
+            raise Unable(f"cannot create namespaces: {stderr.strip()}")
         children = Path(f"/proc/{self._launcher.pid}/task/{self._launcher.pid}/children")
         self._init = int(children.read_text().split()[0])
 
     @property
     def uri(self) -> str:
-        """Where libvirtd listens, seen from outside."""
+        """The URI of libvirtd, for use outside the namespaces."""
         return f"qemu+unix:///system?socket={self.root}/run/libvirt/libvirt-sock"
 
     def start(self) -> None:
-        """Start libvirtd and wait until it answers."""
+        """Start libvirtd and wait until it responds."""
         self.inside("libvirtd", "--daemon")
-        until(self._answers, lambda: "libvirtd does not answer")
+        until(self._is_responding, lambda: "libvirtd does not respond")
 
     def add_hook(self, program: Path) -> None:
-        """Install a hook for guests, and have the libvirtd that runs find it."""
+        """Install a QEMU hook, and make the running libvirtd load it."""
         hooks = self.root / "etc" / "hooks" / "qemu.d"
         hooks.mkdir(parents=True, exist_ok=True)
         shutil.copy(program, hooks)
@@ -57,46 +57,47 @@ class LibvirtHost:
         self.inside("kill", f"-{number.value}", str(self._pid()))
 
     def kill(self) -> None:
-        """End libvirtd as kill -9 does; its guests go on."""
+        """Kill libvirtd with SIGKILL. Its guests keep running."""
         self.signal(signal.SIGKILL)
 
     def stop(self) -> None:
-        """End libvirtd; its guests go on."""
+        """Stop libvirtd. Its guests keep running."""
         pid = self._pid()
         self.signal(signal.SIGTERM)
         alive = ("kill", "-0", str(pid))
-        until(lambda: self._run(*alive).returncode != 0, lambda: "libvirtd does not end")
+        until(lambda: self._run(*alive).returncode != 0, lambda: "libvirtd did not exit")
 
     def close(self) -> None:
-        """End everything in the namespaces."""
+        """Kill all processes in the namespaces."""
         os.kill(self._init, signal.SIGKILL)
         self._launcher.communicate()
 
     def _pid(self) -> int:
         return int((self.root / "run" / "libvirtd.pid").read_text())
 
-    def _answers(self) -> bool:
+    def _is_responding(self) -> bool:
         command = ["virsh", "-c", self.uri, "list"]
         return subprocess.run(command, capture_output=True, check=False).returncode == 0
 
-    def inside(self, *words: str) -> None:
-        """Run a command in the namespaces. :raises Harm: where it fails."""
-        done = self._run(*words)
-        require(done.returncode == 0, f"{' '.join(words)}: {done.stderr}")
+    def inside(self, *args: str) -> None:
+        """Run a command in the namespaces. Raises CheckFailed if it fails."""
+        result = self._run(*args)
+        require(result.returncode == 0, f"{' '.join(args)}: {result.stderr}")
 
-    def entering(self, *words: str) -> list[str]:
-        """The command line that runs a command in the namespaces."""
-        # Its root as well: where this is a chroot, the mount namespace begins above it.
+    def entering(self, *args: str) -> list[str]:
+        """Return the command line that runs a command in the namespaces."""
+        # Enter the root too: if this process is in a chroot, the mount namespace's root is above
+        # it.
         enter = ["nsenter", "--target", str(self._init), "--root", "--wd", *_NAMESPACES]
-        return [*enter, "--", *words]
+        return [*enter, "--", *args]
 
-    def _run(self, *words: str) -> subprocess.CompletedProcess[str]:
-        return subprocess.run(self.entering(*words), capture_output=True, text=True, check=False)
+    def _run(self, *args: str) -> subprocess.CompletedProcess[str]:
+        return subprocess.run(self.entering(*args), capture_output=True, text=True, check=False)
 
 
 @contextmanager
 def libvirt_host() -> Iterator[LibvirtHost]:
-    """A host with libvirtd running. :raises Unable: where it cannot be made."""
+    """Start a private libvirtd. Raises Unable if this host cannot run one."""
     for program in ("libvirtd", "unshare", "nsenter", "virsh", "qemu-system-x86_64"):
         if shutil.which(program) is None:
             raise Unable(f"{program} is not installed")

@@ -1,5 +1,7 @@
-"""Networks that lose, delay and swallow what members say over QUIC, members that restart, and
-certificates that are renewed or expire, all while clients write and read."""
+"""Packet loss and reordering on QUIC, node restarts, and certificate renewal and expiry.
+
+Clients read and write during each fault.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.transport import TransportKind
 from tests.support.clusters.load import CLIENTS, Load
 from tests.support.network.udp_relay import LinkConditions
-from tests.system.faults.dual_transport import ASKED, GRPC, IROH, TARGET, Dual, dual
+from tests.system.faults.dual_transport import ENTRY_NODES, GRPC, IROH, TARGET, DualCluster, dual
 from tests.system.faults.environment import require
 
 ROUNDS = 20
@@ -23,32 +25,32 @@ TTL_SECONDS = 10
 
 
 @dual
-async def black_hole(here: Dual) -> str:
-    """every datagram lost from one moment to the next, with calls under way"""
-    async with loaded(here, IROH) as load:
-        here.doors.udp[TARGET].drop_all = True
+async def black_hole(env: DualCluster) -> str:
+    """sudden loss of all datagrams, while calls are in flight"""
+    async with under_load(env, IROH) as load:
+        env.partitions.udp[TARGET].drop_all = True
         await load.wait_for_rounds(ROUNDS)
-        links = (await here.asked(IROH).transport_status()).links
-    failed = [one.transport for one in links if one.node == TARGET and one.error]
+        links = (await env.client_using(IROH).transport_status()).links
+    failed = [link.transport for link in links if link.node == TARGET and link.error]
     require(failed == [IROH], f"the transports that fail: {failed}")
-    return f"{CLIENTS * ROUNDS} changes and reads went on over gRPC"
+    return f"{CLIENTS * ROUNDS} changes and reads continued over gRPC"
 
 
 @dual
-async def loss(here: Dual) -> str:
+async def loss(env: DualCluster) -> str:
     """5% of all datagrams lost"""
-    return await _over(here, LinkConditions(loss=0.05))
+    return await _run_with_conditions(env, LinkConditions(loss=0.05))
 
 
 @dual
-async def reordering(here: Dual) -> str:
-    """every fifth datagram late, behind those that follow it"""
-    return await _over(here, LinkConditions(reordered=0.2, delay_seconds=0.002))
+async def reordering(env: DualCluster) -> str:
+    """every fifth datagram delayed behind later datagrams"""
+    return await _run_with_conditions(env, LinkConditions(reordered=0.2, delay_seconds=0.002))
 
 
-async def _over(here: Dual, path: LinkConditions) -> str:
-    async with loaded(here, IROH) as load:
-        relay = here.doors.udp[TARGET]
+async def _run_with_conditions(env: DualCluster, path: LinkConditions) -> str:
+    async with under_load(env, IROH) as load:
+        relay = env.partitions.udp[TARGET]
         relay.path, before = path, relay.passed
         await load.wait_for_rounds(ROUNDS)
         passed = relay.passed - before
@@ -57,38 +59,38 @@ async def _over(here: Dual, path: LinkConditions) -> str:
 
 
 @dual
-async def restarted_leader(here: Dual) -> str:
-    """the leader killed and started again, with calls to it under way"""
-    async with loaded(here, *ASKED) as load:
-        await here.cluster.kill(TARGET)
+async def restarted_leader(env: DualCluster) -> str:
+    """the leader killed and restarted while calls to it are in flight"""
+    async with under_load(env, *ENTRY_NODES) as load:
+        await env.cluster.kill(TARGET)
         await load.wait_for_rounds()
-        await here.cluster.start_member(TARGET)
+        await env.cluster.start_member(TARGET)
         await load.wait_for_rounds()
-    return "what was acknowledged is there, once"
+    return "each acknowledged change was applied exactly once"
 
 
 @dual
-async def renewed_certificates(here: Dual) -> str:
-    """the certificate of every member renewed, with calls under way"""
-    async with loaded(here, *ASKED) as load:
-        for name, client in here.clients.items():
+async def renewed_certificates(env: DualCluster) -> str:
+    """the certificate of every node renewed while calls are in flight"""
+    async with under_load(env, *ENTRY_NODES) as load:
+        for name, client in env.clients.items():
             before = (await client.member_certificate()).certificate
             after = (await client.renew_certificate()).certificate
-            require(before != after, f"{name} shows the same certificate")
+            require(before != after, f"{name} still has the same certificate")
             await load.wait_for_rounds()
-        # Connections that were open go on with the old ones: have a new one made.
-        here.doors.block(TARGET, GRPC)
+        # Open connections keep the old certificates, so force a new connection.
+        env.partitions.block(TARGET, GRPC)
         await load.wait_for_rounds()
-    return "calls went on, on old connections and on new ones"
+    return "calls continued on old and on new connections"
 
 
 @dual
-async def expired_certificate(here: Dual) -> str:
-    """a caller's certificate that expires with calls under way, over HTTPS and QUIC"""
-    daemon, admin, said = here.cluster.daemons["n1"], here.clients["n1"], []
-    async with loaded(here, *ASKED) as load:
+async def expired_certificate(env: DualCluster) -> str:
+    """a client certificate that expires while calls are in flight, over HTTPS and QUIC"""
+    daemon, admin, reports = env.cluster.daemons["n1"], env.clients["n1"], []
+    async with under_load(env, *ENTRY_NODES) as load:
         for endpoint in (daemon.https_endpoint, f"quic://{daemon.ready['quic']}"):
-            file = here.root / f"{here.new_name()}.pem"
+            file = env.root / f"{env.new_name()}.pem"
             file.write_bytes(
                 await admin.create_certificate(file.stem, Role.VIEWER, ttl_seconds=TTL_SECONDS)
             )
@@ -101,13 +103,13 @@ async def expired_certificate(here: Dual) -> str:
             ) as client:
                 answered = await _until_refused(client)
             require(answered > 0, f"no call to {endpoint} was answered")
-            said.append(f"{answered} calls over {endpoint.partition(':')[0]}")
+            reports.append(f"{answered} calls over {endpoint.partition(':')[0]}")
         await load.wait_for_rounds()
-    return f"after {' and '.join(said)}: unauthenticated; others' calls went on"
+    return f"after {' and '.join(reports)}: unauthenticated; other clients continued"
 
 
 async def _until_refused(client: AsyncClient) -> int:
-    """Call for as long as the certificate is good: how often that went well."""
+    """Call until the certificate expires, and return the number of successful calls."""
     answered, broken = 0, 0
     while True:
         try:
@@ -115,7 +117,7 @@ async def _until_refused(client: AsyncClient) -> int:
         except BlixardError as error:
             if error.code is Code.UNAUTHENTICATED:
                 return answered
-            # Its connection ends with it, perhaps with a call under way.
+            # Expiry closes the connection, which may interrupt one call.
             broken += 1
             require(error.code is Code.UNAVAILABLE and broken == 1, f"{error.code}: {error}")
         else:
@@ -123,21 +125,21 @@ async def _until_refused(client: AsyncClient) -> int:
 
 
 @asynccontextmanager
-async def loaded(here: Dual, *kinds: TransportKind) -> AsyncIterator[Load]:
-    """Clients of the members that prefer these transports; the target leads, and decides."""
-    await here.lead()
+async def under_load(env: DualCluster, *kinds: TransportKind) -> AsyncIterator[Load]:
+    """Run clients on the nodes that prefer these transports, with TARGET as the leader."""
+    await env.make_leader()
     for kind in kinds:
-        await here.works(kind)
-    endpoints = here.cluster.endpoints
-    ways = {
+        await env.wait_for_transport(kind)
+    endpoints = env.cluster.endpoints
+    transports = {
         name: open_wire(parse(endpoints[name]), Credentials())
-        for name in (ASKED[kind] for kind in kinds)
+        for name in (ENTRY_NODES[kind] for kind in kinds)
     }
-    async with Load(ways) as load:
+    async with Load(transports) as load:
         await load.wait_for_rounds()
         yield load
         await load.wait_for_rounds()
-    await load.check(here.clients[TARGET])
+    await load.check(env.clients[TARGET])
 
 
 FAULTS = (black_hole, loss, reordering, restarted_leader, renewed_certificates, expired_certificate)

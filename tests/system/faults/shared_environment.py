@@ -1,4 +1,4 @@
-"""One place for all faults that need nothing special and leave nothing that stays."""
+"""A daemon shared by all faults that need no special settings and have no lasting effect."""
 
 from __future__ import annotations
 
@@ -7,41 +7,41 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 
 from blixard.model.vm import WaitCondition
-from tests.system.faults.environment import PATIENCE_SECONDS, Place, place
+from tests.system.faults.environment import TIMEOUT_SECONDS, Environment, daemon_environment
 
-_running: list[tuple[ExitStack, Place]] = []
+_running: list[tuple[ExitStack, Environment]] = []
 
 
 @contextmanager
-def shared_place() -> Iterator[Place]:
-    """The place of this process, empty. A fault that fails leaves the next a new one."""
+def shared_daemon() -> Iterator[Environment]:
+    """Yield this process's shared daemon, with no resources. A failure discards the daemon."""
     if not _running:
         stack = ExitStack()
-        _running.append((stack, stack.enter_context(place())))
-    _, here = _running[0]
-    before = set(here.root.iterdir())
+        _running.append((stack, stack.enter_context(daemon_environment())))
+    _, env = _running[0]
+    before = set(env.root.iterdir())
     try:
-        yield here
-        _empty(here)
+        yield env
+        _delete_resources(env)
     except BaseException:
         close()
         raise
-    for path in (*(set(here.root.iterdir()) - before), *(here.root / "imports").iterdir()):
+    for path in (*(set(env.root.iterdir()) - before), *(env.root / "imports").iterdir()):
         shutil.rmtree(path) if path.is_dir() and not path.is_symlink() else path.unlink()
 
 
 def close() -> None:
-    """End it, if there is one."""
+    """Stop the shared daemon, if it is running."""
     while _running:
         stack, _ = _running.pop()
         stack.close()
 
 
-def _empty(here: Place) -> None:
-    names = [vm.spec.name for vm in here.client.list_vms()]
+def _delete_resources(env: Environment) -> None:
+    names = [vm.spec.name for vm in env.client.list_vms()]
     for name in names:
-        here.client.delete_vm(name, force=True)
+        env.client.delete_vm(name, force=True)
     for name in names:
-        here.client.wait_vm(name, [WaitCondition.ABSENT], timeout_seconds=PATIENCE_SECONDS)
-    for image in here.client.images():
-        here.client.delete_image(image.name, image.version)
+        env.client.wait_vm(name, [WaitCondition.ABSENT], timeout_seconds=TIMEOUT_SECONDS)
+    for image in env.client.images():
+        env.client.delete_image(image.name, image.version)

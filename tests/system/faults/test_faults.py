@@ -1,4 +1,4 @@
-"""Each fault of the command `python -m tests.system.faults`, and the command itself."""
+"""Runs each fault of `python -m tests.system.faults`, and tests the command itself."""
 
 from __future__ import annotations
 
@@ -9,20 +9,25 @@ import pytest
 
 from blixard.model.errors import BlixardError, Code
 from tests.system.faults import __main__ as command
-from tests.system.faults import dual_transport, image_peers, shared_environment, volumes
-from tests.system.faults import environment as place_module
-from tests.system.faults.catalogue import FAULTS, TRANSPORTS, chosen, summary
-from tests.system.faults.environment import Harm, Unable, place, require
+from tests.system.faults import (
+    dual_transport,
+    environment,
+    image_peers,
+    shared_environment,
+    volumes,
+)
+from tests.system.faults.catalogue import FAULTS, TRANSPORTS, select_faults, summary
+from tests.system.faults.environment import CheckFailed, Unable, daemon_environment, require
 
 COSTLY = {
     *("half-open-handshakes", "renewed-certificates", "expired-certificate"),
     *("stream-cut", "local-call-cut", "snapshot-cut", "loss", "reordering"),
 }
-"""Each keeps a cluster under load for long, and has a neighbour of its kind in every run."""
+"""These keep a cluster under load for a long time. A similar fault runs by default."""
 
 
 @pytest.fixture(scope="module", autouse=True)
-def _what_is_shared_ends() -> Iterator[None]:
+def _close_shared_daemons() -> Iterator[None]:
     yield
     dual_transport.close()
     shared_environment.close()
@@ -30,7 +35,7 @@ def _what_is_shared_ends() -> Iterator[None]:
 
 @pytest.fixture(autouse=True)
 def _fewer_instants(monkeypatch: pytest.MonkeyPatch, pytestconfig: pytest.Config) -> None:
-    """Three restarts for each instant: half of them show as much, but for a long run."""
+    """Halve the kill instants unless --long is given, because each costs three restarts."""
     if not pytestconfig.getoption("--long"):
         monkeypatch.setattr(volumes, "INSTANTS", volumes.INSTANTS // 2)
 
@@ -43,27 +48,27 @@ def test_fault(name: str) -> None:
     if os.geteuid() != 0:
         pytest.skip("mounting and making devices needs root")
     if FAULTS[name] in image_peers.FAULTS:
-        dual_transport.close()  # the last that needs it has run, and three idle daemons cost time
+        dual_transport.close()  # no later fault needs the cluster, and its idle daemons use CPU
     try:
         assert FAULTS[name]()
     except Unable as error:
         pytest.skip(str(error))
 
 
-def test_every_fault_says_what_it_is() -> None:
+def test_every_fault_has_a_description() -> None:
     assert all(summary(name) for name in FAULTS)
 
 
-def test_names_choose_faults_and_groups() -> None:
-    assert chosen(["transports", "wrong-role"]) == [*TRANSPORTS, "wrong-role"]
-    assert chosen([]) == list(FAULTS)
+def test_names_select_faults_and_groups() -> None:
+    assert select_faults(["transports", "wrong-role"]) == [*TRANSPORTS, "wrong-role"]
+    assert select_faults([]) == list(FAULTS)
 
 
-def test_the_command_tells_good_from_bad(
+def test_command_reports_passed_skipped_and_failed_faults(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def bad() -> str:
-        raise Harm("something stayed")
+        raise CheckFailed("something stayed")
 
     def impossible() -> str:
         raise Unable("no libvirt")
@@ -84,22 +89,22 @@ def test_the_command_tells_good_from_bad(
 
 
 @pytest.mark.slow
-def test_a_place_notices_harm(monkeypatch: pytest.MonkeyPatch) -> None:
-    with place() as here:
-        stray = here.daemon.data_dir / "images" / "sha256" / "left-over"
-        monkeypatch.setattr(place_module, "PATIENCE_SECONDS", 0.2)
-        with pytest.raises(Harm, match="left-over"), here.unharmed():
+def test_environment_detects_changes_and_wrong_responses(monkeypatch: pytest.MonkeyPatch) -> None:
+    with daemon_environment() as env:
+        stray = env.daemon.data_dir / "images" / "sha256" / "left-over"
+        monkeypatch.setattr(environment, "TIMEOUT_SECONDS", 0.2)
+        with pytest.raises(CheckFailed, match="left-over"), env.expect_unchanged():
             stray.write_text("half-made")
         stray.unlink()
-        with pytest.raises(Harm, match="accepted"):
-            here.refused(lambda: None, Code.INVALID_ARGUMENT)
-        with pytest.raises(Harm, match="wanted not_found"):
-            here.refused(lambda: here.client.vm(""), Code.NOT_FOUND)
+        with pytest.raises(CheckFailed, match="accepted"):
+            env.expect_error(lambda: None, Code.INVALID_ARGUMENT)
+        with pytest.raises(CheckFailed, match="wanted not_found"):
+            env.expect_error(lambda: env.client.vm(""), Code.NOT_FOUND)
         with pytest.raises(BlixardError):
-            here.client.vm("no-such-vm")
+            env.client.vm("no-such-vm")
 
 
-def test_require() -> None:
-    require(True, "never said")
-    with pytest.raises(Harm, match="said"):
-        require(False, "said")
+def test_require_raises_with_its_message() -> None:
+    require(True, "unused")
+    with pytest.raises(CheckFailed, match="the message"):
+        require(False, "the message")

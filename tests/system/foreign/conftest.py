@@ -1,4 +1,4 @@
-"""Programs that others wrote, and a daemon for them to call."""
+"""Fixtures for third-party tools, and a daemon for them to call."""
 
 from __future__ import annotations
 
@@ -36,10 +36,10 @@ def tools() -> dict[str, str]:
 
 @pytest.fixture
 def run(tools: dict[str, str], tmp_path: Path) -> Run:
-    """What a command of the shell prints in `tmp_path`; it has to end with `code`."""
+    """Run a shell command in `tmp_path`, check its exit code, and return its output."""
 
     def command(line: str, code: int = 0, **environment: str) -> str:
-        done = subprocess.run(
+        result = subprocess.run(
             ["bash", "-o", "pipefail", "-c", f"{{ {line}; }} 2>&1"],
             cwd=tmp_path,
             env=tools | environment,
@@ -47,19 +47,19 @@ def run(tools: dict[str, str], tmp_path: Path) -> Run:
             text=True,
             check=False,
         )
-        assert done.returncode == code, f"{line}:\n{done.stdout[-4000:]}"
-        return done.stdout
+        assert result.returncode == code, f"{line}:\n{result.stdout[-4000:]}"
+        return result.stdout
 
     return command
 
 
 @pytest.fixture
 def node(daemons: Daemons, tmp_path: Path) -> DaemonProcess:
-    """A daemon that imports from `tmp_path`, and believes proxies at 127.0.0.1."""
+    """A daemon that imports from `tmp_path`, and trusts proxies at 127.0.0.1."""
     settings = {"images.import_dirs": str(tmp_path), "transport.trusted_proxies": "127.0.0.1"}
-    made = daemons(settings=settings, prelude=SHORT_INTERVALS)
-    made.start()
-    return made
+    daemon = daemons(settings=settings, prelude=SHORT_INTERVALS)
+    daemon.start()
+    return daemon
 
 
 @pytest.fixture

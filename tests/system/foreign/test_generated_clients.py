@@ -1,5 +1,7 @@
-"""The programs of docs/examples, by the commands in their first lines, with clients that are made
-from the document as a daemon serves it."""
+"""Runs the programs in docs/examples with clients generated from the daemon's OpenAPI document.
+
+Each program lists the commands that run it in its first lines.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +17,7 @@ from tests.system.foreign.conftest import TOOLS, Run
 pytestmark = pytest.mark.long
 
 SIZE = 5 * 2**30
-"""More than 32 bits count."""
+"""Too large for a 32-bit integer."""
 PRINTED = f"""\
 shared example:1, a disk of {SIZE} bytes
 uploaded example:2
@@ -27,7 +29,9 @@ not_found, name: there is no VM web1
 
 
 @pytest.mark.parametrize("name", ["vm.py", "vm_httpx.py", "vm.ts", "vm.go"])
-def test_an_example(name: str, run: Run, signed_in: dict[str, str], tmp_path: Path) -> None:
+def test_example_prints_the_expected_output(
+    name: str, run: Run, signed_in: dict[str, str], tmp_path: Path
+) -> None:
     program = Path(shutil.copy(ROOT / "docs" / "examples" / name, tmp_path))
     (tmp_path / "node_modules").symlink_to(TOOLS / "npm" / "node_modules")
     (tmp_path / "package.json").write_text('{"type": "module"}')
@@ -38,5 +42,5 @@ def test_an_example(name: str, run: Run, signed_in: dict[str, str], tmp_path: Pa
         **signed_in,
     )
     commands = re.findall(r"^(?://)?\s+\$ (.+)$", program.read_text(), re.MULTILINE)
-    printed = [run(one, **signed_in, DISK=str(tmp_path / "disk.qcow2")) for one in commands]
+    printed = [run(command, **signed_in, DISK=str(tmp_path / "disk.qcow2")) for command in commands]
     assert printed[-1] == PRINTED

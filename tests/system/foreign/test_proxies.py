@@ -26,8 +26,8 @@ from tests.system.foreign.conftest import Run
 pytestmark = pytest.mark.long
 
 PAGE = (ROOT / "docs/operations/proxies.md").read_text()
-PATIENCE_SECONDS = 3
-"""In place of the proxies' hour: a stream has to outlast it."""
+IDLE_TIMEOUT_SECONDS = 3
+"""Replaces the documented timeout of one hour, so that the test's streams can outlast it."""
 NGINX = """
 daemon off; master_process off; pid nginx.pid; error_log stderr;
 events {{}}
@@ -46,9 +46,9 @@ def free_port() -> int:
 
 
 def configuration(name: str, node: DaemonProcess, folder: Path, http: int, grpc: int) -> str:
-    """That of the page, with this test's addresses and files, and with little patience."""
+    """Return the documented configuration with this test's addresses, files and idle timeout."""
     (text,) = re.findall(rf"^```{name}\n(.*?)^```$", PAGE, re.MULTILINE | re.DOTALL)
-    for pattern, here in {
+    for pattern, replacement in {
         r"node\d:8001": node.ready["https"],
         r"node\d:7001": node.ready["grpc"],
         r"(bind :|listen )443\b": rf"\g<1>127.0.0.1:{http}",
@@ -57,9 +57,9 @@ def configuration(name: str, node: DaemonProcess, folder: Path, http: int, grpc:
         "/etc/blixard-proxy/ca.pem": node.ca_file,
         "/etc/blixard-proxy": str(folder),
         "blixard.example.com": "localhost",
-        r"(timeout client|timeout server|read_timeout) 1h": rf"\1 {PATIENCE_SECONDS}s",
+        r"(timeout client|timeout server|read_timeout) 1h": rf"\1 {IDLE_TIMEOUT_SECONDS}s",
     }.items():
-        text = re.sub(pattern, here, text)
+        text = re.sub(pattern, replacement, text)
     return NGINX.format(text) if name == "nginx" else text
 
 
@@ -71,7 +71,7 @@ def proxy(
     signed_in: dict[str, str],
     tmp_path: Path,
 ) -> Iterator[dict[str, str]]:
-    """Its addresses by scheme; site-ca.pem has signed its certificate."""
+    """The proxy's addresses, by scheme. Its certificate is signed by site-ca.pem."""
     name, http, grpc = request.param, free_port(), free_port()
     (tmp_path / "site.pem").write_bytes(certificates().server + certificates().key)
     (tmp_path / "site-ca.pem").write_bytes(certificates().ca)
@@ -81,21 +81,21 @@ def proxy(
     environment = tools | {"BLIXARD_CHECK_TOKEN": signed_in["BLIXARD_TOKEN"]}
     with subprocess.Popen([name, *flags, file], env=environment) as process:
         try:
-            while not listens(grpc):
+            while not is_listening(grpc):
                 assert process.poll() is None
-                time.sleep(0.05)  # neither tells when it listens
+                time.sleep(0.05)  # poll, because neither proxy reports that it is listening
             yield {"https": f"https://127.0.0.1:{http}", "grpc": f"grpc://127.0.0.1:{grpc}"}
         finally:
             process.terminate()
 
 
-def listens(port: int) -> bool:
+def is_listening(port: int) -> bool:
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", port)) == 0
 
 
 async def late_typing() -> AsyncIterator[bytes]:
-    await asyncio.sleep(PATIENCE_SECONDS * 1.5)
+    await asyncio.sleep(IDLE_TIMEOUT_SECONDS * 1.5)
     yield b"echo still there\r"
 
 
@@ -104,16 +104,16 @@ async def test_every_kind_of_call_passes(
 ) -> None:
     disk = tmp_path / "disk.raw"
     disk.write_bytes(b"boot" * 2**21)
-    who = {"token": signed_in["BLIXARD_TOKEN"], "ca_file": str(tmp_path / "site-ca.pem")}
+    credentials = {"token": signed_in["BLIXARD_TOKEN"], "ca_file": str(tmp_path / "site-ca.pem")}
     for name, endpoint in proxy.items():
-        async with AsyncClient(endpoint, members=False, **who) as client:
+        async with AsyncClient(endpoint, members=False, **credentials) as client:
             await client.upload_image(disk, "base", name)
             await client.create_vm(VmSpec(name=name, image="base"), power=Power.RUNNING)
             await client.wait_vm(name, [WaitCondition.RUNNING])
             with pytest.raises(BlixardError, match="name: there is no VM nope"):
                 await client.vm("nope")
 
-            # Both are quiet for longer than the proxy would bear.
+            # Both streams are idle for longer than the proxy's timeout.
             request = r.ReadVmConsoleRequest(name=name, follow=True)
             log = client.stream(BY_KEY["VmService/ReadVmConsole"], request)
             session = client.open_console(name, late_typing())
@@ -129,18 +129,21 @@ def test_the_audit_log_has_the_callers_own_address(
     proxy: dict[str, str], node: DaemonProcess, signed_in: dict[str, str], run: Run
 ) -> None:
     curl = 'curl -sS --cacert site-ca.pem --oauth2-bearer "$BLIXARD_TOKEN" --interface 127.0.0.9'
-    lie = "-H 'X-Forwarded-For: 203.0.113.9'"
+    forged_header = "-H 'X-Forwarded-For: 203.0.113.9'"
     create = f"{proxy['https']}/v1/VolumeService/CreateVolume"
-    said = run(f"""{curl} {lie} {create} -d '{{"name": "a", "size_mib": 1}}'""", **signed_in)
-    assert json.loads(said)["volume"]["name"] == "a"
-    # gRPC by hand, since no client of it can choose its own address: a volume b of 1 MiB.
+    output = run(
+        f"""{curl} {forged_header} {create} -d '{{"name": "a", "size_mib": 1}}'""", **signed_in
+    )
+    assert json.loads(output)["volume"]["name"] == "a"
+    # Send gRPC by hand, because no gRPC client can choose its source address. The message creates a
+    # volume b of 1 MiB.
     run(r"printf '\0\0\0\0\5\n\1b\20\1' > message")
     create = f"{proxy['grpc'].replace('grpc', 'https')}/blixard.v1.VolumeService/CreateVolume"
     grpc = "--http2 -H 'content-type: application/grpc' -H 'te: trailers' --data-binary @message"
-    run(f"{curl} {lie} {grpc} {create} -o reply", **signed_in)
+    run(f"{curl} {forged_header} {grpc} {create} -o reply", **signed_in)
     with Client(node.endpoint) as client:
         events = list(client.audit_events(method="CreateVolume"))
-    assert [(one.resource, one.address) for one in events] == [
+    assert [(event.resource, event.address) for event in events] == [
         ("volume/a", "127.0.0.9"),
         ("volume/b", "127.0.0.9"),
     ]

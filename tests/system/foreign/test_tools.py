@@ -22,13 +22,13 @@ CASES = Path(__file__).with_name("alerts_test.yml")
 
 
 def command(page: str, beginning: str, node: DaemonProcess) -> str:
-    """The indented command of a page that has this text, for this node."""
+    """Return the indented command on a page that contains this text, adapted to this node."""
     blocks = re.findall(r"(?:^    .*\n)+", (ROOT / "docs" / page).read_text(), re.MULTILINE)
     (found,) = (block for block in blocks if beginning in block)
     return found.strip().replace("/run/blixard", str(node.run_dir))
 
 
-def test_every_alert_is_listed_and_tried_and_names_metrics_that_exist() -> None:
+def test_every_alert_is_documented_and_tested_and_uses_existing_metrics() -> None:
     for rule in yaml.safe_load(ALERTS.read_text())["groups"][0]["rules"]:
         assert f"| `{rule['alert']}` |" in MONITORING
         assert f"alertname: {rule['alert']}\n" in CASES.read_text()
@@ -37,7 +37,9 @@ def test_every_alert_is_listed_and_tried_and_names_metrics_that_exist() -> None:
 
 
 @pytest.mark.long
-def test_promtool(run: Run, node: DaemonProcess, tmp_path: Path) -> None:
+def test_promtool_accepts_the_metrics_configuration_and_alerts(
+    run: Run, node: DaemonProcess, tmp_path: Path
+) -> None:
     with Client(node.endpoint) as client:
         client.create_volume("data", 1)
     page = run(
@@ -45,11 +47,13 @@ def test_promtool(run: Run, node: DaemonProcess, tmp_path: Path) -> None:
     )
     assert run("promtool check metrics < page") == ""
     assert 'blixard_clock_offset_seconds{member="n1"} 0.0' in page
-    ends = dict(re.findall(r'^blixard_certificate_end\w+\{certificate="(\w+)"\} (.+)', page, re.M))
+    expiry = dict(
+        re.findall(r'^blixard_certificate_end\w+\{certificate="(\w+)"\} (.+)', page, re.M)
+    )
     with Client(node.endpoint) as client:
-        held = client.member_certificate()
-    assert float(ends["node"]) * 1000 == held.certificate.not_after_ms
-    assert float(ends["ca"]) * 1000 == held.ca.not_after_ms
+        certificates = client.member_certificate()
+    assert float(expiry["node"]) * 1000 == certificates.certificate.not_after_ms
+    assert float(expiry["ca"]) * 1000 == certificates.ca.not_after_ms
 
     for file in (ALERTS, CASES, node.ca_file):
         shutil.copy(file, tmp_path)
@@ -61,19 +65,21 @@ def test_promtool(run: Run, node: DaemonProcess, tmp_path: Path) -> None:
 
 
 @pytest.mark.long
-def test_grpcurl(run: Run, node: DaemonProcess, signed_in: dict[str, str], tmp_path: Path) -> None:
+def test_grpcurl_uses_reflection_errors_and_paging(
+    run: Run, node: DaemonProcess, signed_in: dict[str, str], tmp_path: Path
+) -> None:
     assert "rpc CreateVm (" in run(command("reference/api.md", "grpcurl", node))
     grpcurl = f'grpcurl -cacert {node.ca_file} -H "authorization: Bearer $BLIXARD_TOKEN"'
 
-    def ask(flags: str, words: str, code: int = 0) -> str:
-        return run(f"{grpcurl} {flags} {node.ready['grpc']} {words}", code, **signed_in)
+    def call(flags: str, args: str, code: int = 0) -> str:
+        return run(f"{grpcurl} {flags} {node.ready['grpc']} {args}", code, **signed_in)
 
-    assert "grpc.reflection.v1.ServerReflection" in ask("", "list").split()
-    assert "service VmService" in ask("", "describe")
-    refusal = ask("""-d '{"name": "nope"}'""", "blixard.v1.VmService/GetVmStatus", 64 + 5)
+    assert "grpc.reflection.v1.ServerReflection" in call("", "list").split()
+    assert "service VmService" in call("", "describe")
+    refusal = call("""-d '{"name": "nope"}'""", "blixard.v1.VmService/GetVmStatus", 64 + 5)
     assert re.search(r'google.rpc.BadRequest.*"field": "name"', refusal, re.S), refusal
 
-    # More than the 4 MiB that grpcurl takes, as most clients do.
+    # Exceed the 4 MiB message limit that grpcurl and most other clients have.
     (tmp_path / "disk").write_bytes(b"boot")
     labels = {f"label{number}": "x" * 1024 for number in range(60)}
     names = [f"web{number:02}" for number in range(72)]
@@ -81,21 +87,23 @@ def test_grpcurl(run: Run, node: DaemonProcess, signed_in: dict[str, str], tmp_p
         client.upload_image(tmp_path / "disk", "base", "1")
         for name in names:
             client.create_vm(VmSpec(name=name, image="base", labels=labels), power=Power.STOPPED)
-    assert "larger than max" in ask("", "blixard.v1.VmService/ListVms", 64 + 8)
+    assert "larger than max" in call("", "blixard.v1.VmService/ListVms", 64 + 8)
     listed, request = [], {"page_size": 30, "page_token": ""}
     while not listed or request["page_token"]:
-        reply = json.loads(ask(f"-d '{json.dumps(request)}'", "blixard.v1.VmService/ListVms"))
+        reply = json.loads(call(f"-d '{json.dumps(request)}'", "blixard.v1.VmService/ListVms"))
         listed += [vm["spec"]["name"] for vm in reply["vms"]]
         request["page_token"] = reply.get("nextPageToken", "")
     assert listed == names
 
 
 @pytest.mark.long
-def test_curl_uploads(run: Run, node: DaemonProcess) -> None:
+def test_curl_uploads_an_image_and_form_uploads_are_refused(run: Run, node: DaemonProcess) -> None:
     run("qemu-img create -q -f qcow2 disk.qcow2 1G")
-    right = command("reference/api.md", "UploadVmImage", node).replace("curl", "curl -sS")
+    documented = command("reference/api.md", "UploadVmImage", node).replace("curl", "curl -sS")
     sending = "-X POST -T disk.qcow2 -H 'Content-Type: application/octet-stream'"
     for wrong in ("-F file=@disk.qcow2", "-d @disk.qcow2"):
-        assert json.loads(run(right.replace(sending, wrong)))["error"]["field"] == "Content-Type"
+        assert (
+            json.loads(run(documented.replace(sending, wrong)))["error"]["field"] == "Content-Type"
+        )
     for how in (sending, "--data-binary @disk.qcow2"):
-        assert json.loads(run(right.replace(sending, how)))["image"]["format"] == "qcow2"
+        assert json.loads(run(documented.replace(sending, how)))["image"]["format"] == "qcow2"

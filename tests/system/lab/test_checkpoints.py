@@ -1,4 +1,4 @@
-"""All that `python -m tests.system.lab.checkpoints` goes through."""
+"""Runs all cases of `python -m tests.system.lab.checkpoints`."""
 
 from __future__ import annotations
 
@@ -11,5 +11,5 @@ from tests.system.lab.checkpoints.attempt import CELLS
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3 * TIMEOUT_S)]
 
 
-def test_the_next_checkpoint_is_right_whatever_fails() -> None:
+def test_next_backup_and_replica_are_correct_after_each_fault() -> None:
     assert run(CELLS) == []

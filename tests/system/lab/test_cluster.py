@@ -1,6 +1,6 @@
-"""A cluster of whole hosts that lose their power, their network, their disk and their membership.
+"""A cluster of lab hosts that lose power, network, disk and membership.
 
-Each test leaves the cluster whole for the next one.
+Each test leaves the cluster healthy for the next test.
 """
 
 from __future__ import annotations
@@ -16,21 +16,24 @@ from blixard.security import enrolment
 from tests.support.clusters.lab import Lab
 from tests.support.clusters.lab_cluster import LabCluster, attempt_to_join, wait_until
 
-# The base that hosts are made from takes minutes once; then each test takes about one.
+# Building the base image takes minutes, once. After that, each test takes about a minute.
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3600)]
 
 MEMBERS = ("node1", "node2", "node3")
-STRANGER = "node4"
-SNAPSHOT_ENTRIES = 50  # the log is kept for a few of these
+OUTSIDER = "node4"
+SNAPSHOT_ENTRIES = 50  # the log retains a few times this many entries
 DATA = "/var/lib/blixard"
 NEW_CONFIG = (
     f"sed -i 's/^#snapshot_every_entries.*/snapshot_every_entries = {SNAPSHOT_ENTRIES}/' "
     "/etc/blixard/blixard.toml && systemctl restart blixardd"
 )
-# How often a host's daemon has said so.
-SNAPSHOTS_TAKEN_OVER = "journalctl -q -u blixardd | grep -c snapshot_installed || true"
-REFUSALS = "journalctl -q -u blixardd | grep -c '{name} (.*) is no member of this cluster' || true"
-# In memory: for a host that keeps its power meanwhile.
+# Commands that count events in a daemon's log.
+SNAPSHOTS_INSTALLED = "journalctl -q -u blixardd | grep -c snapshot_installed || true"
+REFUSALS = (
+    "journalctl -q -u blixardd | grep -c '{name} (.*) is no longer a member of this cluster' || "
+    "true"
+)
+# The small disk is a tmpfs, so the host must not lose power while it is in use.
 ON_A_SMALL_DISK = (
     f"systemctl stop blixardd && cp -a {DATA} {DATA}.old && "
     f"mount -t tmpfs -o size=100m,mode=711 none {DATA} && cp -a {DATA}.old/. {DATA}/ && "
@@ -44,12 +47,12 @@ ON_THE_OLD_DISK = (
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabCluster]:
-    """Three members, and a host that is a cluster of its own."""
+    """Three members, and a fourth host that is a separate cluster."""
     lab = Lab("pytest-cluster")
     lab("down")
     try:
         lab("up", "--hosts", "4")
-        for name in (*MEMBERS, STRANGER):
+        for name in (*MEMBERS, OUTSIDER):
             lab.run_on(name, NEW_CONFIG)
         yield LabCluster(lab, MEMBERS, tmp_path_factory.mktemp("ca"))
         for name in MEMBERS:
@@ -58,7 +61,7 @@ def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabCluster]:
         lab("down")
 
 
-def test_tokens_that_are_no_good_let_nobody_in(cluster: LabCluster) -> None:
+def test_invalid_enrolment_tokens_are_refused(cluster: LabCluster) -> None:
     lab = cluster.lab
     short = cluster.create_enrolment_token("--ttl", "1s")
     good, revoked = (
@@ -68,16 +71,16 @@ def test_tokens_that_are_no_good_let_nobody_in(cluster: LabCluster) -> None:
     secret = enrolment.parse(revoked).secret
     lab.run_on(MEMBERS[0], f"blixard cluster token revoke --yes {enrolment.parse(revoked).id}")
     wrong = good.replace(enrolment.parse(good).secret, secret)
-    time.sleep(1.5)  # as long as the first one is good, and more
-    for token, why in ((wrong, "is unknown"), (revoked, "was revoked"), (short, "has expired")):
-        assert why in attempt_to_join(lab, STRANGER, token, MEMBERS[1])
-    assert not attempt_to_join(lab, STRANGER, good, MEMBERS[1])
-    lab.run_on(MEMBERS[0], f"blixard cluster remove {STRANGER} --yes")
-    assert "is used up" in attempt_to_join(lab, STRANGER, good, MEMBERS[1])
-    assert [one["name"] for one in cluster.members(MEMBERS[0])] == list(MEMBERS)
+    time.sleep(1.5)  # let the short-lived token expire
+    for token, reason in ((wrong, "is unknown"), (revoked, "was revoked"), (short, "has expired")):
+        assert reason in attempt_to_join(lab, OUTSIDER, token, MEMBERS[1])
+    assert not attempt_to_join(lab, OUTSIDER, good, MEMBERS[1])
+    lab.run_on(MEMBERS[0], f"blixard cluster remove {OUTSIDER} --yes")
+    assert "is used up" in attempt_to_join(lab, OUTSIDER, good, MEMBERS[1])
+    assert [member["name"] for member in cluster.members(MEMBERS[0])] == list(MEMBERS)
 
 
-async def test_the_leader_loses_its_power_under_load(cluster: LabCluster) -> None:
+async def test_leader_power_loss_under_load_loses_no_change(cluster: LabCluster) -> None:
     async with cluster.load() as load:
         await load.wait_for_rounds()
         leader = await to_thread(cluster.leader)
@@ -99,23 +102,25 @@ async def test_a_rolling_restart_fails_no_call(cluster: LabCluster) -> None:
     await cluster.check(load)
 
 
-async def test_a_member_is_cut_off_for_longer_than_the_log_is_kept(cluster: LabCluster) -> None:
+async def test_member_partitioned_beyond_log_retention_installs_a_snapshot(
+    cluster: LabCluster,
+) -> None:
     lab, leader = cluster.lab, await to_thread(cluster.leader)
-    away = next(name for name in MEMBERS if name != leader)
-    before = int(await to_thread(lab.run_on, away, SNAPSHOTS_TAKEN_OVER))
+    isolated = next(name for name in MEMBERS if name != leader)
+    before = int(await to_thread(lab.run_on, isolated, SNAPSHOTS_INSTALLED))
     async with cluster.load() as load:
-        await to_thread(lab, "cut", away)
-        load.targets.remove(away)
+        await to_thread(lab, "cut", isolated)
+        load.targets.remove(isolated)
         await load.wait_for_rounds(rounds=2 * SNAPSHOT_ENTRIES)
         await to_thread(lab, "heal")
         await to_thread(cluster.wait_converged)
-        load.targets.append(away)
+        load.targets.append(isolated)
         await load.wait_for_rounds()
-    assert int(await to_thread(lab.run_on, away, SNAPSHOTS_TAKEN_OVER)) > before
+    assert int(await to_thread(lab.run_on, isolated, SNAPSHOTS_INSTALLED)) > before
     await cluster.check(load)
 
 
-async def test_the_leaders_disk_is_full(cluster: LabCluster) -> None:
+async def test_leader_with_a_full_disk_steps_down(cluster: LabCluster) -> None:
     lab, full = cluster.lab, await to_thread(cluster.leader)
     other = next(name for name in MEMBERS if name != full)
     await to_thread(lab.run_on, full, ON_A_SMALL_DISK)
@@ -124,7 +129,7 @@ async def test_the_leaders_disk_is_full(cluster: LabCluster) -> None:
     async with cluster.load() as load:
         await load.wait_for_rounds()
         await to_thread(lab.run_on, full, f"cat /dev/zero >{DATA}/filler || true")
-        # Its log has room ahead, for some thousand entries.
+        # The log has preallocated space for a few thousand entries.
         while await to_thread(cluster.leader, other) in ("", full):
             await load.wait_for_rounds(rounds=SNAPSHOT_ENTRIES)
         await load.wait_for_rounds()
@@ -152,23 +157,23 @@ async def test_a_member_that_was_wiped_joins_again(cluster: LabCluster) -> None:
 
 
 async def test_a_removed_member_is_refused_until_it_joins_again(cluster: LabCluster) -> None:
-    lab, gone = cluster.lab, MEMBERS[-1]
+    lab, removed = cluster.lab, MEMBERS[-1]
     await to_thread(lab.run_on, MEMBERS[0], f"blixard cluster transfer {MEMBERS[0]}")
     async with cluster.load() as load:
-        await to_thread(lab, "cut", gone)  # so it does not hear of its removal
-        load.targets.remove(gone)
-        await to_thread(lab.run_on, MEMBERS[0], f"blixard cluster remove {gone} --yes")
+        await to_thread(lab, "cut", removed)  # so that the member does not learn of its removal
+        load.targets.remove(removed)
+        await to_thread(lab.run_on, MEMBERS[0], f"blixard cluster remove {removed} --yes")
         leader = await to_thread(cluster.leader)
-        refusals = partial(lab.run_on, gone, REFUSALS.format(name=gone))
+        refusals = partial(lab.run_on, removed, REFUSALS.format(name=removed))
         before = await to_thread(refusals)
         await to_thread(lab, "heal")
         await to_thread(wait_until, lambda: refusals() != before)
-        late = await to_thread(lab.try_run, "ssh", gone, "timeout 20 blixard token list")
-        assert late.returncode, "it answers from a state of old"
+        stale_read = await to_thread(lab.try_run, "ssh", removed, "timeout 20 blixard token list")
+        assert stale_read.returncode, "the removed member answered from stale state"
         await load.wait_for_rounds()
         assert await to_thread(cluster.leader) == leader
-        await to_thread(cluster.join, gone)
+        await to_thread(cluster.join, removed)
         await to_thread(cluster.wait_converged)
-        load.targets.append(gone)
+        load.targets.append(removed)
         await load.wait_for_rounds()
     await cluster.check(load)

@@ -1,6 +1,4 @@
-"""The demo on three hosts: one cluster, whose leader dies while the playbook runs, and a guest that
-moves between the other two.
-"""
+"""The three-host demo: the leader dies during the playbook, and a guest migrates afterwards."""
 
 from __future__ import annotations
 
@@ -16,45 +14,49 @@ from tests.support.programs.daemon import ROOT
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3 * TIMEOUT_S)]
 
 
-def demo(*words: str) -> str:
-    done = subprocess.run(
-        [ROOT / "scripts" / "demo", *words],
+def demo(*args: str) -> str:
+    result = subprocess.run(
+        [ROOT / "scripts" / "demo", *args],
         stdin=subprocess.DEVNULL,
         capture_output=True,
         text=True,
         check=False,
         timeout=TIMEOUT_S,
     )
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout
 
 
-def moves(lab: Lab, host: str) -> list[tuple[str, str]]:
-    """Where VMs went, as a host knows it, and whether they arrived."""
+def migrations(lab: Lab, host: str) -> list[tuple[str, str]]:
+    """Return the target and the state of each operation, as a host reports them."""
     found = json.loads(lab.run_on(host, "blixard operation list -o json"))
-    return [(one["target"], one["state"]) for one in found]
+    return [(item["target"], item["state"]) for item in found]
 
 
-def test_a_playbook_outlives_the_leader_and_a_guest_moves() -> None:
+def test_demo_survives_the_leaders_death_and_migrates_a_guest() -> None:
     if (ROOT / ".demo").exists():
-        pytest.skip("there is a demo in this checkout, and this one would end it")
+        pytest.skip("a demo is running in this checkout, and the test would remove it")
     lab = Lab("demo")
     try:
-        said = demo("--hosts", "3")
-        assert "powered off the leader, node1" in said
-        assert "changed=2 failed=0" in said
+        output = demo("--hosts", "3")
+        assert "powered off the leader, node1" in output
+        assert "changed=2 failed=0" in output
         parts = [line.split()[2:4] for line in lab.status().values()]
         assert sorted(parts) == [["off", "-"], ["running", "follower"], ["running", "leader"]]
-        counted = re.search(r"on the console: (\d+) numbers, none missing, the longest pause", said)
-        assert counted, said
+        counted = re.search(
+            r"on the console: (\d+) numbers, none missing, the longest pause", output
+        )
+        assert counted, output
         assert int(counted[1]) >= 40
-        moved = re.search(r"web1 is on (node\d) now", said)
-        assert moved, said
-        assert moves(lab, moved[1]) == [(moved[1], "completed")]
-        again = demo("--hosts", "3")
-        assert "changed=0 failed=0" in again
-        assert "powered off the leader" not in again
-        assert moves(lab, moved[1]) == [(moved[1], "completed")], "it does not move again"
+        migrated = re.search(r"web1 is on (node\d) now", output)
+        assert migrated, output
+        assert migrations(lab, migrated[1]) == [(migrated[1], "completed")]
+        second_output = demo("--hosts", "3")
+        assert "changed=0 failed=0" in second_output
+        assert "powered off the leader" not in second_output
+        assert migrations(lab, migrated[1]) == [(migrated[1], "completed")], (
+            "the second run must not migrate the VM again"
+        )
         assert all(" running " in line for line in lab.status().values())
     finally:
         demo("--down", "--keep-packages")

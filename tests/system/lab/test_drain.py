@@ -1,6 +1,4 @@
-"""A sample of what `python -m tests.system.lab.drains` goes through, and how that tells good from
-bad.
-"""
+"""Runs a sample of `python -m tests.system.lab.drains`, and tests its reporting."""
 
 from __future__ import annotations
 
@@ -9,42 +7,42 @@ from collections.abc import Iterator
 import pytest
 
 from tests.system.lab.drains import __main__ as command
-from tests.system.lab.drains.nodes import put_right
-from tests.system.lab.moves.cluster import Stand, standing
+from tests.system.lab.drains.nodes import reset_cluster
+from tests.system.lab.moves.cluster import LabEnvironment, lab_environment
 
-SAMPLE = ("steered", "starting", "whole")
+SAMPLE = ("coordinator", "starting", "complete")
 
 
 @pytest.fixture(scope="module")
-def stand() -> Iterator[Stand]:
-    with standing("drains") as made:
-        yield made
+def env() -> Iterator[LabEnvironment]:
+    with lab_environment("drains") as created:
+        yield created
 
 
 @pytest.mark.long
 @pytest.mark.slow
-@pytest.mark.timeout(3600)  # the base that hosts are made from takes minutes once
+@pytest.mark.timeout(3600)  # building the base image takes minutes, once
 @pytest.mark.parametrize("name", SAMPLE)
-def test_what_went_wrong_elsewhere_does_not_here(stand: Stand, name: str) -> None:
+def test_drain_scenario_passes(env: LabEnvironment, name: str) -> None:
     try:
-        assert command.SCENARIOS[name].tried(stand)
+        assert command.SCENARIOS[name].run(env)
     finally:
-        put_right(stand)
+        reset_cluster(env)
 
 
-def test_the_table_has_both_sides_and_counts_what_is_wrong() -> None:
+def test_table_shows_reported_problems_and_results_and_counts_failures() -> None:
     outcome = command.Outcome
-    found = {
+    outcomes = {
         "stuck": outcome("it stayed on", ""),
         "full": outcome("", "AssertionError: lost\nmore"),
     }
-    lines = command.table(found).splitlines()
-    assert " ".join(lines[1].split()) == "stuck a VM failed to leave, and the host was it stayed on"
+    lines = command.table(outcomes).splitlines()
+    assert " ".join(lines[1].split()) == "stuck a VM failed to migrate, and its host it stayed on"
     assert any("FAIL: AssertionError: lost" in line for line in lines)
-    assert lines[-1] == "2 tried, 1 wrong"
+    assert lines[-1] == "2 scenarios, 1 failed"
 
 
-def test_a_scenario_has_to_exist(capsys: pytest.CaptureFixture[str]) -> None:
+def test_unknown_scenario_is_a_usage_error(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit, match="2"):
         command.main(["nothing"])
-    assert "there is no nothing" in capsys.readouterr().err
+    assert "there is no scenario nothing" in capsys.readouterr().err

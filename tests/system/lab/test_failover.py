@@ -1,4 +1,4 @@
-"""`python -m tests.system.lab.losses`."""
+"""Runs `python -m tests.system.lab.losses`."""
 
 from __future__ import annotations
 
@@ -9,6 +9,6 @@ from tests.system.lab.losses.__main__ import main
 
 @pytest.mark.long
 @pytest.mark.slow
-@pytest.mark.timeout(3600)  # the base that hosts are made from takes minutes once
-def test_a_lost_disk_is_no_lost_vm() -> None:
+@pytest.mark.timeout(3600)  # building the base image takes minutes, once
+def test_vms_survive_the_loss_of_a_hosts_disk() -> None:
     assert main([]) == 0

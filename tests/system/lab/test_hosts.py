@@ -1,4 +1,4 @@
-"""A lab's hosts, and what can be done to them."""
+"""The lab's hosts, and the faults that scripts/lab can inject."""
 
 from __future__ import annotations
 
@@ -18,12 +18,12 @@ from tests.hypervisor.hosts import boot_sector
 from tests.support.clusters.lab import Lab
 from tests.support.programs.daemon import ROOT
 
-# The base that hosts are made from takes minutes once; then all of this takes about one.
+# Building the base image takes minutes, once. After that, this file takes about a minute.
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3600)]
 
 
 def traces(number: str) -> list[str]:
-    """What a lab leaves on this machine: mounts, links, cgroups, processes, files."""
+    """List a lab's mounts, links, cgroups, processes and files on this machine."""
     machine = f"lab{number}-"
     mounts = [
         line
@@ -50,38 +50,36 @@ def read(path: Path) -> str:
         return ""
 
 
-def wait_until(true: Callable[[], object]) -> None:
+def wait_until(condition: Callable[[], object]) -> None:
     deadline = time.monotonic() + 300
-    while not true():
+    while not condition():
         assert time.monotonic() < deadline
         time.sleep(0.05)
 
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    """Debian 13 and Debian 12, made by an `create_and_start` after another one that was killed in
-    the middle.
-    """
-    made = Lab("pytest")
-    made("down")
+    """A lab with Debian 13 and Debian 12, created by an `up` that follows a killed `up`."""
+    lab = Lab("pytest")
+    lab("down")
     mixed = ("up", "--hosts", "2", "--release", "trixie,bookworm")
     killed = subprocess.Popen([ROOT / "scripts/lab", "--name", "pytest", *mixed])
-    wait_until(lambda: made.disk("node1").exists())
+    wait_until(lambda: lab.disk("node1").exists())
     killed.send_signal(signal.SIGKILL)
     killed.wait()
     try:
-        made("up", "--hosts", "2")
-        yield made
-        number = (made.directory / "number").read_text().strip()
+        lab("up", "--hosts", "2")
+        yield lab
+        number = (lab.directory / "number").read_text().strip()
         assert traces(number)
     finally:
-        made("down")
+        lab("down")
     assert traces(number) == []
-    assert not made.directory.exists()
+    assert not lab.directory.exists()
 
 
 def cluster_of(lab: Lab, host: str) -> dict[str, Any]:
-    """The cluster as this host's node tells it."""
+    """Return the cluster status that a host's node reports."""
     found: dict[str, Any] = json.loads(lab.run_on(host, "blixard status -o json"))["cluster"]
     return found
 
@@ -93,9 +91,9 @@ def test_each_host_runs_its_own_node(lab: Lab) -> None:
     assert f"running leader in {first['cluster_id'][:8]}" in lab.status()["node1"]
 
 
-def test_each_host_has_its_own_debian(lab: Lab) -> None:
-    ask = ". /etc/os-release && echo $VERSION_CODENAME"
-    found = [lab.run_on(host, ask) for host in ("node1", "node2")]
+def test_each_host_has_the_requested_debian_release(lab: Lab) -> None:
+    command = ". /etc/os-release && echo $VERSION_CODENAME"
+    found = [lab.run_on(host, command) for host in ("node1", "node2")]
     assert found == ["trixie", "bookworm"]
     assert [line.split()[-1] for line in lab.status().values()] == found
     refused = lab.try_run("up", "--release", "bookworm")
@@ -103,14 +101,14 @@ def test_each_host_has_its_own_debian(lab: Lab) -> None:
 
 
 def test_up_again_changes_nothing(lab: Lab) -> None:
-    ask = "systemctl show -P ActiveEnterTimestampMonotonic blixardd ssh systemd-networkd"
-    before = lab.run_on("node1", ask)
+    command = "systemctl show -P ActiveEnterTimestampMonotonic blixardd ssh systemd-networkd"
+    before = lab.run_on("node1", command)
     lab("up")
-    assert lab.run_on("node1", ask) == before
+    assert lab.run_on("node1", command) == before
 
 
-def test_a_guest_is_on_again_after_a_power_loss(lab: Lab) -> None:
-    """By the daemon in its unit's sandbox, and past libvirt's hook."""
+def test_guest_restarts_after_a_power_loss(lab: Lab) -> None:
+    """The daemon starts the guest from its systemd sandbox, and the libvirt hook allows that."""
     sector = b64encode(boot_sector(heeds_power_button=True)).decode()
     lab.run_on("node1", f"echo {sector} | base64 -d >disk.raw && truncate -s 4M disk.raw")
     lab.run_on("node1", "blixard image import disk.raw --name disk --version 1")
@@ -123,49 +121,49 @@ def test_a_guest_is_on_again_after_a_power_loss(lab: Lab) -> None:
     lab.run_on("node1", "blixard image delete disk:1 --yes")
 
 
-def ansible(lab: Lab, *words: str) -> str:
-    """What Ansible prints of a module on all hosts, a line each."""
-    done = subprocess.run(
-        [ROOT / ".venv/bin/ansible", "-i", ROOT / "inventories/lab", "all", "-o", *words],
+def ansible(lab: Lab, *args: str) -> str:
+    """Run an Ansible module on all hosts, and return one line of output per host."""
+    result = subprocess.run(
+        [ROOT / ".venv/bin/ansible", "-i", ROOT / "inventories/lab", "all", "-o", *args],
         cwd=ROOT,
         env={**os.environ, "BLIXARD_LAB": lab.name},
         capture_output=True,
         text=True,
         check=False,
     )
-    assert done.returncode == 0, done.stdout + done.stderr
-    return done.stdout
+    assert result.returncode == 0, result.stdout + result.stderr
+    return result.stdout
 
 
-def test_ansible_reaches_them(lab: Lab) -> None:
+def test_ansible_reaches_all_hosts(lab: Lab) -> None:
     assert ansible(lab, "-m", "ping").count("SUCCESS") == 2
 
 
-def test_ansible_takes_no_host_for_one_of_another_lab(lab: Lab) -> None:
-    """It keeps connections open for a minute, and each lab has a node1."""
-    ask = ("-a", "cat /etc/machine-id")
-    assert lab.run_on("node1", "cat /etc/machine-id") in ansible(lab, *ask)
+def test_ansible_does_not_confuse_hosts_of_different_labs(lab: Lab) -> None:
+    """Ansible keeps connections open for a minute, and every lab has a node1."""
+    command = ("-a", "cat /etc/machine-id")
+    assert lab.run_on("node1", "cat /etc/machine-id") in ansible(lab, *command)
     other = Lab("pytest-other")
     try:
         other("up", "--hosts", "1", "--release", "trixie")
-        assert other.run_on("node1", "cat /etc/machine-id") in ansible(other, *ask)
+        assert other.run_on("node1", "cat /etc/machine-id") in ansible(other, *command)
     finally:
         other("down")
 
 
-def test_a_cut_loses_packets_in_the_directions_it_names(lab: Lab) -> None:
+def test_partition_drops_packets_in_the_given_directions(lab: Lab) -> None:
     def reaches(sender: str, other: str) -> tuple[bool, bool]:
-        """Whether a packet arrives, and whether its sender gets the answer."""
+        """Return whether a ping arrives, and whether its sender gets the reply."""
         count = "awk '/^Icmp:/ && n++ {print $10}' /proc/net/snmp"  # InEchos
         before = lab.run_on(other, count)
         answered = lab.try_run("ssh", sender, f"ping -c 1 -W 3 {other}").returncode == 0
         return lab.run_on(other, count) != before, answered
 
-    # Else one direction alone would not even find out the other's hardware address.
+    # Use static ARP entries, because ARP cannot work across a one-way partition.
     for host, other in (("node1", "node2"), ("node2", "node1")):
-        card = lab.run_on(other, "cat /sys/class/net/host0/address")
+        mac = lab.run_on(other, "cat /sys/class/net/host0/address")
         address = lab.run_on(other, "hostname -I")
-        lab.run_on(host, f"ip neigh replace {address} lladdr {card} dev host0 nud permanent")
+        lab.run_on(host, f"ip neigh replace {address} lladdr {mac} dev host0 nud permanent")
     assert reaches("node1", "node2") == (True, True)
     lab("cut", "node1", "node2", "--one-way")
     assert reaches("node1", "node2") == (False, False)
@@ -178,19 +176,19 @@ def test_a_cut_loses_packets_in_the_directions_it_names(lab: Lab) -> None:
     assert reaches("node2", "node1") == (True, True)
 
 
-def test_a_frozen_host_stands_still_until_it_is_thawed(lab: Lab) -> None:
+def test_frozen_host_makes_no_progress_until_thawed(lab: Lab) -> None:
     lab.run_on("node2", "systemd-run sh -c 'while sleep 0.02; do date +%s%N >/var/tick; done'")
     tick = lab.disk("node2") / "var" / "tick"
     wait_until(tick.exists)
     lab("freeze", "node2")
     assert "frozen" in lab.status()["node2"]
-    seen = tick.read_text()
+    last_tick = tick.read_text()
     time.sleep(1)
-    assert tick.read_text() == seen
+    assert tick.read_text() == last_tick
     refused = lab.try_run("up")
     assert "node2 is frozen" in refused.stderr
     lab("thaw", "node2")
-    wait_until(lambda: tick.read_text() != seen)
+    wait_until(lambda: tick.read_text() != last_tick)
 
 
 HOLD = """
@@ -200,7 +198,7 @@ time.sleep(3600)
 """
 
 
-def test_a_killed_host_keeps_its_disk_and_tells_nobody(lab: Lab) -> None:
+def test_killed_host_keeps_its_disk_and_closes_no_connections(lab: Lab) -> None:
     before = cluster_of(lab, "node2")
     lab.run_on("node2", "echo kept >/srv/file; sync")
     lab.run_on("node1", f"systemd-run python3 -c '{HOLD}'")

@@ -11,10 +11,10 @@ import pytest
 
 from blixard.model.operation import MigrationWay, OperationState
 from tests.support.clusters.lab import TIMEOUT_S
-from tests.system.lab.checkpoints.filesystems import furnish, shared_store
+from tests.system.lab.checkpoints.filesystems import prepare_host, shared_store
 from tests.system.lab.checkpoints.guest import boot_sector
-from tests.system.lab.checkpoints.vm_under_test import IMAGE, NEVER, OFTEN, SECONDS, Subject
-from tests.system.lab.moves.cluster import Stand, standing
+from tests.system.lab.checkpoints.vm_under_test import IMAGE, NEVER, OFTEN, SECONDS, VmUnderTest
+from tests.system.lab.moves.cluster import LabEnvironment, lab_environment
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
 
@@ -22,30 +22,35 @@ DISK_MIB, VOLUME_MIB = 2 * 2**20, 500 * 2**10
 
 
 @pytest.fixture(scope="module")
-def stand(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stand]:
+def env(tmp_path_factory: pytest.TempPathFactory) -> Iterator[LabEnvironment]:
     image: Path = tmp_path_factory.mktemp("image") / "writing.img"
     image.write_bytes(boot_sector())
     with (
         shared_store() as store,
-        standing("large", release="trixie,bookworm", prepare=partial(furnish, store=store)) as made,
+        lab_environment(
+            "large", release="trixie,bookworm", prepare=partial(prepare_host, store=store)
+        ) as created,
     ):
-        made.lead()
-        made.ask().init_vm_backup_store()
-        made.ask().upload_image(image, IMAGE, "1")
-        yield made
+        created.make_witness_leader()
+        created.client().init_vm_backup_store()
+        created.client().upload_image(image, IMAGE, "1")
+        yield created
 
 
 @pytest.mark.parametrize(("node", "debian"), [("node1", "13"), ("node2", "12")])
 def test_the_next_replica_and_backup_are_incremental_and_correct(
-    stand: Stand, node: str, debian: str
+    env: LabEnvironment, node: str, debian: str
 ) -> None:
-    assert stand.hosts[node].path("/etc/debian_version").read_text().startswith(debian)
-    vm, client = Subject(stand, node, disk_mib=DISK_MIB, volume_mib=VOLUME_MIB), stand.whoever
+    assert env.hosts[node].path("/etc/debian_version").read_text().startswith(debian)
+    vm, client = (
+        VmUnderTest(env, node, disk_mib=DISK_MIB, volume_mib=VOLUME_MIB),
+        env.cluster_client,
+    )
     try:
         vm.make()
         vm.write(2)
         assert client.backup_vm(vm.name).incremental
-        replica_node, replica_files = vm.holder.name, vm.copy_files()
+        replica_node, replica_files = vm.replica_host.name, vm.replica_files()
         vm.write(2)
 
         drain = client.drain_node(node).operation
@@ -62,11 +67,11 @@ def test_the_next_replica_and_backup_are_incremental_and_correct(
         assert backup.incremental
         assert backup.read_bytes < 64 * 2**20
         written_ms = int(time.time() * 1000)
-        vm.copy_every(OFTEN)
-        vm.until_copied(written_ms)
-        vm.copy_every(NEVER)
+        vm.replicate_every(OFTEN)
+        vm.wait_for_replica(written_ms)
+        vm.replicate_every(NEVER)
         vm.stop_and_compare()
-        assert (vm.holder.name, vm.copy_files()) == (replica_node, replica_files)
+        assert (vm.replica_host.name, vm.replica_files()) == (replica_node, replica_files)
     finally:
         vm.remove()
         client.uncordon_node(node)

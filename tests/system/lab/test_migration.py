@@ -1,6 +1,4 @@
-"""A sample of what `python -m tests.system.lab.moves` goes through, and what that itself relies
-on.
-"""
+"""Runs the cells of `python -m tests.system.lab.moves`, and tests its helpers."""
 
 from __future__ import annotations
 
@@ -11,58 +9,60 @@ import pytest
 
 from tests.system.lab.moves import __main__ as command
 from tests.system.lab.moves.attempt import attempt
-from tests.system.lab.moves.cluster import Stand, standing
+from tests.system.lab.moves.cluster import LabEnvironment, lab_environment
 from tests.system.lab.moves.guest import boots, counts, written_twice
-from tests.system.lab.moves.matrix import CELLS, Cell, Harm, Moment, Part, chosen
+from tests.system.lab.moves.matrix import CELLS, Cell, Component, Fault, Phase, select_cells
 
-SAMPLE = chosen(["target-daemon/kill/answer", "connection/cut/switching", "source-host/lose"])
+SAMPLE = select_cells(["target-daemon/kill/answer", "connection/cut/switching", "source-host/lose"])
 
 
 @pytest.fixture(scope="module")
-def stand() -> Iterator[Stand]:
-    with standing("sample") as made:
-        yield made
+def env() -> Iterator[LabEnvironment]:
+    with lab_environment("sample") as created:
+        yield created
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="entering the hosts needs root")
 @pytest.mark.slow
-@pytest.mark.timeout(3600)  # the base that hosts are made from takes minutes once
+@pytest.mark.timeout(3600)  # building the base image takes minutes, once
 @pytest.mark.parametrize("cell", SAMPLE, ids=str)
-def test_a_vm_runs_once_whatever_fails(stand: Stand, cell: Cell) -> None:
-    attempt(stand, stand.make_vm(), cell)
+def test_vm_runs_exactly_once_after_a_sample_of_faults(env: LabEnvironment, cell: Cell) -> None:
+    attempt(env, env.make_vm(), cell)
 
 
 @pytest.mark.long
 @pytest.mark.slow
 @pytest.mark.timeout(3 * 3600)
-def test_so_it_does_in_all_other_cells(stand: Stand) -> None:
-    found = command.run(stand, (cell for cell in CELLS if cell not in SAMPLE))
-    assert not any(found.values()), command.table(found)
+def test_vm_runs_exactly_once_after_all_other_faults(env: LabEnvironment) -> None:
+    problems = command.run(env, (cell for cell in CELLS if cell not in SAMPLE))
+    assert not any(problems.values()), command.table(problems)
 
 
-def test_words_choose_cells() -> None:
-    assert chosen([]) == CELLS
-    assert chosen(["switching/kill/source-daemon"]) == (
-        Cell(Part.SOURCE_DAEMON, Harm.KILL, Moment.SWITCHING),
+def test_arguments_select_cells() -> None:
+    assert select_cells([]) == CELLS
+    assert select_cells(["switching/kill/source-daemon"]) == (
+        Cell(Component.SOURCE_DAEMON, Fault.KILL, Phase.SWITCHING),
     )
-    assert {cell.moment for cell in chosen(["leader/cut"])} == set(Moment)
+    assert {cell.phase for cell in select_cells(["leader/cut"])} == set(Phase)
     with pytest.raises(KeyError, match="source-qemu"):
-        chosen(["source-qemu/cut"])
+        select_cells(["source-qemu/cut"])
 
 
-def test_the_table_tells_good_from_bad() -> None:
-    found = dict.fromkeys(chosen(["leader/kill"]), "")
-    found[Cell(Part.LEADER, Harm.KILL, Moment.SWITCHING)] = "two copies"
-    rows = [line.split() for line in command.table(found).splitlines()]
+def test_table_marks_and_counts_failures() -> None:
+    problems = dict.fromkeys(select_cells(["leader/kill"]), "")
+    problems[Cell(Component.LEADER, Fault.KILL, Phase.SWITCHING)] = "split brain"
+    rows = [line.split() for line in command.table(problems).splitlines()]
     assert rows[1] == ["leader", "kill", "ok", "ok", "FAIL", "ok", "ok"]
-    assert rows[-1] == ["5", "cells,", "1", "wrong"]
+    assert rows[-1] == ["5", "cells,", "1", "failed"]
 
 
-def test_two_copies_are_noticed_and_a_moved_one_is_none() -> None:
-    here, there = "SeaBIOS\nAAAB\nAAAC\nAAAD\n", "AAAD\nAAAE\nAAAF"
-    assert counts(there) == [3, 4, 5]
-    assert not written_twice([here, there])
-    assert written_twice([here + "AAAE\n", there]) == {3, 4}
-    assert not written_twice([here, there, "AAAF\nAAAG\n"]), "two moves, a number repeated by each"
-    assert boots([here, there]) == 1
-    assert boots([here, "AAAB\n"]) == 2
+def test_split_brain_is_detected_and_a_migration_is_not() -> None:
+    source, target = "SeaBIOS\nAAAB\nAAAC\nAAAD\n", "AAAD\nAAAE\nAAAF"
+    assert counts(target) == [3, 4, 5]
+    assert not written_twice([source, target])
+    assert written_twice([source + "AAAE\n", target]) == {3, 4}
+    assert not written_twice([source, target, "AAAF\nAAAG\n"]), (
+        "each of two migrations repeats a number"
+    )
+    assert boots([source, target]) == 1
+    assert boots([source, "AAAB\n"]) == 2

@@ -1,4 +1,4 @@
-"""The scenarios in molecule/: playbooks on whole hosts, and what their own tools say of them."""
+"""Runs the scenarios in molecule/, which apply the playbooks to lab hosts."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ SCENARIOS = sorted(file.parent.name for file in ROOT.glob("molecule/*/molecule.y
 
 
 @pytest.mark.parametrize("scenario", SCENARIOS)
-def test_a_scenario_runs_to_its_end(scenario: str) -> None:
+def test_scenario_passes(scenario: str) -> None:
     binaries = ROOT / ".venv" / "bin"
-    done = subprocess.run(
+    result = subprocess.run(
         [binaries / "molecule", "test", "--scenario-name", scenario],
         cwd=ROOT,
         env={**os.environ, "PATH": f"{binaries}:{os.environ['PATH']}"},
@@ -27,7 +27,7 @@ def test_a_scenario_runs_to_its_end(scenario: str) -> None:
         check=False,
         timeout=2 * TIMEOUT_S,
     )
-    said = done.stdout + done.stderr
-    assert done.returncode == 0, said
-    assert "Missing playbook" not in said  # molecule passes over a step whose file is not there
+    output = result.stdout + result.stderr
+    assert result.returncode == 0, output
+    assert "Missing playbook" not in output  # molecule skips a step whose file is missing
     assert not Lab(f"molecule-{scenario.replace('_', '-')}").directory.exists()

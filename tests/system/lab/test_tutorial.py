@@ -48,13 +48,13 @@ def tutorial_script() -> str:
 
 @pytest.fixture
 def lab() -> Iterator[Lab]:
-    made = Lab("pytest-tutorial")
-    made("down")
+    lab = Lab("pytest-tutorial")
+    lab("down")
     try:
-        made("up", "--bare", "--with-libvirt")
-        yield made
+        lab("up", "--bare", "--with-libvirt")
+        yield lab
     finally:
-        made("down")
+        lab("down")
 
 
 @pytest.fixture
@@ -109,7 +109,7 @@ def test_every_command_runs(lab: Lab, home: Path) -> None:
     }
     status = ["git", "status", "--porcelain"]
     before = subprocess.check_output(status, cwd=ROOT)
-    done = subprocess.run(
+    result = subprocess.run(
         ["unshare", "--mount", "sh", "-ec", ENTER],
         cwd=ROOT,
         env=environment,
@@ -120,11 +120,14 @@ def test_every_command_runs(lab: Lab, home: Path) -> None:
         timeout=2 * TIMEOUT_S,
         check=False,
     )
-    print(done.stdout)
-    assert done.returncode == 0, done.stdout[-4000:]
-    assert re.findall(r"^localhost +: ok=2 +changed=(\d)", done.stdout, re.MULTILINE) == ["2", "0"]
+    print(result.stdout)
+    assert result.returncode == 0, result.stdout[-4000:]
+    assert re.findall(r"^localhost +: ok=2 +changed=(\d)", result.stdout, re.MULTILINE) == [
+        "2",
+        "0",
+    ]
 
-    guest_boots = re.findall(r"^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$", done.stdout, re.M)
+    guest_boots = re.findall(r"^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$", result.stdout, re.M)
     assert len(guest_boots) == 3
     assert len(set(guest_boots)) == 1, "the guest kept running"
     assert not first_boots & boot_ids(lab), "every host rebooted"
@@ -136,8 +139,8 @@ def test_every_command_runs(lab: Lab, home: Path) -> None:
     assert vms["web1"]["spec"]["protect"]["copies"] == 1
     assert "nightly" in lab.run_on("node1", "blixard vm backup schedule list")
 
-    assert "quota" in done.stdout.partition("blixard vm create acme2")[2].partition("+ echo")[0]
-    team_list = done.stdout.rpartition("blixard vm list")[2].partition("blixard quota list")[0]
+    assert "quota" in result.stdout.partition("blixard vm create acme2")[2].partition("+ echo")[0]
+    team_list = result.stdout.rpartition("blixard vm list")[2].partition("blixard quota list")[0]
     assert "acme1" in team_list
     assert "web1" not in team_list
     assert subprocess.check_output(status, cwd=ROOT) == before, "the checkout stays clean"

@@ -269,7 +269,7 @@ async def test_permit_covers_the_declarative_call(node: InProcessNode, method: s
 
 
 @pytest.mark.parametrize(
-    "way", [_CLONE, _IMPORT, _ADOPT], ids=lambda alternative: alternative.method
+    "alternative", [_CLONE, _IMPORT, _ADOPT], ids=lambda alternative: alternative.method
 )
 async def test_permit_for_clone_import_or_adopt_is_sufficient(
     node: InProcessNode, alternative: Alternative

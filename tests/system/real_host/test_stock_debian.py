@@ -73,7 +73,7 @@ def assert_confined_on_kvm(host: RealHost, name: str) -> None:
 
 
 def denials(host: RealHost) -> list[str]:
-    """AppArmor's, in all boots of the host."""
+    """Return AppArmor's denials from all boots of the host."""
     lines = host.run("journalctl --quiet --output cat _TRANSPORT=kernel _TRANSPORT=audit")
     assert 'apparmor="STATUS"' in lines, "AppArmor's messages do not reach the journal"
     return [line for line in lines.splitlines() if 'apparmor="DENIED"' in line]
@@ -108,7 +108,7 @@ def test_the_journal_has_the_priority_of_each_message(host: RealHost, vm: str) -
     """The daemon warns when it loses libvirt, and reports at level info that libvirt is back."""
     log = "journalctl --quiet --boot --identifier blixardd"
     host.run("systemctl restart libvirtd")
-    host.run(f"until {log} --grep 'connected again to libvirt'; do sleep 1; done")
+    host.run(f"until {log} --grep 'reconnected to libvirt'; do sleep 1; done")
     entries = map(json.loads, host.run(f"{log} --output json").splitlines())
     found = [(entry["PRIORITY"], entry["MESSAGE"]) for entry in entries]
     assert {level for level, text in found if "lost the connection to libvirt" in text} == {"4"}

@@ -1,11 +1,10 @@
-"""Drains go round three hosts whose guests are under load, each with a client that writes to it
-over one TCP connection: no guest is lost, none runs twice, and each write that a guest has
-acknowledged is there at the end.
+"""Drains three hosts in turn, while a client writes to each loaded guest over one TCP connection.
 
     python -m tests.system.soak --drains 100
 
-Exit codes: 0 all is there, 1 something is wrong, 2 wrong usage. Needs what scripts/lab needs; the
-hosts are removed afterwards, but for those of a lab that --lab names.
+No guest may be lost or run twice, and every acknowledged write must be present at the end. Exit
+codes: 0 success, 1 failure, 2 usage error. Has the requirements of scripts/lab. The hosts are
+removed afterwards, unless --lab is given.
 """
 
 from __future__ import annotations
@@ -23,101 +22,116 @@ from typing import NamedTuple
 from blixard.client.blocking import Client
 from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationState, PlannedWay, StepState
-from tests.system.lab.drains.guests import Watch
-from tests.system.lab.moves.cluster import NAMES, Stand, standing
+from tests.system.lab.drains.guests import GuestMonitor
+from tests.system.lab.moves.cluster import NAMES, LabEnvironment, lab_environment
 from tests.system.lab.road.bridge import make_bridge
-from tests.system.lab.road.guest import BUSY, PORT, check_kept, make_guest
+from tests.system.lab.road.guest import BUSY, PORT, check_writes, make_guest
 from tests.system.lab.road.writer import Writer
 
 GUESTS = 4
 DRAIN_SECONDS = 600.0
 
 
-class Soaked(NamedTuple):
-    """What was seen. `seconds` each drain took, and `unheard`: the longest that a client waited."""
+class Report(NamedTuple):
+    """The result of a run.
 
-    moves: int
+    :param seconds: the duration of each drain.
+    :param client_waits: the longest wait of any client during each drain, in seconds.
+    """
+
+    migrations: int
     writes: int
     seconds: list[float]
-    unheard: list[float]
+    client_waits: list[float]
 
     def __str__(self) -> str:
         return (
-            f"{len(self.seconds)} drains, {self.moves} moves, {self.writes} writes over {GUESTS} "
-            f"connections, all there; a drain took {_span(self.seconds)}, a client waited "
-            f"{_span(self.unheard)}"
+            f"{len(self.seconds)} drains, {self.migrations} migrations, {self.writes} writes over "
+            f"{GUESTS} "
+            f"connections, none lost; a drain took {_span(self.seconds)}, a client waited "
+            f"{_span(self.client_waits)}"
         )
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run the command; the exit code."""
+    """Run the command and return its exit code."""
     parser = argparse.ArgumentParser(prog="python -m tests.system.soak", description=__doc__)
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
     parser.add_argument("--drains", type=int, default=100, metavar="N")
-    parser.add_argument("--lab", default="", help="a lab of three hosts that is up, and stays")
+    parser.add_argument("--lab", default="", help="use and keep this running lab of three hosts")
     parser.add_argument(
-        "--minutes", type=float, default=math.inf, metavar="N", help="begin no drain after that"
+        "--minutes",
+        type=float,
+        default=math.inf,
+        metavar="N",
+        help="start no drain after that time",
     )
     options = parser.parse_args(arguments)
     print(soak(options.drains, options.lab, minutes=options.minutes))
     return 0
 
 
-def soak(drains: int, name: str = "", *, minutes: float = math.inf) -> Soaked:
-    """Do it, on hosts of its own unless there is the name of a lab.
+def soak(drains: int, name: str = "", *, minutes: float = math.inf) -> Report:
+    """Run the drains on a new lab, or on the existing lab `name`.
 
-    :raises AssertionError: where a drain fails, or a guest or a write is lost.
+    :raises AssertionError: if a drain fails, or a guest or a write is lost.
     """
-    with standing("soak", name, prepare=make_bridge) as stand, ExitStack() as stack:
-        network = stand.first.address.rpartition(".")[0]
-        guests = {f"soak{at}": f"{network}.{200 + at}" for at in range(1, GUESTS + 1)}
+    with lab_environment("soak", name, prepare=make_bridge) as env, ExitStack() as stack:
+        network = env.first.address.rpartition(".")[0]
+        guests = {f"soak{number}": f"{network}.{200 + number}" for number in range(1, GUESTS + 1)}
         for guest, address in guests.items():
-            stack.callback(_remove, stand.ask(), guest)
-            make_guest(stand.ask(), address, guest, also=BUSY)
-        return _drained(stand, guests, drains, minutes * 60)
+            stack.callback(_remove, env.client(), guest)
+            make_guest(env.client(), address, guest, extra_user_data=BUSY)
+        return _drain_repeatedly(env, guests, drains, minutes * 60)
 
 
-def _drained(stand: Stand, guests: Mapping[str, str], drains: int, seconds: float) -> Soaked:
-    """:param guests: the address of each."""
-    client, moves = stand.ask(), 0
-    took, unheard = list[float](), list[float]()
-    with Watch(stand, guests) as watch, ExitStack() as stack:
+def _drain_repeatedly(
+    env: LabEnvironment, guests: Mapping[str, str], drains: int, seconds: float
+) -> Report:
+    """Run the drains. `guests` maps each VM's name to its address."""
+    client, migrations = env.client(), 0
+    durations, client_waits = list[float](), list[float]()
+    with GuestMonitor(env, guests) as monitor, ExitStack() as stack:
         writers = {
             guest: stack.enter_context(Writer(address, PORT)) for guest, address in guests.items()
         }
-        until = time.monotonic() + seconds
+        deadline = time.monotonic() + seconds
         for number in range(1, drains + 1):
-            if time.monotonic() > until:
+            if time.monotonic() > deadline:
                 break
             for writer in writers.values():
-                writer.goes_on()
+                writer.wait_for_writes()
                 writer.longest = 0.0
             node = NAMES[number % len(NAMES)]
-            begun_at = time.monotonic()
-            moved = _drain(client, node, number)
-            took.append(time.monotonic() - begun_at)
+            started = time.monotonic()
+            migrated = _drain(client, node, number)
+            durations.append(time.monotonic() - started)
             for writer in writers.values():
-                writer.goes_on()
-            watch.check()
+                writer.wait_for_writes()
+            monitor.check()
             client.uncordon_node(node)
-            moves += moved
-            unheard.append(max(writer.longest for writer in writers.values()))
+            migrations += migrated
+            client_waits.append(max(writer.longest for writer in writers.values()))
             print(
-                f"{number:>4} {node} empty in {took[-1]:4.1f} s, {moved} moved, a client waited "
-                f"{unheard[-1]:.2f} s, {sum(one.acknowledged for one in writers.values())} writes",
+                f"{number:>4} {node} drained in {durations[-1]:4.1f} s, {migrated} migrated, a "
+                "client waited "
+                f"{client_waits[-1]:.2f} s, {sum(item.acknowledged for item in writers.values())} "
+                "writes",
                 flush=True,
             )
     for guest, writer in writers.items():
-        check_kept(client, writer.acknowledged, guest)
-    return Soaked(moves, sum(one.acknowledged for one in writers.values()), took, unheard)
+        check_writes(client, writer.acknowledged, guest)
+    return Report(
+        migrations, sum(item.acknowledged for item in writers.values()), durations, client_waits
+    )
 
 
 def _drain(client: Client, node: str, number: int) -> int:
-    """Empty a node; how many guests have left it while they ran."""
-    begun = client.drain_node(node).operation
-    if begun is None:  # there was nobody on it
+    """Drain a node, and return the number of live migrations."""
+    operation = client.drain_node(node).operation
+    if operation is None:  # the node had no VMs
         return 0
-    ended = client.wait_operation(begun.id, timeout_seconds=DRAIN_SECONDS)
+    ended = client.wait_operation(operation.id, timeout_seconds=DRAIN_SECONDS)
     assert ended.state is OperationState.COMPLETED, f"drain {number} of {node}: {ended.message}"
     for step in ended.steps:
         assert (step.way, step.state) == (PlannedWay.LIVE, StepState.DONE), f"{number}: {step}"
@@ -125,7 +139,7 @@ def _drain(client: Client, node: str, number: int) -> int:
 
 
 def _remove(client: Client, guest: str) -> None:
-    with suppress(BlixardError):  # it was never made
+    with suppress(BlixardError):  # the VM was never created
         client.delete_vm(guest, force=True)
 
 
@@ -134,6 +148,6 @@ def _span(seconds: list[float]) -> str:
 
 
 if __name__ == "__main__":
-    # Whoever ends the command wants its hosts gone as well.
+    # Exit normally on SIGTERM, so that the hosts are removed.
     signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))
     sys.exit(main())

@@ -1,4 +1,4 @@
-"""A sample of `python -m tests.system.soak`."""
+"""Runs a sample of `python -m tests.system.soak`."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from tests.system.soak.__main__ import GUESTS, soak
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
 
 
-def test_guests_outlive_a_round_of_drains() -> None:
-    seen = soak(3)
-    assert len(seen.seconds) == 3
-    assert seen.moves >= GUESTS, "each guest has left a node"
-    assert seen.writes >= GUESTS * 3
+def test_guests_survive_a_round_of_drains() -> None:
+    report = soak(3)
+    assert len(report.seconds) == 3
+    assert report.migrations >= GUESTS, "each guest has left a node"
+    assert report.writes >= GUESTS * 3

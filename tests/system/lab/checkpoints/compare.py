@@ -1,4 +1,4 @@
-"""Disks of hosts, brought to this machine and compared block by block by qemu-img."""
+"""Copies disks from lab hosts to this machine, and compares them with qemu-img."""
 
 from __future__ import annotations
 
@@ -15,37 +15,37 @@ from blixard.replication.replica import Replica
 from tests.system.lab.moves.host import Host
 
 
-def fetched(host: Host, inside: str, directory: Path) -> Path:
-    """A disk, or a directory with some, on the image ``image`` in `directory`."""
-    place = directory / f"{len(list(directory.iterdir()))}-{Path(inside).name}"
-    subprocess.run(["cp", "-r", "--sparse=always", host.path(inside), place], check=True)
-    for disk in place.glob("*.qcow2") if place.is_dir() else [place]:
+def fetch_disks(host: Host, inside: str, directory: Path) -> Path:
+    """Copy a disk or a directory of disks into `directory`, and rebase them onto its ``image``."""
+    copy = directory / f"{len(list(directory.iterdir()))}-{Path(inside).name}"
+    subprocess.run(["cp", "-r", "--sparse=always", host.path(inside), copy], check=True)
+    for disk in copy.glob("*.qcow2") if copy.is_dir() else [copy]:
         header = read_header(disk)
         if header is not None and header.backing_path:
             base = ("-F", header.backing_format, "-b", str(directory / "image"))
             subprocess.run(["qemu-img", "rebase", "-u", "-f", "qcow2", *base, disk], check=True)
-    return place
+    return copy
 
 
-def merged(directory: Path) -> dict[str, Path]:
-    """The disks of a standby copy that was `fetched`, as a recovery would have them."""
+def merge_replica(directory: Path) -> dict[str, Path]:
+    """Merge a fetched replica as a failover would, and return its disks."""
 
     async def merge() -> dict[str, Path]:
-        backend = LibvirtBackend(Accelerator.TCG)  # to write files it needs no libvirtd
+        backend = LibvirtBackend(Accelerator.TCG)  # writing files needs no libvirtd
         copy = Replica(ReplicaDisks(directory, backend, lambda _: directory.parent / "image"))
         copy.load()
         await copy.merge()
-        assert copy.index.whole is not None, "the holder has no whole copy"
+        assert copy.index.whole is not None, "the replica is incomplete"
         return {key: directory / disk.file for key, disk in copy.index.whole.disks.items()}
 
     return asyncio.run(merge())
 
 
 def require_equal(what: str, disks: Mapping[str, Path], stopped: Mapping[str, Path]) -> None:
-    """:raises AssertionError: with the first block that differs."""
+    """Raise AssertionError with the first block that differs."""
     assert disks.keys() == stopped.keys(), f"{what} has {sorted(disks)}, not {sorted(stopped)}"
     for key, disk in disks.items():
-        words = ["qemu-img", "compare", "-f", "qcow2", "-F", "qcow2", str(disk), str(stopped[key])]
-        done = subprocess.run(words, capture_output=True, text=True, check=False)
-        said = (done.stdout + done.stderr).strip()
-        assert said == "Images are identical.", f"disk {key} of {what}: {said}"
+        args = ["qemu-img", "compare", "-f", "qcow2", "-F", "qcow2", str(disk), str(stopped[key])]
+        result = subprocess.run(args, capture_output=True, text=True, check=False)
+        output = (result.stdout + result.stderr).strip()
+        assert output == "Images are identical.", f"disk {key} of {what}: {output}"

@@ -1,4 +1,4 @@
-"""File systems that can be filled and frozen: the hosts' own, and a store that they share."""
+"""File systems that can be filled and frozen: directories of the hosts, and a shared store."""
 
 from __future__ import annotations
 
@@ -13,44 +13,46 @@ from tempfile import TemporaryDirectory
 from tests.system.lab.moves.host import Host
 
 STORE = "/srv/backups"
-VMS, COPIES = "/var/lib/blixard/vms", "/var/lib/blixard/standby"
+VMS, REPLICAS = "/var/lib/blixard/vms", "/var/lib/blixard/standby"
 SCRATCH = "/var/lib/libvirt/qemu"
 
-_MIB = {VMS: 3072, COPIES: 1024, SCRATCH: 256}
+_MIB = {VMS: 3072, REPLICAS: 1024, SCRATCH: 256}
 _STORE_BYTES = 2 << 30
-_OPEN_TREE, _MOVE_MOUNT, _HERE, _CLONE, _OF_THE_DESCRIPTOR = 428, 429, -100, 1, 4
-"""mount(8) binds nothing from another namespace; see open_tree(2) and move_mount(2)."""
+_OPEN_TREE, _MOVE_MOUNT, _AT_FDCWD, _CLONE, _EMPTY_PATH = 428, 429, -100, 1, 4
+"""mount(8) cannot bind from another namespace. See open_tree(2) and move_mount(2)."""
 
 
 @contextmanager
 def shared_store() -> Iterator[Path]:
-    """An empty ext4 on this machine."""
+    """Mount an empty ext4 file system on this machine."""
     with TemporaryDirectory(dir="/var/tmp", prefix="blixard-store-") as directory:
-        image, place = Path(directory, "ext4"), Path(directory, "mounted")
-        place.mkdir()
+        image, mount_point = Path(directory, "ext4"), Path(directory, "mounted")
+        mount_point.mkdir()
         with image.open("wb") as file:
             file.truncate(_STORE_BYTES)
         subprocess.run(["mkfs.ext4", "-q", "-m0", image], check=True)
-        subprocess.run(["mount", "-o", "loop", image, place], check=True)
+        subprocess.run(["mount", "-o", "loop", image, mount_point], check=True)
         try:
-            yield place
+            yield mount_point
         finally:
-            subprocess.run(["umount", "--lazy", place], check=True)
+            subprocess.run(["umount", "--lazy", mount_point], check=True)
 
 
-def furnish(host: Host, store: Path) -> None:
-    """Give a host without guests its file systems and the store, and tell its daemon of that."""
-    furnished = SCRATCH in host.run("findmnt", SCRATCH, check=False)
-    host.run("systemctl", "stop", "blixardd", *([] if furnished else ["libvirtd"]), seconds=180)
+def prepare_host(host: Host, store: Path) -> None:
+    """Mount the small file systems and the store on a host without guests, and configure
+    the store.
+    """
+    is_prepared = SCRATCH in host.run("findmnt", SCRATCH, check=False)
+    host.run("systemctl", "stop", "blixardd", *([] if is_prepared else ["libvirtd"]), seconds=180)
     for path, mib in _MIB.items():
         small = f"mount -t tmpfs -o size={mib}m,mode=$(stat -c %a,uid=%u,gid=%g {path}) room {path}"
         host.run("sh", "-c", f"test -d {path} || mkdir -m 711 {path}; mountpoint {path} || {small}")
     host.run("sh", "-c", f"mkdir -p {STORE}; umount {STORE}", check=False)
-    tree = ctypes.CDLL(None, use_errno=True).syscall(_OPEN_TREE, _HERE, bytes(store), _CLONE)
+    tree = ctypes.CDLL(None, use_errno=True).syscall(_OPEN_TREE, _AT_FDCWD, bytes(store), _CLONE)
     assert tree >= 0, os.strerror(ctypes.get_errno())
     try:
-        words = (_MOVE_MOUNT, tree, b"", _HERE, STORE.encode(), _OF_THE_DESCRIPTOR)
-        program = f"import ctypes; exit(ctypes.CDLL(None).syscall(*{words!r}))"
+        args = (_MOVE_MOUNT, tree, b"", _AT_FDCWD, STORE.encode(), _EMPTY_PATH)
+        program = f"import ctypes; exit(ctypes.CDLL(None).syscall(*{args!r}))"
         into = ["nsenter", f"--target={host.init}", "--mount", "--root", "--wd"]
         subprocess.run([*into, "/usr/bin/python3", "-c", program], pass_fds=[tree], check=True)
     finally:
@@ -62,7 +64,7 @@ def furnish(host: Host, store: Path) -> None:
 
 @contextmanager
 def frozen(store: Path) -> Iterator[None]:
-    """Whoever writes to it waits."""
+    """Freeze the store's file system, so that writes to it block."""
     subprocess.run(["fsfreeze", "--freeze", store], check=True)
     try:
         yield
@@ -72,13 +74,13 @@ def frozen(store: Path) -> Iterator[None]:
 
 @contextmanager
 def filled(directory: Path, *, but_mib: int = 0) -> Iterator[None]:
-    """Its file system is full. Blocks while that is frozen."""
+    """Fill a directory's file system. Blocks while that file system is frozen."""
     fd = os.open(directory, os.O_TMPFILE | os.O_WRONLY)
     try:
-        room = os.fstatvfs(fd)
+        usage = os.fstatvfs(fd)
         size, step = 0, 0 if but_mib else 1 << 30
         if but_mib:
-            os.posix_fallocate(fd, 0, room.f_bavail * room.f_frsize - (but_mib << 20))
+            os.posix_fallocate(fd, 0, usage.f_bavail * usage.f_frsize - (but_mib << 20))
         while step >= 4096:
             try:
                 os.posix_fallocate(fd, size, step)

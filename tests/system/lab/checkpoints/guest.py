@@ -1,4 +1,4 @@
-"""A guest that writes to its root disk all the time."""
+"""A guest that writes to its root disk continuously."""
 
 from __future__ import annotations
 
@@ -8,13 +8,14 @@ _DATA = 0x7C00 + 0x120
 
 
 def boot_sector() -> bytes:
-    """Writes the BIOS's clock to a block that follows from it, some six times a second, until its
-    power button is pressed. No block comes twice in a quarter of an hour, so no later write mends
-    a copy that has missed one.
+    """Return a guest that writes the BIOS clock to disk about six times per second.
+
+    The clock also selects the block. No block is written twice within 15 minutes, so a later write
+    cannot hide a missed one. The guest stops when its power button is pressed.
     """
     packet, data = _PACKET.to_bytes(2, "little"), _DATA.to_bytes(2, "little")
     code = bytearray(b"\x31\xc0\x8e\xd8\xfb")  # xor ax, ax; mov ds, ax; sti
-    code += b"\xba\x02\x06\xb8\x00\x01\xef"  # out 0x602, 0x0100: heed the button
+    code += b"\xba\x02\x06\xb8\x00\x01\xef"  # out 0x602, 0x0100: enable the power button
     again = len(code)
     code += b"\xf4\xf4\xf4"  # hlt, three times
     code += b"\x66\xa1\x6c\x04\x66\xa3" + data  # mov eax, [0x46c]; mov [data], eax

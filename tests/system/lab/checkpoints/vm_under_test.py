@@ -1,4 +1,4 @@
-"""The VM of one attempt: it is backed up and copied, and these are held against its disks."""
+"""The VM of one test case, whose backup and replica are compared with its disks."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from blixard.model.vm import DiskSpec, Power, VmSpec, VmState, WaitCondition
 from blixard.replication import index
 from blixard.replication.index import ROOT_DISK_KEY
 from tests.system.lab.checkpoints import guest
-from tests.system.lab.checkpoints.compare import fetched, merged, require_equal
-from tests.system.lab.checkpoints.filesystems import COPIES, SCRATCH, VMS
-from tests.system.lab.moves.cluster import Stand, until
+from tests.system.lab.checkpoints.compare import fetch_disks, merge_replica, require_equal
+from tests.system.lab.checkpoints.filesystems import REPLICAS, SCRATCH, VMS
+from tests.system.lab.moves.cluster import LabEnvironment, until
 from tests.system.lab.moves.host import Host
 
 IMAGE = "writing"
@@ -27,27 +27,27 @@ VOLUME_MIB = 256
 OFTEN, NEVER = 3, 86_400
 
 
-class Subject:
-    """A VM with a volume and one copy, on a host of `stand`."""
+class VmUnderTest:
+    """A VM with a volume and one replica, on a lab host."""
 
     def __init__(
         self,
-        stand: Stand,
+        env: LabEnvironment,
         node: str,
         *,
         disk_mib: int = guest.DISK_MIB,
         volume_mib: int = VOLUME_MIB,
     ) -> None:
-        self.stand = stand
-        self.client = stand.whoever
+        self.env = env
+        self.client = env.cluster_client
         self.name = f"writes-{random.randbytes(3).hex()}"
         self.uuid = ""
         self._node = node
         self._disk_mib, self._volume_mib = disk_mib, volume_mib
         self._written_mib = 0
 
-    def make(self) -> None:
-        """It runs afterwards, and has its first copy and backup."""
+    def create(self) -> None:
+        """Create and start the VM, and wait for its first replica and backup."""
         spec = VmSpec(
             name=self.name,
             image=IMAGE,
@@ -58,13 +58,13 @@ class Subject:
         )
         self.uuid = self.client.create_vm(spec, power=Power.RUNNING, on_node=self._node).uuid
         self.wait(WaitCondition.RUNNING)
-        self.until_it_writes()
+        self.wait_for_writes()
         self.write(1)
-        self.until_copied(0)
+        self.wait_for_replica(0)
         self.client.backup_vm(self.name)
 
     def remove(self) -> None:
-        """With its backups, and what was restored from them."""
+        """Delete the VM, its backups and its restored copy."""
         for name in (self.name, f"{self.name}-restored"):
             with suppress(BlixardError):
                 volumes = self.client.volumes(vm=name)
@@ -73,61 +73,65 @@ class Subject:
                 for volume in volumes:
                     self.client.delete_volume(volume.name)
         with suppress(BlixardError):
-            self.client.delete_vm_backups([one.id for one in self.client.vm_backups(self.name)])
+            self.client.delete_vm_backups(
+                [backup.id for backup in self.client.vm_backups(self.name)]
+            )
 
     @property
     def host(self) -> Host:
-        """Where it is."""
-        return self.stand.hosts[self.client.vm(self.name).node]
+        """The host that runs the VM."""
+        return self.env.hosts[self.client.vm(self.name).node]
 
     @property
-    def holder(self) -> Host:
-        """Where its copy is."""
+    def replica_host(self) -> Host:
+        """The host that has the replica."""
         protection = self.client.vm(self.name).status.protection
         assert protection is not None
-        return self.stand.hosts[protection.copies[0].node]
+        return self.env.hosts[protection.copies[0].node]
 
     @property
     def state(self) -> VmState:
-        """As the cluster tells it."""
+        """The VM's state, as the cluster reports it."""
         return self.client.vm(self.name).status.state
 
     def wait(self, condition: WaitCondition) -> None:
-        """Until it is so."""
+        """Wait for a condition of the VM."""
         self.client.wait_vm(self.name, [condition], timeout_seconds=SECONDS)
 
-    def copy_every(self, seconds: int) -> None:
-        """Set the interval of its copy."""
+    def replicate_every(self, seconds: int) -> None:
+        """Set the replication interval."""
         spec = VmSpec(name=self.name, protect=Protect(copies=1, every_seconds=seconds))
         self.client.update_vm(spec, update_mask=["protect"])
 
-    def until_copied(self, after_ms: int) -> None:
-        """Until its copy is of a later checkpoint."""
-        self.until(lambda: self._copied_at() > after_ms, "the copy is renewed")
+    def wait_for_replica(self, after_ms: int) -> None:
+        """Wait until the replica has a checkpoint that is newer than `after_ms`."""
+        self.until(lambda: self._replicated_at() > after_ms, "the replica is updated")
 
-    def until_it_writes(self) -> None:
-        """Until its guest has written some more."""
+    def wait_for_writes(self) -> None:
+        """Wait until the guest has made several more writes."""
         host = self.host
 
         def writes() -> str:
-            told = host.run("virsh", "domblkstat", self.uuid, "vda", check=False)
-            return told.partition("wr_req")[2].partition("\n")[0].strip()
+            output = host.run("virsh", "domblkstat", self.uuid, "vda", check=False)
+            return output.partition("wr_req")[2].partition("\n")[0].strip()
 
         before = int(writes() or 0)
         self.until(lambda: int(writes() or 0) > before + 3, "the guest writes")
 
-    def until(self, holds: Callable[[], object], what: str) -> None:
-        """Look until it is so; a cluster that does not answer is asked again."""
+    def until(self, condition: Callable[[], object], what: str) -> None:
+        """Poll until a condition holds, ignoring API errors."""
 
-        def asked() -> object:
+        def check() -> object:
             with suppress(BlixardError):
-                return holds()
+                return condition()
             return False
 
-        until(asked, what, SECONDS)
+        until(check, what, SECONDS)
 
     def write(self, mib: int) -> None:
-        """Have QEMU write noise to a new part of the volume: the guest's BIOS does not see it."""
+        """Write random data to a new part of the volume through QEMU. The BIOS does not see the
+        volume.
+        """
         host, noise = self.host, "/var/tmp/noise"
         host.path(noise).write_bytes(random.randbytes(mib << 20))
         host.path(noise).chmod(0o644)
@@ -136,56 +140,63 @@ class Subject:
         host.run("virsh", "qemu-monitor-command", "--hmp", self.uuid, line)
         self._written_mib += mib
 
-    def is_read(self, host: Host) -> bool:
-        """Whether there is a reading of the running guest, or the beginning of one."""
+    def has_export(self, host: Host) -> bool:
+        """Return whether an export of the running guest is open or being opened."""
         return any(host.path(SCRATCH).glob(f"domain-*/blixard-{self.uuid}-*"))
 
-    def is_served(self, host: Host) -> bool:
-        """Whether the checkpoint of a reading has been taken."""
-        said = host.run("virsh", "qemu-monitor-command", self.uuid, "query-block-exports")
-        return bool(json.loads(said)["return"])
+    def is_export_ready(self, host: Host) -> bool:
+        """Return whether the export's checkpoint has been taken."""
+        output = host.run("virsh", "qemu-monitor-command", self.uuid, "query-block-exports")
+        return bool(json.loads(output)["return"])
 
-    def copy_files(self) -> set[str]:
-        """Those of its copy's disks: a new chain gets new ones."""
-        whole = index.read(self.holder.path(f"{COPIES}/{self.uuid}")).whole
-        return set() if whole is None else whole.files
+    def replica_files(self) -> set[str]:
+        """Return the names of the replica's disk files, which change when a new chain starts."""
+        point = index.read(self.replica_host.path(f"{REPLICAS}/{self.uuid}")).whole
+        return set() if point is None else point.files
 
     def stop_and_compare(self) -> int:
-        """Its last backup and its copy are its stopped disks; how many MiB these take."""
+        """Stop the VM, and check that its last backup and its replica equal its disks.
+
+        Returns the size of the disks in MiB.
+        """
         self.client.stop_vm(self.name)
         self.wait(WaitCondition.STOPPED)
         stopped_ms = int(time.time() * 1000)
         assert self.client.backup_vm(self.name).incremental, "an orderly stop ended the chain"
-        again = f"{self.name}-restored"
-        self.client.restore_vm(self.name, new_name=again, power=Power.STOPPED)
-        self.client.wait_vm(again, [WaitCondition.DEFINED], timeout_seconds=SECONDS)
-        self.until(lambda: self._copy_rests(stopped_ms), "the copy has the last changes")
+        restored = f"{self.name}-restored"
+        self.client.restore_vm(self.name, new_name=restored, power=Power.STOPPED)
+        self.client.wait_vm(restored, [WaitCondition.DEFINED], timeout_seconds=SECONDS)
+        self.until(lambda: self._is_replica_current(stopped_ms), "the replica has the last changes")
         with TemporaryDirectory(dir="/var/tmp") as name:
             directory = Path(name)
             (directory / "image").write_bytes(guest.boot_sector())
             stopped = self._disks(self.name, directory)
-            require_equal("the backup", self._disks(again, directory), stopped)
-            copy = merged(fetched(self.holder, f"{COPIES}/{self.uuid}", directory))
-            copy = {key if key == ROOT_DISK_KEY else "volume": disk for key, disk in copy.items()}
-            require_equal("the copy", copy, stopped)
+            require_equal("the backup", self._disks(restored, directory), stopped)
+            replica = merge_replica(
+                fetch_disks(self.replica_host, f"{REPLICAS}/{self.uuid}", directory)
+            )
+            replica = {
+                key if key == ROOT_DISK_KEY else "volume": disk for key, disk in replica.items()
+            }
+            require_equal("the replica", replica, stopped)
             mib = {key: disk.stat().st_size >> 20 for key, disk in stopped.items()}
-        assert min(mib.values()) >= 1, f"next to nothing was written: {mib}"
+        assert min(mib.values()) >= 1, f"too little was written: {mib}"
         return sum(mib.values())
 
     def _disks(self, name: str, directory: Path) -> dict[str, Path]:
         vm, (volume,) = self.client.vm(name), self.client.volumes(vm=name)
-        host = self.stand.hosts[vm.node]
+        host = self.env.hosts[vm.node]
         return {
-            ROOT_DISK_KEY: fetched(host, f"{VMS}/{vm.uuid}/root.qcow2", directory),
-            "volume": fetched(host, f"/var/lib/blixard/volumes/{volume.uuid}.qcow2", directory),
+            ROOT_DISK_KEY: fetch_disks(host, f"{VMS}/{vm.uuid}/root.qcow2", directory),
+            "volume": fetch_disks(host, f"/var/lib/blixard/volumes/{volume.uuid}.qcow2", directory),
         }
 
-    def _copied_at(self) -> int:
+    def _replicated_at(self) -> int:
         protection = self.client.vm(self.name).status.protection
         return 0 if protection is None else protection.taken_at_ms
 
-    def _copy_rests(self, stopped_ms: int) -> bool:
-        """The copy of a VM that is off does not age; any other is a second old by then."""
+    def _is_replica_current(self, stopped_ms: int) -> bool:
+        """The replica of a stopped VM has no lag. Any other replica has a lag after two seconds."""
         protection = self.client.vm(self.name).status.protection
         assert protection is not None
         later = time.time() * 1000 - max(stopped_ms, protection.taken_at_ms) > 2000

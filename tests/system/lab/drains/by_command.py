@@ -1,4 +1,4 @@
-"""Scenarios of ``blixard node``."""
+"""Drain scenarios that use ``blixard node``."""
 
 from __future__ import annotations
 
@@ -8,94 +8,101 @@ import time
 from blixard.model.placement import NodeState
 from blixard.model.vm import VmState
 from blixard.reconcile.drain.plan import END_TIMEOUT_SECONDS
-from tests.system.lab.drains.guests import Crowd
+from tests.system.lab.drains.guests import GuestGroup
 from tests.system.lab.drains.nodes import (
-    booted,
-    boots_of,
-    done,
+    boot_ids,
+    expect_failure,
+    expect_success,
     guests_on,
-    is_moving,
+    is_migrating,
     node_command,
-    refused,
+    rebooted_hosts,
     states,
 )
-from tests.system.lab.moves.attempt import CLEANS_UP_SECONDS
+from tests.system.lab.moves.attempt import CLEANUP_SECONDS
 from tests.system.lab.moves.breakpoints import LIBVIRTD
-from tests.system.lab.moves.cluster import NAMES, WITNESS, Stand, until
+from tests.system.lab.moves.cluster import NAMES, WITNESS, LabEnvironment, until
 
 DEADLINE_SECONDS = 20
 GRACE_SECONDS = END_TIMEOUT_SECONDS + 60.0
-"""The moves under way at the deadline have time to end, and a busy machine is late."""
+"""Allows migrations that are running at the deadline to finish, even on a busy machine."""
 
 
-def steered_by_a_host_that_reboots(stand: Stand) -> str:
-    """The leader steers a drain, and reboots in the middle of it."""
+def coordinator_reboots(env: LabEnvironment) -> str:
+    """The leader coordinates a drain, and reboots during it."""
     source, other = NAMES[0], NAMES[1]
-    with Crowd(stand, [source] * 3) as crowd:
-        done(stand, WITNESS, "cordon", WITNESS)
-        steers = stand.hosts[WITNESS]
-        steers.run("systemd-run", "--quiet", "blixard", "node", "drain", source)
-        until(lambda: is_moving(stand), "a guest is on its way")
-        before = boots_of(stand)
-        steers.run("systemctl", "reboot")
-        again = done(stand, other, "drain", source)
-        assert states(stand)[source] is NodeState.DRAINED, again
-        stand.lead()
-        assert booted(stand, before) == [WITNESS]
-        crowd.check()
-        assert set(crowd.places().values()) == {other}
-    return f"{other} was asked, and told of the same drain until its end"
+    with GuestGroup(env, [source] * 3) as guests:
+        expect_success(env, WITNESS, "cordon", WITNESS)
+        coordinator = env.hosts[WITNESS]
+        coordinator.run("systemd-run", "--quiet", "blixard", "node", "drain", source)
+        until(lambda: is_migrating(env), "a guest is migrating")
+        before = boot_ids(env)
+        coordinator.run("systemctl", "reboot")
+        output = expect_success(env, other, "drain", source)
+        assert states(env)[source] is NodeState.DRAINED, output
+        env.make_witness_leader()
+        assert rebooted_hosts(env, before) == [WITNESS]
+        guests.check()
+        assert set(guests.current_nodes().values()) == {other}
+    return f"the command on {other} followed the same drain to its end"
 
 
-def vms_that_start_by_themselves(stand: Stand) -> str:
-    """A cordoned host boots, with a VM that was shut down there, and is asked for more."""
-    emptied, other = NAMES[0], NAMES[1]
-    client = stand.whoever
-    with Crowd(stand, [emptied] * 3) as crowd:
-        stays, *others = crowd.begun
-        client.create_snapshot(stays, "before")
-        client.wait_snapshot(stays, "before")
-        said = refused(stand, other, "drain", emptied)
-        assert stays in said, said
-        assert set(states(stand).values()) == {NodeState.ACTIVE}, "it is cordoned all the same"
-        assert set(crowd.places().values()) == {emptied}, "guests have moved all the same"
-        done(stand, other, "drain", emptied, "--unmovable", "shut_down")
-        stand.lab("kill", emptied)
-        stand.lab("start", emptied)
-        stand.lead()
-        host = stand.hosts[emptied]
-        for words in (
-            f"vm start {stays}",
-            f"vm create new --image counting:1 --memory 64MiB --node {emptied}",
-            f"vm migrate {others[0]} --to {emptied}",
+def autostart_on_cordoned_host(env: LabEnvironment) -> str:
+    """A cordoned host reboots with a VM that was shut down for the drain, and is asked to
+    run VMs.
+    """
+    drained, other = NAMES[0], NAMES[1]
+    client = env.cluster_client
+    with GuestGroup(env, [drained] * 3) as guests:
+        unmigratable, *others = guests.initial_nodes
+        client.create_snapshot(unmigratable, "before")
+        client.wait_snapshot(unmigratable, "before")
+        output = expect_failure(env, other, "drain", drained)
+        assert unmigratable in output, output
+        assert set(states(env).values()) == {NodeState.ACTIVE}, (
+            "the refused drain cordoned the node"
+        )
+        assert set(guests.current_nodes().values()) == {drained}, (
+            "the refused drain migrated guests"
+        )
+        expect_success(env, other, "drain", drained, "--unmovable", "shut_down")
+        env.lab("kill", drained)
+        env.lab("start", drained)
+        env.make_witness_leader()
+        host = env.hosts[drained]
+        for args in (
+            f"vm start {unmigratable}",
+            f"vm create new --image counting:1 --memory 64MiB --node {drained}",
+            f"vm migrate {others[0]} --to {drained}",
         ):
-            asked = stand.lab.try_run("ssh", emptied, f"blixard {words}")
-            assert asked.returncode, f"{words}: {asked.stdout}"
-            assert "cordoned" in asked.stderr, asked.stderr
-        time.sleep(CLEANS_UP_SECONDS)  # a daemon that has just started starts what is to be on
-        assert not guests_on(host), "a guest is on there"
-        assert states(stand)[emptied] is NodeState.DRAINED
-        done(stand, other, "uncordon", emptied)
-        until(lambda: client.vm(stays).status.state is VmState.RUNNING, f"{stays} is on again")
-        crowd.check(anew={stays})
-    return "none did; the VM that was shut down for it started when the host took VMs again"
+            result = env.lab.try_run("ssh", drained, f"blixard {args}")
+            assert result.returncode, f"{args}: {result.stdout}"
+            assert "cordoned" in result.stderr, result.stderr
+        time.sleep(CLEANUP_SECONDS)  # gives the restarted daemon time to autostart VMs
+        assert not guests_on(host), "a guest is running on the cordoned host"
+        assert states(env)[drained] is NodeState.DRAINED
+        expect_success(env, other, "uncordon", drained)
+        until(
+            lambda: client.vm(unmigratable).status.state is VmState.RUNNING,
+            f"{unmigratable} is running again",
+        )
+        guests.check(rebooted={unmigratable})
+    return "no VM started; the VM that was shut down for the drain started after the uncordon"
 
 
-def nobody_presses_a_key(stand: Stand) -> str:
-    """The hypervisor of the host that is to be emptied stands still for ever."""
+def unattended_deadline(env: LabEnvironment) -> str:
+    """The libvirtd of the host to drain hangs permanently."""
     source, other = NAMES[0], NAMES[1]
-    with Crowd(stand, [source] * 2) as crowd:
-        host, begun = stand.hosts[source], time.monotonic()
-        host.halt(LIBVIRTD)
+    with GuestGroup(env, [source] * 2) as guests:
+        host, started = env.hosts[source], time.monotonic()
+        host.suspend(LIBVIRTD)
         try:
-            ended = node_command(
-                stand, other, "drain", source, "--deadline", f"{DEADLINE_SECONDS}s"
-            )
+            result = node_command(env, other, "drain", source, "--deadline", f"{DEADLINE_SECONDS}s")
         finally:
-            host.go_on(LIBVIRTD)
-        took = time.monotonic() - begun
-        assert ended.returncode, ended.stdout
-        assert took < DEADLINE_SECONDS + GRACE_SECONDS, f"it ended after {took:.0f} s"
-        assert re.search(rf"blixard node uncordon {source}", ended.stderr), ended.stderr
-        crowd.check()
-    return f"given up {took:.0f} s after it began, with a deadline of {DEADLINE_SECONDS} s"
+            host.resume(LIBVIRTD)
+        took = time.monotonic() - started
+        assert result.returncode, result.stdout
+        assert took < DEADLINE_SECONDS + GRACE_SECONDS, f"the drain ended after {took:.0f} s"
+        assert re.search(rf"blixard node uncordon {source}", result.stderr), result.stderr
+        guests.check()
+    return f"gave up after {took:.0f} s, with a deadline of {DEADLINE_SECONDS} s"

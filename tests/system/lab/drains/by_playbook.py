@@ -1,4 +1,4 @@
-"""Scenarios of playbooks/rolling_migration.yml, which boots the lab's hosts anew."""
+"""Drain scenarios that use playbooks/rolling_migration.yml, which reboots the lab's hosts."""
 
 from __future__ import annotations
 
@@ -9,219 +9,223 @@ from tempfile import TemporaryDirectory
 from blixard.model.operation import OperationKind
 from blixard.model.placement import NodeState
 from tests.support.programs.daemon import ROOT
-from tests.system.lab.drains.guests import Crowd
+from tests.system.lab.drains.guests import GuestGroup
 from tests.system.lab.drains.nodes import (
     ask_for_reboot,
-    booted,
-    boots_of,
-    done,
-    is_moving,
-    room_for,
+    boot_ids,
+    capacity_for,
+    expect_success,
+    is_migrating,
+    rebooted_hosts,
     states,
 )
 from tests.system.lab.drains.package import newer_package
 from tests.system.lab.drains.playbook import Playbook
 from tests.system.lab.drains.scheduled import scheduled
-from tests.system.lab.moves.cluster import NAMES, WITNESS, Stand, until
+from tests.system.lab.moves.cluster import NAMES, WITNESS, LabEnvironment, until
 
 ROLLING = ROOT / "playbooks/rolling_migration.yml"
 DEADLINE_SECONDS = 60
 STAGE_SECONDS = 300.0
 FIRST = NAMES[0]
-"""The host whose turn is first where all need a reboot: the leader's is last."""
-_STRANGER = """\
-<domain type="qemu"><name>stranger</name><memory unit="MiB">32</memory>
+"""The first host in a run in which all hosts need a reboot. The leader is last."""
+_UNMANAGED_DOMAIN = """\
+<domain type="qemu"><name>unmanaged</name><memory unit="MiB">32</memory>
 <os><type arch="x86_64">hvm</type></os></domain>
 """
-_NEVER = "/etc/systemd/system/blixardd.service.d/never.conf"
+_BLOCK_START_FILE = "/etc/systemd/system/blixardd.service.d/never.conf"
 _FAILING = "- name: Update the firmware\n  ansible.builtin.fail: {msg: the firmware is broken}\n"
 
 
-def hosts_boot_under_their_guests(stand: Stand) -> str:
-    """The whole run, three times: every host boots, none does, one does for a new package."""
+def rolling_reboot(env: LabEnvironment) -> str:
+    """Three complete runs: all hosts reboot, then none, then one host that has a new package."""
     upgraded = NAMES[1]
-    with Crowd(stand, [*NAMES, *NAMES]) as crowd:
+    with GuestGroup(env, [*NAMES, *NAMES]) as guests:
 
         def run_once(expected: Sequence[str]) -> None:
-            with Playbook(stand, ROLLING, {}) as run:
+            with Playbook(env, ROLLING, {}) as run:
                 run.succeeds()
-                assert booted(stand, before) == list(expected), run.tail
-                crowd.check()
-                assert crowd.places() == crowd.begun, run.tail
+                assert rebooted_hosts(env, before) == list(expected), run.tail
+                guests.check()
+                assert guests.current_nodes() == guests.initial_nodes, run.tail
                 assert expected or not any(run.changed.values()), run.tail
 
-        before = ask_for_reboot(stand, NAMES)
+        before = ask_for_reboot(env, NAMES)
         run_once(NAMES)
-        before = boots_of(stand)
+        before = boot_ids(env)
         run_once(())
-        with newer_package(stand.hosts[upgraded]):
+        with newer_package(env.hosts[upgraded]):
             run_once([upgraded])
-    return (
-        "six guests counted on; a second run changed nothing; a new package on one host booted it"
-    )
+    return "six guests kept running; a second run changed nothing; a new package rebooted its host"
 
 
-def runs_that_are_killed(stand: Stand) -> str:
+def killed_runs(env: LabEnvironment) -> str:
     """A run is killed at each stage, and the playbook is run again."""
 
     def is_off() -> bool:
-        return "" in boots_of(stand).values()
+        return "" in boot_ids(env).values()
 
     def is_back() -> bool:
-        return not is_off() and NodeState.DRAINED in states(stand).values()
+        return not is_off() and NodeState.DRAINED in states(env).values()
 
     stages = {
-        "guests leave": lambda: is_moving(stand),
+        "guests leave": lambda: is_migrating(env),
         "a host reboots": is_off,
         "a host is back": is_back,
-        "guests return": lambda: is_moving(stand, OperationKind.RETURN_VMS),
+        "guests return": lambda: is_migrating(env, OperationKind.RETURN_VMS),
     }
-    with Crowd(stand, [*NAMES, *NAMES]) as crowd:
-        before = ask_for_reboot(stand, NAMES)
+    with GuestGroup(env, [*NAMES, *NAMES]) as guests:
+        before = ask_for_reboot(env, NAMES)
         for stage, is_reached in stages.items():
-            with rolling(stand) as run:
+            with rolling(env) as run:
                 until(is_reached, stage, STAGE_SECONDS)
                 assert not run.is_over, run.tail
-        with rolling(stand) as run:
+        with rolling(env) as run:
             run.succeeds()
-        assert booted(stand, before) == list(NAMES), run.tail
-        crowd.check()
-        assert crowd.places() == crowd.begun, run.tail
-        assert not _taken_out(stand), run.tail
-    return f"{len(stages)} runs were killed, the fifth did the rest"
+        assert rebooted_hosts(env, before) == list(NAMES), run.tail
+        guests.check()
+        assert guests.current_nodes() == guests.initial_nodes, run.tail
+        assert not _cordoned_nodes(env), run.tail
+    return f"{len(stages)} runs were killed, the fifth completed"
 
 
-def a_vm_that_cannot_move(stand: Stand) -> str:
-    """On the host whose turn is last; and on another, a guest that is not Blixard's."""
-    client, foreign = stand.whoever, stand.hosts[NAMES[1]]
-    with Crowd(stand, NAMES) as crowd:
-        stuck = next(name for name, node in crowd.begun.items() if node == WITNESS)
+def unmigratable_vm(env: LabEnvironment) -> str:
+    """The last host has a VM that cannot migrate, and another host has an unmanaged domain."""
+    client, foreign = env.cluster_client, env.hosts[NAMES[1]]
+    with GuestGroup(env, NAMES) as guests:
+        stuck = next(name for name, node in guests.initial_nodes.items() if node == WITNESS)
         client.create_snapshot(stuck, "before")
         client.wait_snapshot(stuck, "before")
-        file = foreign.path("/run/stranger.xml")
-        file.write_text(_STRANGER)
-        foreign.run("virsh", "create", "/run/stranger.xml")
-        before = ask_for_reboot(stand, NAMES)
+        file = foreign.path("/run/unmanaged.xml")
+        file.write_text(_UNMANAGED_DOMAIN)
+        foreign.run("virsh", "create", "/run/unmanaged.xml")
+        before = ask_for_reboot(env, NAMES)
         try:
-            with rolling(stand) as run:
-                said = run.fails()
+            with rolling(env) as run:
+                output = run.fails()
         finally:
-            foreign.run("virsh", "destroy", "stranger")
+            foreign.run("virsh", "destroy", "unmanaged")
             file.unlink()
-        assert stuck in said, said
-        assert "stranger" in said, said
-        assert not booted(stand, before), said
-        _nothing_has_happened(stand, crowd)
-    return "both were named before the first host was touched"
+        assert stuck in output, output
+        assert "unmanaged" in output, output
+        assert not rebooted_hosts(env, before), output
+        _check_unchanged(env, guests)
+    return "both were reported before any host was changed"
 
 
-def a_vm_that_does_not_leave(stand: Stand) -> str:
-    """Nothing gets through to where guests go, so that they stay on the first host."""
-    with Crowd(stand, [FIRST, FIRST, NAMES[1]]) as crowd:
-        before = ask_for_reboot(stand, NAMES)
-        stand.cuts.lose_new_ones(stand.hosts[FIRST])
+def stuck_migration(env: LabEnvironment) -> str:
+    """Migration connections are dropped, so the guests cannot leave the first host."""
+    with GuestGroup(env, [FIRST, FIRST, NAMES[1]]) as guests:
+        before = ask_for_reboot(env, NAMES)
+        env.fault_filter.drop_new_connections(env.hosts[FIRST])
         try:
-            with rolling(stand, blixard_drain_timeout=DEADLINE_SECONDS) as run:
-                said = run.fails()
+            with rolling(env, blixard_drain_timeout=DEADLINE_SECONDS) as run:
+                output = run.fails()
         finally:
-            stand.cuts.heal()
-        assert any(name in said for name, node in crowd.begun.items() if node == FIRST), said
-        assert not booted(stand, before), said
-        _nothing_has_happened(stand, crowd)
-    return "no host was booted, and the guests ran on where they were"
+            env.fault_filter.heal()
+        assert any(
+            name in output for name, node in guests.initial_nodes.items() if node == FIRST
+        ), output
+        assert not rebooted_hosts(env, before), output
+        _check_unchanged(env, guests)
+    return "no host was rebooted, and the guests kept running on their hosts"
 
 
-def a_host_that_does_not_come_back(stand: Stand) -> str:
-    """The first host boots, and its daemon does not start."""
-    host = stand.hosts[FIRST]
-    with Crowd(stand, NAMES) as crowd:
-        host.path(_NEVER).parent.mkdir(exist_ok=True)
-        host.path(_NEVER).write_text("[Unit]\nConditionPathExists=/nowhere\n")
-        before = ask_for_reboot(stand, NAMES)
+def host_does_not_return(env: LabEnvironment) -> str:
+    """The first host reboots, and its daemon does not start."""
+    host = env.hosts[FIRST]
+    with GuestGroup(env, NAMES) as guests:
+        host.path(_BLOCK_START_FILE).parent.mkdir(exist_ok=True)
+        host.path(_BLOCK_START_FILE).write_text("[Unit]\nConditionPathExists=/nowhere\n")
+        before = ask_for_reboot(env, NAMES)
         try:
-            with rolling(stand, blixard_health_timeout=DEADLINE_SECONDS) as run:
-                said = run.fails()
-            assert booted(stand, before) == [FIRST], said
-            assert f"blixard node uncordon {FIRST}" in said, said
-            assert _taken_out(stand) == [FIRST], said
+            with rolling(env, blixard_health_timeout=DEADLINE_SECONDS) as run:
+                output = run.fails()
+            assert rebooted_hosts(env, before) == [FIRST], output
+            assert f"blixard node uncordon {FIRST}" in output, output
+            assert _cordoned_nodes(env) == [FIRST], output
         finally:
-            host.path(_NEVER).unlink()
+            host.path(_BLOCK_START_FILE).unlink()
             host.run("systemctl", "daemon-reload")
             host.run("systemctl", "start", "blixardd")
-        stand.lead()
-        with rolling(stand) as run:
+        env.make_witness_leader()
+        with rolling(env) as run:
             run.succeeds()
-        assert booted(stand, before) == list(NAMES), run.tail
-        crowd.check()
-        assert crowd.places() == crowd.begun, run.tail
-    return f"given up after {DEADLINE_SECONDS} s, before the next host; the next run did the others"
+        assert rebooted_hosts(env, before) == list(NAMES), run.tail
+        guests.check()
+        assert guests.current_nodes() == guests.initial_nodes, run.tail
+    return f"gave up after {DEADLINE_SECONDS} s, before the next host; the next run completed"
 
 
-def a_host_that_fails(stand: Stand) -> str:
-    """The operator's own tasks fail on every host that is empty."""
-    with Crowd(stand, NAMES) as crowd, TemporaryDirectory() as directory:
+def maintenance_fails(env: LabEnvironment) -> str:
+    """The operator's maintenance tasks fail on every drained host."""
+    with GuestGroup(env, NAMES) as guests, TemporaryDirectory() as directory:
         tasks = Path(directory) / "firmware.yml"
         tasks.write_text(_FAILING)
-        before = ask_for_reboot(stand, NAMES)
-        with rolling(stand, blixard_drained_tasks=str(tasks)) as run:
-            said = run.fails()
-        assert not booted(stand, before), said
-        assert _taken_out(stand) == [FIRST], said
-        assert "the firmware is broken" in said, said
-        assert f"blixard node uncordon {FIRST}" in said, said
-        done(stand, NAMES[1], "uncordon", FIRST)
-        assert not _taken_out(stand)
-        crowd.check()
-    return "the run ended with the first host, and named the command that gives it back"
+        before = ask_for_reboot(env, NAMES)
+        with rolling(env, blixard_drained_tasks=str(tasks)) as run:
+            output = run.fails()
+        assert not rebooted_hosts(env, before), output
+        assert _cordoned_nodes(env) == [FIRST], output
+        assert "the firmware is broken" in output, output
+        assert f"blixard node uncordon {FIRST}" in output, output
+        expect_success(env, NAMES[1], "uncordon", FIRST)
+        assert not _cordoned_nodes(env)
+        guests.check()
+    return "the run stopped at the first host, and printed the command that uncordons it"
 
 
-def homes_in_hosts_that_are_full(stand: Stand) -> str:
-    """Two hosts have room for six guests, and no more; later on, a guest cannot go home."""
-    client = stand.whoever
-    with Crowd(stand, [*NAMES, *NAMES]) as crowd:
-        ask_for_reboot(stand, NAMES)
-        with room_for(stand, 3), rolling(stand) as run:
+def return_to_full_hosts(env: LabEnvironment) -> str:
+    """Two hosts have capacity for exactly six guests. In a second run, a guest cannot return."""
+    client = env.cluster_client
+    with GuestGroup(env, [*NAMES, *NAMES]) as guests:
+        ask_for_reboot(env, NAMES)
+        with capacity_for(env, 3), rolling(env) as run:
             run.succeeds()
-        crowd.check()
-        assert crowd.places() == crowd.begun, run.tail
-        first, second = (name for name, node in crowd.begun.items() if node == FIRST)
-        ask_for_reboot(stand, [FIRST])
-        with rolling(stand) as run:
-            until(lambda: states(stand)[FIRST] is NodeState.DRAINED, "it is empty", STAGE_SECONDS)
+        guests.check()
+        assert guests.current_nodes() == guests.initial_nodes, run.tail
+        first, second = (name for name, node in guests.initial_nodes.items() if node == FIRST)
+        ask_for_reboot(env, [FIRST])
+        with rolling(env) as run:
+            until(
+                lambda: states(env)[FIRST] is NodeState.DRAINED,
+                "the host is drained",
+                STAGE_SECONDS,
+            )
             client.create_snapshot(second, "before")
             run.succeeds()
-        crowd.check()
-        assert crowd.places()[first] == FIRST, run.tail
-        assert crowd.places()[second] != FIRST, run.tail
-        assert second in run.said, run.tail
-    return "each host had its guests back before the next was emptied; who could not go was named"
+        guests.check()
+        assert guests.current_nodes()[first] == FIRST, run.tail
+        assert guests.current_nodes()[second] != FIRST, run.tail
+        assert second in run.output, run.tail
+    return "guests returned before the next host was drained; the guest that could not was reported"
 
 
-def a_playbook_that_runs_all_the_time(stand: Stand) -> str:
-    """It says where each VM belongs, while the hosts are emptied in turn."""
-    with Crowd(stand, [*NAMES, *NAMES]) as crowd:
-        before = ask_for_reboot(stand, NAMES)
-        with scheduled(stand, crowd.begun) as runs, rolling(stand) as run:
+def concurrent_playbook(env: LabEnvironment) -> str:
+    """A scheduled playbook declares each VM's node while the hosts are drained in turn."""
+    with GuestGroup(env, [*NAMES, *NAMES]) as guests:
+        before = ask_for_reboot(env, NAMES)
+        with scheduled(env, guests.initial_nodes) as runs, rolling(env) as run:
             run.succeeds()
-        assert booted(stand, before) == list(NAMES), run.tail
-        assert runs, "it has never come to its end"
-        assert not any(runs), f"it has changed something: {runs}"
-        crowd.check()
-        assert crowd.places() == crowd.begun, run.tail
-    return f"{len(runs)} runs of it changed nothing"
+        assert rebooted_hosts(env, before) == list(NAMES), run.tail
+        assert runs, "the scheduled playbook never completed"
+        assert not any(runs), f"the scheduled playbook made changes: {runs}"
+        guests.check()
+        assert guests.current_nodes() == guests.initial_nodes, run.tail
+    return f"{len(runs)} scheduled runs changed nothing"
 
 
-def rolling(stand: Stand, **variables: object) -> Playbook:
-    """A run of the playbook, on hosts whose packages stay as they are."""
-    return Playbook(stand, ROLLING, {"blixard_upgrade": "never", **variables})
+def rolling(env: LabEnvironment, **variables: object) -> Playbook:
+    """Start the rolling playbook without package upgrades."""
+    return Playbook(env, ROLLING, {"blixard_upgrade": "never", **variables})
 
 
-def _nothing_has_happened(stand: Stand, crowd: Crowd) -> None:
-    assert not _taken_out(stand)
-    assert crowd.places() == crowd.begun, "a guest has moved"
-    crowd.check()
+def _check_unchanged(env: LabEnvironment, guests: GuestGroup) -> None:
+    assert not _cordoned_nodes(env)
+    assert guests.current_nodes() == guests.initial_nodes, "a guest is on another node"
+    guests.check()
 
 
-def _taken_out(stand: Stand) -> list[str]:
-    """The hosts that take no VMs."""
-    return [name for name, state in states(stand).items() if state is not NodeState.ACTIVE]
+def _cordoned_nodes(env: LabEnvironment) -> list[str]:
+    """Return the nodes that accept no VMs."""
+    return [name for name, state in states(env).items() if state is not NodeState.ACTIVE]

@@ -1,4 +1,4 @@
-"""Guests that count on three hosts, and what nothing may do to them: lose one, or run it twice."""
+"""Counting guests on three hosts, with checks that no guest is lost or runs twice."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from typing import Self
 
 from blixard.model.errors import BlixardError
 from blixard.model.vm import Power, VmSpec, WaitCondition
-from tests.system.lab.moves.cluster import IMAGE, MEMORY_MIB, Late, Stand, until
+from tests.system.lab.moves.cluster import IMAGE, MEMORY_MIB, LabEnvironment, TimedOut, until
 from tests.system.lab.moves.guest import Logs, boots
-from tests.system.lab.moves.invariants import astray, copies
+from tests.system.lab.moves.invariants import placement_problems, split_brain
 
 FORGET_HOME = "*"
 
 
-class Watch:
-    """Looks at VMs whose guests count, wherever they go; a context manager."""
+class GuestMonitor:
+    """A context manager that monitors counting guests across hosts."""
 
-    def __init__(self, stand: Stand, names: Iterable[str]) -> None:
-        self._stand = stand
+    def __init__(self, env: LabEnvironment, names: Iterable[str]) -> None:
+        self._env = env
         self._logs = {
-            name: Logs(stand.hosts.values(), stand.whoever.vm(name).uuid) for name in names
+            name: Logs(env.hosts.values(), env.cluster_client.vm(name).uuid) for name in names
         }
         self._boots: dict[str, int] = {}
         self._stack = ExitStack()
@@ -40,78 +40,80 @@ class Watch:
     def __exit__(self, *_exc: object) -> None:
         self._stack.close()
 
-    def check(self, anew: Collection[str] = ()) -> None:
-        """Each VM runs once, and its guest counts on; all but `anew` have kept their memory.
+    def check(self, rebooted: Collection[str] = ()) -> None:
+        """Check that each VM runs exactly once and keeps counting.
 
-        :raises AssertionError: what is wrong.
+        :param rebooted: the VMs that may have lost their memory.
+        :raises AssertionError: if a check fails.
         """
         written = {name: logs.count() for name, logs in self._logs.items()}
         for name, logs in self._logs.items():
-            until(partial(_is_longer, logs, written[name]), f"{name} counts on")
-            assert not (wrong := copies(logs)), f"{name}: {wrong}"
+            until(partial(_is_longer, logs, written[name]), f"{name} keeps counting")
+            assert not (problem := split_brain(logs)), f"{name}: {problem}"
             now, before = boots(logs.read()), self._boots[name]
-            assert now == before or name in anew, f"{name} was booted {now - before} times more"
+            assert now == before or name in rebooted, f"{name} rebooted {now - before} times"
             self._boots[name] = now
         found: list[str] = []
 
-        def are_well() -> bool:
-            found[:] = astray(self._stand, *self._logs)
+        def are_healthy() -> bool:
+            found[:] = placement_problems(self._env, *self._logs)
             return not found
 
         try:
-            until(are_well, "each runs once")
-        except Late as late:
-            raise AssertionError("; ".join(found)) from late
+            until(are_healthy, "each VM runs exactly once")
+        except TimedOut as timeout:
+            raise AssertionError("; ".join(found)) from timeout
 
 
 def _is_longer(logs: Logs, written: int) -> bool:
     return logs.count() > written
 
 
-class Crowd:
-    """VMs of its own that count; a context manager, whose end removes them.
+class GuestGroup:
+    """A context manager that creates counting VMs, and deletes them on exit.
 
-    :param nodes: where each of them begins.
-    :param pinned: whether that is their home.
+    :param nodes: the initial node of each VM.
+    :param pinned: whether that node becomes the VM's home node.
     """
 
-    def __init__(self, stand: Stand, nodes: Iterable[str], *, pinned: bool = True) -> None:
-        self._stand = stand
-        self._client = stand.whoever
+    def __init__(self, env: LabEnvironment, nodes: Iterable[str], *, pinned: bool = True) -> None:
+        self._env = env
+        self._client = env.cluster_client
         self._pinned = pinned
         self._stack = ExitStack()
         tag = random.randbytes(2).hex()
-        self.begun: Mapping[str, str] = {f"c{tag}-{at}": node for at, node in enumerate(nodes, 1)}
-        """The node of each VM in the beginning."""
+        self.initial_nodes: Mapping[str, str] = {
+            f"c{tag}-{number}": node for number, node in enumerate(nodes, 1)
+        }
 
     def __enter__(self) -> Self:
         with ExitStack() as stack:
-            for name, node in self.begun.items():
+            for name, node in self.initial_nodes.items():
                 stack.callback(self._remove, name)
-                self._make(name, node)
-            for name in self.begun:
+                self._create(name, node)
+            for name in self.initial_nodes:
                 self._client.wait_vm(name, [WaitCondition.RUNNING])
-            self._watch = stack.enter_context(Watch(self._stand, self.begun))
+            self._monitor = stack.enter_context(GuestMonitor(self._env, self.initial_nodes))
             self._stack = stack.pop_all()
         return self
 
     def __exit__(self, *_exc: object) -> None:
         self._stack.close()
 
-    def places(self) -> dict[str, str]:
-        """The node of each VM."""
-        return {name: self._client.vm(name).node for name in self.begun}
+    def current_nodes(self) -> dict[str, str]:
+        """Return the current node of each VM."""
+        return {name: self._client.vm(name).node for name in self.initial_nodes}
 
-    def check(self, anew: Collection[str] = ()) -> None:
-        """See Watch."""
-        self._watch.check(anew)
+    def check(self, rebooted: Collection[str] = ()) -> None:
+        """See `GuestMonitor.check`."""
+        self._monitor.check(rebooted)
 
-    def _make(self, name: str, node: str) -> None:
+    def _create(self, name: str, node: str) -> None:
         spec = VmSpec(name=name, image=IMAGE, memory_mib=MEMORY_MIB)
         self._client.create_vm(spec, power=Power.RUNNING, on_node=node)
         if not self._pinned:
             self._client.apply_vm(VmSpec(name=name), on_node=FORGET_HOME)
 
     def _remove(self, name: str) -> None:
-        with suppress(BlixardError):  # it was never made
+        with suppress(BlixardError):  # the VM was never created
             self._client.delete_vm(name, force=True)

@@ -1,4 +1,4 @@
-"""What a person at a host's shell has of a cluster's nodes."""
+"""Node commands and host state, as an operator sees them in a host's shell."""
 
 from __future__ import annotations
 
@@ -11,72 +11,75 @@ from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationKind, OperationState
 from blixard.model.placement import NodeState, PlacementRules
 from blixard.model.taken import QEMU_MIB
-from tests.system.lab.moves.cluster import MEMORY_MIB, NAMES, Stand, until
+from tests.system.lab.moves.cluster import MEMORY_MIB, NAMES, LabEnvironment, until
 from tests.system.lab.moves.host import Host
 
-WANTS_REBOOT = "/run/reboot-required"
+REBOOT_REQUIRED = "/run/reboot-required"
 
 
-def node_command(stand: Stand, asked: str, *words: str) -> subprocess.CompletedProcess[str]:
-    """What ``blixard node`` on a host ends with; nobody is there to answer it."""
-    return stand.lab.try_run("ssh", asked, shlex.join(("blixard", "node", *words)))
+def node_command(
+    env: LabEnvironment, host_name: str, *args: str
+) -> subprocess.CompletedProcess[str]:
+    """Run ``blixard node`` on a host, without interactive input."""
+    return env.lab.try_run("ssh", host_name, shlex.join(("blixard", "node", *args)))
 
 
-def done(stand: Stand, asked: str, *words: str) -> str:
-    """What a command that has to succeed says."""
-    ended = node_command(stand, asked, *words)
-    assert ended.returncode == 0, f"blixard node {' '.join(words)}: {ended.stdout}{ended.stderr}"
-    return ended.stdout + ended.stderr
+def expect_success(env: LabEnvironment, host_name: str, *args: str) -> str:
+    """Run a command that must succeed, and return its output."""
+    result = node_command(env, host_name, *args)
+    assert result.returncode == 0, f"blixard node {' '.join(args)}: {result.stdout}{result.stderr}"
+    return result.stdout + result.stderr
 
 
-def refused(stand: Stand, asked: str, *words: str) -> str:
-    """What a command that has to fail says."""
-    ended = node_command(stand, asked, *words)
-    assert ended.returncode, f"blixard node {' '.join(words)} ought to fail: {ended.stdout}"
-    return ended.stdout + ended.stderr
+def expect_failure(env: LabEnvironment, host_name: str, *args: str) -> str:
+    """Run a command that must fail, and return its output."""
+    result = node_command(env, host_name, *args)
+    assert result.returncode, f"blixard node {' '.join(args)} did not fail: {result.stdout}"
+    return result.stdout + result.stderr
 
 
-def states(stand: Stand) -> dict[str, NodeState]:
-    """Whether each node takes VMs."""
-    return {node.name: node.state for node in stand.whoever.nodes().nodes}
+def states(env: LabEnvironment) -> dict[str, NodeState]:
+    """Return the state of each node."""
+    return {node.name: node.state for node in env.cluster_client.nodes().nodes}
 
 
-def is_moving(stand: Stand, kind: OperationKind = OperationKind.DRAIN_NODE) -> bool:
-    """Whether a guest is on its way for an operation of this kind."""
+def is_migrating(env: LabEnvironment, kind: OperationKind = OperationKind.DRAIN_NODE) -> bool:
+    """Return whether a migration for an operation of this kind is transferring."""
     with suppress(BlixardError):
-        running = stand.whoever.operations(running=True)
-        whole = {one.id for one in running if one.kind is kind}
+        running = env.cluster_client.operations(running=True)
+        parents = {item.id for item in running if item.kind is kind}
         return any(
-            one.part_of in whole and one.state is OperationState.TRANSFERRING for one in running
+            item.part_of in parents and item.state is OperationState.TRANSFERRING
+            for item in running
         )
     return False
 
 
-def boots_of(stand: Stand) -> dict[str, str]:
-    """Which boot of each host this is; '' while it is off."""
-    ask = ("cat", "/proc/sys/kernel/random/boot_id")
-    return {name: host.run(*ask, check=False) for name, host in stand.hosts.items()}
+def boot_ids(env: LabEnvironment) -> dict[str, str]:
+    """Return the boot ID of each host, or '' for a host that is off."""
+    command = ("cat", "/proc/sys/kernel/random/boot_id")
+    return {name: host.run(*command, check=False) for name, host in env.hosts.items()}
 
 
-def ask_for_reboot(stand: Stand, names: Iterable[str]) -> dict[str, str]:
-    """As a package does that needs one; `boots_of` before it."""
+def ask_for_reboot(env: LabEnvironment, names: Iterable[str]) -> dict[str, str]:
+    """Mark hosts as needing a reboot, as a package does. Return the current boot IDs."""
     for name in names:
-        stand.hosts[name].path(WANTS_REBOOT).touch()
-    return boots_of(stand)
+        env.hosts[name].path(REBOOT_REQUIRED).touch()
+    return boot_ids(env)
 
 
-def booted(stand: Stand, before: Mapping[str, str]) -> list[str]:
-    """The hosts that have booted since `boots_of` said what it was before."""
-    return [name for name, boot in boots_of(stand).items() if boot != before[name]]
+def rebooted_hosts(env: LabEnvironment, before: Mapping[str, str]) -> list[str]:
+    """Return the hosts whose boot ID differs from `before`."""
+    return [name for name, boot in boot_ids(env).items() if boot != before[name]]
 
 
 @contextmanager
-def room_for(stand: Stand, guests: int) -> Iterator[None]:
-    """Each host gives its guests so much memory that it has room for so many that count."""
-    client, one = stand.whoever, MEMORY_MIB + QEMU_MIB
+def capacity_for(env: LabEnvironment, guests: int) -> Iterator[None]:
+    """Limit each host's capacity to the given number of counting guests."""
+    client, per_guest = env.cluster_client, MEMORY_MIB + QEMU_MIB
     rules = client.placement_rules().rules
     least = min(node.memory_mib for node in client.nodes().nodes)
-    tight = PlacementRules(host_memory_mib=least - guests * one - one // 2)
+    tight = PlacementRules(host_memory_mib=least - guests * per_guest - per_guest // 2)
     client.set_placement_rules(tight, ["host_memory_mib"])
     try:
         yield
@@ -85,19 +88,19 @@ def room_for(stand: Stand, guests: int) -> Iterator[None]:
 
 
 def guests_on(host: Host) -> int:
-    """How many guests its hypervisor runs, whoever started them."""
+    """Count the running domains of a host, including unmanaged domains."""
     return len(host.run("virsh", "list", "--uuid").split())
 
 
-def put_right(stand: Stand) -> None:
-    """Every host is on and whole, no operation is under way, and every node takes VMs."""
-    stand.tidy(None)
-    stand.lead()
-    client = stand.whoever
-    for one in client.operations(running=True):
-        with suppress(BlixardError):  # it is over by now, or part of another
-            client.cancel_operation(one.id)
-    until(lambda: not client.operations(running=True), "every operation is over")
+def reset_cluster(env: LabEnvironment) -> None:
+    """Restore all hosts, cancel running operations, and uncordon every node."""
+    env.reset(None)
+    env.make_witness_leader()
+    client = env.cluster_client
+    for operation in client.operations(running=True):
+        with suppress(BlixardError):  # the operation has ended, or is part of another operation
+            client.cancel_operation(operation.id)
+    until(lambda: not client.operations(running=True), "every operation has ended")
     for name in NAMES:
-        stand.hosts[name].path(WANTS_REBOOT).unlink(missing_ok=True)
+        env.hosts[name].path(REBOOT_REQUIRED).unlink(missing_ok=True)
         client.uncordon_node(name)

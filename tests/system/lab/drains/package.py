@@ -51,7 +51,7 @@ apt-get -qq update
 
 @contextmanager
 def newer_package(host: Host) -> Iterator[None]:
-    """The host has the package, and its mirror has a newer one."""
+    """Install the package on the host, and put a newer version in the host's mirror."""
     host.run("sh", "-c", _MAKE)
     try:
         yield

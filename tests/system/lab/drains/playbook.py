@@ -1,4 +1,4 @@
-"""Playbooks on a lab's hosts, run as a scheduler runs them: nobody sits there to press a key."""
+"""Runs playbooks on a lab's hosts without interactive input, as a job scheduler does."""
 
 from __future__ import annotations
 
@@ -13,25 +13,25 @@ from tempfile import TemporaryFile
 from typing import Self
 
 from tests.support.programs.daemon import ROOT
-from tests.system.lab.moves.cluster import Stand, until
+from tests.system.lab.moves.cluster import LabEnvironment, until
 
 RUN_SECONDS = 1200.0
 _RECAP = re.compile(r"(node\d+|localhost) +: ok=\d+ changed=(\d+) failed=(\d+)(.*)")
 
 
 class Playbook:
-    """One run; a context manager, whose end ends it.
+    """A context manager for one playbook run. Leaving it kills the run.
 
-    :param from_here: whether its modules ask the cluster's API from this machine.
+    :param local: whether the modules call the cluster's API from this machine.
     """
 
     def __init__(
         self,
-        stand: Stand,
+        env: LabEnvironment,
         path: Path,
         variables: Mapping[str, object],
         *,
-        from_here: bool = False,
+        local: bool = False,
     ) -> None:
         self._output = TemporaryFile("w+", encoding="utf-8")  # noqa: SIM115 - closed by `__exit__`
         self._process = subprocess.Popen(
@@ -44,8 +44,8 @@ class Playbook:
             cwd=ROOT,
             env={
                 **os.environ,
-                **(stand.environment if from_here else {}),
-                "BLIXARD_LAB": stand.lab.name,
+                **(env.environment if local else {}),
+                "BLIXARD_LAB": env.lab.name,
                 "ANSIBLE_NOCOLOR": "1",
             },
             stdin=subprocess.DEVNULL,
@@ -59,50 +59,50 @@ class Playbook:
 
     def __exit__(self, *_exc: object) -> None:
         self.kill()
-        self._at_last = self.said
+        self._final_output = self.output
         self._output.close()
 
     @property
-    def said(self) -> str:
-        """All that it has printed."""
+    def output(self) -> str:
+        """Everything that the run has printed."""
         if self._output.closed:
-            return self._at_last
+            return self._final_output
         file = self._output.fileno()
         return os.pread(file, os.fstat(file).st_size, 0).decode(errors="replace")
 
     @property
     def changed(self) -> dict[str, int]:
-        """How many tasks have changed something on each host, as its recap says."""
-        found = {host: int(changed) for host, changed, *_ in _RECAP.findall(self.said)}
-        assert found, f"it has not come to its end: {self.tail}"
+        """The number of changed tasks for each host, from the recap."""
+        found = {host: int(changed) for host, changed, *_ in _RECAP.findall(self.output)}
+        assert found, f"the run has no recap: {self.tail}"
         return found
 
     @property
     def tail(self) -> str:
-        """Its last lines, for who has to find out what went wrong."""
-        return "\n".join(self.said.splitlines()[-25:])
+        """The last lines of the output, for failure messages."""
+        return "\n".join(self.output.splitlines()[-25:])
 
-    def until_it_says(self, words: str) -> None:
-        """Wait for some words, which it has to come to."""
-        until(lambda: words in self.said or self.is_over, f"it says {words!r}", RUN_SECONDS)
-        assert words in self.said, f"it has not come to {words!r}: {self.tail}"
+    def wait_for_output(self, text: str) -> None:
+        """Wait until the run has printed a text."""
+        until(lambda: text in self.output or self.is_over, f"the run prints {text!r}", RUN_SECONDS)
+        assert text in self.output, f"the run did not print {text!r}: {self.tail}"
 
     @property
     def is_over(self) -> bool:
-        """Whether it has ended."""
+        """Whether the run has ended."""
         return self._process.poll() is not None
 
     def succeeds(self) -> None:
-        """Wait for its end, which has to be a good one."""
+        """Wait for the run, and check that it succeeds."""
         assert self._process.wait(RUN_SECONDS) == 0, self.tail
 
     def fails(self) -> str:
-        """Wait for its end, which has to be a bad one; what it said."""
-        assert self._process.wait(RUN_SECONDS) != 0, f"it ought to fail: {self.tail}"
-        return self.said
+        """Wait for the run, check that it fails, and return its output."""
+        assert self._process.wait(RUN_SECONDS) != 0, f"the run did not fail: {self.tail}"
+        return self.output
 
     def kill(self) -> None:
-        """End it at once, with all that it started, as a cancelled job is ended."""
+        """Kill the run and its child processes, as cancelling a job does."""
         if not self.is_over:
             os.killpg(self._process.pid, signal.SIGKILL)
             self._process.wait()

@@ -1,4 +1,4 @@
-"""A playbook that somebody has scheduled: it says where each VM belongs, time and again."""
+"""A scheduled playbook that repeatedly declares the node of each VM."""
 
 from __future__ import annotations
 
@@ -10,17 +10,17 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from tests.system.lab.drains.playbook import Playbook
-from tests.system.lab.moves.cluster import IMAGE, MEMORY_MIB, Stand
+from tests.system.lab.moves.cluster import IMAGE, MEMORY_MIB, LabEnvironment
 
 
 @contextmanager
-def scheduled(stand: Stand, homes: Mapping[str, str]) -> Iterator[list[int]]:
-    """Run it until the end of the block; how many tasks have changed something in each run.
+def scheduled(env: LabEnvironment, homes: Mapping[str, str]) -> Iterator[list[int]]:
+    """Repeat the playbook while the block runs, and yield the number of changed tasks per run.
 
     :param homes: the node of each VM.
     """
     task = {
-        "name": "Have the VM where it belongs",
+        "name": "Declare the VM's node",
         "blixard.core.blixard_vm": {
             "name": "{{ item.key }}",
             "image": f"{IMAGE}:1",
@@ -31,15 +31,15 @@ def scheduled(stand: Stand, homes: Mapping[str, str]) -> Iterator[list[int]]:
         "loop": "{{ homes | dict2items }}",
     }
     play = {"hosts": "localhost", "connection": "local", "gather_facts": False, "tasks": [task]}
-    changed, failures, over = list[int](), list[Exception](), threading.Event()
+    changed, failures, stop = list[int](), list[Exception](), threading.Event()
 
     def repeat(path: Path) -> None:
         try:
-            while not over.is_set():
-                with Playbook(stand, path, {"homes": dict(homes)}, from_here=True) as run:
+            while not stop.is_set():
+                with Playbook(env, path, {"homes": dict(homes)}, local=True) as run:
                     run.succeeds()
                     changed.append(sum(run.changed.values()))
-        except Exception as error:  # it is raised where the block ends
+        except Exception as error:  # raised again when the block ends
             failures.append(error)
 
     with TemporaryDirectory() as directory:
@@ -50,7 +50,7 @@ def scheduled(stand: Stand, homes: Mapping[str, str]) -> Iterator[list[int]]:
         try:
             yield changed
         finally:
-            over.set()
+            stop.set()
             repeats.join()
     if failures:
         raise failures[0]

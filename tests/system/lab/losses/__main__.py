@@ -1,10 +1,9 @@
-"""A host loses its disk, and its VMs run elsewhere: with hosts that the playbook has set up, and
-with the commands that a person types.
+"""Fails VMs over after a host loses its disk, with playbook-installed hosts and CLI commands.
 
     python -m tests.system.lab.losses
 
-One line for each thing that is shown. Exit codes: 0 all is well, 1 something is wrong, 2 wrong
-usage. Needs what scripts/lab needs; the hosts are removed afterwards.
+Prints one line per check. Exit codes: 0 success, 1 failure, 2 usage error. Has the requirements of
+scripts/lab. The hosts are removed afterwards.
 """
 
 from __future__ import annotations
@@ -14,23 +13,23 @@ import signal
 import sys
 
 from tests.support.clusters.lab import Lab
-from tests.system.lab.losses.scenario import Story
+from tests.system.lab.losses.scenario import Scenario
 from tests.system.lab.moves.cluster import RELEASE
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run the command; the exit code."""
+    """Run the command and return its exit code."""
     parser = argparse.ArgumentParser(prog="python -m tests.system.lab.losses", description=__doc__)
     parser.formatter_class = argparse.RawDescriptionHelpFormatter
     parser.add_argument("--release", default=RELEASE, choices=("bookworm", "trixie"))
-    parser.add_argument("--keep", action="store_true", help="leave the lab 'losses' for a look")
+    parser.add_argument("--keep", action="store_true", help="keep the lab 'losses' afterwards")
     options = parser.parse_args(arguments)
     lab = Lab("losses")
-    story = Story(lab, options.release)
+    scenario = Scenario(lab, options.release)
     lab("down")
     try:
-        for chapter in story.chapters:
-            for line in chapter():
+        for step in scenario.steps:
+            for line in step():
                 print(f"ok    {line}", flush=True)
     except AssertionError as error:
         print(f"FAIL  {error}", flush=True)
@@ -42,6 +41,6 @@ def main(arguments: list[str] | None = None) -> int:
 
 
 if __name__ == "__main__":
-    # Whoever ends the command wants its hosts gone as well.
+    # Exit normally on SIGTERM, so that the hosts are removed.
     signal.signal(signal.SIGTERM, lambda number, _frame: sys.exit(128 + number))
     sys.exit(main())

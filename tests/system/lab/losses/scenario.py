@@ -1,4 +1,4 @@
-"""Four VMs on node3, and what becomes of them. Each chapter says what it has shown."""
+"""The failover scenario, with four VMs on node3. Each step yields a line for each check."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ VMS = {
     "db1": ("--volume", "db1-data,size=32MiB", "--user-data", "/mnt/shared/user-data"),
     "db2": ("--copies", "2"),
 }
-"""What each has that the others have not."""
+"""The additional options of each VM."""
 USER_DATA = "#!/bin/sh\necho a secret >/run/told\n"
 _GUEST = ROOT / ".cache/guest/tiny-debian.qcow2"
 _STORES = {"shared": "/mnt/shared/backups"}
-# The guest lives in its memory. Its files are in a tar behind its partition, and on its volume.
+# The guest runs from memory. Its files are in a tar archive after its partition, and on its volume.
 _ON_ROOT = "dd bs=1M of=/dev/vda seek=64 conv=fsync"
 _FROM_ROOT = "dd bs=1M if=/dev/vda skip=64 count=8 2>/dev/null"
 _COUNT_AT = 100 << 20
@@ -38,110 +38,117 @@ dd bs=512 of=/dev/vda seek={_COUNT_AT // 512} conv=sync,fsync; done) >/dev/null 
 _VOLUME = "/dev/$(grep -l '^db1-data' /sys/block/*/serial | cut -d/ -f4)"
 
 
-class Story:
-    """Commands are typed on node1, which never fails."""
+class Scenario:
+    """The steps of the scenario. Commands run on node1, which never fails."""
 
     def __init__(self, lab: Lab, release: str) -> None:
         self._lab = lab
         self._release = release
         self._sums: dict[str, str] = {}
-        self.chapters = (
-            self.hosts_are_set_up,
-            self.guests_write,
-            self.a_host_is_only_cut_off,
-            self.a_host_is_shut_down,
-            self.a_disk_is_deleted,
-            self.a_new_cluster_restores,
+        self.steps = (
+            self.set_up_hosts,
+            self.create_guests,
+            self.fail_over_from_partitioned_host,
+            self.fail_over_after_shutdown,
+            self.fail_over_after_disk_loss,
+            self.restore_on_new_cluster,
         )
 
-    def hosts_are_set_up(self) -> Iterator[str]:
+    def set_up_hosts(self) -> Iterator[str]:
         self._bare_hosts()
         (self._lab.directory / "shared/backups").mkdir()
         self._bootstrap(NAMES, blixard_settings={"backup": {"stores": _STORES}})
-        yield "playbooks/bootstrap.yml has made a cluster of three"
+        yield "playbooks/bootstrap.yml has created a cluster of three nodes"
 
-    def guests_write(self) -> Iterator[str]:
+    def create_guests(self) -> Iterator[str]:
         subprocess.run([ROOT / "scripts/guest-image", _GUEST], check=True, capture_output=True)
         shutil.copy(_GUEST, self._lab.directory / "shared/tiny.qcow2")
         (self._lab.directory / "shared/user-data").write_text(USER_DATA)
-        self._type("image", "import", "/mnt/shared/tiny.qcow2", "--name", "tiny", "--version", "1")
-        for name, own in VMS.items():
-            self._type(
+        self._cli("image", "import", "/mnt/shared/tiny.qcow2", "--name", "tiny", "--version", "1")
+        for name, options in VMS.items():
+            self._cli(
                 *("vm", "create", name, "--image", "tiny", "--node", LOST, "--memory", "128MiB"),
-                *("--disk", "128MiB", "--copies", "1", "--copy-every", "20s", *own),
+                *("--disk", "128MiB", "--copies", "1", "--copy-every", "20s", *options),
             )
-        self._inside("db1", f"mke2fs {_VOLUME} && mkdir /mnt && mount -t ext2 {_VOLUME} /mnt")
+        self._in_guest("db1", f"mke2fs {_VOLUME} && mkdir /mnt && mount -t ext2 {_VOLUME} /mnt")
         for name in VMS:
             self._write(name)
-        self._copied(*VMS)
-        self._type("vm", "backup", "init")
-        yield self._type("vm", "backup", "db1")
-        yield f"four guests on {LOST} have written files, and have copies"
+        self._wait_for_replicas(*VMS)
+        self._cli("vm", "backup", "init")
+        yield self._cli("vm", "backup", "db1")
+        yield f"four guests on {LOST} have written files, and have replicas"
 
-    def a_host_is_only_cut_off(self) -> Iterator[str]:
-        """The word is wrong: the old guest is ended, and what it wrote last is kept."""
+    def fail_over_from_partitioned_host(self) -> Iterator[str]:
+        """The fencing claim is false. The old guest is stopped, and its last writes are kept."""
         recover, old_host = ("vm", "recover", "web1"), Host(self._lab, LOST)
-        assert "answers, and has the disks" in self._refused(*recover, "--host-is-off")
+        assert "is reachable and has the disks" in self._expect_failure(*recover, "--host-is-off")
         self._lab("cut", LOST)
-        assert "--host-is-off" in self._refused(*recover)
-        yield self._type(*recover, "--host-is-off")
+        assert "--host-is-off" in self._expect_failure(*recover)
+        yield self._cli(*recover, "--host-is-off")
         self._check("web1")
         assert old_host.find("qemu-system", "guest=web1,")
         self._lab("heal")
         until(lambda: self._old_disks()[0]["state"] == "kept", "its disk is set aside", SECONDS)
-        assert not old_host.find("qemu-system", "guest=web1,"), "the old guest runs on"
+        assert not old_host.find("qemu-system", "guest=web1,"), "the old guest is still running"
         (old,) = self._old_disks()
         before = old_host.run("sha256sum", *old["paths"])
-        assert "old disks" in self._type("status")
-        self._type("vm", "migrate", "web1", "--to", LOST)
-        assert old_host.run("sha256sum", *old["paths"]) == before, "the move has changed it"
+        assert "old disks" in self._cli("status")
+        self._cli("vm", "migrate", "web1", "--to", LOST)
+        assert old_host.run("sha256sum", *old["paths"]) == before, (
+            "the migration changed the old disk"
+        )
         old_host.run("qemu-img", "check", old["paths"][0])
-        self._type("vm", "old-disk", "delete", old["id"], "--yes")
+        self._cli("vm", "old-disk", "delete", old["id"], "--yes")
         assert not old_host.path(old["paths"][0]).parent.exists()
-        yield f"{LOST} came back, ended the old guest, and kept its disk until that was deleted"
+        yield f"{LOST} came back, stopped the old guest, and kept its disk until that was deleted"
 
-    def a_host_is_shut_down(self) -> Iterator[str]:
-        """In order, while a guest writes all the time: its copy lacks nothing."""
-        self._inside("db2", _COUNTS)
-        self._copied(*VMS)
+    def fail_over_after_shutdown(self) -> Iterator[str]:
+        """After an orderly shutdown, the replica has every write of a continuously
+        writing guest.
+        """
+        self._in_guest("db2", _COUNTS)
+        self._wait_for_replicas(*VMS)
         host, uuid = Host(self._lab, LOST), self._show("db2")["uuid"]
         host.run("systemctl", "poweroff", "--no-block")
         until(lambda: not host.init, "the host is off", SECONDS)
         (disk,) = self._lab.disk(LOST).glob(f"**/blixard/vms/{uuid}/root.qcow2")
         last = _count_on(disk)
-        self._type("vm", "recover", "db2", "--host-is-off")
+        self._cli("vm", "recover", "db2", "--host-is-off")
         read = f"dd bs=512 if=/dev/vda skip={_COUNT_AT // 512} count=1 2>/dev/null | head -c 8"
-        copied = int(self._inside("db2", read))
-        assert copied == last > 0, f"the copy ends with write {copied}, the disk with {last}"
+        copied = int(self._in_guest("db2", read))
+        assert copied == last > 0, f"the replica ends with write {copied}, the disk with {last}"
         self._lab("start", LOST)
         for name in VMS:
-            self._inside(name, "true")
+            self._in_guest(name, "true")
         until(lambda: self._old_disks()[0]["state"] == "kept", "its disk is set aside", SECONDS)
-        self._type("vm", "migrate", "db2", "--to", LOST)
-        yield f"{LOST} was shut down: the copy of db2 had all {last} writes, the rest is on again"
+        self._cli("vm", "migrate", "db2", "--to", LOST)
+        yield (
+            f"{LOST} was shut down: the replica of db2 had all {last} writes, and the other VMs "
+            "restarted"
+        )
 
-    def a_disk_is_deleted(self) -> Iterator[str]:
+    def fail_over_after_disk_loss(self) -> Iterator[str]:
         self._write("web1")
-        self._copied(*VMS)
+        self._wait_for_replicas(*VMS)
         before = {name: self._show(name) for name in VMS}
         self._lab("kill", LOST)
         shutil.rmtree(self._lab.disk(LOST).parent)
         for name in VMS:
-            yield self._type("vm", "recover", name, "--host-is-off")
+            yield self._cli("vm", "recover", name, "--host-is-off")
         for name in VMS:
             self._check(name)
             now = self._show(name)
             assert (now["uuid"], now["spec"]) == (before[name]["uuid"], before[name]["spec"])
-        assert "nothing to do" in self._type("vm", "recover", "web1", "--host-is-off")
-        assert f"host_is_off={LOST}" in self._type("audit", "list", "-o", "json")
+        assert "nothing to do" in self._cli("vm", "recover", "web1", "--host-is-off")
+        assert f"host_is_off={LOST}" in self._cli("audit", "list", "-o", "json")
         yield f"the disk of {LOST} is deleted, and its four VMs have their files"
-        self._type("cluster", "remove", LOST, "--data-lost", "--yes")
-        self._copied("web1", "web2", "db1")
-        yield "they have new copies"
+        self._cli("cluster", "remove", LOST, "--data-lost", "--yes")
+        self._wait_for_replicas("web1", "web2", "db1")
+        yield "the VMs have new replicas"
 
-    def a_new_cluster_restores(self) -> Iterator[str]:
+    def restore_on_new_cluster(self) -> Iterator[str]:
         uuid = self._show("db1")["uuid"]
-        self._type("vm", "stop", *VMS, "--force")
+        self._cli("vm", "stop", *VMS, "--force")
         self._bare_hosts()
         key = "/etc/blixard/old-secrets.key"
         Host(self._lab, LOST).path(key).parent.mkdir(exist_ok=True)
@@ -151,26 +158,26 @@ class Story:
             (LOST,), blixard_settings={"backup": {"stores": _STORES, "old_keys": [key]}}
         )
         ids = {
-            json.loads(self._type("status", "-o", "json", on=one))["cluster"]["cluster_id"]
-            for one in (NAMES[0], LOST)
+            json.loads(self._cli("status", "-o", "json", on=name))["cluster"]["cluster_id"]
+            for name in (NAMES[0], LOST)
         }
         assert len(ids) == 2
-        yield self._type("vm", "backup", "restore", "db1", "--keep-identity", "--start", on=LOST)
+        yield self._cli("vm", "backup", "restore", "db1", "--keep-identity", "--start", on=LOST)
         self._check("db1", on=LOST)
-        assert json.loads(self._type("vm", "show", "db1", "-o", "json", on=LOST))["uuid"] == uuid
+        assert json.loads(self._cli("vm", "show", "db1", "-o", "json", on=LOST))["uuid"] == uuid
         yield "a new cluster has restored db1 from its backup, with its files and its user-data"
 
     def _bare_hosts(self) -> None:
         self._lab("up", "--bare", "--with-libvirt", "--hosts", "3", "--release", self._release)
 
     def _bootstrap(self, hosts: tuple[str, ...], **variables: object) -> None:
-        """Make one cluster of these hosts."""
+        """Create a cluster of these hosts."""
         inventory = json.loads((self._lab.directory / "inventory.json").read_text())
-        inventory["lab"]["hosts"] = hosts  # the group blixard has this one as its child
+        inventory["lab"]["hosts"] = hosts  # the group `blixard` includes this group
         script = self._lab.directory / "some-hosts"
         script.write_text(f"#!/bin/sh\necho {shlex.quote(json.dumps(inventory))}\n")
         script.chmod(0o755)
-        done = subprocess.run(
+        result = subprocess.run(
             [
                 ROOT / ".venv/bin/ansible-playbook",
                 f"--inventory={script}",
@@ -184,59 +191,71 @@ class Story:
             text=True,
             check=False,
         )
-        assert done.returncode == 0, f"bootstrap.yml: {done.stdout[-3000:]}{done.stderr}"
+        assert result.returncode == 0, f"bootstrap.yml: {result.stdout[-3000:]}{result.stderr}"
 
-    def _type(self, *words: str, on: str = NAMES[0]) -> str:
-        return self._lab.run_on(on, shlex.join(("blixard", *words)))
+    def _cli(self, *args: str, on: str = NAMES[0]) -> str:
+        return self._lab.run_on(on, shlex.join(("blixard", *args)))
 
-    def _refused(self, *words: str) -> str:
-        done = self._lab.try_run("ssh", NAMES[0], shlex.join(("blixard", *words)))
-        assert done.returncode == 1, f"blixard {' '.join(words)} ought to fail: {done.stdout}"
-        return done.stderr
+    def _expect_failure(self, *args: str) -> str:
+        result = self._lab.try_run("ssh", NAMES[0], shlex.join(("blixard", *args)))
+        assert result.returncode == 1, f"blixard {' '.join(args)} did not fail: {result.stdout}"
+        return result.stderr
 
     def _show(self, name: str) -> dict[str, Any]:
-        found: dict[str, Any] = json.loads(self._type("vm", "show", name, "-o", "json"))
+        found: dict[str, Any] = json.loads(self._cli("vm", "show", name, "-o", "json"))
         return found
 
     def _old_disks(self) -> list[dict[str, Any]]:
-        found: list[dict[str, Any]] = json.loads(self._type("vm", "old-disk", "list", "-o", "json"))
+        found: list[dict[str, Any]] = json.loads(self._cli("vm", "old-disk", "list", "-o", "json"))
         return found
 
-    def _inside(self, name: str, script: str, on: str = NAMES[0]) -> str:
-        self._type("vm", "wait", name, "--for", "agent", "--timeout", "10m", on=on)
-        return self._type("vm", "exec", name, "--", "sh", "-ec", script, on=on)
+    def _in_guest(self, name: str, script: str, on: str = NAMES[0]) -> str:
+        self._cli("vm", "wait", name, "--for", "agent", "--timeout", "10m", on=on)
+        return self._cli("vm", "exec", name, "--", "sh", "-ec", script, on=on)
 
     def _write(self, name: str) -> None:
-        """New files on each of its disks. Those on the volume are not synced: the agent does it."""
+        """Write new files to each disk. The volume is not synced, so the agent's freeze must sync
+        it.
+        """
         new = "head -c 2000000 /dev/urandom >"
         script = f"mkdir -p /files; {new}/files/a; tar -cf - -C / files | {_ON_ROOT} 2>/dev/null"
         if name == "db1":
             script += f"; {new}/mnt/b; cat /run/told; sha256sum /mnt/b"
-        self._sums[name] = self._inside(name, f"{script}; sha256sum /files/a")
+        self._sums[name] = self._in_guest(name, f"{script}; sha256sum /files/a")
 
     def _check(self, name: str, on: str = NAMES[0]) -> None:
         script = f"test ! -e /files; {_FROM_ROOT} | tar -xf - -C /"
         if name == "db1":
             script += f"; mkdir /mnt; mount -t ext2 {_VOLUME} /mnt; cat /run/told; sha256sum /mnt/b"
-        found = self._inside(name, f"{script}; sha256sum /files/a", on)
+        found = self._in_guest(name, f"{script}; sha256sum /files/a", on)
         assert found == self._sums[name], f"{name} has {found}, and had {self._sums[name]}"
 
-    def _copied(self, *names: str) -> None:
-        """Until each has a copy of now or later."""
+    def _wait_for_replicas(self, *names: str) -> None:
+        """Wait until each VM has a replica that is newer than this call."""
         now_ms = time.time_ns() // 1_000_000
 
-        def are_copied() -> bool:
-            time.sleep(2)  # each look starts a command on a host
-            vms = json.loads(self._type("vm", "list", "-o", "json"))
+        def are_replicated() -> bool:
+            time.sleep(2)  # each poll starts a command on a host
+            vms = json.loads(self._cli("vm", "list", "-o", "json"))
             taken = {vm["spec"]["name"]: vm["status"]["protection"]["taken_at_ms"] for vm in vms}
             return all(taken[name] > now_ms for name in names)
 
-        until(are_copied, f"{', '.join(names)} have new copies", SECONDS)
+        until(are_replicated, f"{', '.join(names)} have new replicas", SECONDS)
 
 
 def _count_on(disk: Path) -> int:
-    """The number that a guest wrote last, from the disk of a host that is off."""
-    alone = {"driver": "qcow2", "backing": None, "file": {"driver": "file", "filename": str(disk)}}
-    read = ["qemu-io", "--read-only", "-c", f"read -v {_COUNT_AT} 8", f"json:{json.dumps(alone)}"]
+    """Read the last number that a guest wrote, from the disk of a host that is off."""
+    without_backing = {
+        "driver": "qcow2",
+        "backing": None,
+        "file": {"driver": "file", "filename": str(disk)},
+    }
+    read = [
+        "qemu-io",
+        "--read-only",
+        "-c",
+        f"read -v {_COUNT_AT} 8",
+        f"json:{json.dumps(without_backing)}",
+    ]
     shown = subprocess.run(read, capture_output=True, text=True, check=True).stdout
     return int(shown.splitlines()[0].split()[-1])

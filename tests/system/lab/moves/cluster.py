@@ -1,4 +1,4 @@
-"""The cluster of three hosts on which guests move: two of them, and one that looks on and leads."""
+"""A lab cluster of three hosts. Guests migrate between two of them, and the third is the leader."""
 
 from __future__ import annotations
 
@@ -20,39 +20,39 @@ from tests.support.clusters.lab import Lab
 from tests.support.clusters.lab_cluster import LabCluster
 from tests.system.lab.moves.guest import boot_sector
 from tests.system.lab.moves.host import Host
-from tests.system.lab.moves.traffic import Wires
+from tests.system.lab.moves.traffic import PacketFilter
 
-PATIENCE_SECONDS = 60.0
-LOOK_SECONDS = 0.1
+TIMEOUT_SECONDS = 60.0
+POLL_SECONDS = 0.1
 MEMORY_MIB = 64
 WITNESS = "node3"
 NAMES = ("node1", "node2", WITNESS)
 IMAGE = "counting"
 RELEASE = "trixie"
-"""Without KVM, the QEMU of Debian 12 can lose what a guest writes while it moves."""
+"""Without KVM, the QEMU of Debian 12 can lose a guest's writes during live migration."""
 
 
-class Late(AssertionError):
-    """Something did not come about in time."""
+class TimedOut(AssertionError):
+    """A condition did not become true in time."""
 
 
-def until(holds: Callable[[], object], what: str, seconds: float = PATIENCE_SECONDS) -> None:
-    """Look until it is so. :raises Late: when it never is."""
+def until(condition: Callable[[], object], what: str, seconds: float = TIMEOUT_SECONDS) -> None:
+    """Poll until a condition holds. Raises TimedOut otherwise."""
     deadline = time.monotonic() + seconds
-    while not holds():
+    while not condition():
         if time.monotonic() > deadline:
-            raise Late(f"not in {seconds:g} s: {what}")
-        time.sleep(LOOK_SECONDS)
+            raise TimedOut(f"timed out after {seconds:g} s waiting until {what}")
+        time.sleep(POLL_SECONDS)
 
 
-class Stand:
-    """A context manager. The lab must be up; its hosts may be members of one cluster already."""
+class LabEnvironment:
+    """A context manager for a running lab. Joins the hosts into a cluster if necessary."""
 
     def __init__(self, lab: Lab, directory: Path) -> None:
         self.lab = lab
         self.hosts = {name: Host(lab, name) for name in NAMES}
-        self.holds = Wires(lab, "holds")
-        self.cuts = Wires(lab, "cuts")
+        self.breakpoint_filter = PacketFilter(lab, "holds")
+        self.fault_filter = PacketFilter(lab, "cuts")
         status = json.loads(self.first.run("blixard", "cluster", "status", "-o", "json"))
         if len(status["members"]) == 1:
             LabCluster(lab, NAMES, directory)
@@ -63,28 +63,28 @@ class Stand:
         ca = directory / "ca.pem"
         ca.write_bytes(self.first.path("/var/lib/blixard/ca.pem").read_bytes())
         addresses = {name: f"https://{host.address}:8001" for name, host in self.hosts.items()}
-        access: dict[str, Any] = {"token": token, "ca_file": str(ca), "timeout": PATIENCE_SECONDS}
+        access: dict[str, Any] = {"token": token, "ca_file": str(ca), "timeout": TIMEOUT_SECONDS}
         self._clients = {
             name: Client(address, members=False, **access) for name, address in addresses.items()
         }
-        self.whoever = Client(list(addresses.values()), **access)
-        """A client of all hosts, which asks one that is up."""
+        self.cluster_client = Client(list(addresses.values()), **access)
+        """A client that uses whichever host is reachable."""
         self.environment = {
             "BLIXARD_ENDPOINT": ",".join(addresses.values()),
             "BLIXARD_TOKEN": token,
             "BLIXARD_CA_FILE": str(ca),
         }
-        """For programs on this machine that are to ask them."""
-        if not any(image.name == IMAGE for image in self.ask().images()):
+        """The environment variables that let programs on this machine call the cluster."""
+        if not any(image.name == IMAGE for image in self.client().images()):
             sector = directory / "counting.img"
             sector.write_bytes(boot_sector())
-            self.ask().upload_image(sector, IMAGE, "1")
+            self.client().upload_image(sector, IMAGE, "1")
 
-    def __enter__(self) -> Stand:
+    def __enter__(self) -> LabEnvironment:
         return self
 
     def __exit__(self, *_exc: object) -> None:
-        for client in (*self._clients.values(), self.whoever):
+        for client in (*self._clients.values(), self.cluster_client):
             client.close()
 
     @property
@@ -92,33 +92,33 @@ class Stand:
         """The host that founded the cluster."""
         return self.hosts[NAMES[0]]
 
-    def ask(self, name: str = WITNESS) -> Client:
-        """A client of one host."""
+    def client(self, name: str = WITNESS) -> Client:
+        """Return a client of one host."""
         return self._clients[name]
 
     def make_vm(self) -> Vm:
-        """A new one that runs and counts, on one of the first two hosts."""
+        """Create a running, counting VM on one of the first two hosts."""
         name = f"count-{random.randbytes(3).hex()}"
         spec = VmSpec(name=name, image=IMAGE, memory_mib=MEMORY_MIB)
-        self.ask().create_vm(spec, power=Power.RUNNING)
-        self.ask().wait_vm(name, [WaitCondition.RUNNING], timeout_seconds=PATIENCE_SECONDS)
-        vm = self.ask().vm(name)
+        self.client().create_vm(spec, power=Power.RUNNING)
+        self.client().wait_vm(name, [WaitCondition.RUNNING], timeout_seconds=TIMEOUT_SECONDS)
+        vm = self.client().vm(name)
         if vm.node == WITNESS:
-            self.move(vm, NAMES[0])
-        return self.ask().vm(name)
+            self.migrate(vm, NAMES[0])
+        return self.client().vm(name)
 
-    def move(self, vm: Vm, target: str) -> str:
-        """Move it with nothing in the way; the operation."""
-        begun = self.ask().migrate_vm(vm.spec.name, target)
-        ended = self.ask().wait_operation(begun.id, timeout_seconds=PATIENCE_SECONDS)
-        moved = self.ask().vm(vm.spec.name)
-        assert moved.node == target, f"it does not move again: {ended.state}: {ended.message}"
-        return begun.id
+    def migrate(self, vm: Vm, target: str) -> str:
+        """Migrate a VM without faults, and return the operation's ID."""
+        operation = self.client().migrate_vm(vm.spec.name, target)
+        ended = self.client().wait_operation(operation.id, timeout_seconds=TIMEOUT_SECONDS)
+        migrated = self.client().vm(vm.spec.name)
+        assert migrated.node == target, f"the migration failed: {ended.state}: {ended.message}"
+        return operation.id
 
-    def tidy(self, vm: Vm | None) -> None:
-        """After something went wrong: nothing is harmed any more, and the VM is gone."""
-        self.holds.heal()
-        self.cuts.heal()
+    def reset(self, vm: Vm | None) -> None:
+        """Undo all faults, and delete the VM if one is given."""
+        self.breakpoint_filter.heal()
+        self.fault_filter.heal()
         self.lab("heal")
         for name, line in self.lab.status().items():
             state = line.split()[2]
@@ -127,42 +127,42 @@ class Stand:
             self.hosts[name].thaw()
         if vm is not None:
             with suppress(BlixardError):
-                self.ask().delete_vm(vm.spec.name, force=True)
+                self.client().delete_vm(vm.spec.name, force=True)
 
-    def lead(self) -> None:
-        """Have the third host lead, and every member be there."""
-        until(self._is_whole, "every member is ready")
-        if self.ask().members().leader != WITNESS:
-            self.ask().transfer_leadership(WITNESS)
+    def make_witness_leader(self) -> None:
+        """Wait until every member is ready, and make the third host the leader."""
+        until(self._are_members_ready, "every member is ready")
+        if self.client().members().leader != WITNESS:
+            self.client().transfer_leadership(WITNESS)
 
-    def operation(self, name: str, asked: str = WITNESS) -> Operation | None:
-        """An operation as a host knows it now; None while that does not answer."""
+    def operation(self, name: str, node: str = WITNESS) -> Operation | None:
+        """Return an operation as a host knows it, or None if the host does not respond."""
         try:
-            return self.ask(asked).operation(name)
+            return self.client(node).operation(name)
         except BlixardError:
             return None
 
-    def _is_whole(self) -> bool:
+    def _are_members_ready(self) -> bool:
         try:
-            members = self.ask().members().members
+            members = self.client().members().members
         except BlixardError:
             return False
-        ready = [one for one in members if one.votes and one.state is MemberState.READY]
+        ready = [member for member in members if member.votes and member.state is MemberState.READY]
         return len(ready) == len(NAMES)
 
 
 @contextmanager
-def standing(
+def lab_environment(
     name: str,
     existing: str = "",
     *,
     release: str = RELEASE,
     prepare: Callable[[Host], None] = lambda _host: None,
-) -> Iterator[Stand]:
-    """The cluster, on a new lab of this name, which is removed afterwards.
+) -> Iterator[LabEnvironment]:
+    """Create a lab with this name and a cluster on it, and remove the lab afterwards.
 
-    :param existing: a lab that is up, to be used instead. It stays.
-    :param prepare: done to each host before it joins the others.
+    :param existing: a running lab to use instead, which is not removed.
+    :param prepare: called for each host before it joins the cluster.
     """
     lab = Lab(existing or name)
     try:
@@ -171,8 +171,8 @@ def standing(
             lab("up", "--hosts", str(len(NAMES)), "--release", release)
         for host in NAMES:
             prepare(Host(lab, host))
-        with TemporaryDirectory() as directory, Stand(lab, Path(directory)) as stand:
-            yield stand
+        with TemporaryDirectory() as directory, LabEnvironment(lab, Path(directory)) as env:
+            yield env
     finally:
         if not existing:
             lab("down")

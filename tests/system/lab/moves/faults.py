@@ -1,55 +1,60 @@
-"""What is done to a part, and how it is made good."""
+"""Injects a fault into a component, and undoes it."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
 from tests.system.lab.moves.breakpoints import DAEMON, LIBVIRTD
-from tests.system.lab.moves.cluster import WITNESS, Stand
+from tests.system.lab.moves.cluster import WITNESS, LabEnvironment
 from tests.system.lab.moves.host import Host
-from tests.system.lab.moves.matrix import Cell, Harm, Part
+from tests.system.lab.moves.matrix import Cell, Component, Fault
 
-CARRIER = "blixard.dataplane.tunnel"
+TUNNEL = "blixard.dataplane.tunnel"
 QEMU = "qemu-system"
 _PROCESSES = {
-    Part.SOURCE_LIBVIRTD: LIBVIRTD,
-    Part.TARGET_LIBVIRTD: LIBVIRTD,
-    Part.SOURCE_QEMU: QEMU,
-    Part.TARGET_QEMU: QEMU,
-    Part.CONNECTION: CARRIER,
+    Component.SOURCE_LIBVIRTD: LIBVIRTD,
+    Component.TARGET_LIBVIRTD: LIBVIRTD,
+    Component.SOURCE_QEMU: QEMU,
+    Component.TARGET_QEMU: QEMU,
+    Component.CONNECTION: TUNNEL,
 }
-"""The others are daemons."""
+"""All other components are daemons."""
 
 
-def strike(stand: Stand, cell: Cell, source: Host, target: Host) -> Callable[[], object]:
-    """Do it; the answer makes it good. What was killed on a host, that host starts again."""
-    part, harm, _ = cell
-    at_target = {Part.TARGET_DAEMON, Part.TARGET_LIBVIRTD, Part.TARGET_QEMU, Part.TARGET_HOST}
-    host = target if part in at_target else source
-    if part is Part.LEADER:
-        host = stand.hosts[WITNESS]
-    if part in {Part.SOURCE_HOST, Part.TARGET_HOST}:
-        return _strike_host(stand, harm, host.name)
-    process = _PROCESSES.get(part, DAEMON)
-    if harm is Harm.FREEZE:
-        host.halt(process)
-        return lambda: host.go_on(process)
-    if harm is Harm.KILL:
+def inject(env: LabEnvironment, cell: Cell, source: Host, target: Host) -> Callable[[], object]:
+    """Inject a fault and return a function that undoes it. Hosts restart their killed processes."""
+    component, fault, _ = cell
+    at_target = {
+        Component.TARGET_DAEMON,
+        Component.TARGET_LIBVIRTD,
+        Component.TARGET_QEMU,
+        Component.TARGET_HOST,
+    }
+    host = target if component in at_target else source
+    if component is Component.LEADER:
+        host = env.hosts[WITNESS]
+    if component in {Component.SOURCE_HOST, Component.TARGET_HOST}:
+        return _inject_host_fault(env, fault, host.name)
+    process = _PROCESSES.get(component, DAEMON)
+    if fault is Fault.FREEZE:
+        host.suspend(process)
+        return lambda: host.resume(process)
+    if fault is Fault.KILL:
         host.kill(process)
         return lambda: None
-    if part is Part.CONNECTION:
-        stand.lab("cut", source.name, target.name)
-        return lambda: stand.lab("heal")
-    stand.cuts.lose_words(host)
-    return stand.cuts.heal
+    if component is Component.CONNECTION:
+        env.lab("cut", source.name, target.name)
+        return lambda: env.lab("heal")
+    env.fault_filter.drop_cluster_traffic(host)
+    return env.fault_filter.heal
 
 
-def _strike_host(stand: Stand, harm: Harm, name: str) -> Callable[[], object]:
-    does, undoes = {
-        Harm.KILL: (("kill", name), ("start", name)),
-        Harm.LOSE: (("kill", name), ("start", name)),
-        Harm.FREEZE: (("freeze", name), ("thaw", name)),
-        Harm.CUT: (("cut", name), ("heal",)),
-    }[harm]
-    stand.lab(*does)
-    return lambda: stand.lab(*undoes)
+def _inject_host_fault(env: LabEnvironment, fault: Fault, name: str) -> Callable[[], object]:
+    command, undo_command = {
+        Fault.KILL: (("kill", name), ("start", name)),
+        Fault.LOSE: (("kill", name), ("start", name)),
+        Fault.FREEZE: (("freeze", name), ("thaw", name)),
+        Fault.CUT: (("cut", name), ("heal",)),
+    }[fault]
+    env.lab(*command)
+    return lambda: env.lab(*undo_command)

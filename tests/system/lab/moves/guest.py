@@ -1,7 +1,7 @@
-"""A guest that counts on its serial port, and what its counts tell.
+"""A guest that counts on its serial port, and the analysis of its console logs.
 
-Each number is written once by a guest that runs once, wherever it goes. Numbers that two hosts have
-were written by two copies; a count that begins anew is a guest that was booted anew.
+A guest that runs exactly once prints each number once, across all hosts. Numbers in the logs of two
+hosts indicate a split brain. A counter that restarts indicates a reboot.
 """
 
 from __future__ import annotations
@@ -13,20 +13,20 @@ from pathlib import Path
 
 from tests.system.lab.moves.host import Host
 
-LOOK_SECONDS = 0.05
+POLL_SECONDS = 0.05
 _DIGITS = "ABCDEFGHIJKLMNOP"
-_AT_THE_BORDER = 1
-"""A number on its way through the serial port when the guest switches can be written twice."""
+_MAX_REPEATS = 1
+"""A number that is being printed during the switchover can appear on both hosts."""
 
 
 def boot_sector() -> bytes:
-    """Counts every four ticks of the clock, some 4 a second, until its power button is pressed.
+    """Return a guest that counts about four times per second until its power button is pressed.
 
-    That is where tests.hypervisor.hosts has it.
+    The power button uses the same ports as in tests.hypervisor.hosts.
     """
     code = bytearray(b"\x31\xc0\x8e\xd8")  # xor ax, ax; mov ds, ax
     code += b"\xc7\x06\x00\x7e\x00\x00\xfb"  # mov word [0x7e00], 0; sti
-    code += b"\xba\x02\x06\xb8\x00\x01\xef"  # out 0x602, 0x0100: heed the button
+    code += b"\xba\x02\x06\xb8\x00\x01\xef"  # out 0x602, 0x0100: enable the power button
     again = len(code)
     code += b"\xb1\x04"  # mov cl, 4
     code += b"\xf4\xfe\xc9\x75\xfb"  # hlt; dec cl; jnz hlt
@@ -45,79 +45,76 @@ def boot_sector() -> bytes:
 
 
 def counts(log: str) -> list[int]:
-    """The numbers in a console's log; the BIOS writes there too."""
+    """Return the numbers in a console log, ignoring the BIOS's output."""
     lines = (line.strip() for line in log.splitlines())
     return [
-        sum(_DIGITS.index(digit) << 4 * place for place, digit in enumerate(reversed(line)))
+        sum(_DIGITS.index(digit) << 4 * index for index, digit in enumerate(reversed(line)))
         for line in lines
         if len(line) == 4 and set(line) <= set(_DIGITS)
     ]
 
 
 def boots(logs: Iterable[str]) -> int:
-    """How often a guest began to count, in all the logs of its hosts."""
+    """Count how often the guest started counting, in the logs of all its hosts."""
     return sum(counts(log).count(1) for log in logs)
 
 
 def written_twice(logs: Iterable[str]) -> set[int]:
-    """Numbers that more than one log has, but for what a switch can repeat.
+    """Return the numbers that appear in several logs, except for repeats at a switchover.
 
-    There is a log for each stay on a host.
+    There is one log for each period that the VM spent on a host.
     """
     found = [set(counts(log)) for log in logs]
     twice = set[int]()
-    for place, one in enumerate(found):
-        for other in found[place + 1 :]:
-            if len(both := one & other) > _AT_THE_BORDER:
+    for index, numbers in enumerate(found):
+        for other in found[index + 1 :]:
+            if len(both := numbers & other) > _MAX_REPEATS:
                 twice |= both
     return twice
 
 
 class Logs:
-    """Keeps every console log that a VM has on some host open, so that removed ones can be read.
-
-    A context manager.
-    """
+    """A context manager that keeps all console logs of a VM open, so deleted logs stay readable."""
 
     def __init__(self, hosts: Iterable[Host], uuid: str) -> None:
         self._paths = [
             host.lab.disk(host.name) / f"var/lib/blixard/vms/{uuid}/console.log" for host in hosts
         ]
         self._files: dict[tuple[Path, int], int] = {}
-        self._over = threading.Event()
+        self._stop = threading.Event()
         self._thread = threading.Thread(target=self._watch, daemon=True)
 
     def __enter__(self) -> Logs:
-        self._look()
+        self._open_new_logs()
         self._thread.start()
         return self
 
     def __exit__(self, *_exc: object) -> None:
-        self._over.set()
+        self._stop.set()
         self._thread.join()
         for file in self._files.values():
             os.close(file)
 
     def read(self) -> list[str]:
-        """All of them."""
+        """Return the content of every log."""
         return [
             os.pread(file, os.fstat(file).st_size, 0).decode(errors="replace")
             for file in tuple(self._files.values())
         ]
 
     def count(self) -> int:
-        """How many numbers the guest has written, wherever it was."""
+        """Count the numbers that the guest has printed on all hosts."""
         return sum(len(counts(log)) for log in self.read())
 
     def _watch(self) -> None:
-        while not self._over.wait(LOOK_SECONDS):
-            self._look()
+        while not self._stop.wait(POLL_SECONDS):
+            self._open_new_logs()
 
-    def _look(self) -> None:
+    def _open_new_logs(self) -> None:
         for path in self._paths:
             try:
                 key = (path, path.stat().st_ino)
                 if key not in self._files:
                     self._files[key] = os.open(path, os.O_RDONLY)
             except OSError:
-                continue  # there is none, or none any more
+                continue  # the log does not exist, or was just deleted

@@ -1,6 +1,7 @@
-"""A lab's host as this machine sees it: its processes, its files, and commands in it.
+"""Access from this machine to a lab host's processes, files and commands.
 
-All of it works past the host's network, and the first two while the host is frozen.
+None of this uses the host's network. Processes and files are also accessible while the host is
+frozen.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ COMMAND_SECONDS = 60
 
 
 class Host:
-    """One of them, which may be off."""
+    """One lab host, which may be off."""
 
     def __init__(self, lab: Lab, name: str) -> None:
         self.lab = lab
@@ -27,24 +28,24 @@ class Host:
         self.address = f"10.213.{number}.{10 + int(name.removeprefix('node'))}"
         self._group = f"/lab{number}-{name}/"
         self._init = 0
-        self._halts = Counter[tuple[str, ...]]()
+        self._suspensions = Counter[tuple[str, ...]]()
 
     @property
     def init(self) -> int:
-        """Its first process; 0 while it is off."""
+        """The PID of the host's init process, or 0 while the host is off."""
         if not self._is_init(self._init):
             self._init = next(filter(self._is_init, self._processes()), 0)
         return self._init
 
     def path(self, inside: str) -> Path:
-        """A file of it."""
+        """Return the path on this machine of a file in the host."""
         return Path(f"/proc/{self.init}/root{inside}")
 
     def run(self, *command: str, check: bool = True, seconds: float = COMMAND_SECONDS) -> str:
-        """What a command in it prints."""
+        """Run a command in the host, and return its output."""
         into = ["--mount", "--uts", "--ipc", "--net", "--pid", "--cgroup", "--root"]
         words = ["nsenter", f"--target={self.init}", *into, f"--wd=/proc/{self.init}/root"]
-        done = subprocess.run(
+        result = subprocess.run(
             [*words, *command],
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -52,37 +53,37 @@ class Host:
             check=False,
             timeout=seconds,
         )
-        assert not check or done.returncode == 0, f"{self.name}: {command}: {done.stderr}"
-        return done.stdout
+        assert not check or result.returncode == 0, f"{self.name}: {command}: {result.stderr}"
+        return result.stdout
 
     def kill(self, *words: str) -> None:
-        """End the processes with these words in their command lines."""
+        """Kill the processes whose command lines contain all these words."""
         assert self._signal(signal.SIGKILL, words), f"no {words} on {self.name}"
 
-    def halt(self, *words: str) -> None:
-        """Have them stand still until as many calls of `go_on` as of this."""
+    def suspend(self, *words: str) -> None:
+        """Suspend the matching processes, until `resume` has been called as often as `suspend`."""
         assert self._signal(signal.SIGSTOP, words), f"no {words} on {self.name}"
-        self._halts[words] += 1
+        self._suspensions[words] += 1
 
-    def go_on(self, *words: str) -> None:
-        """See `halt`."""
-        self._halts[words] -= 1
-        if not self._halts[words]:
+    def resume(self, *words: str) -> None:
+        """Undo one call of `suspend`."""
+        self._suspensions[words] -= 1
+        if not self._suspensions[words]:
             self._signal(signal.SIGCONT, words)
 
     def find(self, *words: str) -> list[int]:
-        """The processes with these words in their command lines."""
-        return [process for process, _ in self._having(words)]
+        """Return the PIDs of the processes whose command lines contain all these words."""
+        return [process for process, _ in self._matching(words)]
 
     def commands(self, *words: str) -> list[str]:
-        """Their command lines."""
-        return [command for _, command in self._having(words)]
+        """Return the command lines of the matching processes."""
+        return [command for _, command in self._matching(words)]
 
     def thaw(self) -> None:
-        """End all that `halt` did."""
-        for words in tuple(self._halts):
+        """Resume all suspended processes."""
+        for words in tuple(self._suspensions):
             self._signal(signal.SIGCONT, words)
-        self._halts.clear()
+        self._suspensions.clear()
 
     def _signal(self, wanted: signal.Signals, words: tuple[str, ...]) -> int:
         found = self.find(*words)
@@ -90,7 +91,7 @@ class Host:
             os.kill(process, wanted)
         return len(found)
 
-    def _having(self, words: tuple[str, ...]) -> Iterator[tuple[int, str]]:
+    def _matching(self, words: tuple[str, ...]) -> Iterator[tuple[int, str]]:
         for process in self._processes():
             command = _read(process, "cmdline").replace("\0", " ")
             if all(word in command for word in words):
@@ -110,5 +111,5 @@ class Host:
 def _read(process: int, name: str) -> str:
     try:
         return Path(f"/proc/{process}/{name}").read_text(errors="replace")
-    except OSError:  # it has ended
+    except OSError:  # the process has exited
         return ""

@@ -1,4 +1,4 @@
-"""What is wrong with a VM, its hosts and its operations: in the end, nothing may be."""
+"""The invariants of a VM, its hosts and its operations after a migration."""
 
 from __future__ import annotations
 
@@ -9,47 +9,49 @@ from blixard.hypervisor.host.migration_sockets import socket_paths
 from blixard.model.errors import BlixardError
 from blixard.model.operation import ENDED
 from blixard.model.vm import Vm, VmState
-from tests.system.lab.moves.cluster import Stand
+from tests.system.lab.moves.cluster import LabEnvironment
 from tests.system.lab.moves.faults import QEMU
 from tests.system.lab.moves.guest import Logs, boots, written_twice
 from tests.system.lab.moves.host import Host
 
 
-def copies(logs: Logs) -> str:
-    """Whether two copies of the guest ran at any time: '' where not."""
+def split_brain(logs: Logs) -> str:
+    """Describe a split brain of the guest, or return '' if there was none."""
     twice = written_twice(logs.read())
-    return f"TWO COPIES RAN: both wrote {len(twice)} numbers, first {min(twice)}" if twice else ""
+    return (
+        f"SPLIT BRAIN: two hosts printed {len(twice)} numbers, first {min(twice)}" if twice else ""
+    )
 
 
-def begun_anew(logs: Logs, before: int) -> str:
-    """Whether a guest whose process was left alone has lost its memory: '' where not."""
+def unexpected_reboots(logs: Logs, before: int) -> str:
+    """Describe unexpected reboots of the guest, or return '' if there were none."""
     now = boots(logs.read())
-    return "" if now == before else f"MEMORY LOST: the guest was booted {now - before} times more"
+    return "" if now == before else f"MEMORY LOST: the guest rebooted {now - before} times"
 
 
-def problems(stand: Stand, name: str, operation: str) -> Iterator[str]:
-    """What is not yet as it should be after a move, now that nothing is harmed any more."""
+def problems(env: LabEnvironment, name: str, operation: str) -> Iterator[str]:
+    """Yield the problems that remain after a migration, once all faults are undone."""
     try:
-        one = stand.ask().operation(operation)
+        record = env.client().operation(operation)
     except BlixardError as error:
         yield str(error)
         return
-    if one.state not in ENDED:
-        yield f"the operation is {one.state}: {one.message}"
+    if record.state not in ENDED:
+        yield f"the operation is {record.state}: {record.message}"
         return
-    yield from astray(stand, name)
-    for host in stand.hosts.values():
-        way = Path(socket_paths(name, operation).control).parent
-        if host.path(str(way)).exists():
-            yield f"{host.name}: sockets are left in {way}"
+    yield from placement_problems(env, name)
+    for host in env.hosts.values():
+        directory = Path(socket_paths(name, operation).control).parent
+        if host.path(str(directory)).exists():
+            yield f"{host.name}: sockets are left in {directory}"
 
 
-def astray(stand: Stand, *names: str) -> Iterator[str]:
-    """Why VMs do not run once, each on the node that has it, with nothing of them elsewhere."""
+def placement_problems(env: LabEnvironment, *names: str) -> Iterator[str]:
+    """Yield problems unless each VM runs once, on its own node, with no leftovers elsewhere."""
     vms = list[Vm]()
     for name in names:
         try:
-            vm = stand.whoever.vm(name)
+            vm = env.cluster_client.vm(name)
         except BlixardError as error:
             yield str(error)
             continue
@@ -57,30 +59,30 @@ def astray(stand: Stand, *names: str) -> Iterator[str]:
             vms.append(vm)
         else:
             yield f"{name} is shown as {vm.status.state} on {vm.node}: {vm.status.message}"
-    for host in stand.hosts.values():
+    for host in env.hosts.values():
         try:
-            yield from _at(host, vms)
+            yield from _host_problems(host, vms)
         except (AssertionError, OSError) as error:
-            yield f"{host.name} does not answer: {error}"
+            yield f"{host.name} does not respond: {error}"
 
 
-def _at(host: Host, vms: Iterable[Vm]) -> Iterator[str]:
+def _host_problems(host: Host, vms: Iterable[Vm]) -> Iterator[str]:
     defined = host.run("virsh", "list", "--uuid", "--all").split()
     running = host.run("virsh", "list", "--uuid", "--state-running").split()
     commands = host.commands(QEMU)
     permits = sorted(path.name for path in host.path("/run/blixard/permits").iterdir())
     for vm in vms:
-        uuid, here = vm.uuid, vm.node == host.name
+        uuid, is_owner = vm.uuid, vm.node == host.name
         processes = sum(uuid in command for command in commands)
-        if here:
+        if is_owner:
             if uuid not in running:
                 yield f"{host.name}: the domain of {vm.spec.name} does not run"
             if processes != 1:
                 yield f"{host.name}: {processes} processes of {vm.spec.name}"
         elif uuid in defined or processes:
             yield f"{host.name}: a domain of {vm.spec.name} is left ({processes} processes)"
-        if host.path(f"/var/lib/blixard/vms/{uuid}").exists() is not here:
-            what = "no files" if here else "files are left"
+        if host.path(f"/var/lib/blixard/vms/{uuid}").exists() is not is_owner:
+            what = "no files" if is_owner else "leftover files"
             yield f"{host.name}: {what} of {vm.spec.name}"
-        if (found := [one for one in permits if uuid in one]) != [uuid] * here:
+        if (found := [permit for permit in permits if uuid in permit]) != [uuid] * is_owner:
             yield f"{host.name}: permits {found} of {vm.spec.name}"

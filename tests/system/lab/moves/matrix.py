@@ -1,4 +1,4 @@
-"""What can go wrong with whom, and when: the cells of the matrix. Pure."""
+"""The cells of the fault matrix: components, faults and migration phases."""
 
 from __future__ import annotations
 
@@ -7,107 +7,108 @@ from enum import StrEnum
 from typing import NamedTuple
 
 
-class Part(StrEnum):
-    """What is harmed."""
+class Component(StrEnum):
+    """The component that fails."""
 
     SOURCE_DAEMON = "source-daemon"
     TARGET_DAEMON = "target-daemon"
-    LEADER = "leader"  # the daemon of a third host, which leads
+    LEADER = "leader"  # the daemon of the third host
     SOURCE_LIBVIRTD = "source-libvirtd"
     TARGET_LIBVIRTD = "target-libvirtd"
     SOURCE_QEMU = "source-qemu"
     TARGET_QEMU = "target-qemu"
-    CONNECTION = "connection"  # the processes that carry the guest, and the cable between the hosts
+    CONNECTION = "connection"  # the tunnel processes, and the link between the hosts
     SOURCE_HOST = "source-host"
     TARGET_HOST = "target-host"
 
 
-class Harm(StrEnum):
-    """What is done to it."""
+class Fault(StrEnum):
+    """The kind of failure."""
 
     KILL = "kill"
     FREEZE = "freeze"
-    CUT = "cut"  # of the network
-    LOSE = "lose"  # killed, and a person says that it is off, before it is on again
+    CUT = "cut"  # a network partition
+    LOSE = "lose"  # killed, and confirmed as off by an operator before it restarts
 
 
-class Moment(StrEnum):
-    """How far the move is then. At each of them it is held until the harm is done."""
+class Phase(StrEnum):
+    """The phase in which the migration is held while the fault is injected."""
 
-    PREPARING = "preparing"  # the target makes ready
-    TRANSFERRING = "transferring"  # the guest runs at the source, the target's process waits
-    SWITCHING = "switching"  # it stands still at the source, and is not whole at the target
-    ANSWER = "answer"  # it is whole at the target, which the source does not know yet
-    COMPLETING = "completing"  # the permit has moved, and the target has not let the guest go on
+    PREPARING = "preparing"  # the target is preparing
+    TRANSFERRING = "transferring"  # the guest runs on the source; the target's QEMU waits
+    SWITCHING = "switching"  # the guest is paused on the source, and incomplete on the target
+    ANSWER = "answer"  # the target has the complete guest; the source does not know that yet
+    COMPLETING = "completing"  # the target has the run permit, but has not resumed the guest
 
 
 class Cell(NamedTuple):
-    """One of them."""
+    """One combination of component, fault and phase."""
 
-    part: Part
-    harm: Harm
-    moment: Moment
+    component: Component
+    fault: Fault
+    phase: Phase
 
     def __str__(self) -> str:
         return "/".join(self)
 
 
 _PROCESSES = {
-    Part.SOURCE_LIBVIRTD,
-    Part.TARGET_LIBVIRTD,
-    Part.SOURCE_QEMU,
-    Part.TARGET_QEMU,
+    Component.SOURCE_LIBVIRTD,
+    Component.TARGET_LIBVIRTD,
+    Component.SOURCE_QEMU,
+    Component.TARGET_QEMU,
 }
 
 
-def makes_sense(cell: Cell) -> bool:
-    """Whether there is such a part then, and such a harm for it."""
-    part, harm, moment = cell
-    if harm is Harm.LOSE:
-        return (part, moment) == (Part.SOURCE_HOST, Moment.ANSWER)
-    if harm is Harm.CUT:
-        return part not in _PROCESSES  # they are on no network themselves
-    if moment is Moment.PREPARING:
-        return part not in {Part.TARGET_QEMU, Part.CONNECTION}
-    if moment is Moment.COMPLETING:
-        return part not in {Part.SOURCE_QEMU, Part.CONNECTION}
+def is_possible(cell: Cell) -> bool:
+    """Return whether the component exists in the phase, and can have the fault."""
+    component, fault, phase = cell
+    if fault is Fault.LOSE:
+        return (component, phase) == (Component.SOURCE_HOST, Phase.ANSWER)
+    if fault is Fault.CUT:
+        return component not in _PROCESSES  # these processes use no network themselves
+    if phase is Phase.PREPARING:
+        return component not in {Component.TARGET_QEMU, Component.CONNECTION}
+    if phase is Phase.COMPLETING:
+        return component not in {Component.SOURCE_QEMU, Component.CONNECTION}
     return True
 
 
-_BEFORE_WHOLE = {Moment.PREPARING, Moment.TRANSFERRING, Moment.SWITCHING}
+_BEFORE_RECEIVED = {Phase.PREPARING, Phase.TRANSFERRING, Phase.SWITCHING}
 _LAST_COPY = {
-    Part.SOURCE_QEMU: _BEFORE_WHOLE,
-    Part.SOURCE_HOST: _BEFORE_WHOLE,
-    Part.TARGET_QEMU: {Moment.ANSWER, Moment.COMPLETING},
-    Part.TARGET_HOST: {Moment.COMPLETING},
+    Component.SOURCE_QEMU: _BEFORE_RECEIVED,
+    Component.SOURCE_HOST: _BEFORE_RECEIVED,
+    Component.TARGET_QEMU: {Phase.ANSWER, Phase.COMPLETING},
+    Component.TARGET_HOST: {Phase.COMPLETING},
 }
 
 
 def loses_memory(cell: Cell) -> bool:
-    """Whether the only process ends that has the guest's memory, so that it has to boot anew."""
-    killed = cell.harm in {Harm.KILL, Harm.LOSE}
-    return killed and cell.moment in _LAST_COPY.get(cell.part, ())
+    """Return whether the fault kills the only process with the guest's memory, forcing a reboot."""
+    killed = cell.fault in {Fault.KILL, Fault.LOSE}
+    return killed and cell.phase in _LAST_COPY.get(cell.component, ())
 
 
 CELLS = tuple(
     cell
-    for part in Part
-    for harm in Harm
-    for moment in Moment
-    if makes_sense(cell := Cell(part, harm, moment))
+    for component in Component
+    for fault in Fault
+    for phase in Phase
+    if is_possible(cell := Cell(component, fault, phase))
 )
 
 
-def chosen(words: Iterable[str]) -> tuple[Cell, ...]:
-    """The cells that the words choose, in their order: parts, harms and moments with slashes
-    between, as in ``source-daemon`` or ``kill/switching``; all where there is no word.
+def select_cells(args: Iterable[str]) -> tuple[Cell, ...]:
+    """Return the cells that the arguments select, in order, or all cells if there is no argument.
 
-    :raises KeyError: for a word that chooses none.
+    An argument combines components, faults and phases with slashes, as in ``kill/switching``.
+
+    :raises KeyError: for an argument that matches no cell.
     """
     found: dict[Cell, None] = {}
-    for word in words:
+    for word in args:
         wanted = set(word.split("/"))
-        if not (fitting := [cell for cell in CELLS if wanted <= set(cell)]):
+        if not (matching := [cell for cell in CELLS if wanted <= set(cell)]):
             raise KeyError(word)
-        found |= dict.fromkeys(fitting)
+        found |= dict.fromkeys(matching)
     return tuple(found) or CELLS

@@ -1,7 +1,7 @@
-"""What passes between the hosts while a guest moves, and rules of the lab's network that lose it.
+"""Packet filter rules that observe and drop the migration traffic between lab hosts.
 
-A guest's way has four connections from the source to the target's port for moves. The source opens
-them in this order: the pulse, libvirt's, that of the disks, that of the memory.
+A migration has four connections from the source to the target's migration port. The source opens
+them in this order: heartbeat, libvirt, disks, memory.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from tests.support.clusters.lab import Lab
 from tests.system.lab.moves.host import Host
 
 PORT = 7004
-PULSE, LIBVIRT = 0, 1
+HEARTBEAT, LIBVIRT = 0, 1
 _RULES = f"""\
 table bridge NAME {{
     set opened {{ typeof ip saddr . tcp sport; flags dynamic, timeout; timeout 1h; }}
@@ -26,8 +26,8 @@ table bridge NAME {{
 _ELEMENT = re.compile(r"([\d.]+) \. (\d+) .*expires (\w+)")
 
 
-class Wires:
-    """Rules of one lab's network under a name of their own."""
+class PacketFilter:
+    """A named nftables table on a lab's bridge."""
 
     def __init__(self, lab: Lab, name: str) -> None:
         self._net = lab.directory / "net"
@@ -35,15 +35,15 @@ class Wires:
         self.heal()
 
     def heal(self) -> None:
-        """Lose nothing any more."""
+        """Remove all drop rules."""
         self._nft(
             f"table {self._table} {{}}\ndelete table {self._table}\n"
             + _RULES.replace("bridge NAME", self._table)
         )
 
     def ports(self, source: Host) -> list[int]:
-        """Those from which the source has opened connections for a guest, in that order, since
-        the last `heal`.
+        """Return the source ports of a host's migration connections since the last `heal`, in
+        order.
         """
         found = []
         for line in self._nft(f"list set {self._table} opened").replace(",", "\n").splitlines():
@@ -53,35 +53,35 @@ class Wires:
                     found.append((_milliseconds(left), int(port)))
         return [port for _, port in sorted(found)]
 
-    def lose_new_ones(self, source: Host) -> None:
-        """No further connection for a guest that leaves the source."""
-        self._lose(f"ip saddr {source.address} tcp dport {PORT} tcp flags & (syn | ack) == syn")
+    def drop_new_connections(self, source: Host) -> None:
+        """Drop new migration connections from the source."""
+        self._drop(f"ip saddr {source.address} tcp dport {PORT} tcp flags & (syn | ack) == syn")
 
-    def lose_sent(self, source: Host, port: int) -> None:
-        """What the source sends on a connection that it has opened from `port`."""
-        self._lose(f"ip saddr {source.address} tcp dport {PORT} tcp sport {port}")
+    def drop_sent(self, source: Host, port: int) -> None:
+        """Drop what the source sends on its connection from `port`."""
+        self._drop(f"ip saddr {source.address} tcp dport {PORT} tcp sport {port}")
 
-    def lose_answers(self, source: Host, port: int) -> None:
-        """What it is answered there."""
-        self._lose(f"ip daddr {source.address} tcp sport {PORT} tcp dport {port}")
+    def drop_replies(self, source: Host, port: int) -> None:
+        """Drop what the source receives on its connection from `port`."""
+        self._drop(f"ip daddr {source.address} tcp sport {PORT} tcp dport {port}")
 
-    def lose_words(self, host: Host) -> None:
-        """What a host's daemon and others say to each other; guests on their way pass."""
+    def drop_cluster_traffic(self, host: Host) -> None:
+        """Drop all traffic between a host and the other hosts, except for migrations."""
         for end in ("saddr", "daddr"):
-            self._lose(f"ip {end} {host.address} tcp dport != {PORT} tcp sport != {PORT}")
+            self._drop(f"ip {end} {host.address} tcp dport != {PORT} tcp sport != {PORT}")
 
-    def _lose(self, what: str) -> None:
-        # This machine's own address is not behind the bridge's port of any host.
+    def _drop(self, what: str) -> None:
+        # Match only traffic between hosts, so that this machine can still reach them.
         self._nft(f'add rule {self._table} forward iifname "vb-*" oifname "vb-*" {what} drop')
 
     def _nft(self, rules: str) -> str:
         command = ["nsenter", f"--net={self._net}", "nft", "-f", "-"]
-        done = subprocess.run(command, input=rules, text=True, capture_output=True, check=False)
-        assert done.returncode == 0, done.stderr
-        return done.stdout
+        result = subprocess.run(command, input=rules, text=True, capture_output=True, check=False)
+        assert result.returncode == 0, result.stderr
+        return result.stdout
 
 
 def _milliseconds(left: str) -> int:
-    """Of a time as nft writes it: 59m58s392ms."""
+    """Parse a duration in nft's format, such as 59m58s392ms."""
     units = {"d": 86_400_000, "h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1}
     return sum(int(count) * units[unit] for count, unit in re.findall(r"(\d+)(ms|[dhms])", left))

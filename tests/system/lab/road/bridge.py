@@ -1,6 +1,4 @@
-"""A bridge on each host of a lab, and all of them one network: guests on it are each other's
-neighbours, wherever they run.
-"""
+"""Connects a bridge on each lab host to the lab's network, so guests share one segment."""
 
 from __future__ import annotations
 
@@ -13,9 +11,9 @@ _SETTINGS = f'\n[networks.{NETWORK}]\nbridge = "{BRIDGE}"\n'
 
 
 def make_bridge(host: Host) -> None:
-    """Put a host's network card into a bridge, which gets the host's address, and tell blixardd.
+    """Put a host's interface and address on a bridge, and add the bridge to blixardd's settings.
 
-    Harmless when repeated; it stays over a boot.
+    Idempotent, and persists across reboots.
     """
     if host.path("/etc/systemd/network/05-br0.netdev").exists():
         return

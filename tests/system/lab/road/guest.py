@@ -1,4 +1,4 @@
-"""The guest on the road: it keeps the numbers that it is sent, in memory and on its disk."""
+"""A guest that stores the numbers that it receives, in memory and on its disk."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from tests.system.lab.road.bridge import NETWORK
 PORT = 7000
 DISK_MIB = 256
 SECTOR = 512
-FIRST_SECTOR = (64 << 20) // SECTOR  # behind the image
+FIRST_SECTOR = (64 << 20) // SECTOR  # after the image's data
 IMAGE = "road"
 NAME = "road1"
-_AT_ONCE = 128  # sectors
+_SECTORS_PER_READ = 128
 _FILE = ROOT / ".cache" / "guest" / "tiny-debian.qcow2"
 
 _SERVER = """#!/bin/sh
@@ -42,13 +42,15 @@ while sleep 0.2; do
     head -c 1000000 /dev/urandom >/run/churn
 done) >/dev/console 2>&1 &
 """
-"""For the end of its user-data: it goes on writing to its memory, and counts on its console as the
-guest of tests.system.lab.moves does.
+"""Additional user-data that keeps dirtying memory, and counts on the console like the guest of
+tests.system.lab.moves.
 """
 
 
-def make_guest(client: Client, address: str, name: str = NAME, *, also: str = "") -> None:
-    """Have the VM run on the bridge, with an address of its own. `also` ends its user-data."""
+def make_guest(
+    client: Client, address: str, name: str = NAME, *, extra_user_data: str = ""
+) -> None:
+    """Start a VM on the bridge with a static address, and wait for its guest agent."""
     if not any(image.name == IMAGE for image in client.images()):
         subprocess.run([ROOT / "scripts/guest-image", _FILE], check=True, capture_output=True)
         client.upload_image(_FILE, IMAGE, "1")
@@ -59,33 +61,35 @@ def make_guest(client: Client, address: str, name: str = NAME, *, also: str = ""
         memory_mib=128,
         disk_mib=DISK_MIB,
         nics=(NicSpec(network=NETWORK),),
-        user_data=server + also,
+        user_data=server + extra_user_data,
     )
     client.create_vm(spec, power=Power.RUNNING)
     client.wait_vm(name, [WaitCondition.AGENT])
 
 
-def check_kept(client: Client, count: int, name: str = NAME) -> None:
-    """The guest has each of the first numbers once. :raises AssertionError: where it has not."""
+def check_writes(client: Client, count: int, name: str = NAME) -> None:
+    """Check that the guest has stored each of the first `count` numbers exactly once."""
     written = list(range(1, count + 1))
-    assert _kept_in_memory(client, name)[:count] == written, f"{name}: its memory has lost writes"
-    assert _kept_on_disk(client, name, count) == written, f"{name}: its disk has lost writes"
+    assert _numbers_in_memory(client, name)[:count] == written, (
+        f"{name}: its memory has lost writes"
+    )
+    assert _numbers_on_disk(client, name, count) == written, f"{name}: its disk has lost writes"
 
 
-def _kept_in_memory(client: Client, name: str) -> list[int]:
-    """The numbers that the guest has, in the order in which they came."""
+def _numbers_in_memory(client: Client, name: str) -> list[int]:
+    """Return the numbers in the guest's memory, in the order of arrival."""
     return _numbers(client, name, "cat /run/kept")
 
 
-def _kept_on_disk(client: Client, name: str, count: int) -> list[int]:
-    """The first numbers of those on its disk; read from there, and not from its memory."""
-    blocks, size = -(-count // _AT_ONCE), _AT_ONCE * SECTOR
+def _numbers_on_disk(client: Client, name: str, count: int) -> list[int]:
+    """Return the first numbers on the guest's disk, bypassing its page cache."""
+    blocks, size = -(-count // _SECTORS_PER_READ), _SECTORS_PER_READ * SECTOR
     # Number N is in sector FIRST_SECTOR + N.
-    skip = FIRST_SECTOR // _AT_ONCE
+    skip = FIRST_SECTOR // _SECTORS_PER_READ
     read = f"dd if=/dev/vda iflag=direct bs={size} skip={skip} count={blocks + 1} 2>/dev/null"
     return _numbers(client, name, f"{read} | tr -s ' \\000' '\\n'")[:count]
 
 
 def _numbers(client: Client, name: str, command: str) -> list[int]:
-    said = b"".join(item.stdout for item in client.exec_vm(name, ["sh", "-c", command]))
-    return [int(word) for word in said.split()]
+    output = b"".join(item.stdout for item in client.exec_vm(name, ["sh", "-c", command]))
+    return [int(word) for word in output.split()]
