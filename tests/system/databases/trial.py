@@ -84,8 +84,7 @@ class Trial:
         self._listeners = ExitStack()
 
     def instants(self, count: int, until_time: float) -> Iterator[Instant]:
-        """Yield each checked instant. Backups are restored one at a time while the VM keeps
-        running.
+        """Yield each checked instant. Backups are restored in turn while the VM runs.
 
         :param until_time: the monotonic time after which no further boot is started.
         :raises CheckFailed: at the first instant that lacks data.
@@ -156,9 +155,7 @@ class Trial:
         return ledger
 
     def _wait_for_load_and_replica(self, boot: Ledger) -> None:
-        """Wait until the guest is under load, has its agent if expected, and has a
-        current replica.
-        """
+        """Wait for the guest's load, its agent if expected, and a current replica."""
         assert boot.boot is not None
         if boot.boot % 2:
             self._client.wait_vm(NAME, [WaitCondition.AGENT], timeout_seconds=TIMEOUT_SECONDS)

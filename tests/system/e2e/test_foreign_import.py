@@ -74,9 +74,7 @@ def user(node: DaemonProcess, tmp_path: Path) -> Iterator[User]:
 
 
 def tpm_of_proxmox(directory: Path, secret: bytes) -> bytes:
-    """Return the state of a TPM that stores a secret, in the single-file format that
-    Proxmox uses.
-    """
+    """Return the state of a TPM that stores a secret, in Proxmox's single-file format."""
     file = directory / "tpm.raw"
     file.write_bytes(bytes(4 << 20))
     ours, theirs = socket.socketpair()
@@ -188,9 +186,7 @@ def test_virt_manager_domain_on_the_node_is_adopted(user: User, foreign_domain: 
 def test_imported_virt_manager_vm_keeps_its_keys_when_copied(
     user: User, foreign_domain: Path, tmp_path: Path
 ) -> None:
-    """Each way to copy a VM either preserves the UEFI variables and the TPM state, or is
-    refused.
-    """
+    """Each way to copy a VM preserves the UEFI variables and the TPM state, or is refused."""
     state = f"tpm=/var/lib/libvirt/swtpm/{virsh('domuuid', DOMAIN).strip()}/tpm2/tpm2-00.permall"
     user.run("import", foreign_domain / "books.xml", "--name", "e2e-one", "--file", state)
     user.run("update", "e2e-one", "--no-volumes")
@@ -207,9 +203,7 @@ def test_imported_virt_manager_vm_keeps_its_keys_when_copied(
 
 
 def test_new_windows_11_vm_starts(user: User, guest_image: Path, tmp_path: Path) -> None:
-    """Windows is not available, so the test ends when secure boot rejects the test
-    guest's loader.
-    """
+    """Without Windows, the test ends when secure boot rejects the test guest's loader."""
     (tmp_path / "drivers.iso").write_bytes(b"drivers".ljust(1 << 16, b"\0"))
     user.client.upload_image(tmp_path / "drivers.iso", "drivers", "1")
     user.client.upload_image(guest_image, "tiny", "1")

@@ -24,8 +24,8 @@ SOURCE = "e2e-live"
 
 # The guest writes a counter to one disk and then to the other, and never syncs.
 USER_DATA = """#!/bin/sh
-for one in c d; do
-    mkdir /$one && mke2fs /dev/vd$one >/dev/null && mount -t ext4 /dev/vd$one /$one || exit 1
+for disk in c d; do
+    mkdir /$disk && mke2fs /dev/vd$disk >/dev/null && mount -t ext4 /dev/vd$disk /$disk || exit 1
 done
 (n=0; while :; do n=$((n + 1)); echo $n >>/c/count; echo $n >>/d/count; usleep 50000; done) &
 echo COUNTING

@@ -1,6 +1,4 @@
-"""A real guest is replicated to another daemon, and qemu-img compares the replica with
-its disks.
-"""
+"""A real guest is replicated, and qemu-img compares the replica with the guest's disks."""
 
 from __future__ import annotations
 

@@ -35,9 +35,7 @@ SIZE = MIB
 
 
 def truncated_download() -> str:
-    """downloads that are interrupted repeatedly, and a file that is gone when the
-    download resumes
-    """
+    """repeatedly interrupted downloads, and a file that is gone when the download resumes"""
     content = os.urandom(SIZE)
     length = f"Content-Length: {SIZE}"
     truncated = raw_response(head("200 OK", length) + content[: SIZE // 2])

@@ -73,9 +73,7 @@ def _target(size: int) -> str:
 
 
 def import_paths() -> str:
-    """imports of symbolic links, '..', FIFOs, devices, directories and paths that are not
-    allowed
-    """
+    """imports of symbolic links, '..', FIFOs, devices, directories and forbidden paths"""
     with shared_daemon() as env, env.expect_unchanged():
         imports = env.root / "imports"
         secret = env.root / "secret"

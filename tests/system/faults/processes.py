@@ -39,9 +39,7 @@ def port_in_use() -> str:
 
 
 def bad_configuration() -> str:
-    """unreadable configuration files: missing, a directory, not UTF-8, not TOML, invalid
-    settings
-    """
+    """bad configuration files: missing, a directory, not UTF-8, not TOML, invalid settings"""
     with scratch_directory() as root:
         message = ""
         for name, data in (

@@ -90,9 +90,7 @@ async def secrets_in_texts(env: DualCluster) -> str:
 
 @dual
 async def revoked_in_session(env: DualCluster) -> str:
-    """a token revoked during a guest command, a console session and a log stream, on each
-    transport
-    """
+    """a token revoked during a guest command and two console streams, on each transport"""
     admin, ended = env.clients["n1"], []
     await admin.wait_vm(VM, [WaitCondition.AGENT])
     for transport in ("HTTPS", "gRPC", "QUIC"):

@@ -256,9 +256,7 @@ Decision = tuple[Code, str, str]
 
 
 async def decision(endpoint: Endpoint, method: Method, request: Value) -> Decision:
-    """Return the error of a call. Every call fails, because the stub handlers raise an
-    error too.
-    """
+    """Return the error of a call. Allowed calls fail too, in the stub handlers."""
     try:
         if method.kind in {Kind.SERVER_STREAM, Kind.BIDIRECTIONAL}:
             inputs = _no_inputs() if method.kind is Kind.BIDIRECTIONAL else None

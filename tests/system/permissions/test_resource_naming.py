@@ -94,9 +94,7 @@ async def env(tmp_path: Path) -> AsyncIterator[Environment]:
 
 
 async def begin_migration(node: InProcessNode) -> str:
-    """Start migrating the VM `guarded-too` to an unreachable node, and return the
-    operation's ID.
-    """
+    """Start migrating `guarded-too` to an unreachable node, and return the operation's ID."""
     await node.apply("guarded-too", image="common", labels=LABELS)
     await node.wait("guarded-too", WaitCondition.DEFINED)
     await node.join(8)

@@ -47,9 +47,8 @@ class Report(NamedTuple):
     def __str__(self) -> str:
         return (
             f"{len(self.seconds)} drains, {self.migrations} migrations, {self.writes} writes over "
-            f"{GUESTS} "
-            f"connections, none lost; a drain took {_span(self.seconds)}, a client waited "
-            f"{_span(self.client_waits)}"
+            f"{GUESTS} connections, none lost; a drain took {_span(self.seconds)}, "
+            f"a client waited {_span(self.client_waits)}"
         )
 
 

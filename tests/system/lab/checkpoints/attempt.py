@@ -62,8 +62,7 @@ NEW_CHAIN = {Fault.KILL_QEMU, Fault.REVERT}
 
 def attempt(env: LabEnvironment, store: Path, cell: Cell) -> str:
     """Run one cell and describe the outcome. Raises an exception if a check fails."""
-    # Only the first host, with Debian 13, migrates guests safely without KVM. The second has Debian
-    # 12.
+    # The first host has Debian 13 and the second Debian 12. Only 13 migrates safely without KVM.
     on_first = cell.fault is Fault.MIGRATE or CELLS.index(cell) % 4 in {0, 3}
     env.make_witness_leader()
     vm = VmUnderTest(env, NAMES[0 if on_first else 1])
@@ -190,9 +189,7 @@ class _Attempt:
             self._vm.wait_for_writes()
 
     def _fill_target(self) -> None:
-        """Suspend the source while the target is filled, because a frozen store cannot be
-        filled.
-        """
+        """Suspend the source meanwhile, because a frozen store cannot be filled."""
         with ExitStack() as full:
             with _daemon_suspended(self._source):
                 if self._backup is not None:

@@ -39,9 +39,7 @@ def shared_store() -> Iterator[Path]:
 
 
 def prepare_host(host: Host, store: Path) -> None:
-    """Mount the small file systems and the store on a host without guests, and configure
-    the store.
-    """
+    """Mount the small file systems and the store on an idle host, and configure the store."""
     is_prepared = SCRATCH in host.run("findmnt", SCRATCH, check=False)
     host.run("systemctl", "stop", "blixardd", *([] if is_prepared else ["libvirtd"]), seconds=180)
     for path, mib in _MIB.items():

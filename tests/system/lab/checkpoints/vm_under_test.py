@@ -129,9 +129,7 @@ class VmUnderTest:
         until(check, what, SECONDS)
 
     def write(self, mib: int) -> None:
-        """Write random data to a new part of the volume through QEMU. The BIOS does not see the
-        volume.
-        """
+        """Write random data to the volume through QEMU, because the BIOS does not see it."""
         host, noise = self.host, "/var/tmp/noise"
         host.path(noise).write_bytes(random.randbytes(mib << 20))
         host.path(noise).chmod(0o644)

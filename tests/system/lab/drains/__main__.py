@@ -24,9 +24,7 @@ from tests.system.lab.moves.cluster import LabEnvironment, lab_environment
 
 
 class Scenario(NamedTuple):
-    """A problem reported for another system, and a function that tries it and reports the
-    result.
-    """
+    """A problem reported for another system, and a function that reproduces it."""
 
     reported_problem: str
     run: Callable[[LabEnvironment], str]

@@ -48,9 +48,7 @@ def coordinator_reboots(env: LabEnvironment) -> str:
 
 
 def autostart_on_cordoned_host(env: LabEnvironment) -> str:
-    """A cordoned host reboots with a VM that was shut down for the drain, and is asked to
-    run VMs.
-    """
+    """A cordoned host with a VM that was shut down for a drain reboots, and must start no VM."""
     drained, other = NAMES[0], NAMES[1]
     client = env.cluster_client
     with GuestGroup(env, [drained] * 3) as guests:

@@ -26,7 +26,7 @@ VMS = {
     "db2": ("--copies", "2"),
 }
 """The additional options of each VM."""
-USER_DATA = "#!/bin/sh\necho a secret >/run/told\n"
+USER_DATA = "#!/bin/sh\necho a secret >/run/secret\n"
 _GUEST = ROOT / ".cache/guest/tiny-debian.qcow2"
 _STORES = {"shared": "/mnt/shared/backups"}
 # The guest runs from memory. Its files are in a tar archive after its partition, and on its volume.
@@ -103,9 +103,7 @@ class Scenario:
         yield f"{LOST} came back, stopped the old guest, and kept its disk until that was deleted"
 
     def fail_over_after_shutdown(self) -> Iterator[str]:
-        """After an orderly shutdown, the replica has every write of a continuously
-        writing guest.
-        """
+        """After an orderly shutdown, the replica has every write of a busy guest."""
         self._in_guest("db2", _COUNTS)
         self._wait_for_replicas(*VMS)
         host, uuid = Host(self._lab, LOST), self._show("db2")["uuid"]
@@ -214,19 +212,19 @@ class Scenario:
         return self._cli("vm", "exec", name, "--", "sh", "-ec", script, on=on)
 
     def _write(self, name: str) -> None:
-        """Write new files to each disk. The volume is not synced, so the agent's freeze must sync
-        it.
-        """
+        """Write new files to each disk. Syncing the volume is left to the guest agent."""
         new = "head -c 2000000 /dev/urandom >"
         script = f"mkdir -p /files; {new}/files/a; tar -cf - -C / files | {_ON_ROOT} 2>/dev/null"
         if name == "db1":
-            script += f"; {new}/mnt/b; cat /run/told; sha256sum /mnt/b"
+            script += f"; {new}/mnt/b; cat /run/secret; sha256sum /mnt/b"
         self._sums[name] = self._in_guest(name, f"{script}; sha256sum /files/a")
 
     def _check(self, name: str, on: str = NAMES[0]) -> None:
         script = f"test ! -e /files; {_FROM_ROOT} | tar -xf - -C /"
         if name == "db1":
-            script += f"; mkdir /mnt; mount -t ext2 {_VOLUME} /mnt; cat /run/told; sha256sum /mnt/b"
+            script += (
+                f"; mkdir /mnt; mount -t ext2 {_VOLUME} /mnt; cat /run/secret; sha256sum /mnt/b"
+            )
         found = self._in_guest(name, f"{script}; sha256sum /files/a", on)
         assert found == self._sums[name], f"{name} has {found}, and had {self._sums[name]}"
 

@@ -1,6 +1,4 @@
-"""Runs one cell: holds a migration in a phase, injects a fault, undoes it, and checks the
-result.
-"""
+"""Runs one cell: holds a migration, injects a fault, undoes the fault, and checks the result."""
 
 from __future__ import annotations
 
@@ -70,9 +68,7 @@ def _keep_fault(env: LabEnvironment, cell: Cell, operation: str) -> None:
 def _check_target_waits(
     env: LabEnvironment, vm: Vm, cell: Cell, operation: str, target: str
 ) -> None:
-    """The target has the complete guest, but cannot know whether it may run it, so keeps
-    it paused.
-    """
+    """The target must keep the received guest paused, because it cannot know whether it may run."""
     host = env.hosts[target]
 
     def is_kept() -> bool:

@@ -42,9 +42,7 @@ class PacketFilter:
         )
 
     def ports(self, source: Host) -> list[int]:
-        """Return the source ports of a host's migration connections since the last `heal`, in
-        order.
-        """
+        """Return the ports of the source's migration connections since `heal`, in order."""
         found = []
         for line in self._nft(f"list set {self._table} opened").replace(",", "\n").splitlines():
             if match := _ELEMENT.search(line):

@@ -40,9 +40,7 @@ class Writer:
         self._socket.close()
 
     def wait_for_writes(self, count: int = 3) -> None:
-        """Wait for `count` more acknowledgements. Raises the error that ended the connection, if
-        any.
-        """
+        """Wait for `count` more acknowledgements. Raises the connection's error, if any."""
         wanted = self.acknowledged + count
         until(
             lambda: self.acknowledged >= wanted or self._failure,
