@@ -2,6 +2,8 @@
 
 SHORT_INTERVALS = """
 import functools, blixard.daemon.listeners as listeners
-listeners.Limits = functools.partial(listeners.Limits, quiet_seconds=0.2, head_seconds=0.1)
+listeners.Limits = functools.partial(
+    listeners.Limits, stream_keepalive_seconds=0.2, header_delay_seconds=0.1
+)
 """
 """Makes idle streams send keepalives more often."""
