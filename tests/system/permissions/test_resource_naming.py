@@ -261,7 +261,7 @@ async def test_a_forbidden_backup_is_not_skipped_silently(env: Environment) -> N
     await set_policy(node, f"forbid (principal, action, resource) when {{ {BY_LABEL} }};")
     reply = await list_backups(node)
     assert reply.backups == (older, allowed)
-    assert reply.warnings == ("policies deny access to 1 of 3 backups: not listed",)
+    assert reply.warnings == ("1 of 3 backups are not listed, because policies deny access",)
     for call in (
         verify_backups(node),
         delete(node, older, newer),
