@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from blixard.model import command as c
 from blixard.model import validate
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.placement import ANY_NODE, NodeVerdict
 from blixard.model.platform import PlatformWish
 from blixard.model.record import VmRecord
@@ -157,7 +157,9 @@ def plan_delete(record: VmRecord | None, desired: DesiredVm) -> VmPlan:
 def name_in_use_error(vm: VmRecord, field: str) -> BlixardError:
     """Return the error for a name that this VM already has."""
     being = "is being deleted" if vm.deleting else "already exists"
-    return BlixardError(Code.ALREADY_EXISTS, f"VM {vm.name} {being}", field=field)
+    return BlixardError(
+        Code.ALREADY_EXISTS, f"VM {vm.name} {being}", field=field, reason=Reason.NAME_IN_USE
+    )
 
 
 def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> VmPlan:

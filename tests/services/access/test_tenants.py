@@ -355,6 +355,7 @@ async def test_reason_for_a_used_name_depends_on_whether_the_caller_sees_it(
     node: InProcessNode, caller: dict[str, Any], reason: Reason
 ) -> None:
     for key, request in (
+        ("VmService/CreateVm", r.CreateVmRequest(spec=VmSpec(name="mine", image="tiny"))),
         ("VolumeService/CreateVolume", r.CreateVolumeRequest(name="data", size_mib=1)),
     ):
         with pytest.raises(BlixardError) as caught:

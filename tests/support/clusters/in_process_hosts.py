@@ -104,7 +104,7 @@ class FakeImages:
     async def hold(self, sha256: str, **_: Any) -> AsyncIterator[Path]:
         yield self._path
 
-    async def restore(self, sha256: str, told: Any) -> None:
+    async def fetch_if_missing(self, sha256: str, told: Any) -> None:
         """It is there."""
 
 

@@ -42,7 +42,11 @@ def test_demo_survives_the_leaders_death_and_migrates_a_guest() -> None:
         assert "powered off the leader, node1" in output
         assert "changed=2 failed=0" in output
         parts = [line.split()[2:4] for line in lab.status().values()]
-        assert sorted(parts) == [["off", "-"], ["running", "follower"], ["running", "leader"]]
+        assert sorted(parts) == [
+            ["running", "follower"],
+            ["running", "follower"],
+            ["running", "leader"],
+        ]
         counted = re.search(
             r"on the console: (\d+) numbers, none missing, the longest pause", output
         )
@@ -50,11 +54,14 @@ def test_demo_survives_the_leaders_death_and_migrates_a_guest() -> None:
         assert int(counted[1]) >= 40
         migrated = re.search(r"web1 is on (node\d) now", output)
         assert migrated, output
-        assert migrations(lab, migrated[1]) == [(migrated[1], "completed")]
+        # The rolling reboot adds a drain of each host, and the migrations of these drains.
+        operations = migrations(lab, migrated[1])
+        assert (migrated[1], "completed") in operations
+        assert {state for _, state in operations} == {"completed"}
         second_output = demo("--hosts", "3")
         assert "changed=0 failed=0" in second_output
         assert "powered off the leader" not in second_output
-        assert migrations(lab, migrated[1]) == [(migrated[1], "completed")], (
+        assert migrations(lab, migrated[1]) == operations, (
             "the second run must not migrate the VM again"
         )
         assert all(" running " in line for line in lab.status().values())
