@@ -11,10 +11,10 @@ import pytest
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.support.clusters.lab import TIMEOUT_S
 from tests.support.programs.released_versions import extract_version
-from tests.system.lab.drains.guests import Watch
-from tests.system.lab.moves.cluster import IMAGE, MEMORY_MIB, standing, until
+from tests.system.lab.drains.guests import GuestMonitor
+from tests.system.lab.moves.cluster import IMAGE, MEMORY_MIB, lab_environment, until
 from tests.system.lab.moves.host import Host
-from tests.system.lab.moves.invariants import astray
+from tests.system.lab.moves.invariants import placement_problems
 
 OLD_COMMIT = "3cfcc768"
 OLD_NODE, NEW_NODE = "node1", "node2"
@@ -42,15 +42,18 @@ def test_a_guest_migrates_live_in_both_directions(tmp_path: Path) -> None:
         if host.name == OLD_NODE:
             install_old_version(host, package)
 
-    with standing("versions", prepare=prepare) as cluster:
-        client = cluster.ask()
+    with lab_environment("versions", prepare=prepare) as cluster:
+        client = cluster.client()
         versions = {member.name: member.version for member in client.members().members}
         assert versions[OLD_NODE] == "0.10.0" != versions[NEW_NODE]
         spec = VmSpec(name="mixed", image=IMAGE, memory_mib=MEMORY_MIB)
         client.create_vm(spec, power=Power.RUNNING, on_node=OLD_NODE)
         client.wait_vm(spec.name, [WaitCondition.RUNNING])
-        with Watch(cluster, [spec.name]) as watch:
+        with GuestMonitor(cluster, [spec.name]) as watch:
             for target in (NEW_NODE, OLD_NODE):
-                cluster.move(client.vm(spec.name), target)
-                until(lambda: not any(astray(cluster, spec.name)), f"one guest, on {target}")
+                cluster.migrate(client.vm(spec.name), target)
+                until(
+                    lambda: not any(placement_problems(cluster, spec.name)),
+                    f"one guest, on {target}",
+                )
             watch.check()

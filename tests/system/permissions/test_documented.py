@@ -29,15 +29,20 @@ SPEAKS = "services/access/test_policies.py::test_policies_can_match_labels_nodes
 NO_LIMIT = (
     "services/access/test_policies.py::test_rate_limit_applies_to_tokens_but_not_to_the_unix_socket"
 )
-SHARED = "services/access/test_tenants.py::test_tenant_can_export_a_shared_image_and_reapply_it_unchanged"
-NEWEST = "services/access/test_tenants.py::test_image_name_without_a_version_never_selects_another_tenants_image"
-CERTIFICATE = "daemon/access/test_client_certificates.py::test_certificate_has_the_permissions_of_its_token_until_revoked"
+SHARED = "services/access/test_tenants.py::"
+"test_tenant_can_export_a_shared_image_and_reapply_it_unchanged"
+NEWEST = "services/access/test_tenants.py::"
+"test_image_name_without_a_version_never_selects_another_tenants_image"
+CERTIFICATE = "daemon/access/test_client_certificates.py::"
+"test_certificate_has_the_permissions_of_its_token_until_revoked"
 FURTHER = "services/access/test_delegation.py::test_created_token_cannot_exceed_its_creator"
 OUTLIVES = (
     "services/access/test_delegation.py::test_created_token_outlives_its_creator_and_is_audited"
 )
-ITS_OWN = "services/access/test_delegation.py::test_delegated_token_creates_lists_and_revokes_tokens_of_its_tenant"
-ITS_LOG = "services/access/test_delegation.py::test_delegated_token_reads_only_the_audit_events_of_its_tenant"
+ITS_OWN = "services/access/test_delegation.py::"
+"test_delegated_token_creates_lists_and_revokes_tokens_of_its_tenant"
+ITS_LOG = "services/access/test_delegation.py::"
+"test_delegated_token_reads_only_the_audit_events_of_its_tenant"
 GOES = (
     "services/vm/test_tenant_transfer.py"
     "::test_transfer_includes_volumes_and_an_image_that_no_other_vm_uses"
@@ -51,7 +56,8 @@ FILTERS = (
 )
 DRAINS = "services/migration/test_drain.py::test_policies_apply_to_each_vm_of_a_drain"
 TUTORIAL = "system/lab/test_tutorial.py::test_every_command_runs"
-TRIED = "services/audit/test_search.py::test_attempts_on_resources_of_another_tenant_are_recorded_as_denied"
+TRIED = "services/audit/test_search.py::"
+"test_attempts_on_resources_of_another_tenant_are_recorded_as_denied"
 
 PROMISES = {
     "Every call, over any transport": TABLE,
@@ -68,8 +74,10 @@ PROMISES = {
     "| `viewer` |": ROLES,
     "as a viewer, and read tokens' records": ROLES,
     "| `metrics` |": ROLES,
-    "each valid token has a unique name": "daemon/access/test_tokens.py::test_token_names_are_unique",
-    "and streams are terminated": "services/test_sessions.py::test_session_ends_when_its_token_is_revoked",
+    "each valid token has a unique name": "daemon/access/test_tokens.py::"
+    "test_token_names_are_unique",
+    "and streams are terminated": "services/test_sessions.py::"
+    "test_session_ends_when_its_token_is_revoked",
     "token list --all": "cli/test_image_token_status.py::test_tokens_are_listed_and_revoked",
     "After 30 days": "state/access/test_token_cleanup.py"
     "::test_api_tokens_are_removed_after_the_retention_period",
@@ -77,7 +85,8 @@ PROMISES = {
     "is listed and revoked with the tokens": CERTIFICATE,
     "Web pages cannot call": "daemon/access/test_client_certificates.py"
     "::test_web_pages_cannot_use_the_certificate_of_a_browser",
-    "belong to a *tenant*": "services/access/test_tenants.py::test_resources_belong_to_the_tenant_of_their_creator",
+    "belong to a *tenant*": "services/access/test_tenants.py::"
+    "test_resources_belong_to_the_tenant_of_their_creator",
     "A tenant exists as soon": "services/access/test_quotas.py"
     "::test_unknown_tenant_gives_a_warning",
     "other resources are reported as not found": "services/access/test_tenants.py"
@@ -98,7 +107,8 @@ PROMISES = {
     "The guest keeps running": GOES,
     "volumes are transferred to the": "services/vm/test_tenant_transfer.py"
     "::test_image_used_by_other_vms_stays_with_a_warning",
-    "has open in the guest": "services/test_sessions.py::test_session_ends_when_its_vm_is_transferred_to_another_tenant",
+    "has open in the guest": "services/test_sessions.py::"
+    "test_session_ends_when_its_vm_is_transferred_to_another_tenant",
     "must fit the new tenant's quota": "services/vm/test_tenant_transfer.py"
     "::test_quota_of_the_new_tenant_counts_all_transferred_resources",
     "fails if its `tenant` differs": "services/vm/test_tenant_transfer.py"
@@ -188,13 +198,15 @@ PROMISES = {
     "a denied read of an existing resource": NAMING,
     "refers to an unknown action": "security/test_cedar.py"
     "::test_error_is_reported_once_with_its_position",
-    "that can never match": "security/test_cedar.py::test_condition_that_can_never_match_causes_a_warning",
+    "that can never match": "security/test_cedar.py::"
+    "test_condition_that_can_never_match_causes_a_warning",
     "on every node": "services/access/test_policies.py::test_policy_applies_on_every_node",
     "A list call is authorized as a whole": "services/access/test_policies.py"
     "::test_list_is_authorized_once_not_per_item",
     "Policies do not apply to callers": "services/access/test_policies.py"
     "::test_policies_do_not_apply_on_the_unix_socket",
-    "`limits.calls_per_second`": "security/test_rate_limit.py::test_burst_is_allowed_and_then_the_rate_applies",
+    "`limits.calls_per_second`": "security/test_rate_limit.py::"
+    "test_burst_is_allowed_and_then_the_rate_applies",
     "Unix socket is not limited": NO_LIMIT,
     "retry after that delay, for at most 30 seconds": "client/test_retry.py"
     "::test_rate_limited_call_is_retried_after_the_given_delay_within_the_budget",
