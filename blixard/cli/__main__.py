@@ -6,8 +6,10 @@ import gc
 import sys
 
 GC_THRESHOLD = 200_000
-"""The garbage collection threshold. With the default, collections during imports free nothing and
-take a fifth of a command's run time.
+"""The garbage collection threshold.
+
+With Python's default, collections during imports free nothing and take a fifth of a command's run
+time.
 """
 
 

@@ -29,13 +29,13 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except UnicodeEncodeError as error:
         _print_error(encodings.decoding_error_message(error), "")
         return failures.USAGE
-    except OutputError as lost:
+    except OutputError as output_error:
         # Discard the buffered output, so that the interpreter does not try to flush it at exit and
         # report another error.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
-        if isinstance(lost.error, BrokenPipeError):
+        if isinstance(output_error.error, BrokenPipeError):
             return failures.BROKEN_PIPE
-        _print_error(f"cannot write the result: {lost.error.strerror}", "")
+        _print_error(f"cannot write the result: {output_error.error.strerror}", "")
         return failures.FAILED
     except KeyboardInterrupt:
         return failures.INTERRUPTED
@@ -47,10 +47,10 @@ def _run(arguments: Sequence[str] | None) -> int:
     except CommandError as failed:
         _print_error(encodings.decoding_error_message(failed) or str(failed), failed.hint)
         return failed.code
-    except MultiTargetError as some:
-        for message, hint in some.messages():
+    except MultiTargetError as multi_error:
+        for message, hint in multi_error.messages():
             _print_error(message, hint)
-        return some.code
+        return multi_error.code
     except typer.TyperException as error:
         context = getattr(error, "ctx", None)
         hint = f"{context.command_path} --help" if context else "blixard --help"

@@ -49,7 +49,7 @@ def parse_all(endpoint: str | Sequence[str]) -> tuple[Address, ...]:
 def parse(text: str) -> Address:
     """Parse exactly one endpoint.
 
-    :raises BlixardError: as for `parse_all`.
+    :raises BlixardError: INVALID_ARGUMENT for field ``endpoint``.
     """
     first, *more = parse_all(text)
     if more:
@@ -86,8 +86,8 @@ class Arguments(TypedDict, total=False):
 
 def from_environment(environ: Mapping[str, str]) -> Arguments:
     """Return the client arguments from the ``BLIXARD_*`` variables, omitting empty variables."""
-    found = {name: environ[key] for name, key in ENVIRONMENT.items() if environ.get(key)}
-    return cast("Arguments", found)
+    arguments = {name: environ[key] for name, key in ENVIRONMENT.items() if environ.get(key)}
+    return cast("Arguments", arguments)
 
 
 def tls_context(credentials: Credentials) -> ssl.SSLContext:

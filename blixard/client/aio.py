@@ -70,6 +70,7 @@ class AsyncClient(
         keeps working if all of `endpoint` fail. Members are never learned through a Unix socket.
     :param timeout: the default time limit of a call, in seconds. Uploads, streams and imports have
         no time limit.
+    :param wire: a transport to use for all calls, instead of connecting to `endpoint`.
     :param on_warning: called with each warning in a reply, for example about a setting that was
         applied but is unlikely to work in the guest. By default, warnings go to the logger
         ``blixard.client``.
@@ -109,7 +110,7 @@ class AsyncClient(
 
     @property
     def addresses(self) -> Sequence[Address]:
-        """The endpoints in the order in which they would be tried: the last to respond is first."""
+        """The endpoints in the order in which they would be tried: the last responder first."""
         return self._endpoints.addresses
 
     async def __aenter__(self) -> Self:

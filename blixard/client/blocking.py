@@ -83,7 +83,7 @@ class Client:
 
     @property
     def addresses(self) -> Sequence[Address]:
-        """As AsyncClient.addresses."""
+        """The endpoints in the order in which they would be tried: the last responder first."""
         return self._client.addresses
 
     def __enter__(self) -> Self:

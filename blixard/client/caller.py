@@ -27,8 +27,10 @@ def draw_request_id() -> str:
 
 
 class Caller:
-    """Makes calls over one transport, and retries them under the same ID as `RetryPolicy`
-    allows.
+    """Makes calls over one transport, and retries each call under the same request ID.
+
+    :param wire: the transport.
+    :param retry: the limits on retries.
     """
 
     def __init__(self, wire: Endpoint, retry: RetryPolicy) -> None:
@@ -74,9 +76,10 @@ class Caller:
     ) -> AsyncGenerator[Value, None]:
         """Make a SERVER_STREAM or BIDIRECTIONAL call. Closing the iterator cancels the call.
 
-        A READ stream that fails after its first item is not retried, because items would be
-        delivered twice. A REPLICATED stream is retried, because its items only report progress. A
-        call with `inputs` is never retried, because the inputs cannot be replayed.
+        A read-only (READ) stream that fails after its first item is not retried, because items
+        would be delivered twice. A stream that changes the cluster state (REPLICATED) is retried,
+        because its items only report progress. A call with `inputs` is never retried, because the
+        inputs cannot be replayed.
 
         :raises BlixardError: the last attempt's error.
         """

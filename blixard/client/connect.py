@@ -17,14 +17,16 @@ def open_wire(address: Address, credentials: Credentials) -> Endpoint:
         or the caller name is invalid.
     """
     validate.caller(credentials.caller)
-    certified = credentials.cert_file and address.scheme in {"https", "quic"}
-    if address.is_tls and not credentials.token and not certified:
+    has_certificate = credentials.cert_file and address.scheme in {"https", "quic"}
+    if address.is_tls and not credentials.token and not has_certificate:
         raise invalid("token", f"{address} requires an API token")
     return _OPENERS[address.scheme](address, credentials)
 
 
 def check_searches(addresses: Iterable[Address], credentials: Credentials) -> None:
-    """Require credentials and a CA for discovery addresses, because anyone can answer a lookup.
+    """Require credentials and a CA for discovery addresses (``dns:`` and ``mdns:``).
+
+    Anyone can answer a lookup, so only the CA can show that a discovered node is genuine.
 
     :raises BlixardError: INVALID_ARGUMENT, naming the missing argument.
     """

@@ -1,9 +1,9 @@
 """Packs a local directory into a tar archive, and unpacks a guest's archive. Blocking I/O.
 
-An archive is untrusted, because the guest may be hostile. It is unpacked into a new directory,
-where symbolic links are created only after all files are written. The result is then merged into
-the target without following links. tarfile is used only to read the archive, because its extraction
-filters need Python 3.11.4.
+An archive is untrusted, because the guest may be hostile. It is unpacked into a new directory.
+Symbolic links are created only after all files are written, so that no write can follow a link out
+of that directory. The result is then merged into the target without following links. tarfile is
+used only to read the archive, because its extraction filters need Python 3.11.4.
 """
 
 from __future__ import annotations
@@ -101,19 +101,23 @@ def unpack(archive: Path, place: Path, target: Path) -> DirectoryCopy:
         if a directory would replace a non-directory or the reverse. INVALID_ARGUMENT for field
         ``path`` if `target` cannot be written.
     """
-    new = place / "new"
+    staging_dir = place / "new"
     if os.path.lexists(target) and not target.is_dir():
         raise invalid("path", f"{target} is not a directory")
     try:
         with tarfile.open(archive, "r:") as tar:
-            contents = _Unpacker(tar, new).run()
-        moves = list(_merge_renames(new, target)) if target.is_dir() else [(new, target)]
+            contents = _Unpacker(tar, staging_dir).run()
+        moves = (
+            list(_merge_renames(staging_dir, target))
+            if target.is_dir()
+            else [(staging_dir, target)]
+        )
         for source, destination in moves:
             source.replace(destination)
     except (tarfile.TarError, ValueError, OverflowError, RecursionError) as error:
         raise _unsafe_archive_error(f"is not a readable archive ({_quote(str(error))})") from error
     except OSError as error:
-        what = _quote(str(error.filename or target).replace(str(new), str(target)))
+        what = _quote(str(error.filename or target).replace(str(staging_dir), str(target)))
         raise invalid("path", f"cannot write {what}: {error.strerror}") from error
     return contents
 
@@ -147,7 +151,7 @@ class _Unpacker:
         if not parts or parts in self._files or parts in self._links or parts in self._directories:
             raise _unsafe_archive_error(f"contains {shown} twice")
         self._make_directory(parts[:-1], 0o777)
-        if member.issparse():  # never requested, and the holes could be of any size
+        if member.issparse():  # never requested; holes could expand to any size
             raise _unsafe_archive_error(f"contains {shown} as a sparse file")
         if member.isreg():
             self._write_file(member, path, mode)
@@ -158,8 +162,10 @@ class _Unpacker:
         elif member.issym() and _stays_inside(parts, member.linkname):
             self._links[parts] = member.linkname
         elif member.issym() or member.islnk():
-            to = _quote(member.linkname)
-            self._skipped.append(f"{shown} is a link to {to}, which may be outside the directory")
+            link_target = _quote(member.linkname)
+            self._skipped.append(
+                f"{shown} is a link to {link_target}, which may be outside the directory"
+            )
         else:
             self._skipped.append(f"{shown} {_SPECIAL_FILE}")
 
@@ -208,9 +214,9 @@ def _stays_inside(link: _Parts, target: str) -> bool:
     directory that ``..`` leads to is unknown.
     """
     parts = [part for part in target.split("/") if part not in {"", "."}]
-    down = list(dropwhile("..".__eq__, parts))
+    descending = list(dropwhile("..".__eq__, parts))
     relative = bool(target) and not target.startswith("/")
-    return relative and ".." not in down and len(parts) - len(down) < len(link)
+    return relative and ".." not in descending and len(parts) - len(descending) < len(link)
 
 
 def _merge_renames(new: Path, target: Path) -> Iterator[tuple[Path, Path]]:

@@ -11,7 +11,7 @@ from blixard.model.errors import BlixardError
 
 
 class Directory:
-    """The up-to-date list of a cluster's endpoints.
+    """The up-to-date list of a cluster's endpoints (not a file system directory).
 
     :param given: endpoints and discovery addresses, in order of preference.
     :param now: a monotonic clock, in seconds.
@@ -53,11 +53,11 @@ class Directory:
             if not address.is_search or self._is_fresh(address):
                 continue
             try:
-                found = await self._search(address)
+                result = await self._search(address)
             except BlixardError as error:
                 failure = error  # the earlier result may still be valid
             else:
-                self._discovered[address] = (found, self._now())
+                self._discovered[address] = (result, self._now())
         if not self.known and failure is not None:
             raise failure
         return self.known
@@ -65,5 +65,5 @@ class Directory:
     def _is_fresh(self, address: Address) -> bool:
         if address not in self._discovered:
             return False
-        found, at = self._discovered[address]
-        return self._now() < at + found.seconds
+        result, looked_up_at = self._discovered[address]
+        return self._now() < looked_up_at + result.seconds

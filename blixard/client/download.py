@@ -62,10 +62,10 @@ class FileTarget:
         :param doubt: the remedy that the error message suggests if the hash differs.
         :raises BlixardError: INTERNAL if the hash differs; otherwise as for the constructor.
         """
-        if (found := self._sha256.hexdigest()) != sha256:
+        if (actual := self._sha256.hexdigest()) != sha256:
             raise BlixardError(
                 Code.INTERNAL,
-                f"checksum mismatch: the received data has SHA-256 {found}, but the sender "
+                f"checksum mismatch: the received data has SHA-256 {actual}, but the sender "
                 f"reported {sha256}: {doubt}",
             )
         try:

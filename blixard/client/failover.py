@@ -29,7 +29,7 @@ _PROBE = method("ClusterService", "HealthCheck")
 
 
 class Failover:
-    """An Endpoint that fails over among several endpoints, preferring the last to respond.
+    """A transport that fails over among several API endpoints, preferring the last to respond.
 
     A repeatable call is tried at each endpoint in turn, under the same request ID, until an
     endpoint responds. Any other call is made only once, at an endpoint that has already responded
@@ -71,14 +71,18 @@ class Failover:
         timeout: float | None = None,  # noqa: ASYNC109 - the name is Endpoint's
         body: AsyncIterator[bytes] | None = None,
     ) -> Value:
-        """As Endpoint.unary."""
-        until = deadline_after(timeout)
+        """Make a call with a single reply, at the first endpoint that can serve it."""
+        deadline = deadline_after(timeout)
         failures: list[BlixardError] = []
         repeatable = method.effect is not Effect.LOCAL and body is None
-        for address in await self._candidates(until, retryable=repeatable):
+        for address in await self._candidates(deadline, retryable=repeatable):
             try:
                 reply = await self._transport_for(address).unary(
-                    method, request, request_id=request_id, timeout=seconds_until(until), body=body
+                    method,
+                    request,
+                    request_id=request_id,
+                    timeout=seconds_until(deadline),
+                    body=body,
                 )
             except BlixardError as error:
                 failures.append(self._raise_unless_retryable(address, error))
@@ -96,18 +100,18 @@ class Failover:
         timeout: float | None = None,  # noqa: ASYNC109 - the name is Endpoint's
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
-        """As Endpoint.stream. A stream that fails after its first item does not fail over."""
-        until = deadline_after(timeout)
+        """Make a streaming call. A stream that fails after its first item does not fail over."""
+        deadline = deadline_after(timeout)
         failures: list[BlixardError] = []
         repeatable = method.effect is not Effect.LOCAL and inputs is None
-        for address in await self._candidates(until, retryable=repeatable):
+        for address in await self._candidates(deadline, retryable=repeatable):
             started = False
             try:
                 items = self._transport_for(address).stream(
                     method,
                     request,
                     request_id=request_id,
-                    timeout=seconds_until(until),
+                    timeout=seconds_until(deadline),
                     inputs=inputs,
                 )
                 async with aclosing(items):
@@ -125,12 +129,12 @@ class Failover:
         raise summary(failures)
 
     async def close(self) -> None:
-        """As Endpoint.close."""
+        """Stop refreshing the member list, and close all transports."""
         if self._refresh_task is not None:
             self._refresh_task.cancel()
             await asyncio.wait([self._refresh_task])
-        for wire in self._transports.values():
-            await wire.close()
+        for transport in self._transports.values():
+            await transport.close()
 
     async def _candidates(self, deadline: float | None, *, retryable: bool) -> Sequence[Address]:
         """Return the endpoints to try for a call, in order."""
@@ -167,10 +171,10 @@ class Failover:
     def _raise_unless_retryable(self, address: Address, error: BlixardError) -> BlixardError:
         """Return `error` if another endpoint might succeed; otherwise raise it."""
         denied = error.code is Code.PERMISSION_DENIED and address.is_unix
-        unreached = error.code is Code.UNAVAILABLE or error.field == "endpoint" or denied
-        if unreached or error.code is Code.DEADLINE_EXCEEDED:
+        try_next = error.code is Code.UNAVAILABLE or error.field == "endpoint" or denied
+        if try_next or error.code is Code.DEADLINE_EXCEEDED:
             self._preference.failed(address)
-        if unreached:
+        if try_next:
             return error
         raise error
 

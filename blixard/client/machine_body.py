@@ -1,5 +1,8 @@
-"""Builds the upload for `import_vm`: an unchanged archive, or a description packed with its
-files.
+"""Builds the upload for `import_vm`.
+
+An archive from `export_vm` is sent unchanged. A description from another hypervisor (an OVF file, a
+Proxmox configuration or a libvirt domain XML) is packed with the VM's parts: its disks, UEFI
+variables and TPM state. A manifest is the checksum list (``.mf``) of an OVF file.
 """
 
 from __future__ import annotations
@@ -81,10 +84,10 @@ async def body_of(
         content = Slice(path, 0, plain.size_bytes)
         if tar_headers.first_member_name(content.read(0, vm_archive.BLOCK_BYTES)) is not None:
             members = _archive_members(content)
-            described = _members_with_suffix(members, ".ovf")
-            if not described:
+            ovf_files = _members_with_suffix(members, ".ovf")
+            if not ovf_files:
                 return (_verified_export_head(members) if dry_run else None) or plain
-            source = _source_from_archive(path, described[0], members, root_disk)
+            source = _source_from_archive(path, ovf_files[0], members, root_disk)
         elif path.suffix.lower() in _DISK_SUFFIXES:
             raise invalid("path", f"{path} is a disk, not a VM: {detect.BARE_DISK_REMEDY}")
         elif path.suffix.lower() in detect.SUFFIXES or _is_text(content):
@@ -125,13 +128,14 @@ def _verified_export_head(members: Mapping[str, Slice]) -> Body | None:
 
 def _is_text(file: Slice) -> bool:
     head = file.read(0, 512)
-    wide = head.startswith((b"\xff\xfe", b"\xfe\xff"))
-    return wide or (bool(head) and not any(byte < 9 for byte in head))
+    is_utf16 = head.startswith((b"\xff\xfe", b"\xfe\xff"))
+    return is_utf16 or (bool(head) and not any(byte < 9 for byte in head))
 
 
 def _read_small_file(file: Slice) -> bytes:
-    """Read a description or a manifest, up to one byte over the limit so that excess is
-    rejected.
+    """Read a description or a manifest.
+
+    One byte more than the limit is read, so that the parser can reject a file that is too large.
     """
     return file.read(0, detect.DESCRIPTION_MAX + 1)
 
@@ -184,9 +188,9 @@ def _parse_manifest(data: bytes | None) -> Manifest:
 def _verify(source: _Source, *, parts: bool) -> None:
     """Verify the checksums of the files that the daemon does not receive."""
     manifest = _parse_manifest(source.manifest)
-    of_parts = {name for part in source.parts for name in part.file_names}
+    part_names = {name for part in source.parts for name in part.file_names}
     files: list[tuple[tuple[str, ...], Slice]] = [
-        ((name,), file) for name, file in source.listed.items() if name not in of_parts
+        ((name,), file) for name, file in source.listed.items() if name not in part_names
     ]
     if parts:
         files += [(part.file_names, file) for part, file in source.parts.items()]
@@ -209,17 +213,17 @@ def _find_files(
     labels = [part.label for part in machine.parts]
     for label in files.keys() - set(labels):
         raise invalid("files", f"the VM has no {sanitize(label)}; it has {', '.join(labels)}")
-    places = list(dict.fromkeys((path.parent, *directories)))
-    found: dict[MachineFile, Slice] = {}
+    search_dirs = list(dict.fromkeys((path.parent, *directories)))
+    part_files: dict[MachineFile, Slice] = {}
     owners: dict[Path, MachineFile] = {}
     for part in machine.parts:
-        file = files.get(part.label) or _find_file(part, places, path.stem)
+        file = files.get(part.label) or _find_file(part, search_dirs, path.stem)
         if file is None:
             if part in machine.disks:
                 raise invalid(
                     "path",
                     f"{sanitize(part.file_name)}, the file of disk {part.label}, is not in "
-                    f"{', '.join(map(str, places))}: give its directory (--disks DIR), or the "
+                    f"{', '.join(map(str, search_dirs))}: give its directory (--disks DIR), or the "
                     f"file itself (--file {part.label}=PATH)",
                 )
             continue
@@ -229,9 +233,9 @@ def _find_files(
                 f"{other.label} and {part.label} both resolve to {file}: give the file of each "
                 f"(--file {part.label}=PATH)",
             )
-        found[part] = whole_file(file)
-        found[part].check_unchanged()
-    return found
+        part_files[part] = whole_file(file)
+        part_files[part].check_unchanged()
+    return part_files
 
 
 def _find_file(part: MachineFile, directories: Sequence[Path], number: str) -> Path | None:
@@ -239,11 +243,11 @@ def _find_file(part: MachineFile, directories: Sequence[Path], number: str) -> P
 
     :param number: the ID of a Proxmox VM, whose storage keeps its files in images/NUMBER.
     """
-    below = ("", number, f"images/{number}") if number.isdecimal() else ("",)
+    subdirectories = ("", number, f"images/{number}") if number.isdecimal() else ("",)
     matches: dict[str, Path] = {}
     for name in part.file_names:
         files = filter(
-            os.path.exists, (place / sub / name for place in directories for sub in below)
+            os.path.exists, (place / sub / name for place in directories for sub in subdirectories)
         )
         matches = matches or {os.path.realpath(file): file for file in files}
     if len(matches) > 1:

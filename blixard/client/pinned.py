@@ -2,8 +2,7 @@
 
 Listeners present the CA certificate after their own. The client reads it from a connection on which
 it sends no data, and compares its hash. The real connection then trusts only that CA. A man in the
-middle can present the correct CA certificate, but cannot present a server certificate that it
-signed.
+middle can present the correct CA certificate, but has no server certificate signed by that CA.
 """
 
 from __future__ import annotations
@@ -25,14 +24,14 @@ async def open_pinned(host: str, port: int, *, pins: Callable[[str], bool], toke
         unreachable.
     """
     chain, protocol = await fetch_certificates(host, port)
-    found = [der for der in chain if pins(hashlib.sha256(der).hexdigest())]
-    if not found:
+    pinned = [der for der in chain if pins(hashlib.sha256(der).hexdigest())]
+    if not pinned:
         raise BlixardError(
             Code.UNAUTHENTICATED,
             f"{host}:{port} does not belong to the token's cluster, or the connection is being "
             "intercepted: the token was not sent",
         )
-    ca = ssl.DER_cert_to_PEM_cert(found[0])
+    ca = ssl.DER_cert_to_PEM_cert(pinned[0])
     if protocol == "h2":
         from blixard.transport.grpc.client import GrpcClient  # noqa: PLC0415 - slow to import
 

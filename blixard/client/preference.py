@@ -8,7 +8,10 @@ from blixard.client.grammar import Address
 
 
 class Preference:
-    """Puts the last endpoint to respond first and failed endpoints last, else keeps the order."""
+    """Ranks endpoints: the last to respond comes first, and failed endpoints come last.
+
+    Otherwise the given order is kept.
+    """
 
     def __init__(self) -> None:
         self._last: Address | None = None

@@ -20,7 +20,7 @@ from blixard.transport.quic.ports import PeerAddress
 
 
 class QuicCaller(QuicClient):
-    """An Endpoint that owns its QUIC engine.
+    """A QUIC transport with its own QUIC engine, which is closed with the transport.
 
     :raises BlixardError: INVALID_ARGUMENT if the CA file or the certificate file is unusable.
     """
@@ -35,7 +35,7 @@ class QuicCaller(QuicClient):
         )
 
     async def close(self) -> None:
-        """As Endpoint.close."""
+        """Close the connections and the QUIC engine."""
         await super().close()
         await self._engine.close()
 
@@ -47,13 +47,13 @@ def _client_credentials(credentials: Credentials) -> NodeCredentials:
             "quic:// requires a client certificate: create one with blixard cert create",
         )
     ca = read_ca(credentials)  # validates both files
-    own = Path(credentials.cert_file).read_bytes()
+    pem = Path(credentials.cert_file).read_bytes()
     return NodeCredentials(
         ca_cert_pem=ca,
-        cert_pem=own,
-        key_pem=own,
+        cert_pem=pem,
+        key_pem=pem,
         ca_fingerprint="",
-        not_after=x509.load_pem_x509_certificate(own).not_valid_after_utc,
+        not_after=x509.load_pem_x509_certificate(pem).not_valid_after_utc,
         node_file=Path(credentials.cert_file),
         has_ca_key=False,
     )

@@ -28,9 +28,12 @@ class RetryPolicy:
         """Return the seconds to wait before the next attempt, or None to give up.
 
         UNAVAILABLE is retried, because it means that nothing happened or that the request ID can
-        safely be sent again. LOCAL calls are never retried, because their results are not stored. A
-        rate-limited call with a `retry_after` is retried until the budget is spent, regardless of
-        `attempts`, because other clients with the same token may get ahead of it repeatedly.
+        safely be sent again. Calls that act on one node only (LOCAL) are never retried, because
+        their results are not stored, so a retry would repeat the action.
+
+        A rate-limited call with a `retry_after` is retried until the budget is spent, regardless of
+        `attempts`, because other clients with the same token may repeatedly use up the rate limit
+        first.
 
         :param failures: the number of failed attempts, including this one.
         :param waited: the seconds of delay already spent on this call.

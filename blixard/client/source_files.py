@@ -1,5 +1,6 @@
-"""Reads local files and block devices for an import, and detects if they are in use. Blocking
-I/O.
+"""Reads local files and block devices for an import, and detects whether they are in use.
+
+All functions do blocking I/O.
 """
 
 from __future__ import annotations

@@ -45,18 +45,18 @@ class FileBody:
         """Return whether the file's first `count` bytes have this hash. False if `count` is 0."""
         if not 0 < count <= self.size_bytes:
             return False
-        digest, left = hashlib.sha256(), count
+        digest, remaining = hashlib.sha256(), count
 
-        def step() -> int:
-            data = self._read(file)[:left]
+        def hash_chunk() -> int:
+            data = self._read(file)[:remaining]
             digest.update(data)
             return len(data)
 
         with await in_thread(self._open, undo=lambda opened: opened.close()) as file:
-            while left and (taken := await in_thread(step)):
-                left -= taken
+            while remaining and (bytes_read := await in_thread(hash_chunk)):
+                remaining -= bytes_read
                 if on_step is not None:
-                    on_step("resuming", count - left, count)
+                    on_step("resuming", count - remaining, count)
         return digest.hexdigest() == sha256
 
     async def __call__(self) -> AsyncIterator[bytes]:

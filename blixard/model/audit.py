@@ -15,13 +15,15 @@ class AuditEvent(Value, frozen=True):
     """One audit record. It contains no secrets: for a VM, only field names are logged, not values.
 
     `sequence` counts from 1 within `chain`. `principal` is the authenticated identity, and `caller`
-    is the name that the client declared. `method` is ``Service/Method``, or the name of a command
-    that a daemon issued. `fields` lists the changed fields. `code` is ``ok`` or the error code.
-    `index` is the Raft log index, or 0 for a denied call. `count` is the number of repeats of a
-    denied call in the period that the record covers. `hash` covers all other fields, including
-    `previous`, the hash of the preceding record. `tenant` owns the resource; it is empty for
-    cluster-wide resources and in records written before version 0.6.0. `address` is the caller's IP
-    address, if the call came over the network and the caller is known.
+    is the name that the client declared. `method` is ``Service/Method``, or the name of a Raft
+    command that blixardd proposed without a request. `fields` lists the changed fields. `code` is
+    ``ok`` or the error code. `index` is the Raft log index, or 0 for a denied call. `count` is the
+    number of repeats of a denied call in the period that the record covers.
+
+    `hash` covers all other fields, including `previous`, the hash of the preceding record. `tenant`
+    owns the resource; it is empty for cluster-wide resources and in records written before version
+    0.6.0. `address` is the caller's IP address, if the call came over the network and the caller is
+    known.
     """
 
     chain: str = ""

@@ -58,8 +58,8 @@ def name_in(url: str) -> str:
 
 def decoded(data: bytes) -> str:
     """Decode a checksum list saved as UTF-8 or UTF-16."""
-    wide = data.startswith((b"\xff\xfe", b"\xfe\xff"))
-    return data.decode("utf-16" if wide else "utf-8-sig", "replace")
+    is_utf16 = data.startswith((b"\xff\xfe", b"\xfe\xff"))
+    return data.decode("utf-16" if is_utf16 else "utf-8-sig", "replace")
 
 
 def parse(text: str, file_name: str = "", field: str = "checksum") -> Checksums:
@@ -71,7 +71,9 @@ def parse(text: str, file_name: str = "", field: str = "checksum") -> Checksums:
     """
     if not text:
         return Checksums()
-    entries = [found for line in text.lstrip("\ufeff").splitlines() if (found := _parse_line(line))]
+    entries = [
+        parsed for line in text.lstrip("\ufeff").splitlines() if (parsed := _parse_line(line))
+    ]
     if not entries:
         raise invalid(
             field,
@@ -84,7 +86,7 @@ def parse(text: str, file_name: str = "", field: str = "checksum") -> Checksums:
         entries = [entry for entry in entries if entry[0] == file_name]
     if not entries:
         listed = ", ".join(repr(name[:80]) for name in names[:_NAMES_SHOWN])
-        about = (
+        problem = (
             f"none of them is named {file_name!r}"
             if file_name
             else "the file to verify has no name"
@@ -92,17 +94,18 @@ def parse(text: str, file_name: str = "", field: str = "checksum") -> Checksums:
         raise invalid(
             field,
             f"the list has checksums of {len(names)} files "
-            f"({listed}{', ...' if len(names) > _NAMES_SHOWN else ''}), and {about}: give only "
+            f"({listed}{', ...' if len(names) > _NAMES_SHOWN else ''}), and {problem}: give only "
             "the line for this file",
         )
-    for _, stated, digits in entries:
-        if _ALGORITHM_BY_LENGTH.get(len(digits)) is None or stated not in {
+    for _, named_algorithm, digits in entries:
+        if _ALGORITHM_BY_LENGTH.get(len(digits)) is None or named_algorithm not in {
             "",
             _ALGORITHM_BY_LENGTH[len(digits)],
         }:
             raise invalid(
                 field,
-                f"{len(digits)} hexadecimal digits are not a valid {stated or 'checksum'}: "
+                f"{len(digits)} hexadecimal digits are not a valid "
+                f"{named_algorithm or 'checksum'}: "
                 "SHA-256 has 64, SHA-512 has 128",
             )
     for kind in ("sha256", "sha512"):
@@ -123,7 +126,7 @@ def parse(text: str, file_name: str = "", field: str = "checksum") -> Checksums:
 def _parse_line(line: str) -> tuple[str, str, str] | None:
     """Parse a line into (file name without directories, named algorithm, hex digits)."""
     for pattern in _LINE_PATTERNS if len(line) >= min(_ALGORITHM_BY_LENGTH) else ():
-        if found := re.fullmatch(pattern, line.strip(), re.IGNORECASE | re.ASCII):
-            kind = re.sub(r"2?-", "", (found["kind"] or "").lower())
-            return (found["name"] or "").rpartition("/")[2], kind, found["hex"].lower()
+        if match := re.fullmatch(pattern, line.strip(), re.IGNORECASE | re.ASCII):
+            kind = re.sub(r"2?-", "", (match["kind"] or "").lower())
+            return (match["name"] or "").rpartition("/")[2], kind, match["hex"].lower()
     return None

@@ -1,4 +1,8 @@
-"""Public views of nodes, Raft members, tokens and certificates."""
+"""Public views of nodes, Raft members, tokens and certificates.
+
+Nodes have one of three roles. Voters and learners are Raft members. Agent nodes copy the state from
+a voter or learner without taking part in Raft.
+"""
 
 from __future__ import annotations
 
@@ -70,15 +74,15 @@ class MemberState(StrEnum):
     CATCHING_UP = "catching_up"  # lacks more log entries than are in flight
     READY = "ready"
     UNREACHABLE = "unreachable"
-    UNKNOWN = "unknown"  # reported by a node that is not the leader; always for agents
+    UNKNOWN = "unknown"  # reported by a node that is not the leader; always for agent nodes
 
 
 class MemberClock(Value, frozen=True):
     """A member's clock skew.
 
     `ahead_ms` is relative to the majority of voters or, if the voters disagree, to the responding
-    node. `wrong` is true if a majority of voters agree on a different time; the member then accepts
-    no changes.
+    node. `wrong` is true if a majority of voters agree on a different time; a member with a wrong
+    clock accepts no changes.
     """
 
     ahead_ms: int = 0
@@ -88,9 +92,9 @@ class MemberClock(Value, frozen=True):
 class Member(Value, frozen=True):
     """A node's membership in the cluster.
 
-    `role` is the desired role, and `votes` is whether the member currently has a vote.
-    `missing_entries` is the number of log entries that the member lacks. `clock` is None if the
-    responding node does not know the skew.
+    `leads` is whether the member is the Raft leader. `role` is the desired role, and `votes` is
+    whether the member currently has a vote. `missing_entries` is the number of log entries that the
+    member lacks. `clock` is None if the responding node does not know the skew.
     """
 
     name: str = ""
@@ -107,7 +111,7 @@ class Member(Value, frozen=True):
 
 
 class Enrolment(Value, frozen=True):
-    """An enrolment token, without its secret."""
+    """An enrolment token, with which hosts join the cluster. The secret is not included."""
 
     id: str = ""
     role: MemberRole = MemberRole.VOTER

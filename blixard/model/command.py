@@ -2,6 +2,14 @@
 
 Applying a command must be deterministic: `apply` reads no clock and generates no random values.
 Each command therefore carries its decision, its IDs and the time at which it was proposed.
+
+A feature level is a version of the rules by which commands are applied. The cluster activates a
+level once every node supports it. Each ``..._LEVEL`` constant is the first level with one feature.
+
+A run permit is the exclusive right of one node to run a VM (a fencing token). A CPU baseline,
+``platform`` in field names, is the CPU model and machine type that all nodes support. The age of
+the state is the elapsed time as measured on monotonic clocks, which a wrong wall clock cannot
+distort.
 """
 
 from __future__ import annotations
@@ -52,8 +60,10 @@ FORGETTING_LEVEL = 7
 CALLER_ADDRESS_LEVEL = 11
 """Feature level from which the audit log records the caller's IP address for a change."""
 CLOCKS_LEVEL = 8
-"""Feature level from which one member's wrong clock does not affect the others: retention follows
-the state's age, and the state's clock can be corrected.
+"""Feature level from which one member's wrong clock does not affect the others.
+
+Request results expire by the age of the state instead of by wall-clock time, and the state's clock
+can be corrected.
 """
 IMAGE_NAMES_LEVEL = 8
 """Feature level from which an image name is bound to one content while a VM refers to it."""
@@ -110,7 +120,7 @@ INTEGRITY_LEVEL = 13
 enforces deadlines on operations.
 """
 REASONS_LEVEL = 14
-"""Feature level from which a stored refusal has a reason; see `blixard.state.legacy_messages`."""
+"""Feature level from which a stored error has a `Reason`; see `blixard.state.legacy_messages`."""
 
 
 class Initialise(Value, frozen=True, tag="initialise"):
@@ -146,12 +156,13 @@ class ChangeVm(Value, frozen=True, tag="change_vm"):
     in `cdrom` and `drivers`. `new_name` renames the VM; `spec` still has the old name.
 
     `user_data` is the new user-data, None to remove it, or UNSET to keep it. The scheduler leaves
-    the user-data in `spec`, and the proposer encrypts it into this field.
+    the user-data in `spec`, and the proposing node encrypts it into `user_data`.
 
     `tenant` transfers the VM to another tenant, with its volumes and the images that no other VM
     needs: see :mod:`blixard.state.vm.tenant_transfer`. `platform` is the number of the CPU baseline
     to use from the next start, or 0 for none. `home` is the new home node, or '' for none. `again`
-    means that the VM was running before its host rebooted, so no limit prevents the start.
+    marks a restart after a host reboot. The VM was already running before the reboot, so no limit
+    prevents this start.
     """
 
     uuid: str
@@ -344,8 +355,10 @@ class GiveAddresses(Value, frozen=True, tag="give_addresses"):
 
 
 class ReleaseVolumes(Value, frozen=True, tag="release_volumes"):
-    """Reports that neither a VM's domain definition nor its guest has a disk that is not part of
-    `config_revision`. Proposed by the VM's node.
+    """Reports that a VM has released its detached volumes. Proposed by the VM's node.
+
+    Neither the domain definition nor the running guest still has a disk that the VM's configuration
+    at `config_revision` lacks.
     """
 
     uuid: str
@@ -361,7 +374,8 @@ class CloneMade(Value, frozen=True, tag="clone_made"):
 class ImportVm(Value, frozen=True, tag="import_vm"):
     """Creates a VM together with its base image, both imported from an archive.
 
-    `volumes` and `platform` are as in CreateVm.
+    `volumes` are the volumes to create for its disks. `platform` is the cluster's first CPU
+    baseline, created for this VM; UNSET if a baseline exists or the VM needs none.
     """
 
     image: ImageRecord
@@ -490,7 +504,7 @@ class NoteSilence(Value, frozen=True, tag="note_silence"):
 
 
 class ReportClock(Value, frozen=True, tag="report_clock"):
-    """The proposing node reports whether its clock differs from that of most voters."""
+    """Reports whether the proposing node's clock differs from the clocks of most voters."""
 
     wrong: bool
 
@@ -516,9 +530,10 @@ class AdvanceOperation(Value, frozen=True, tag="advance_operation"):
     """Reports the progress of an operation that was in state `seen`. Proposed by a participant.
 
     COMPLETING transfers the run permit, so the VM belongs to the target from then on. `arrived`, if
-    not None, is as in OperationRecord. `turn` is the operation's `turn` when the command was
-    proposed. `sends` means that the source is about to send the guest; it invalidates earlier
-    commands that are still in flight.
+    not None, sets whether the target has received the complete guest. `turn` is the operation's
+    transition counter when the command was proposed, by which a stale command is recognized.
+    `sends` means that the source is about to send the guest; a command with `sends` invalidates
+    earlier commands that are still in flight.
     """
 
     id: str
@@ -538,17 +553,20 @@ class CancelOperation(Value, frozen=True, tag="cancel_operation"):
 
 
 class ResolveOperation(Value, frozen=True, tag="resolve_operation"):
-    """Lets a migrating VM resume on the target, after an operator confirmed that the source host is
-    off, either permanently or until it reboots.
+    """Lets a migrating VM resume on the target after the source host was fenced.
+
+    An operator has confirmed that the source host is off, either permanently or until it reboots.
     """
 
     id: str
 
 
 class ExpireOperation(Value, frozen=True, tag="expire_operation"):
-    """The leader found that a migration missed a deadline in the state `seen` and in `turn`.
+    """Reports that a migration missed a deadline. Proposed by the leader.
 
-    `cancelled`: it was the deadline for confirming a cancel, so the migration has not failed.
+    `seen` and `turn` are the operation's state and transition counter when the deadline passed. If
+    `cancelled` is true, the deadline was for confirming a cancellation, so the migration counts as
+    cancelled instead of failed.
     """
 
     id: str
@@ -591,10 +609,11 @@ class UncordonNode(Value, frozen=True, tag="uncordon_node"):
 
 
 class BeginPlan(Value, frozen=True, tag="begin_plan"):
-    """Starts an operation on several VMs, which the leader drives. A drain also cordons its node.
+    """Starts a plan: a drain, return or rebalance of several VMs, which the leader drives.
 
-    Rejected if another such operation is in progress. `uncordon` uncordons the target in the same
-    command, so that no other caller can migrate a VM there in between.
+    A drain also cordons its node. The command is rejected if another plan is in progress.
+    `uncordon` uncordons the target in the same command, so that no other caller can migrate a VM
+    there in between.
     """
 
     operation: OperationRecord
@@ -602,10 +621,11 @@ class BeginPlan(Value, frozen=True, tag="begin_plan"):
 
 
 class AdvancePlan(Value, frozen=True, tag="advance_plan"):
-    """Reports the progress of an operation on several VMs that is at `turn`. From the leader.
+    """Reports the progress of a plan (an operation on several VMs). Proposed by the leader.
 
-    `steps` are the changed steps, keyed by index; a new step takes the next index. When a shutdown
-    or start step becomes RUNNING, the VM's desired power state is set accordingly. The guest has
+    `turn` is the operation's transition counter when the command was proposed. `steps` are the
+    changed steps, keyed by index; a new step takes the next index. When a shutdown or start step
+    becomes RUNNING, the VM's desired power state is set accordingly. The guest has
     `stop_timeout_seconds` to shut down.
     """
 
@@ -700,8 +720,10 @@ class Command(Value, frozen=True):
     name that the client declared) are used only for the audit log.
 
     `age_ms` is the current age of the state, and `seen_age_ms` is the age of the state on which the
-    decision was based. Members at an older feature level know neither these fields nor the caller's
-    `address`.
+    decision was based. `address` is the caller's IP address. These three fields stay UNSET at older
+    feature levels, whose members cannot decode them.
+
+    `memo` is data that is stored with the result, so that a retried request gets the same reply.
     """
 
     level: int

@@ -21,9 +21,10 @@ class DiskDamageRecord(Value, frozen=True):
 
 
 class ReportDiskDamage(Value, frozen=True, tag="report_disk_damage"):
-    """A VM's node reports, under the permit of `epoch`, all disks that failed their check.
+    """Reports all disks of a VM that failed their check. Proposed by the VM's node.
 
-    An empty list clears an earlier report.
+    `epoch` is the epoch of that node's run permit (its exclusive right to run the VM). An empty
+    `disks` clears an earlier report.
     """
 
     uuid: str

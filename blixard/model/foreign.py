@@ -1,4 +1,4 @@
-"""Describes libvirt domains on a node that Blixard does not manage."""
+"""Describes foreign domains: the libvirt domains on a node that Blixard does not manage."""
 
 from __future__ import annotations
 
@@ -9,9 +9,9 @@ class ForeignDomain(Value, frozen=True):
     """A domain that is not managed by the cluster. Sizes come from its definition.
 
     `macs` are the addresses of its interfaces, in order. `disk_paths` are its disks; the first is
-    the boot disk, `disk_path`. `problem` explains why the domain cannot be adopted, and is empty if
-    it can. `left_over` means that the node defined the domain for a VM that the cluster no longer
-    has, so the domain can also be discarded.
+    the boot disk, `disk_path`. `problem` explains why the domain cannot be adopted (copied into a
+    new VM), and is empty if it can. `left_over` means that the node defined the domain for a VM
+    that the cluster no longer has, so the domain can also be discarded.
     """
 
     name: str = ""

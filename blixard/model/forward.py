@@ -1,4 +1,4 @@
-"""Defines and validates port forwards from a host to a guest on network nat."""
+"""Defines and validates port forwards from a host to a guest on the built-in NAT network."""
 
 from __future__ import annotations
 
@@ -63,8 +63,8 @@ def _check_guest_port(value: int, field: str) -> None:
 
 def _check_host_port(value: int, field: str) -> None:
     if not HOST_PORT_MIN <= value <= PORT_MAX:
-        right = f"{HOST_PORT_MIN} to {PORT_MAX}; lower ports are reserved for the host"
-        raise invalid(field, f"{value} is out of range: {right}")
+        expected = f"{HOST_PORT_MIN} to {PORT_MAX}; lower ports are reserved for the host"
+        raise invalid(field, f"{value} is out of range: {expected}")
     if value in _RESERVED_PORTS:
         raise invalid(
             field, f"port {value} is reserved for {_RESERVED_PORTS[value]}: choose another port"
@@ -77,10 +77,10 @@ def _check_host_address(value: str, field: str) -> None:
     except ValueError:
         address = None
     if address is None or address.is_multicast or "%" in value:
-        right = (
+        expected = (
             f"use {LOOPBACK} for access from the host only, or 0.0.0.0 to listen on all addresses"
         )
-        raise invalid(field, f"{value[:64]!r} is not a valid host IP address: {right}")
+        raise invalid(field, f"{value[:64]!r} is not a valid host IP address: {expected}")
 
 
 FORWARD: Mapping[str, Rule] = {

@@ -45,7 +45,7 @@ class Amounts(Value, frozen=True):
 
 
 class BackupAmounts(Value, frozen=True):
-    """The backups that a tenant has, or may have, in one store. In a limit 0 means no limit.
+    """A tenant's backup usage or limits for each backup store. In a limit, 0 means unlimited.
 
     `backup_mib` is the total size of the disks in these backups.
     """
@@ -65,8 +65,8 @@ class QuotaRecord(Value, frozen=True):
 class TenantQuota(Value, frozen=True):
     """A tenant's limits and current usage. If `own` is false, the limits are the default quota.
 
-    `backup_used` is None without a backup limit, in the reply to a change, and if a store does not
-    respond.
+    `backup_used` is None in three cases: the tenant has no backup limit, the value is part of the
+    reply to a change, or a backup store does not respond.
     """
 
     tenant: str = ""

@@ -38,7 +38,7 @@ class CheckPolicyRequest(Value, frozen=True):
 
 
 class CheckPolicyReply(Value, frozen=True):
-    """`policies` is the number of policies in the text. `warnings` are as in PolicyReply."""
+    """`policies` is the number of policies in the text. `warnings` name parts that never match."""
 
     policies: int = 0
     warnings: tuple[str, ...] = ()

@@ -41,4 +41,4 @@ class GuestClock(StrEnum):
 
 
 FIELDS = ("os", "disk_bus", "nic_model", "clock", "tpm", "secure_boot", "hyperv", "drivers")
-"""The fields of VmSpec that were added in HARDWARE_LEVEL."""
+"""The fields of VmSpec that were added in feature level 11 (HARDWARE_LEVEL)."""

@@ -28,7 +28,7 @@ class HostCpu(Value, frozen=True):
 
 
 class HostOffer(Value, frozen=True):
-    """A host's guest CPU, and the versioned machine types (`machines`) that its QEMU supports."""
+    """A host's capabilities: its guest CPU, and its QEMU's versioned machine types (`machines`)."""
 
     machines: tuple[str, ...]
     cpu: HostCpu

@@ -26,12 +26,12 @@ class ImportPhase(StrEnum):
 
 
 class Placing(Value, frozen=True):
-    """The nodes that should store an image, regardless of which VMs use it.
+    """An image's placement policy: the nodes that should store it, even if no VM uses it.
 
     `replicas` is the minimum number of replicas; 0 uses the cluster's image rules. `pins` and
     `prefetch` are sorted node selectors: a node name, a label as ``KEY=VALUE``, or ``*`` for all
-    nodes. A pinned replica stays until it is unpinned. A prefetch by node name is removed once the
-    replica exists; the other selectors also apply to nodes that join later.
+    nodes. A pinned replica stays until it is unpinned. A node name is removed from `prefetch` once
+    that node has the replica. Labels and ``*`` stay, so they also apply to nodes that join later.
     """
 
     replicas: int = 0
@@ -44,8 +44,8 @@ class ImageRules(Value, frozen=True):
 
     `replicas` is the number of replicas per image. `predict` prefetches images that a node is
     likely to need. A replica that no VM or placement requires is evicted after `unused_days`
-    without a VM start, or when `versions` newer versions are present; 0 disables that rule. Such a
-    replica is always evicted when the store is full.
+    without a VM start, or when `versions` newer versions are present; 0 disables that rule.
+    Regardless of these rules, an unneeded replica is evicted when the image store is full.
     """
 
     replicas: int = 1

@@ -14,11 +14,11 @@ class MemberRole(StrEnum):
 
     VOTER = "voter"  # stores the log, and counts toward the quorum
     LEARNER = "learner"  # stores the log, but has no vote
-    AGENT = "agent"  # follows the state from a voter or learner; a cluster can have many
+    AGENT = "agent"  # copies the state from a voter or learner without taking part in Raft
 
 
 VOTERS_MAX = 7
-"""More voters would slow every change, and tolerate more failures than occur in practice."""
+"""Each further voter slows every change, and seven already tolerate three failures."""
 MEMBER_ID_MAX = 2**53 - 1
 """The largest member ID. JSON parsers lose precision on larger integers."""
 

@@ -48,9 +48,9 @@ string value, because quotes are escaped there.
 
 def older_form(data: bytes) -> bytes:
     """Return an encoded request with its empty newer fields removed."""
-    for end in _EMPTY_REQUEST_SUFFIXES:
-        if data.endswith(end):
-            data = data[: -len(end)] + b"}"
-    for end in _EMPTY_SPEC_SUFFIXES:
-        data = data.replace(end, b"}")
+    for suffix in _EMPTY_REQUEST_SUFFIXES:
+        if data.endswith(suffix):
+            data = data[: -len(suffix)] + b"}"
+    for suffix in _EMPTY_SPEC_SUFFIXES:
+        data = data.replace(suffix, b"}")
     return data

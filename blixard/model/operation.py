@@ -1,6 +1,10 @@
 """Types for long-running operations: migration, drain and rebalance.
 
 Operations are kept in the replicated state, so they continue if a client or a daemon exits.
+
+A plan is an operation on several VMs: a drain, a return or a rebalance. A run permit is the
+exclusive right of one node to run a VM, and its epoch increases each time the permit moves to
+another node.
 """
 
 from __future__ import annotations
@@ -41,7 +45,7 @@ BEFORE_SWITCH = frozenset({OperationState.PREPARING, OperationState.TRANSFERRING
 
 
 class MigrationWay(StrEnum):
-    """The type of a migration."""
+    """The migration type: live, offline, or offline with a restart."""
 
     LIVE = "live"  # the guest keeps running, except for a brief downtime
     OFFLINE = "offline"  # the VM is stopped while its files are copied
@@ -49,7 +53,7 @@ class MigrationWay(StrEnum):
 
 
 class Unmovable(StrEnum):
-    """What a drain does with a VM that cannot migrate."""
+    """The drain policy for a VM that cannot migrate."""
 
     REFUSE = "refuse"  # the drain does not start
     SHUT_DOWN = "shut_down"  # the VM is shut down, and restarted when the node returns
@@ -80,8 +84,9 @@ class StepRecord(Value, frozen=True):
     """A plan's step for one VM. `vm` is its UUID; `reason` explains the target, or why it has none.
 
     `operation` is the VM's migration; UNSET if none has started. `attempts` counts failed attempts.
-    `barred` are the nodes that policies forbid, in case another target is needed. `bytes` is the
-    amount to copy as estimated at planning time; UNSET if unknown.
+    `barred` are the nodes that authorization policies forbid as targets, recorded in case the step
+    needs another target. `bytes` is the amount to copy as estimated at planning time; UNSET if
+    unknown.
     """
 
     vm: str
@@ -104,8 +109,9 @@ class StepRecord(Value, frozen=True):
 class PlanRecord(Value, frozen=True):
     """The ordered steps of an operation on several VMs, of which `at_once` run concurrently.
 
-    `deadline_age_ms` is the deadline, expressed as an age of the state; 0 for none. `force`
-    overrides advisory checks, as for a single migration.
+    `deadline_age_ms` is the deadline; 0 for none. It is expressed as an age of the cluster state
+    (elapsed monotonic time), so that a wrong wall clock does not affect it. `force` overrides
+    advisory checks, as for a single migration.
     """
 
     steps: tuple[StepRecord, ...]
@@ -141,12 +147,15 @@ class OperationRecord(Value, frozen=True):
 
     `sending` means that the source has begun to send the guest, which may now be on either node.
     `arrived` means that the target has the complete guest, but does not know whether it may resume
-    it. `left_on` are the nodes that still have files to clean up, which counts against the next
-    migration to them. `turn` counts the operation's transitions: a command based on an earlier
-    `turn` is stale, even if the operation is in the same state again. UNSET means false or none.
+    it. `left_on` are the nodes that still have files to clean up. The VM cannot migrate to such a
+    node until the cleanup is done.
 
-    From INTEGRITY_LEVEL on, `sent_at_ms` is when the source last began to send. `overdue` is the
-    deadline that a migration has missed at a point where the leader could not end it.
+    `turn` is a counter of the operation's transitions. A command based on an earlier `turn` is
+    stale, even if the operation is in the same state again. UNSET means false or none.
+
+    From feature level 13 (INTEGRITY_LEVEL) on, `sent_at_ms` is when the source last began to send.
+    `overdue` is the deadline that a migration has missed at a point where the leader could not end
+    it.
     """
 
     id: str
@@ -195,7 +204,7 @@ class OperationRecord(Value, frozen=True):
 
     @property
     def turns(self) -> int:
-        """The value of `turn`, or 0 if it is unset."""
+        """The number of state transitions so far: `turn`, or 0 if it is unset."""
         return 0 if isinstance(self.turn, UnsetType) else self.turn
 
     @property
@@ -219,9 +228,9 @@ class OperationStep(Value, frozen=True):
 class Operation(Value, frozen=True):
     """The public view of an operation. `seconds_left` is an estimate; 0 if there is none.
 
-    `steps` are set for an operation on several VMs. `part_of` is the ID of the parent operation.
-    `waits_for` is the node without which a migration can neither continue nor end; `message` then
-    names the remedy.
+    `way` is the migration type. `steps` are set for an operation on several VMs. `part_of` is the
+    ID of the parent operation. `waits_for` is the node that blocks a migration: until that node
+    responds, the migration can neither continue nor end. `message` then names the remedy.
     """
 
     id: str = ""

@@ -36,7 +36,7 @@ class PlacementRules(Value, frozen=True):
 
 
 ANY_NODE = "*"
-"""As a VM's home node: the VM has no home node."""
+"""The value that removes a VM's home node (the node to which the VM returns after a drain)."""
 
 GROUPS = ("apart", "together", "prefer_apart", "prefer_together")
 """The fields of a PlacementSpec that name groups."""
@@ -64,10 +64,11 @@ class PlacementSpec(Value, frozen=True):
 
 
 class RoomRecord(Value, frozen=True):
-    """A node's last reported disk size and free space for VMs and images.
+    """A node's disk capacity: the last reported size and free space for VMs and images.
 
-    `replica_disk` is the size and the free space in MiB of the file system that holds its replicas.
-    It is UNSET if that is the file system of the data directory, and before INTEGRITY_LEVEL.
+    `replica_disk` is the size and the free space in MiB of the file system that holds the node's VM
+    replicas. It is UNSET if the replicas share the file system of the data directory, and before
+    feature level 13.
     """
 
     node: str

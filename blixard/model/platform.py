@@ -1,5 +1,6 @@
-"""Types for the CPU baseline ("platform"): the machine type and CPU that guests see on all
-nodes.
+"""Types for the CPU baseline: the machine type and CPU that guests see on all nodes.
+
+Class and field names call a CPU baseline a "platform".
 """
 
 from __future__ import annotations
@@ -14,7 +15,7 @@ NO_BOOT_ROM = "none"
 
 
 class PlatformWish(StrEnum):
-    """The CPU baseline that an existing VM should use from its next start."""
+    """The requested CPU baseline, which an existing VM uses from its next start."""
 
     CURRENT = "current"  # the cluster's newest baseline
     HOST = "host"  # the host's CPU with all features; migrates only between identical hosts
@@ -24,7 +25,8 @@ class GuestCpu(Value, frozen=True):
     """The CPU that guests see on nodes with one accelerator and vendor.
 
     `features` is the complete feature list. The CPU is defined as a named `model`, plus the `added`
-    features, minus the `missing` features. `address_bits` is as in HostCpu.
+    features, minus the `missing` features. `address_bits` is the physical address width, which
+    limits guest memory; 0 if QEMU determines it.
     """
 
     accelerator: str = ""
@@ -49,7 +51,7 @@ class Platform(Value, frozen=True):
     created.
 
     `nic_boot_rom` is NO_BOOT_ROM if network interfaces have no boot ROM. It is UNSET in baselines
-    created before INTEGRITY_LEVEL, whose interfaces have the ROM of the host's distribution.
+    created before feature level 13, whose interfaces have the ROM of the host's distribution.
     """
 
     number: int = 0

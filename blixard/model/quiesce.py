@@ -1,15 +1,15 @@
-"""Whether a guest's file systems are frozen for a checkpoint."""
+"""Defines whether a guest's file systems are frozen (quiesced) for a backup or replication."""
 
 from __future__ import annotations
 
 from enum import StrEnum
 
 FIELDS = ("quiesce_replicas", "quiesce_backups")
-"""The fields of VmSpec that take a `Quiesce`. They came with INTEGRITY_LEVEL."""
+"""The fields of VmSpec that take a `Quiesce`. They require feature level 13."""
 
 
 class Quiesce(StrEnum):
-    """A VM's setting for its replicas, or for its backups."""
+    """Whether the guest agent freezes a VM's file systems before its disks are read."""
 
     AUTO = "auto"  # if the guest agent answers, and its last freeze was neither slow nor failed
     NEVER = "never"

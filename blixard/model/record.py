@@ -1,4 +1,9 @@
-"""Defines the records of the replicated state, which `apply` writes and state snapshots store."""
+"""Defines the records of the replicated state, which `apply` writes and state snapshots store.
+
+A name such as PLATFORM_LEVEL is a feature level: a version of the state's rules, which the cluster
+activates once all nodes support it. `blixard.model.command` defines the levels. A run permit is the
+exclusive right of one node to run a VM (a fencing token).
+"""
 
 from __future__ import annotations
 
@@ -18,6 +23,7 @@ from blixard.model.vm import BUILT_IN_NETWORKS, Power, PowerAction, VmSpec, VmSt
 from blixard.model.vm_recovery import RecoveryRecord
 
 LAUNCHES_FORGOTTEN_MS = 14 * 86_400_000
+"""Time without a guest start after which the count in a LaunchRecord restarts."""
 
 
 class VmReport(Value, frozen=True):
@@ -92,9 +98,9 @@ class VmRecord(Value, frozen=True):
     `reboot_revision` is the newest config revision that needs a guest start to take effect; UNSET
     if it equals `config_revision`.
 
-    `revert` is the target of the action REVERT, and has no meaning once that request is superseded.
-    Like a restart, a revert is two requests; the second begins once the revert is noted in the
-    domain.
+    `revert` is the snapshot to which the action REVERT returns. It has no meaning once a newer
+    power request exists. Like a restart, a revert is two requests; the second begins once the
+    completed revert is recorded in the libvirt domain.
 
     `cdrom_sha256` and `drivers_sha256` identify the images in the two CD-ROM drives. `detaching`
     names volumes that were removed from the spec but that the guest may still hold; no other VM can
@@ -112,14 +118,15 @@ class VmRecord(Value, frozen=True):
     guest gets the host's CPU, and the default machine type of the host's QEMU at definition time.
 
     `epoch` counts how often the run permit has moved to another node; UNSET if it never has.
-    `moving` is the operation that owns the VM; the node's worker leaves the VM untouched until the
-    operation ends. `home` is the node that the VM was explicitly placed on, and returns to; UNSET
-    if it has none.
+    `moving` is the ID of the migration that controls the VM; the node's worker leaves the VM
+    untouched until the operation ends. `home` is the node that the VM was explicitly placed on, and
+    returns to; UNSET if it has none.
 
     `standbys` are the VM's replicas on other nodes, and `recovery` is its last failover; each is
     UNSET if there is none.
 
-    `disk_damage` lists the disks that failed their check; UNSET for none and before level 13.
+    `disk_damage` lists the disks that failed their check; UNSET if there are none, and before
+    INTEGRITY_LEVEL.
     """
 
     name: str
@@ -240,29 +247,35 @@ class VmRecord(Value, frozen=True):
 
     @property
     def rest(self) -> str:
-        """A marker that is constant while the VM stays stopped and unchanged; otherwise ''."""
+        """A version token for a VM at rest; '' unless the VM is stopped or failed.
+
+        The token stays the same while the VM stays stopped and unchanged. Equal tokens therefore
+        show that the guest has not run in between.
+        """
         if self.state not in {VmState.STOPPED, VmState.FAILED} or self.moving is not UNSET:
             return ""
         return f"{self.revision}.{self.since_ms}"
 
     @property
     def images(self) -> tuple[tuple[str, str], ...]:
-        """The images that the VM needs, as (``NAME:VERSION``, SHA-256) pairs: its base image, the
-        discs in its CD-ROM drives, and the discs that its snapshots refer to.
+        """The images that the VM needs, as (``NAME:VERSION``, SHA-256) pairs.
+
+        These are its base image, the discs in its CD-ROM drives, and the discs that its snapshots
+        refer to.
         """
-        found = [(self.image, self.image_sha256)]
+        references = [(self.image, self.image_sha256)]
         if not isinstance(self.cdrom_sha256, UnsetType):
-            found.append((self.spec.cdrom, self.cdrom_sha256))
+            references.append((self.spec.cdrom, self.cdrom_sha256))
         if not isinstance(self.drivers_sha256, UnsetType):
-            found.append((self.spec.drivers, self.drivers_sha256))
+            references.append((self.spec.drivers, self.drivers_sha256))
         for snapshot in self.kept_snapshots:
             if not isinstance(snapshot.disc, UnsetType) and not isinstance(
                 snapshot.disc_sha256, UnsetType
             ):
-                found.append((snapshot.disc, snapshot.disc_sha256))
+                references.append((snapshot.disc, snapshot.disc_sha256))
             if not isinstance(snapshot.drivers, UnsetType):
-                found.append(snapshot.drivers)
-        return tuple(found)
+                references.append(snapshot.drivers)
+        return tuple(references)
 
     @property
     def reverting_to(self) -> RevertOrder | None:
@@ -275,12 +288,13 @@ class VmRecord(Value, frozen=True):
 class ImageRecord(Value, frozen=True):
     """An image: a name and version that are permanently bound to `sha256`. Metadata may change.
 
-    `damaged` names the `holders` whose replica is damaged or missing; UNSET if there are none, so
-    that states without damage keep their encoding. `manifest` is the digest of the image's
-    manifest; it is UNSET until a holder reports it, and never changes afterwards. `placing` is the
-    requested placement; UNSET if there is none. `source` is UNSET if the image is the imported file
-    itself and no other hash is known. `witnesses` are the first nodes that confirmed `manifest`
-    against their own replica: see `blixard.state.images.witnesses`.
+    `holders` are the nodes that store the image. `damaged` names the holders whose replica is
+    damaged or missing; UNSET if there are none, so that states without damage keep their encoding.
+    `manifest` is the digest of the image's manifest (the list of its chunk hashes); it is UNSET
+    until a holder reports it, and never changes afterwards. `placing` is the requested placement;
+    UNSET if there is none. `source` is UNSET if the image is the imported file itself and no other
+    hash is known. `witnesses` are the first nodes that confirmed `manifest` against their own
+    replica: see `blixard.state.images.witnesses`.
     """
 
     name: str
@@ -376,8 +390,9 @@ class NodeRecord(Value, frozen=True):
     nat_subnet: str | UnsetType = UNSET
     mtus: dict[str, int] | UnsetType = UNSET
 
-    # Do not add a field: msgspec would encode all records differently, including those of older
-    # states. Put new information about a node into one of the existing nested structs.
+    # Do not add a field. A 16th field would change the MessagePack header of every record, and thus
+    # the encoding of older states. Put new information about a node into one of the existing nested
+    # structs.
 
     @property
     def machines(self) -> tuple[str, ...]:
@@ -424,7 +439,8 @@ class Outcome(Value, frozen=True):
     """The result of applying a command. `code` is None on success.
 
     `key` identifies the affected record. `memo` is data that the proposer attached to the command,
-    so that a retried request gets the same reply as the first. `reason` is a `Reason` of a refusal.
+    so that a retried request gets the same reply as the first. `reason` is the `Reason` of an
+    error.
     """
 
     code: Code | None = None
@@ -436,9 +452,10 @@ class Outcome(Value, frozen=True):
 
 
 class ResultRecord(Value, frozen=True):
-    """The outcome of a request ID, kept for the result window. `digest` is the request's digest.
+    """The stored outcome of a request ID, which makes a retry of the request idempotent.
 
-    `age_ms` is the age of the state at that time; UNSET in records from before age was tracked.
+    `digest` is the request's digest. `age_ms` is the age of the state (elapsed monotonic time) when
+    the outcome was stored; UNSET in records from before age was tracked.
     """
 
     request_id: str

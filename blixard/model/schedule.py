@@ -58,10 +58,9 @@ class BackupScheduleSpec(Value, frozen=True):
 class ScheduleRecord(Value, frozen=True):
     """A schedule in the replicated state. Without a `tenant`, it covers the VMs of all tenants.
 
-    Due times are counted from `since_ms`. `author` is the principal that last set the schedule, as
-    encoded by Principal.told; each backup is authorized as that principal. `uuid` distinguishes the
-    schedule from a deleted one of the same name, and is UNSET if it was created before feature
-    level 13.
+    Due times are counted from `since_ms`. `author` is the principal that last set the schedule, in
+    encoded form; each backup is authorized as that principal. `uuid` distinguishes the schedule
+    from a deleted one of the same name, and is UNSET if it was created before feature level 13.
     """
 
     spec: BackupScheduleSpec

@@ -6,7 +6,7 @@ from blixard.model.base import Value
 
 
 class Sealed(Value, frozen=True):
-    """A text protected by envelope encryption.
+    """An encrypted secret (envelope encryption).
 
     `box` is the text encrypted with its own data key. `wrapped_key` is that data key encrypted with
     the cluster key `key_id`. Both are a 12-byte nonce followed by the AES-256-GCM output.
@@ -24,5 +24,5 @@ class Sealed(Value, frozen=True):
 
 
 def user_data_of(vm_uuid: str) -> str:
-    """Return the context string to which a VM's encrypted user-data is bound."""
+    """Return the context string that binds encrypted user-data to one VM."""
     return f"vm/{vm_uuid}/user_data"

@@ -22,10 +22,10 @@ class SnapshotRecord(Value, frozen=True):
     `boot_revision` is the config revision from which the saved guest was started; 0 if the VM was
     stopped.
 
-    `disc` (name and version) and `disc_sha256` identify the image in the CD-ROM drive, which a
-    revert to the guest's memory also needs; UNSET if the drive is empty. `drivers` is the same pair
-    for the second drive. `vcpus` and `memory_mib` are the saved guest's values; UNSET without
-    memory, and before TAKEN_LEVEL.
+    `disc` (name and version) and `disc_sha256` identify the image in the CD-ROM drive; UNSET if the
+    drive is empty. A revert that restores the guest's memory needs that image too. `drivers` is the
+    same pair for the second drive. `vcpus` and `memory_mib` are the saved guest's values; UNSET
+    without memory, and before feature level 8 (TAKEN_LEVEL).
     """
 
     name: str
@@ -52,7 +52,7 @@ class SnapshotRecord(Value, frozen=True):
 
 
 class RevertOrder(Value, frozen=True):
-    """The target of a power request with the action REVERT.
+    """A request to revert a VM to `snapshot`, which accompanies the power action REVERT.
 
     `memory` and `boot_revision` are copied from the snapshot when the revert is requested.
     """

@@ -1,4 +1,9 @@
-"""Types for replication. A replica ("standby") is a VM's disks at a checkpoint, on another node."""
+"""Types for replication. A replica ("standby") is a VM's disks at a checkpoint, on another node.
+
+A checkpoint is a point in time of the disks. Field names also call a replica a "copy", and
+replication "protection". A run permit is the exclusive right of one node to run a VM, and its epoch
+increases each time the permit moves to another node.
+"""
 
 from __future__ import annotations
 
@@ -67,8 +72,8 @@ class StandbyRecord(Value, frozen=True):
 
     :param epoch: the epoch of the run permit under which the checkpoint was taken.
     :param volumes: the sorted UUIDs of the volumes in the replica.
-    :param at_rest: the VM's `rest` marker, if the guest was stopped at the checkpoint; otherwise
-        ''.
+    :param at_rest: the value of `VmRecord.rest` if the guest was stopped at the checkpoint, and
+        otherwise ''. While that value is unchanged, the replica is up to date.
     :param error: why the last update failed, or what went wrong with its file system freeze.
     """
 
@@ -95,7 +100,7 @@ class StandbyRecord(Value, frozen=True):
 class ReportStandbys(Value, frozen=True, tag="report_standbys"):
     """Reports all replicas of a VM. Proposed by the VM's node under the run permit of `epoch`.
 
-    A replica node that is omitted deletes its replica.
+    A node whose replica is not listed in `standbys` deletes that replica.
     """
 
     uuid: str

@@ -32,10 +32,14 @@ def stored(vm: VmRecord) -> VmRecord:
 def stored_spec(spec: VmSpec) -> VmSpec:
     """Return the spec in stored form. Use the result only for encoding."""
     values = astuple(spec)
-    kept = (True,) * _ORIGINAL_FIELD_COUNT + tuple(
+    included = (True,) * _ORIGINAL_FIELD_COUNT + tuple(
         map(ne, values[_ORIGINAL_FIELD_COUNT:], _EMPTY_VALUES[_ORIGINAL_FIELD_COUNT:])
     )
-    return spec if all(kept) else cast("VmSpec", _struct_type(kept)(*compress(values, kept)))
+    return (
+        spec
+        if all(included)
+        else cast("VmSpec", _struct_type(included)(*compress(values, included)))
+    )
 
 
 @cache

@@ -1,4 +1,4 @@
-"""Computes addresses in the IPv4 subnet of a node's network nat.
+"""Computes addresses in the IPv4 subnet of a node's built-in NAT network.
 
 The host has the first address, and guests get the others.
 """

@@ -15,14 +15,16 @@ _PAGE_TABLE_RATIO = 512
 
 
 class Taken(NamedTuple):
-    """Virtual CPUs, and memory in MiB."""
+    """A VM's resource usage: virtual CPUs, and memory in MiB."""
 
     vcpus: int
     memory_mib: int
 
 
 def taken(vm: VmRecord, *, revert_to: str = "") -> Taken:
-    """Return the largest of the VM's spec, its running guest, and the target of a pending revert.
+    """Return the vCPUs and memory that a VM counts as using.
+
+    Each is the maximum over the VM's spec, its running guest, and the target of a pending revert.
 
     A running guest keeps the resources that it started with until it restarts, even if the spec
     shrinks. A revert restores the resources that the guest had when the snapshot was taken.
@@ -31,8 +33,8 @@ def taken(vm: VmRecord, *, revert_to: str = "") -> Taken:
     """
     vcpus = _max_if_set(vm.spec.vcpus, vm.report.vcpus)
     memory_mib = _max_if_set(vm.spec.memory_mib, vm.report.memory_mib)
-    order = vm.reverting_to
-    name = revert_to or ("" if order is None else order.snapshot)
+    revert = vm.reverting_to
+    name = revert_to or ("" if revert is None else revert.snapshot)
     for snapshot in vm.kept_snapshots if name else ():
         if snapshot.name == name:
             vcpus = _max_if_set(vcpus, snapshot.vcpus)

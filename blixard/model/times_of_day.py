@@ -37,8 +37,8 @@ def weekdays(texts: Iterable[str]) -> tuple[str, ...]:
 
     :raises SpellingError: if a day is invalid.
     """
-    found = {day for part in _split_commas(texts) for day in _parse_days(part)}
-    return () if len(found) == len(_DAYS) else tuple(WEEKDAYS[day] for day in sorted(found))
+    days = {day for part in _split_commas(texts) for day in _parse_days(part)}
+    return () if len(days) == len(_DAYS) else tuple(WEEKDAYS[day] for day in sorted(days))
 
 
 def _split_commas(texts: Iterable[str]) -> Iterator[str]:
@@ -49,16 +49,16 @@ def _parse_time(text: str) -> str:
     given = text.lower()
     if given in _NAMED_TIMES:
         return _NAMED_TIMES[given]
-    found = _TIME.fullmatch(given)
-    if found is None:
+    match = _TIME.fullmatch(given)
+    if match is None:
         raise SpellingError(f"{shown(text)} is not a time of day: write it like 02:30 or 2:30 pm")
-    hour, minute = int(found["hour"]), int(found["minute"] or 0)
-    if (hour, minute, found["half"]) == (24, 0, None):
+    hour, minute = int(match["hour"]), int(match["minute"] or 0)
+    if (hour, minute, match["half"]) == (24, 0, None):
         raise SpellingError(f"{shown(text)} is ambiguous: write 00:00 for the start of a day")
-    if minute > 59 or hour not in (range(1, 13) if found["half"] else range(24)):
+    if minute > 59 or hour not in (range(1, 13) if match["half"] else range(24)):
         raise SpellingError(f"{shown(text)} is out of range: 00:00 to 23:59, or 12 am to 11:59 pm")
-    if found["half"]:
-        hour = hour % 12 + (12 if found["half"] == "p" else 0)
+    if match["half"]:
+        hour = hour % 12 + (12 if match["half"] == "p" else 0)
     return f"{hour:02}:{minute:02}"
 
 

@@ -8,7 +8,7 @@ from blixard.model.base import Value
 
 
 class Carrier(StrEnum):
-    """The transport of a connection to a peer."""
+    """The transport over which a node fetches image data from a peer."""
 
     LANE = "lane"  # a data channel: a dedicated TLS connection for bulk data
     GRPC = "grpc"

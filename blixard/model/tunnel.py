@@ -1,4 +1,7 @@
-"""Defines the offer with which a migration's target admits the source's tunnel."""
+"""Defines the offer with which a migration's target admits the source's tunnel.
+
+The tunnel is the TLS connection that carries a migration's data between the two nodes.
+"""
 
 from __future__ import annotations
 
@@ -25,8 +28,8 @@ class TunnelOffer(Value, frozen=True):
     def check(self) -> None:
         """Validate an offer that was received from another member.
 
-        Never connect to an out-of-range port: the system library would interpret it as another
-        port.
+        The port must be checked, because the system library would silently turn an out-of-range
+        number into a different port.
 
         :raises BlixardError: UNAVAILABLE if the port is out of range.
         """

@@ -72,10 +72,10 @@ def vm_name(value: str, field: str = "name") -> None:
 def hostname(value: str, field: str = "hostname") -> None:
     """Raise INVALID_ARGUMENT unless the value is a host name: DNS labels joined by dots."""
     limit = BY_NAME["hostname"].maximum
-    right = f"a lower-case DNS name of at most {limit} characters"
+    expected = f"a lower-case DNS name of at most {limit} characters"
     if len(value) > limit:
-        raise invalid(field, f"{shown(value)} is not valid: {right}")
-    _check_pattern(_DNS_NAME, field, value, right)
+        raise invalid(field, f"{shown(value)} is not valid: {expected}")
+    _check_pattern(_DNS_NAME, field, value, expected)
 
 
 def image_name(value: str, field: str = "name") -> None:
@@ -164,8 +164,8 @@ def _check_text(field: str, value: str, bytes_max: int, *, multiline: bool) -> N
     if multiline:
         if "\0" in value:
             raise invalid(field, "must be text without NUL characters")
-    elif found := _CONTROL.search(value):
-        raise invalid(field, f"must be one line, without control characters like {found[0]!a}")
+    elif control := _CONTROL.search(value):
+        raise invalid(field, f"must be one line, without control characters like {control[0]!a}")
 
 
 def _check_integer(row: Field, value: int, field: str) -> None:
@@ -210,7 +210,7 @@ def nics(value: tuple[NicSpec, ...], field: str) -> None:
     limit = BY_NAME["nics"].maximum
     if len(value) > limit:
         raise invalid(field, f"too many interfaces ({len(value)}): at most {limit}")
-    seen: set[str] = set()
+    used_values: set[str] = set()
     for position, nic in enumerate(value):
         where = f"{field}[{position}]"
         check_fields(nic, NIC, f"{where}.")
@@ -226,9 +226,9 @@ def nics(value: tuple[NicSpec, ...], field: str) -> None:
             )
         ports = (("forwards", f"port {forward.host_port}") for forward in nic.forwards or ())
         for name, value_ in (("mac", nic.mac), ("address", nic.address or ""), *ports):
-            if value_ and value_ in seen:
+            if value_ and value_ in used_values:
                 raise invalid(f"{where}.{name}", f"{value_} is given twice: it must be unique")
-            seen.add(value_)
+            used_values.add(value_)
 
 
 def _check_networks(value: tuple[str, ...], field: str) -> None:
@@ -266,12 +266,12 @@ def disks(value: tuple[DiskSpec, ...], field: str) -> None:
     limit = BY_NAME["disks"].maximum
     if len(value) > limit:
         raise invalid(field, f"too many disks ({len(value)}): at most {limit}")
-    seen: dict[str, str] = {}
+    volume_by_serial: dict[str, str] = {}
     for position, disk in enumerate(value):
         where = f"{field}[{position}]"
         check_fields(disk, DISK, f"{where}.")
         serial = disk_serial(disk.volume)
-        if (other := seen.get(serial)) is not None:
+        if (other := volume_by_serial.get(serial)) is not None:
             problem = (
                 "it is given twice"
                 if other == disk.volume
@@ -281,12 +281,14 @@ def disks(value: tuple[DiskSpec, ...], field: str) -> None:
                 )
             )
             raise invalid(f"{where}.volume", f"{shown(disk.volume)} is not valid here: {problem}")
-        seen[serial] = disk.volume
+        volume_by_serial[serial] = disk.volume
 
 
 def disk_serial(volume: str) -> str:
-    """Return the disk serial that a guest sees: the volume name, truncated to virtio-blk's 20 bytes
-    (VIRTIO_BLK_ID_BYTES; virtio 1.2, section 5.2.6).
+    """Return the disk serial that a guest sees for a volume.
+
+    The serial is the volume name, truncated to virtio-blk's 20 bytes (VIRTIO_BLK_ID_BYTES; virtio
+    1.2, section 5.2.6).
     """
     return volume[:DISK_SERIAL_BYTES]
 
@@ -336,7 +338,7 @@ def vm_spec(spec: VmSpec, given: frozenset[str]) -> None:
 
 
 def stored_vm_spec(spec: VmSpec, given: frozenset[str]) -> None:
-    """Like `vm_spec`, for a backup: its VM may have as many CPUs as older versions allowed."""
+    """Like `vm_spec`, for a spec from a backup, which may have the higher vCPU limit of 0.10.0."""
     counts = {"vcpus": spec.vcpus, "max_vcpus": spec.max_vcpus}
     vm_spec(spec, given - {name for name, n in counts.items() if 0 < n <= STORED_VCPUS_MAX})
 
@@ -380,7 +382,7 @@ def absolute(bytes_max: int) -> Mapping[str, Any]:
 
 
 def string_maps(entries: int) -> Rule:
-    """Return the rule that corresponds to `string_map`."""
+    """Return the rule for labels or metadata with at most `entries` pairs."""
     return Rule(
         lambda value, field: string_map(value, field, entries=entries),
         {

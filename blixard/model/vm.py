@@ -107,7 +107,10 @@ TRANSITIONS: dict[VmState, frozenset[VmState]] = {
 
 
 def may_follow(old: VmState, new: VmState) -> bool:
-    """Return whether a report may change a VM's state from `old` to `new`. No change is legal."""
+    """Return whether a report may change a VM's state from `old` to `new`.
+
+    Staying in the same state is always allowed.
+    """
     return old is new or new in TRANSITIONS[old]
 
 
@@ -121,11 +124,13 @@ BUILT_IN_NETWORKS = (USER_NETWORK, NAT_NETWORK)
 class NicSpec(Value, frozen=True):
     """A network interface on a built-in or configured network. An empty `mac` is generated.
 
-    `address` is the interface's address on network nat. In a request, UNSET means any address. In a
-    record, UNSET means that the node's DHCP server chooses, as it did before ADDRESSES_LEVEL, and
-    '' means that the VM came from a node where it had a different address, so its node must assign
-    one. `forwards` are the host ports forwarded to the interface on network nat; UNSET if there are
-    none.
+    `address` is the interface's address on the built-in network nat. In a request, UNSET means any
+    address. In a record, UNSET means that the node's DHCP server chooses, as it did before feature
+    level 9. In a record, '' means that the VM came from a node where it had a different address, so
+    its current node must assign a new address.
+
+    `forwards` are the host ports that are forwarded to the interface on network nat; UNSET if there
+    are none.
     """
 
     network: str = USER_NETWORK
@@ -155,7 +160,10 @@ class Autostart(StrEnum):
 
 
 class VmSpec(Value, frozen=True):
-    """A VM's desired configuration. See `blixard.model.vm_fields` for units, defaults, limits."""
+    """A VM's desired configuration. See `blixard.model.vm_fields` for units, defaults, limits.
+
+    `protect` holds the replication settings.
+    """
 
     name: str = ""
     description: str = ""
@@ -206,9 +214,10 @@ class VmStatus(Value, frozen=True):
 
     `since_ms` is when `state` was entered (Unix ms). If `agent_connected` is true, a guest agent
     responds, and `addresses` come from it. `vcpus` and `memory_mib` are the running guest's current
-    values; 0 while it is stopped. `machine` is its machine type. `protection` is the replication
-    status; None for a VM without replication. `disk_damage` describes which of the VM's own disks
-    failed their check; '' for none.
+    values; 0 while it is stopped. `machine` is its machine type.
+
+    `protection` is the replication status; None for a VM without replication. `disk_damage`
+    describes which of the VM's own disks failed their check; '' for none.
     """
 
     state: VmState = VmState.CREATING

@@ -91,15 +91,15 @@ def sums_text(manifest: str, disk_name: str, disk: str) -> bytes:
 
 def read_sums(data: bytes) -> dict[str, str]:
     """Parse ``SHA256SUMS`` into a map from name to checksum, or raise INVALID_ARGUMENT."""
-    found: dict[str, str] = {}
+    checksums: dict[str, str] = {}
     for line in data.decode("ascii", "replace").splitlines():
         match = _SUMS_LINE.fullmatch(line)
-        if match is None or match[2] in found:
+        if match is None or match[2] in checksums:
             raise refused(f"has a {SUMS} that is not in the format of sha256sum: {shown(line)}")
-        found[match[2]] = match[1]
-    if len(found) != 2 or MANIFEST not in found:
+        checksums[match[2]] = match[1]
+    if len(checksums) != 2 or MANIFEST not in checksums:
         raise refused(f"has a {SUMS} that does not list exactly {MANIFEST} and one disk")
-    return found
+    return checksums
 
 
 def read_manifest(data: bytes) -> Manifest:

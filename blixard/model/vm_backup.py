@@ -21,7 +21,7 @@ ID_PATTERN = r"[0-9]{8}-[0-9]{6}-[0-9a-f]{8}"
 IDS_MAX = 1000
 """Maximum number of backup IDs in one request."""
 ALL_LABELS = "*"
-"""As a label key to drop: all labels of the backup."""
+"""The value in `drop_labels` that drops all labels of the backup."""
 
 
 class VmBackup(Value, frozen=True):
@@ -36,7 +36,8 @@ class VmBackup(Value, frozen=True):
     the schedule that took the backup; '' for a manual backup.
 
     `damage` explains why the backup cannot be restored. It is set only in lists, and only if damage
-    is known. It must stay UNSET in a manifest, because version 0.10.0 rejects unknown fields there.
+    is known. It must stay UNSET in the manifest that the backup store keeps, because version 0.10.0
+    rejects unknown fields there.
     """
 
     id: str = ""
@@ -63,7 +64,8 @@ class VmBackupStore(Value, frozen=True):
     """A backup store as one node sees it. Nodes that see the same `id` share the directory.
 
     `problem` explains why the store is not writable; '' if it is. `damaged_backups` and
-    `damaged_packs` count the known damage. `scrubbed_at_ms` is when the last scrub finished, or 0.
+    `damaged_packs` count the known damage; a pack is a file of backup data. `scrubbed_at_ms` is
+    when the last scrub (periodic verification) finished, or 0.
     """
 
     name: str = ""

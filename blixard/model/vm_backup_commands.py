@@ -9,10 +9,11 @@ BACKUPS_LEVEL = 12
 
 
 class NoteVmBackups(Value, frozen=True, tag="note_vm_backups"):
-    """Audits that backups were ``taken`` or will be ``deleted``, or a store was ``initialised``.
+    """Records an action on backups in the audit log.
 
-    The command changes no state. `name` and `tenant` identify the VM, which may no longer exist;
-    they are '' if the backups belong to several VMs.
+    `action` is ``taken`` or ``deleted`` for backups, or ``initialised`` for a store. A deletion is
+    recorded before it happens. The command changes no state. `name` and `tenant` identify the VM,
+    which may no longer exist; they are '' if the backups belong to several VMs.
     """
 
     action: str

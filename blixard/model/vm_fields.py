@@ -20,9 +20,9 @@ from blixard.model.standby import COPIES_MAX, PROTECT_LEVEL
 from blixard.model.vm import Autostart, Firmware, Graphics, VmSpec
 
 VCPUS_MAX = 255
-"""A guest with more needs an emulated IOMMU, without which libvirt 9.0 refuses to define it."""
+"""Maximum number of vCPUs. libvirt 9.0 defines a guest with more only if it has an IOMMU."""
 STORED_VCPUS_MAX = 512
-"""The limit up to version 0.10.0, which stored VMs and their backups may still reach."""
+"""The vCPU limit up to version 0.10.0. Existing VMs and their backups may have this many."""
 
 
 class Change(StrEnum):

@@ -1,4 +1,8 @@
-"""Types for failover ("recovery") to a replica, and for the old disks left on the former node."""
+"""Types for failover ("recovery") to a replica, and for the old disks left on the former node.
+
+A run permit is the exclusive right of one node to run a VM. Its epoch increases each time the
+permit moves to another node. INTEGRITY_LEVEL is feature level 13.
+"""
 
 from __future__ import annotations
 
@@ -16,8 +20,8 @@ RECOVERY_LEVEL = 12
 class RecoveryRecord(Value, frozen=True):
     """A VM's failover from node `source` to the node that got the run permit of `epoch`.
 
-    `copy_at_ms` is the time of the replica's checkpoint. Until the replica is promoted, it may turn
-    out to be newer.
+    `copy_at_ms` is the time of the replica's checkpoint. The replica node may have a newer
+    checkpoint than the state lists, so this time is final only once the replica is promoted.
     """
 
     source: str
@@ -88,8 +92,10 @@ class OldDiskRecord(Value, frozen=True):
 
 
 class OldDisk(Value, frozen=True):
-    """The public view of an old disk: the root disk and volumes that VM `name` left on `node` when
-    it failed over at `at_ms`. `paths` are their files on that node.
+    """The public view of an old disk: the files that a VM left behind when it failed over.
+
+    The VM `name` left its root disk and volumes on `node` at `at_ms`. `paths` are their files on
+    that node.
 
     `split_brain_at_ms` is when that node found the guest still running after the failover, and
     stopped it; 0 if it did not.
@@ -109,9 +115,10 @@ class OldDisk(Value, frozen=True):
 class RecoverVm(Value, frozen=True, tag="recover_vm"):
     """Fails a VM over: assigns the VM and its run permit to `node`, which has a replica.
 
-    `host_is_off` is an operator's confirmation that the VM's host is fenced. Without it, the VM's
-    node has reported that the disks are lost and that no guest runs on them. `forced` overrides the
-    VM's placement constraints and, from INTEGRITY_LEVEL on, a cordon of `node`.
+    `host_is_off` is an operator's confirmation that the VM's host is fenced. Without that
+    confirmation, the VM's node must have reported that the disks are lost and that no guest runs on
+    them. `forced` overrides the VM's placement constraints and, from INTEGRITY_LEVEL on, a cordon
+    of `node`.
 
     `stays_off` is True if the guest had shut itself down, so that the VM is not started although
     its desired state is running. It is UNSET otherwise, and before INTEGRITY_LEVEL.
@@ -126,7 +133,11 @@ class RecoverVm(Value, frozen=True, tag="recover_vm"):
 
 
 class FinishRecovery(Value, frozen=True, tag="finish_recovery"):
-    """Reports that the node with the run permit of `epoch` promoted the replica of `copy_at_ms`."""
+    """Reports that a replica was promoted to be the VM's disks.
+
+    `epoch` is the epoch of the promoting node's run permit, and `copy_at_ms` is the time of the
+    replica's checkpoint.
+    """
 
     uuid: str
     epoch: int
@@ -142,7 +153,7 @@ class ReportOldDisk(Value, frozen=True, tag="report_old_disk"):
 
 
 class ReportSplitBrain(Value, frozen=True, tag="report_split_brain"):
-    """The node of an old disk found the guest still running on that disk."""
+    """Reports that the node of an old disk found the guest still running on that disk."""
 
     id: str
 

@@ -70,7 +70,7 @@ async def list_(
         blixard audit list --who contractor --result refused
     """
     now = time.time()
-    found = session.client.audit_events(
+    stream = session.client.audit_events(
         since_ms=0 if since is None else int((now - since) * 1000),
         until_ms=0 if until is None else int((now - until) * 1000),
         vm=vm,
@@ -79,7 +79,7 @@ async def list_(
         method=method,
         result=result,
     )
-    events = [event async for event in found]
+    events = [event async for event in stream]
     names = [f"{event.chain}/{event.sequence}" for event in events]
     session.show_list(events, names, lambda: event_table(events))
     if unread := [event.resource.removeprefix("node/") for event in events if not event.chain]:

@@ -58,13 +58,13 @@ async def create(
         raise typer.BadParameter(f"{file}: {error.strerror}", param_hint="FILE") from error
     with os.fdopen(target, "wb") as opened:
         try:
-            made = await session.client.create_certificate(
+            pem = await session.client.create_certificate(
                 name, role, ttl_seconds=ttl or 0, tenants=tenant or (), delegated=delegated
             )
         except BaseException:
             file.unlink()
             raise
-        opened.write(made)
+        opened.write(pem)
     session.show_result(
         {"name": name, "file": str(file)}, f"the certificate of {name} is saved to {file}"
     )

@@ -125,9 +125,12 @@ def _usage_cells(
     used: Amounts | BackupAmounts | None, limits: Amounts | BackupAmounts
 ) -> Iterable[str]:
     for name in limits.__struct_fields__:
-        shown = _format_size if name.endswith("_mib") else str
-        have, most = "" if used is None else shown(getattr(used, name)), getattr(limits, name)
-        yield f"{have or '?'} of {shown(most)}" if most else have
+        format_amount = _format_size if name.endswith("_mib") else str
+        usage, limit = (
+            "" if used is None else format_amount(getattr(used, name)),
+            getattr(limits, name),
+        )
+        yield f"{usage or '?'} of {format_amount(limit)}" if limit else usage
 
 
 def _format_size(mib: int) -> str:

@@ -72,7 +72,7 @@ async def create(
         chosen = [vm.spec.name for vm in vms]
     if label and not chosen:  # in a scheduled job, a mistyped label would go unnoticed
         raise BlixardError(Code.NOT_FOUND, f"no VM has the label {', '.join(label)}", field="label")
-    taken, failed = [], {}
+    backups, failed = [], {}
     for name in chosen:
         session.vm = name
         try:
@@ -85,9 +85,9 @@ async def create(
                 raise
             failed[name] = CommandError(error, await hint_for(session, error))
         else:
-            taken.append(backup)
+            backups.append(backup)
             session.print_status(_format_backup_result(backup))
-    session.show_result(taken)
+    session.show_result(backups)
     raise_if_any_failed(failed, chosen)
 
 
@@ -104,14 +104,14 @@ async def list_(
     Examples:
         blixard vm backup list web1
     """
-    found = await session.client.vm_backups(name, store=store, node=node, tenant=tenant)
+    backups = await session.client.vm_backups(name, store=store, node=node, tenant=tenant)
     cluster_id, vms = "", list[Vm]()
-    if found and session.is_text_output and not session.settings.quiet:
+    if backups and session.is_text_output and not session.settings.quiet:
         with suppress(BlixardError):  # the VM may be gone, and a policy may deny either call
             cluster_id = (await session.client.status()).cluster_id
             vms += [await session.client.vm(name)] if name else await session.client.list_vms()
     session.show_list(
-        found, [backup.id for backup in found], lambda: _table(found, vms, cluster_id)
+        backups, [backup.id for backup in backups], lambda: _table(backups, vms, cluster_id)
     )
 
 
@@ -179,8 +179,8 @@ async def delete(
     """
 
     async def known_ids() -> list[str]:
-        found = await session.client.vm_backups(name, store=store, node=node)
-        return [backup.id for backup in found]
+        listed = await session.client.vm_backups(name, store=store, node=node)
+        return [backup.id for backup in listed]
 
     _reject_missing(name, await missing_names(backups, known_ids))
     with spinner("freeing space", quiet=session.settings.quiet):
@@ -326,7 +326,7 @@ async def restore(
         blixard vm backup restore web1 --name web1-yesterday
         blixard vm backup restore web1 20270131-020000-5f3a9c01 --replace --start
     """
-    vm, used = await _restore_vm(
+    vm, backup_id = await _restore_vm(
         session,
         name,
         backup=backup,
@@ -346,12 +346,12 @@ async def restore(
     )
     session.vm = vm.spec.name
     if dry_run:
-        heading = f"{session.vm} would be restored from backup {used}"
+        heading = f"{session.vm} would be restored from backup {backup_id}"
         session.show(vm, lambda: f"{heading}:\n{vm_details(vm, exists=False)}")
         return
     goal = WaitCondition.RUNNING if start else WaitCondition.DEFINED
     vm = await wait_for_vm(session, vm, goal, wait, patience)
-    session.show_result(vm, f"{session.vm} is restored from backup {used}", vm_line(vm))
+    session.show_result(vm, f"{session.vm} is restored from backup {backup_id}", vm_line(vm))
 
 
 def _label_options(
@@ -363,17 +363,17 @@ def _label_options(
 
 async def _restore_vm(session: Session, name: str, **options: Any) -> tuple[Vm, str]:
     """Call RestoreVm, and return the VM and the ID of the backup that was used."""
-    used: list[str] = []
+    backup_ids: list[str] = []
     try:
         with transfer_bar(name, quiet=session.settings.quiet) as report:
             vm = await session.client.restore_vm(
-                name, progress=report, on_backup=used.append, **options
+                name, progress=report, on_backup=backup_ids.append, **options
             )
     except BlixardError as error:
         if hint := _restore_hint(error, options["new_name"] or name):
             raise CommandError(error, hint) from error
         raise
-    return vm, used[-1]
+    return vm, backup_ids[-1]
 
 
 @command("vm backup restore-disk")

@@ -132,8 +132,8 @@ async def set_(
         dry_run=dry_run,
     )
     done = ("would be set" if dry_run else "is set") if reply.changed else "is unchanged"
-    shown = "" if reply.schedule is None else _details(reply.schedule)
-    session.show_result(reply, f"schedule {name} {done}", *shown.splitlines())
+    details = "" if reply.schedule is None else _details(reply.schedule)
+    session.show_result(reply, f"schedule {name} {done}", *details.splitlines())
 
 
 @command("vm backup schedule list", watchable=True)
@@ -197,9 +197,12 @@ async def prune(
         blixard vm backup schedule prune nightly --dry-run
     """
     reply = await session.client.prune_backup_schedule(name, node=node, dry_run=dry_run)
-    gone = sum(not retained.kept_by for retained in reply.backups)
+    removed_count = sum(not retained.kept_by for retained in reply.backups)
     freed = f"removed, {format_bytes(reply.freed_bytes)} freed"
-    summary = f"{gone} of {len(reply.backups)} backups {'would be removed' if dry_run else freed}"
+    summary = (
+        f"{removed_count} of {len(reply.backups)} backups "
+        f"{'would be removed' if dry_run else freed}"
+    )
     session.show_result(reply, *_prune_table(reply.backups).splitlines(), summary)
 
 

@@ -40,7 +40,7 @@ async def stores(session: Session, node: StoreNode = "") -> None:
     Examples:
         blixard vm backup stores --node node2
     """
-    found = (await session.client.vm_backup_stores(node=node)).stores
+    backup_stores = (await session.client.vm_backup_stores(node=node)).stores
     rows = [
         (
             store.name,
@@ -50,10 +50,12 @@ async def stores(session: Session, node: StoreNode = "") -> None:
             format_time(store.scrubbed_at_ms) if store.scrubbed_at_ms else "",
             _store_state(store),
         )
-        for store in found
+        for store in backup_stores
     ]
     headers = ("NAME", "PATH", "ID", "FREE", "SCRUBBED", "STATE")
-    session.show_list(found, [store.name for store in found], lambda: table(headers, rows))
+    session.show_list(
+        backup_stores, [store.name for store in backup_stores], lambda: table(headers, rows)
+    )
 
 
 @command("vm backup init")
@@ -76,14 +78,16 @@ async def init(
         blixard vm backup init nas
     """
     reply = await session.client.init_vm_backup_store(store, node=node)
-    if (made := reply.store) is None or made.problem:
+    if (backup_store := reply.store) is None or backup_store.problem:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            made.problem if made else "the directory is not a backup store",
+            backup_store.problem if backup_store else "the directory is not a backup store",
         )
     done = "is initialized as a backup store" if reply.changed else "is already a backup store"
     session.show_result(
-        reply, f"{made.name} ({made.path}) {done}, with {format_bytes(made.free_bytes)} free"
+        reply,
+        f"{backup_store.name} ({backup_store.path}) {done}, with "
+        f"{format_bytes(backup_store.free_bytes)} free",
     )
 
 

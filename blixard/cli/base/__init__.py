@@ -1,3 +1,4 @@
-"""What all commands share: options, the session, output, errors and prompts. Start with
-`session`.
+"""Code that all commands share: options, the session, output, errors and prompts.
+
+Start with `blixard.cli.base.session`.
 """

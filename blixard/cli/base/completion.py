@@ -82,10 +82,10 @@ def _suggest(
     names: Callable[[AsyncClient], Awaitable[list[str]]],
 ) -> list[str]:
     try:
-        found = asyncio.run(_fetch_names(client_arguments(ctx, os.environ), names))
+        candidates = asyncio.run(_fetch_names(client_arguments(ctx, os.environ), names))
     except (BlixardError, TimeoutError):
         return []
-    return sorted(name for name in found if name.startswith(incomplete))
+    return sorted(name for name in candidates if name.startswith(incomplete))
 
 
 def client_arguments(ctx: typer.Context, environment: Mapping[str, str]) -> dict[str, str]:
@@ -96,8 +96,8 @@ def client_arguments(ctx: typer.Context, environment: Mapping[str, str]) -> dict
         given = ctx.params.get(name) or ctx.find_root().params.get(name)
         return str(given or environment.get(ENVIRONMENT[name], ""))
 
-    found = {name: option_value(name) for name in ENVIRONMENT}
-    return found | {"endpoint": found["endpoint"] or DEFAULT_ENDPOINT}
+    arguments = {name: option_value(name) for name in ENVIRONMENT}
+    return arguments | {"endpoint": arguments["endpoint"] or DEFAULT_ENDPOINT}
 
 
 async def _fetch_names(

@@ -16,7 +16,7 @@ def confirm(question: str, *, yes: bool) -> None:
     The function blocks on standard input. Call it before the event loop starts, because the loop
     would prevent Ctrl-C from interrupting the read.
 
-    :raises Failed: if --yes was not given and there is no terminal.
+    :raises CommandError: if --yes was not given and there is no terminal.
     :raises typer.Exit: if the answer is not yes.
     """
     if yes:

@@ -32,7 +32,7 @@ def open_client(
     """
     endpoint = settings.endpoint or address.DEFAULT_ENDPOINT
     credentials = address.Credentials(
-        token=(settings.token or "").strip(),  # an env file may add a CR
+        token=(settings.token or "").strip(),  # an env file may add a carriage return
         ca_file=settings.ca_file or "",
         caller=os.environ.get("BLIXARD_CALLER", ""),
         cert_file=os.environ.get("BLIXARD_CERT_FILE", ""),
@@ -57,7 +57,7 @@ def open_client(
         cert_file=credentials.cert_file,
         timeout=timeout,
         retry=RetryPolicy(attempts=attempts),
-        members=False,  # the process exits before it could use them
+        members=False,  # the process exits too soon to use discovered members
         wire=local_reads,
         on_warning=on_warning,
     )

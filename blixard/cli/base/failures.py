@@ -35,7 +35,10 @@ class CommandError(Exception):
 
 
 class MultiTargetError(Exception):
-    """The failures, keyed by name, of a command with several targets. The others succeeded."""
+    """The failures, keyed by name, of a command that acts on several targets.
+
+    The targets that are not listed have succeeded.
+    """
 
     def __init__(self, failures: Mapping[str, CommandError]) -> None:
         super().__init__(", ".join(failures))
@@ -44,12 +47,12 @@ class MultiTargetError(Exception):
 
     def messages(self) -> list[tuple[str, str]]:
         """Return (message, hint) pairs. Identical failures, as when no daemon runs, are merged."""
-        alike: dict[tuple[str, str], list[str]] = {}
+        names_by_failure: dict[tuple[str, str], list[str]] = {}
         for name, failed in self._failures.items():
-            alike.setdefault((str(failed), failed.hint), []).append(name)
+            names_by_failure.setdefault((str(failed), failed.hint), []).append(name)
         return [
             (text if names[0] in text.split() else f"{', '.join(names)}: {text}", hint)
-            for (text, hint), names in alike.items()
+            for (text, hint), names in names_by_failure.items()
         ]
 
 

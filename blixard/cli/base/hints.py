@@ -21,12 +21,12 @@ _OF_THE_VM = {"name", "new_name"}
 async def hint_for(session: Session, error: BlixardError) -> str:
     """Return a suggestion for an error, or ''. May query the daemon for similar names.
 
-    The hint depends on the error's reason and field. The code is not enough: a web server's 404 and
-    a missing VM have the same code.
+    The hint depends on the error's reason and field. The error code is not enough: for example, a
+    web server's 404 and a missing VM have the same code.
     """
     if error.reason in _BY_REASON:
         return _BY_REASON[error.reason].format(vm=session.vm or "VM", node=session.member or "NODE")
-    last = error.field.rpartition(".")[2]
+    field_name = error.field.rpartition(".")[2]
     if error.field == "snapshot" and session.vm:
         return f"blixard vm snapshot list {session.vm}"
     if error.code is Code.NOT_FOUND:
@@ -38,7 +38,7 @@ async def hint_for(session: Session, error: BlixardError) -> str:
         )
     if error.code is Code.ALREADY_EXISTS and error.field == "path":
         return "--force replaces the file"
-    if error.code is Code.ALREADY_EXISTS and session.vm and last in _OF_THE_VM:
+    if error.code is Code.ALREADY_EXISTS and session.vm and field_name in _OF_THE_VM:
         return f"blixard vm show {session.new_name or session.vm}"
     if error.code is Code.FAILED_PRECONDITION and error.field == "force" and session.vm:
         return f"blixard vm stop {session.vm}, or add --force"
@@ -148,10 +148,10 @@ _NAMES = {"name", "vm_name", "image", "clone_of", "new_name"}
 
 
 async def _not_found(session: Session, error: BlixardError) -> str:
-    last = error.field.rpartition(".")[2]
-    if last in _LISTINGS:
-        return _LISTINGS[last]
-    if last not in _NAMES:
+    field_name = error.field.rpartition(".")[2]
+    if field_name in _LISTINGS:
+        return _LISTINGS[field_name]
+    if field_name not in _NAMES:
         return ""  # for example a file, a URL, or a program in the guest
     if session.member:
         return "blixard cluster status"
@@ -169,11 +169,11 @@ async def _not_found(session: Session, error: BlixardError) -> str:
         else:
             names = [vm.spec.name for vm in await session.client.list_vms()]
     except BlixardError:
-        return listing  # the first error is the one to report
+        return listing  # report the original error, not the failure of this lookup
     if wanted in names:
         return ""  # the name exists, and the message explains the problem
-    near = closest(wanted, names)
-    return f"did you mean {near}? ({listing})" if near else listing
+    similar = closest(wanted, names)
+    return f"did you mean {similar}? ({listing})" if similar else listing
 
 
 def closest(wanted: str, names: Iterable[str]) -> str:

@@ -13,8 +13,8 @@ def run(work: Coroutine[Any, Any, None]) -> None:
     """Run a coroutine, and cancel it on Ctrl-C so that it can clean up.
 
     Plain `asyncio.run` cancels from Python's signal handler, which can run in the middle of a
-    callback. A callback that has just seen a pending future then finds it done, and raises
-    InvalidStateError.
+    callback. If that callback has just checked that a future is pending, it then sets the result of
+    a cancelled future, which raises InvalidStateError.
 
     :raises KeyboardInterrupt: after Ctrl-C. A second Ctrl-C does not wait for the cleanup.
     """
@@ -22,9 +22,12 @@ def run(work: Coroutine[Any, Any, None]) -> None:
 
 
 def _can_handle_sigint() -> bool:
-    """Return whether to handle SIGINT: background jobs ignore it, and threads get no signals."""
-    ours = signal.getsignal(signal.SIGINT) is signal.default_int_handler
-    return ours and threading.current_thread() is threading.main_thread()
+    """Return whether this process should install its own SIGINT handler.
+
+    A background job must keep ignoring SIGINT, and only the main thread receives signals.
+    """
+    has_default_handler = signal.getsignal(signal.SIGINT) is signal.default_int_handler
+    return has_default_handler and threading.current_thread() is threading.main_thread()
 
 
 async def _run_interruptible(work: Coroutine[Any, Any, None]) -> None:

@@ -27,10 +27,10 @@ _CONTENT_LENGTH = re.compile(rb"\r\ncontent-length: *([0-9]{1,12})\r\n", re.IGNO
 
 
 class LocalReads:
-    """An Endpoint that makes short reads itself, and passes all other calls to the HTTP client.
+    """A transport that makes short reads itself, and passes all other calls to the HTTP client.
 
-    If a read gets no well-formed answer, the HTTP client repeats it. That is safe, because a read
-    changes nothing, and it leaves the diagnosis of connection problems in one place.
+    If a read gets no well-formed answer, the HTTP client repeats it. Repeating is safe, because a
+    read changes nothing. This way, only the HTTP client has to diagnose connection problems.
 
     :param open_client: creates the HTTP client for the same socket, when it is first needed.
     """
@@ -53,11 +53,11 @@ class LocalReads:
         timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         body: AsyncIterator[bytes] | None = None,
     ) -> Value:
-        """As Endpoint.unary."""
-        until = deadline_after(timeout)
+        """Make a call with a single reply: directly for a short read, else with the HTTP client."""
+        deadline = deadline_after(timeout)
         if method.effect is Effect.READ and method.kind is Kind.UNARY and not method.waits:
             try:
-                async with asyncio.timeout_at(until):
+                async with asyncio.timeout_at(deadline):
                     reply = await self._read(method, request, timeout)
             except TimeoutError as error:
                 message = f"{method.key} did not finish before its deadline"
@@ -65,7 +65,7 @@ class LocalReads:
             if reply is not None:
                 return reply
         return await self._client.unary(
-            method, request, request_id=request_id, timeout=seconds_until(until), body=body
+            method, request, request_id=request_id, timeout=seconds_until(deadline), body=body
         )
 
     async def stream(
@@ -77,7 +77,7 @@ class LocalReads:
         timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
-        """As Endpoint.stream."""
+        """Make a streaming call with the HTTP client."""
         items = self._client.stream(
             method, request, request_id=request_id, timeout=timeout, inputs=inputs
         )
@@ -86,7 +86,7 @@ class LocalReads:
                 yield item
 
     async def close(self) -> None:
-        """As Endpoint.close."""
+        """Close the HTTP client if it was created."""
         if "_client" in self.__dict__:
             await self._client.close()
 

@@ -93,7 +93,7 @@ def build_command(path: str) -> HelpCommand:
         _run(definition, Settings(**shared).with_defaults(ctx.find_root().obj), given)
 
     run.__signature__ = _signature(definition)  # type: ignore[attr-defined]
-    run.__annotations__ = {}  # typer would prefer them to the signature
+    run.__annotations__ = {}  # typer would use these instead of __signature__
     help_text = inspect.getdoc(definition.body)
     app = typer.Typer(add_completion=False, rich_markup_mode=None)
     app.command(
@@ -133,14 +133,17 @@ def _format_prompt(prompt: str, arguments: Mapping[str, Any]) -> str:
 def _signature(definition: _Definition) -> inspect.Signature:
     """Return the coroutine's signature, with a Context for its Session, plus the shared options."""
     signature = inspect.signature(definition.body, eval_str=True)
-    own = list(signature.parameters.values())[1:]
+    parameters = list(signature.parameters.values())[1:]
     if pairs.LABEL in signature.parameters:
-        at = list(signature.parameters).index(pairs.LABEL)
-        own.insert(at, own[at - 1].replace(name=pairs.LABELS, annotation=pairs.Labels))
+        label_index = list(signature.parameters).index(pairs.LABEL)
+        parameters.insert(
+            label_index,
+            parameters[label_index - 1].replace(name=pairs.LABELS, annotation=pairs.Labels),
+        )
     extra = [*([_YES_OPTION] if definition.asks else []), *(_WATCH if definition.watchable else ())]
     context = inspect.Parameter("ctx", _POSITIONAL, annotation=typer.Context)
     return signature.replace(
-        parameters=[context, *own, *extra, *_SHARED_OPTIONS], return_annotation=None
+        parameters=[context, *parameters, *extra, *_SHARED_OPTIONS], return_annotation=None
     )
 
 

@@ -27,7 +27,7 @@ def skip_conversion(command: Any) -> None:
 
 def _wrap(parameter: Any) -> None:
     convert = parameter.process_value
-    # typer does not document the descriptor. Without it, text is converted as usual.
+    # typer does not document the descriptor. If it is missing, text is converted as usual.
     descriptor = getattr(parameter, "type_descriptor", None)
     is_text = (
         descriptor is not None

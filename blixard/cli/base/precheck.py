@@ -35,7 +35,11 @@ async def lookup_failures(
 async def missing_names(
     names: Sequence[str], list_known: Callable[[], Awaitable[Collection[str]]]
 ) -> list[str]:
-    """Return the names that a listing lacks, if there are several and the listing succeeds."""
+    """Return the `names` that `list_known` does not list.
+
+    Return an empty list for a single name, or if the listing fails, because the command's own calls
+    then report the problem.
+    """
     if len(set(names)) > 1:
         with suppress(BlixardError):  # the command's own calls report the problem
             known = await list_known()

@@ -12,18 +12,19 @@ _CERT_FILE_VARIABLE = "SSL_CERT_FILE"
 def aiohttp() -> None:
     """Import aiohttp without loading the host's CA certificates.
 
-    The import normally reads them twice, which takes a fifth of a command's run time. They serve
-    only calls without a TLS context, and the client always passes one. The environment is restored
-    afterwards, so other code and child processes still find the certificates.
+    The import normally reads the certificates twice, which takes a fifth of a command's run time.
+    aiohttp uses them only for calls without a TLS context, and the client always passes a context.
+    The environment is restored afterwards, so other code and child processes still find the
+    certificates.
     """
     if "aiohttp" in sys.modules:
         return
-    before = os.environ.get(_CERT_FILE_VARIABLE)
+    previous = os.environ.get(_CERT_FILE_VARIABLE)
     os.environ[_CERT_FILE_VARIABLE] = os.devnull
     try:
         importlib.import_module("aiohttp")
     finally:
-        if before is None:
+        if previous is None:
             del os.environ[_CERT_FILE_VARIABLE]
         else:
-            os.environ[_CERT_FILE_VARIABLE] = before
+            os.environ[_CERT_FILE_VARIABLE] = previous

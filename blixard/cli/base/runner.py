@@ -21,7 +21,7 @@ def run_command(
 ) -> None:
     """Run a command's coroutine.
 
-    :raises Failed: for an operational error, with a hint.
+    :raises CommandError: for an operational error, with a hint.
     :raises MultiTargetError: for errors of several targets.
     :raises OutputError: if standard output cannot be written.
     """

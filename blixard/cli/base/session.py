@@ -109,4 +109,4 @@ def dump(value: object, output: Output | None) -> str:
         text: str = yaml.safe_dump(plain, sort_keys=False, allow_unicode=unicode)
         return text
     text = msgspec.json.format(msgspec.json.encode(value), indent=2).decode() + "\n"
-    return text if unicode else _NOT_ASCII.sub(lambda found: json.dumps(found[0])[1:-1], text)
+    return text if unicode else _NOT_ASCII.sub(lambda match: json.dumps(match[0])[1:-1], text)

@@ -10,7 +10,7 @@ from typing import TextIO
 
 
 async def write(data: bytes, stream: TextIO | None = None) -> None:
-    """Write all of `data` to the stream `stream`, by default standard output.
+    """Write all of `data` to `stream`, by default standard output.
 
     :raises OSError: if the write fails.
     """

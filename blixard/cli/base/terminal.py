@@ -24,13 +24,13 @@ def is_interactive() -> bool:
 @contextmanager
 def raw_mode(fd: int) -> Iterator[None]:
     """Put the terminal in raw mode, so that keys pass through unchanged and raise no signals."""
-    before = termios.tcgetattr(fd)
+    saved_attributes = termios.tcgetattr(fd)
     try:
         tty.setraw(fd, termios.TCSADRAIN)
         yield
     finally:
         # Do not use TCSADRAIN: a terminal that is no longer read would never drain.
-        termios.tcsetattr(fd, termios.TCSANOW, before)
+        termios.tcsetattr(fd, termios.TCSANOW, saved_attributes)
 
 
 @contextmanager
@@ -39,17 +39,17 @@ def cancel_on_signal() -> Iterator[list[int]]:
 
     The yielded list receives the signal's number.
     """
-    loop, task, got = asyncio.get_running_loop(), asyncio.current_task(), list[int]()
+    loop, task, received = asyncio.get_running_loop(), asyncio.current_task(), list[int]()
 
     def on_signal(number: int) -> None:
-        got.append(number)
+        received.append(number)
         if task is not None:
             task.cancel()
 
     for number in _TERMINATION_SIGNALS:
         loop.add_signal_handler(number, on_signal, number)
     try:
-        yield got
+        yield received
     finally:
         for number in _TERMINATION_SIGNALS:
             loop.remove_signal_handler(number)
@@ -63,9 +63,9 @@ async def read_keys(fd: int, detached: asyncio.Event) -> AsyncGenerator[bytes, N
             data = os.read(fd, _READ_BYTES)
         except OSError:  # EIO: the terminal was hung up
             data = b""
-        before, escaped, _ = data.partition(ESCAPE)
-        if before:
-            yield before
+        typed, escaped, _ = data.partition(ESCAPE)
+        if typed:
+            yield typed
         if escaped or not data:
             detached.set()
             return

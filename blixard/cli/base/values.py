@@ -70,15 +70,15 @@ def _read_stdin() -> str:
 
 def mapping(items: Sequence[str] | None, option: str) -> dict[str, str]:
     """Parse repeated KEY=VALUE options. Reject a missing key or ``=``, and duplicate keys."""
-    found: dict[str, str] = {}
+    parsed: dict[str, str] = {}
     for item in items or ():
         key, equals, value = item.partition("=")
         if not key or not equals:
             raise typer.BadParameter(f"{item!r} is not KEY=VALUE", param_hint=option)
-        if key in found:
+        if key in parsed:
             raise typer.BadParameter(f"{key!r} is given twice", param_hint=option)
-        found[key] = value
-    return found
+        parsed[key] = value
+    return parsed
 
 
 def host_and_port(address: str) -> str:

@@ -43,9 +43,7 @@ def vm_spinner(session: Session, text: str, name: str) -> AbstractContextManager
 async def wait_for_vm(
     session: Session, vm: Vm, condition: WaitCondition, wait: bool, timeout_seconds: int | None
 ) -> Vm:
-    """Wait until `condition` is reached, and return the VM. Without `wait`, return it
-    immediately.
-    """
+    """Wait until `condition` is reached, and return the VM. Do not wait if `wait` is false."""
     if not wait:
         return vm
     reply = await session.client.wait_vm(

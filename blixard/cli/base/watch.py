@@ -94,7 +94,7 @@ async def _capture(run: Awaitable[None]) -> tuple[str, str]:
 
 
 def _buffer(stream: TextIO) -> TextIO:
-    """Return a buffer with the encoding of `stream`, on which the escaping of JSON depends."""
+    """Return a buffer with the encoding of `stream`, which decides how JSON output is escaped."""
     return TextIOWrapper(BytesIO(), encoding=stream.encoding, errors="backslashreplace")
 
 

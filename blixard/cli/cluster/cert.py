@@ -49,8 +49,11 @@ async def show(
         await _show_all(session)
         return
     session.member = name
-    found = await session.client.member_certificate(name)
-    session.show(found, lambda: f"{found.name}\n" if session.settings.quiet else _details(found))
+    reply = await session.client.member_certificate(name)
+    session.show(
+        reply,
+        lambda: f"{reply.name}\n" if session.settings.quiet else _details(reply),
+    )
 
 
 @command("cert renew")
@@ -64,9 +67,9 @@ async def renew(session: Session, name: Name = "") -> None:
         blixard cert renew node2
     """
     session.member = name
-    made = await session.client.renew_certificate(name)
-    until = format_time(made.certificate.not_after_ms)
-    session.show_result(made, f"{made.name} has a new certificate, valid until {until}")
+    reply = await session.client.renew_certificate(name)
+    until = format_time(reply.certificate.not_after_ms)
+    session.show_result(reply, f"{reply.name} has a new certificate, valid until {until}")
 
 
 async def _show_all(session: Session) -> None:
@@ -83,27 +86,27 @@ async def _show_all(session: Session) -> None:
                 return error
 
     answers = await asyncio.gather(*map(fetch_certificate, names))
-    found = [reply for reply in answers if isinstance(reply, MemberCertificateReply)]
-    session.show_list(found, [reply.name for reply in found], lambda: _table(found))
+    replies = [reply for reply in answers if isinstance(reply, MemberCertificateReply)]
+    session.show_list(replies, [reply.name for reply in replies], lambda: _table(replies))
     for name, answer in zip(names, answers, strict=True):
         if isinstance(answer, BlixardError):
             session.print_note(f"{name} did not respond: {answer.message}")
-    if len(found) < len(names):
+    if len(replies) < len(names):
         raise typer.Exit(FAILED)
 
 
 def _details(reply: MemberCertificateReply) -> str:
-    own, ca = reply.certificate, reply.ca
+    certificate, ca = reply.certificate, reply.ca
     member = pairs(
         (
             ("member", reply.name),
             ("number", str(reply.id)),
             ("peer id", reply.peer_id or "none yet"),
-            ("names", ", ".join(own.names)),
-            ("serial", own.serial),
-            ("sha256", own.sha256),
-            ("valid from", format_time(own.not_before_ms)),
-            ("valid until", format_time(own.not_after_ms)),
+            ("names", ", ".join(certificate.names)),
+            ("serial", certificate.serial),
+            ("sha256", certificate.sha256),
+            ("valid from", format_time(certificate.not_before_ms)),
+            ("valid until", format_time(certificate.not_after_ms)),
             ("renewed from", _format_renewal_time(reply)),
         )
     )

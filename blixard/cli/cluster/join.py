@@ -56,26 +56,26 @@ async def join(
     Examples:
         sudo blixard cluster join node1:8001 --token-file token
     """
-    made = await session.client.enter_cluster(
+    joined = await session.client.enter_cluster(
         list(map(host_and_port, addresses)), enrolment.strip()
     )
     session.print_note(
-        f"{made.name} is joining cluster {made.cluster_id}; its daemon is restarting"
+        f"{joined.name} is joining cluster {joined.cluster_id}; its daemon is restarting"
     )
     try:
         async with asyncio.timeout(timeout or WAIT_SECONDS):
             while True:
-                if await _is_healthy_member(session, made.cluster_id):
+                if await _is_healthy_member(session, joined.cluster_id):
                     break
                 await asyncio.sleep(POLL_SECONDS)  # poll, because the daemon is restarting
     except TimeoutError as error:
         raise BlixardError(
             Code.DEADLINE_EXCEEDED,
-            f"{made.name} was admitted, but its daemon is not ready yet; see journalctl -u "
+            f"{joined.name} was admitted, but its daemon is not ready yet; see journalctl -u "
             "blixardd",
         ) from error
-    seen = await session.client.members()
-    session.show(seen, lambda: "" if session.settings.quiet else members_details(seen))
+    members = await session.client.members()
+    session.show(members, lambda: "" if session.settings.quiet else members_details(members))
 
 
 @command("cluster leave", prompt="Make this host a new single-node cluster")
@@ -117,12 +117,12 @@ async def _is_healthy_member(session: Session, cluster_id: str) -> bool:
     try:
         if not (await session.client.health()).healthy:
             return False
-        found = (await session.client.status()).cluster_id
+        current_id = (await session.client.status()).cluster_id
     except BlixardError as error:
         if error.code not in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
             raise
         return False
-    if found != cluster_id:
+    if current_id != cluster_id:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             "this host did not join, because it was used during the join; see journalctl "

@@ -38,9 +38,9 @@ async def status(session: Session) -> None:
     Examples:
         blixard cluster status
     """
-    seen = await session.client.members()
-    names = "".join(f"{member.name}\n" for member in seen.members)
-    session.show(seen, lambda: names if session.settings.quiet else members_details(seen))
+    reply = await session.client.members()
+    names = "".join(f"{member.name}\n" for member in reply.members)
+    session.show(reply, lambda: names if session.settings.quiet else members_details(reply))
 
 
 @command("cluster promote")
@@ -158,10 +158,10 @@ async def remove(
         blixard cluster remove node2
     """
     session.member = name
-    had = await session.client.list_vms(node=name) if data_lost else ()
+    node_vms = await session.client.list_vms(node=name) if data_lost else ()
     await session.client.remove_member(name, data_lost=data_lost)
-    uuids = {vm.uuid for vm in had}
-    kept = [vm for vm in await session.client.list_vms() if vm.uuid in uuids] if had else []
+    uuids = {vm.uuid for vm in node_vms}
+    kept = [vm for vm in await session.client.list_vms() if vm.uuid in uuids] if node_vms else []
     session.show_result(
         {"name": name, "removed": True} | ({"kept": [vm.spec.name for vm in kept]} if kept else {}),
         _REMOVED_MESSAGE.format(name=name),
@@ -236,14 +236,14 @@ async def create(
     text, record = await session.client.create_enrolment(role=role, uses=uses, ttl_seconds=ttl or 0)
     shown = {"id": record.id, "role": record.role.value, "uses": uses, "token": text}
     session.show(shown, lambda: f"{text}\n")
-    made = (
+    admits = (
         f"one host as {_role_with_article(record.role)}"
         if uses == 1
         else f"{uses} hosts as {record.role.value}s"
     )
     host = session.client.addresses[0].host or "NODE"
     session.print_note(
-        _JOIN_NOTE.format(makes=made, until=format_time(record.expires_at_ms), host=host)
+        _JOIN_NOTE.format(makes=admits, until=format_time(record.expires_at_ms), host=host)
     )
 
 
@@ -261,12 +261,16 @@ async def list_(
     Examples:
         blixard cluster token list --all
     """
-    found = await session.client.enrolments()
+    enrolments = await session.client.enrolments()
     now_ms = time.time_ns() // 1_000_000
     if not all_:
-        found = tuple(record for record in found if enrolment_state(record, now_ms) == "active")
+        enrolments = tuple(
+            record for record in enrolments if enrolment_state(record, now_ms) == "active"
+        )
     session.show_list(
-        found, [record.id for record in found], lambda: enrolment_table(found, now_ms)
+        enrolments,
+        [record.id for record in enrolments],
+        lambda: enrolment_table(enrolments, now_ms),
     )
 
 
@@ -295,9 +299,9 @@ def _format_locate_result(result: dict[str, str]) -> str:
 
 
 def _show_role_change(session: Session, member: Member) -> None:
-    later = member.votes is not (member.role is MemberRole.VOTER)
-    soon = "; blixard cluster status shows when it is done" if later else ""
-    session.show_result(member, f"{member.name} will be {_role_with_article(member.role)}{soon}")
+    is_pending = member.votes is not (member.role is MemberRole.VOTER)
+    hint = "; blixard cluster status shows when it is done" if is_pending else ""
+    session.show_result(member, f"{member.name} will be {_role_with_article(member.role)}{hint}")
 
 
 def _role_with_article(role: MemberRole) -> str:

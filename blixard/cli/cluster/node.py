@@ -32,8 +32,8 @@ async def list_(session: Session) -> None:
     Examples:
         blixard node list
     """
-    found = (await session.client.nodes()).nodes
-    session.show_list(found, [node.name for node in found], lambda: node_table(found))
+    nodes = (await session.client.nodes()).nodes
+    session.show_list(nodes, [node.name for node in nodes], lambda: node_table(nodes))
 
 
 @command("node show")
@@ -44,10 +44,10 @@ async def show(session: Session, name: Name) -> None:
         blixard node show node1
     """
     session.member = name
-    found = {node.name: node for node in (await session.client.nodes()).nodes}
-    if name not in found:
+    nodes = {node.name: node for node in (await session.client.nodes()).nodes}
+    if name not in nodes:
         raise BlixardError(Code.NOT_FOUND, f"there is no node {name}", field="name")
-    session.show(found[name], lambda: node_details(found[name]))
+    session.show(nodes[name], lambda: node_details(nodes[name]))
 
 
 @command("node cordon")

@@ -85,8 +85,8 @@ async def placement(
     changes = {key: value for key, value in given.items() if value is not None}
     client = session.client
     if changes:
-        wanted = msgspec.structs.replace(PlacementRules(), **changes)
-        reply = await client.set_placement_rules(wanted, list(changes))
+        rules = msgspec.structs.replace(PlacementRules(), **changes)
+        reply = await client.set_placement_rules(rules, list(changes))
         if not reply.changed:
             session.print_note("the placement rules are unchanged")
     else:
@@ -101,12 +101,12 @@ def _per_mille(value: float | None, unit: int) -> int | None:
 
 def _details(reply: PlacementRulesReply, nodes: tuple[Node, ...]) -> str:
     rules = reply.rules
-    own = f"{rules.host_memory_mib} MiB reserved for the host"
+    reserved = f"{rules.host_memory_mib} MiB reserved for the host"
     lines = (
         ("strategy", _STRATEGIES[rules.strategy]),
         (
             "memory for guests",
-            f"{rules.memory_per_mille / 1000:g} times node memory, excluding {own}",
+            f"{rules.memory_per_mille / 1000:g} times node memory, excluding {reserved}",
         ),
         ("virtual CPUs", f"{rules.cpus_per_mille / 1000:g} per physical CPU"),
         ("disk kept free", f"{rules.free_disk_per_mille / 10:g} %"),

@@ -29,9 +29,9 @@ async def status(session: Session, name: Name = "") -> None:
         blixard transport status node2
     """
     session.member = name
-    found = await session.client.transport_status(name)
+    reply = await session.client.transport_status(name)
     session.show(
-        found, lambda: f"{found.name}\n" if session.settings.quiet else _format_status(found)
+        reply, lambda: f"{reply.name}\n" if session.settings.quiet else _format_status(reply)
     )
 
 

@@ -1,4 +1,4 @@
-"""Checks the backup stores through the daemon, whose systemd unit may see different mounts."""
+"""Checks the backup stores by asking blixardd, whose systemd unit may see different mounts."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ LOW_BYTES = 1 << 30
 
 
 def check_backup_stores(facts: Facts) -> Iterator[Finding]:
-    """Yield findings for each store. VMs run without backup stores, so none is a failure."""
+    """Yield findings for each store. Problems are only warnings, because VMs run without stores."""
     if facts.daemon.stores_problem:
         message = (
             "the daemon cannot report the state of its backup stores: "

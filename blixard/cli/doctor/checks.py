@@ -189,17 +189,17 @@ def check_kvm(facts: Facts) -> Iterator[Finding]:
     if facts.wanted.backend != "libvirt" or facts.wanted.accelerator == "tcg":
         yield _ok("kvm", "not required by the configuration")
         return
-    bad = _fail if facts.wanted.accelerator == "kvm" else _warn
+    report_problem = _fail if facts.wanted.accelerator == "kvm" else _warn
     if facts.kvm.runs_guest:
         yield _ok("kvm", "a test guest ran on KVM")
     elif facts.kvm.device.mode is None and not facts.kvm.cpu_flag:
-        yield bad(
+        yield report_problem(
             "kvm",
             "the CPU has no hardware virtualization: guests are emulated",
             "enable VT-x or AMD-V in the firmware, or nested virtualization on the outer host",
         )
     elif facts.kvm.device.mode is None:
-        yield bad(
+        yield report_problem(
             "kvm",
             "the CPU supports virtualization, but /dev/kvm is missing: guests are emulated",
             "modprobe kvm_intel (or kvm_amd); if that fails, see dmesg | grep kvm",
@@ -215,7 +215,7 @@ def check_kvm(facts: Facts) -> Iterator[Finding]:
             )
         )
     else:
-        yield bad(
+        yield report_problem(
             "kvm",
             "/dev/kvm exists, but the test guest did not run in time: guests are emulated",
             "nested virtualization is broken or slow on this host; check the outer host",
@@ -227,17 +227,17 @@ def check_kvm_device(facts: Facts) -> Iterator[Finding]:
     device = facts.kvm.device
     if device.mode is None or facts.wanted.backend != "libvirt":
         return
-    shown = f"/dev/kvm is {device.mode:04o} {device.owner}:{device.group}"
-    to_a_group = device.group != "root" and device.mode & _GROUP
-    if not to_a_group and not device.mode & _OTHERS:
+    description = f"/dev/kvm is {device.mode:04o} {device.owner}:{device.group}"
+    group_has_access = device.group != "root" and device.mode & _GROUP
+    if not group_has_access and not device.mode & _OTHERS:
         yield _warn(
             "kvm-device",
-            f"{shown}: QEMU's user cannot open it, so libvirt probes QEMU again for each "
+            f"{description}: QEMU's user cannot open it, so libvirt probes QEMU again for each "
             "operation, which takes seconds",
             "chgrp kvm /dev/kvm; chmod 0660 /dev/kvm (udev normally does this)",
         )
     else:
-        yield _ok("kvm-device", shown)
+        yield _ok("kvm-device", description)
 
 
 def check_group(facts: Facts) -> Iterator[Finding]:
@@ -277,15 +277,17 @@ def check_sockets(facts: Facts) -> Iterator[Finding]:
 
 def _check_socket(facts: Facts, socket: PathFacts) -> Finding:
     assert socket.mode is not None
-    shown = f"{socket.path} is {socket.mode:04o} {socket.owner}:{socket.group}"
+    description = f"{socket.path} is {socket.mode:04o} {socket.owner}:{socket.group}"
     if socket.mode & _OTHERS:
         return _fail(
-            "socket", f"{shown}: every user is an administrator", "systemctl restart blixardd"
+            "socket", f"{description}: every user is an administrator", "systemctl restart blixardd"
         )
     if facts.access.group_exists and socket.group != facts.access.group:
         remedy = "systemctl restart blixardd, which sets the socket's group"
-        return _warn("socket", f"{shown}, but should belong to group {facts.access.group}", remedy)
-    return _ok("socket", shown)
+        return _warn(
+            "socket", f"{description}, but should belong to group {facts.access.group}", remedy
+        )
+    return _ok("socket", description)
 
 
 def check_daemon(facts: Facts) -> Iterator[Finding]:
@@ -328,30 +330,30 @@ def check_ports(facts: Facts) -> Iterator[Finding]:
 def check_storage(facts: Facts) -> Iterator[Finding]:
     """Check the type and the free space of the data directory's file system."""
     disk = facts.storage
-    shown = f"{disk.path}: {disk.free_bytes / (1 << 30):.1f} GiB free on {disk.filesystem}"
+    description = f"{disk.path}: {disk.free_bytes / (1 << 30):.1f} GiB free on {disk.filesystem}"
     if disk.filesystem in VOLATILE_FILESYSTEMS:
         yield _fail(
             "storage",
-            f"{shown}, which is erased at reboot",
+            f"{description}, which is erased at reboot",
             "put node.data_dir on a disk: it holds every VM and the node's identity",
         )
     elif disk.free_bytes < FREE_BYTES_MIN:
         yield _fail(
             "storage",
-            shown,
+            description,
             "free some space: the node cannot write anything once the disk is full",
         )
     elif disk.filesystem in NETWORK_FILESYSTEMS:
         yield _warn(
             "storage",
-            f"{shown}, a network file system",
+            f"{description}, a network file system",
             "use a local disk, because every write is synced",
         )
     elif disk.free_bytes < FREE_BYTES_LOW:
-        yield _warn("storage", shown, "delete unused images; see blixard image list")
+        yield _warn("storage", description, "delete unused images; see blixard image list")
     else:
         reflink = "with" if disk.filesystem in REFLINK_FILESYSTEMS else "without"
-        yield _ok("storage", f"{shown} ({reflink} reflinks)")
+        yield _ok("storage", f"{description} ({reflink} reflinks)")
 
 
 def check_direct_io(facts: Facts) -> Iterator[Finding]:
@@ -435,7 +437,10 @@ def check_autostart(facts: Facts) -> Iterator[Finding]:
 
 
 def check_confinement(facts: Facts) -> Iterator[Finding]:
-    """Report the security module that confines guests. Its denials look like missing files."""
+    """Report the security module (SELinux or AppArmor) that confines guests.
+
+    The report helps with diagnosis, because a denial by such a module looks like a missing file.
+    """
     if facts.system.selinux_enforcing:
         yield _ok(
             "confinement", "SELinux is enforcing; for denials, see ausearch -m avc -ts recent"

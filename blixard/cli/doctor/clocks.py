@@ -26,9 +26,9 @@ def check_clock_skew(facts: Facts) -> Iterator[Finding]:
     members = facts.daemon.members
     if len(members) < 2:
         return
-    troubles = list(clock_problems(members))
-    for message, remedy in troubles:
+    problems = list(clock_problems(members))
+    for message, remedy in problems:
         yield Finding(check="clocks", level=Level.WARN, message=message, remedy=remedy)
-    if not troubles:
-        seen = (f"{member.name} {format_skew(member.clock) or 'unknown'}" for member in members)
-        yield Finding(check="clocks", level=Level.OK, message=", ".join(seen))
+    if not problems:
+        skews = (f"{member.name} {format_skew(member.clock) or 'unknown'}" for member in members)
+        yield Finding(check="clocks", level=Level.OK, message=", ".join(skews))

@@ -72,7 +72,7 @@ async def gather_facts(session: Session, path: Path, *, probe: bool) -> Facts:
     from blixard.cli.doctor.networks import network_facts  # noqa: PLC0415
 
     config, settings = await asyncio.to_thread(of.config, path)
-    wanted = Requirements(
+    requirements = Requirements(
         backend=settings.vm.backend,
         accelerator=settings.vm.accelerator,
         libvirt_uri=settings.vm.libvirt_uri,
@@ -83,16 +83,16 @@ async def gather_facts(session: Session, path: Path, *, probe: bool) -> Facts:
         "p2p.bind_address": settings.p2p.bind_address,
         "migration.bind_address": settings.migration.bind_address,
     }
-    numbers = {key: int(address.rpartition(":")[2]) for key, address in binds.items()}
+    port_numbers = {key: int(address.rpartition(":")[2]) for key, address in binds.items()}
     return Facts(
         now=datetime.now(UTC),
-        wanted=wanted,
+        wanted=requirements,
         config=config,
-        software=await asyncio.to_thread(of.software, wanted.libvirt_uri),
-        kvm=await asyncio.to_thread(of.kvm, runs_guest=await _probe_kvm(wanted, probe=probe)),
+        software=await asyncio.to_thread(of.software, requirements.libvirt_uri),
+        kvm=await asyncio.to_thread(of.kvm, runs_guest=await _probe_kvm(requirements, probe=probe)),
         access=await asyncio.to_thread(of.access, settings),
         daemon=await _query_daemon(session, settings),
-        ports=await asyncio.to_thread(listeners.ports, numbers),
+        ports=await asyncio.to_thread(listeners.ports, port_numbers),
         storage=await asyncio.to_thread(of.storage, settings.node.data_dir),
         certificate=await asyncio.to_thread(of.certificate, settings.node.data_dir),
         system=await asyncio.to_thread(of.system),
@@ -104,8 +104,8 @@ async def gather_facts(session: Session, path: Path, *, probe: bool) -> Facts:
 
 async def _probe_kvm(requirements: Requirements, *, probe: bool) -> bool | None:
     """Return whether a test guest runs on KVM, or None if the probe is disabled or impossible."""
-    asked = probe and requirements.backend == "libvirt" and requirements.accelerator != "tcg"
-    if not asked or not os.access("/dev/kvm", os.R_OK | os.W_OK):
+    should_probe = probe and requirements.backend == "libvirt" and requirements.accelerator != "tcg"
+    if not should_probe or not os.access("/dev/kvm", os.R_OK | os.W_OK):
         return None
     try:
         from blixard.hypervisor.contract.backend import Accelerator  # noqa: PLC0415
@@ -144,12 +144,14 @@ async def _query_daemon(session: Session, settings: Settings) -> Daemon:
         if not health.healthy:
             return Daemon(endpoint=endpoint, version="?", message=health.message, members=members)
         status = await client.status()
-        used = next((n.accelerator for n in status.nodes if n.name == settings.node.name), "")
-        found = Daemon(endpoint=endpoint, version=status.version, healthy=True, members=members)
-        found = replace(found, split_brains=status.split_brains, accelerator=used)
+        accelerator = next(
+            (n.accelerator for n in status.nodes if n.name == settings.node.name), ""
+        )
+        daemon = Daemon(endpoint=endpoint, version=status.version, healthy=True, members=members)
+        daemon = replace(daemon, split_brains=status.split_brains, accelerator=accelerator)
         with suppress(BlixardError):  # the host's own findings matter more
-            found = replace(found, vms=await client.list_vms())
-        return await _with_stores(client, found) if settings.backup.stores else found
+            daemon = replace(daemon, vms=await client.list_vms())
+        return await _with_stores(client, daemon) if settings.backup.stores else daemon
     except BlixardError as error:
         denied = error.code in {Code.PERMISSION_DENIED, Code.UNAUTHENTICATED}
         return Daemon(endpoint=endpoint, message=error.message, denied=denied)

@@ -16,13 +16,13 @@ def has_uefi(directories: Iterable[Path] = DIRECTORIES) -> bool:
     """Return whether UEFI firmware without secure boot is installed for q35 machines.
 
     A descriptor in an earlier directory overrides a descriptor of the same name in a later
-    directory. An empty file disables it.
+    directory. An empty file disables the descriptor of that name.
     """
-    found: dict[str, Path] = {}
+    descriptors: dict[str, Path] = {}
     for directory in directories:
         for path in sorted(directory.glob("*.json")):
-            found.setdefault(path.name, path)
-    return any(_is_suitable(path) for path in found.values())
+            descriptors.setdefault(path.name, path)
+    return any(_is_suitable(path) for path in descriptors.values())
 
 
 def _is_suitable(path: Path) -> bool:

@@ -56,21 +56,21 @@ def config(path: Path) -> tuple[Config, Settings]:
 def path_facts(path: str) -> PathFacts:
     """Return a path's mode and owner. An inaccessible path counts as absent."""
     try:
-        found = Path(path).stat()
+        status = Path(path).stat()
     except OSError:
         return PathFacts(path=path)
     return PathFacts(
         path=path,
-        mode=stat.S_IMODE(found.st_mode),
-        owner=_name_of_id(pwd.getpwuid, found.st_uid),
-        group=_name_of_id(grp.getgrgid, found.st_gid),
+        mode=stat.S_IMODE(status.st_mode),
+        owner=_name_of_id(pwd.getpwuid, status.st_uid),
+        group=_name_of_id(grp.getgrgid, status.st_gid),
         usable=os.access(path, os.R_OK | os.W_OK),
     )
 
 
 def _name_of_id(look_up: object, number: int) -> str:
     try:
-        return str(look_up(number)[0])  # type: ignore[operator] # pwd and grp entries alike
+        return str(look_up(number)[0])  # type: ignore[operator] # index 0 is the name
     except KeyError:
         return str(number)
 
@@ -116,8 +116,8 @@ def _libvirt_versions(uri: str) -> tuple[str, str, str]:
 
 
 def _first_line(*command: str) -> str:
-    found = _run(*command)
-    return found.splitlines()[0] if found else ""
+    output = _run(*command)
+    return output.splitlines()[0] if output else ""
 
 
 def _run(*command: str) -> str:
@@ -125,12 +125,12 @@ def _run(*command: str) -> str:
     if shutil.which(command[0]) is None:
         return ""
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             command, capture_output=True, text=True, timeout=PROGRAM_TIMEOUT_SECONDS, check=False
         )
     except (OSError, subprocess.TimeoutExpired):
         return ""
-    return done.stdout.strip()
+    return result.stdout.strip()
 
 
 def kvm(*, runs_guest: bool | None) -> Kvm:
@@ -169,13 +169,13 @@ def storage(data_dir: str) -> Storage:
     directory = Path(data_dir)
     while not _is_accessible_directory(directory):
         directory = directory.parent
-    found = os.statvfs(directory)
+    usage = os.statvfs(directory)
     return Storage(
         path=data_dir,
         looked_at=str(directory),
         filesystem=filesystem_of(str(directory), Path("/proc/self/mountinfo").read_text()),
-        free_bytes=found.f_bavail * found.f_frsize,
-        total_bytes=found.f_blocks * found.f_frsize,
+        free_bytes=usage.f_bavail * usage.f_frsize,
+        total_bytes=usage.f_blocks * usage.f_frsize,
         direct_io=_supports_direct_io(directory),
     )
 
@@ -218,12 +218,14 @@ def certificate(data_dir: str) -> Certificate:
     path = Path(data_dir, "pki", "node.pem")
     try:
         text = path.read_bytes()
-        (found, *_) = x509.load_pem_x509_certificates(text)
+        (node_certificate, *_) = x509.load_pem_x509_certificates(text)
     except FileNotFoundError:
         return Certificate(path=str(path))
     except (OSError, ValueError) as error:
         return Certificate(path=str(path), problem=getattr(error, "strerror", "") or str(error))
-    return Certificate(path=str(path), not_after=found.not_valid_after_utc.astimezone(UTC))
+    return Certificate(
+        path=str(path), not_after=node_certificate.not_valid_after_utc.astimezone(UTC)
+    )
 
 
 def system() -> System:

@@ -41,8 +41,8 @@ def check_settings(logs: GuestLogs) -> Iterator[Finding]:
     if logs.problem:
         yield _finding(Level.WARN, f"not checked: {logs.problem}", "run blixard doctor as root")
     elif logs.handler == "logd" and logs.max_bytes:
-        most = -(-logs.max_bytes * (logs.max_backups + 1) // _MIB)
-        yield _finding(Level.OK, f"a guest's serial log takes at most {most} MiB (virtlogd)")
+        max_mib = -(-logs.max_bytes * (logs.max_backups + 1) // _MIB)
+        yield _finding(Level.OK, f"a guest's serial log takes at most {max_mib} MiB (virtlogd)")
     elif logs.logrotate:
         yield _finding(Level.OK, f"guests' serial logs are rotated by {LOGROTATE}")
     elif logs.handler == "logd":
@@ -71,5 +71,5 @@ def _read_setting(path: Path, key: str) -> str:
         text = path.read_text()
     except FileNotFoundError:
         return ""
-    found = re.findall(rf'^[ \t]*{key}[ \t]*=[ \t]*"?([^"\s#]*)', text, re.MULTILINE)
-    return found[-1] if found else ""
+    values = re.findall(rf'^[ \t]*{key}[ \t]*=[ \t]*"?([^"\s#]*)', text, re.MULTILINE)
+    return values[-1] if values else ""

@@ -28,8 +28,8 @@ class _Process(NamedTuple):
 def ports(configured: Mapping[str, int], *, proc: Path = Path("/proc")) -> tuple[Port, ...]:
     """Return the state of each port in `configured` (setting to port). Port 0 (any) is skipped."""
     tables = [proc / "net" / name for name in ("tcp", "tcp6")]
-    found = listening_inodes([table.read_text() for table in tables if table.exists()])
-    inodes = {number: found.get(number, set()) for number in configured.values()}
+    listening = listening_inodes([table.read_text() for table in tables if table.exists()])
+    inodes = {number: listening.get(number, set()) for number in configured.values()}
     owners = _owners(set().union(*inodes.values()), proc) if any(inodes.values()) else {}
     return tuple(
         _port_facts(setting, number, inodes[number], owners)
@@ -41,13 +41,13 @@ def ports(configured: Mapping[str, int], *, proc: Path = Path("/proc")) -> tuple
 def _port_facts(
     setting: str, number: int, inodes: set[str], owners: Mapping[str, _Process]
 ) -> Port:
-    found = sorted({owners[inode] for inode in inodes if inode in owners})
+    processes = sorted({owners[inode] for inode in inodes if inode in owners})
     return Port(
         setting=setting,
         number=number,
         listening=bool(inodes),
-        process=f"{found[0].name} (pid {found[0].pid})" if found else "",
-        ours=any(process.ours for process in found),
+        process=f"{processes[0].name} (pid {processes[0].pid})" if processes else "",
+        ours=any(process.ours for process in processes),
     )
 
 
@@ -56,32 +56,32 @@ def listening_inodes(tables: Iterable[str]) -> dict[int, set[str]]:
 
     :param tables: the texts of /proc/net/tcp and /proc/net/tcp6.
     """
-    found: dict[int, set[str]] = {}
+    inodes: dict[int, set[str]] = {}
     for table in tables:
         for line in table.splitlines()[1:]:
             fields = line.split()
             if fields[3] == _LISTEN:
                 port = int(fields[1].rpartition(":")[2], 16)
-                found.setdefault(port, set()).add(fields[9])
-    return found
+                inodes.setdefault(port, set()).add(fields[9])
+    return inodes
 
 
 def _owners(inodes: set[str], proc: Path) -> dict[str, _Process]:
     """Map socket inodes to processes, for the processes whose descriptors are readable."""
-    found: dict[str, _Process] = {}
+    owners: dict[str, _Process] = {}
     for process in (entry for entry in proc.iterdir() if entry.name.isdigit()):
         if held := inodes & _socket_inodes(process / "fd"):
-            found |= dict.fromkeys(held, _describe_process(process))
-    return found
+            owners |= dict.fromkeys(held, _describe_process(process))
+    return owners
 
 
 def _socket_inodes(descriptors: Path) -> set[str]:
-    found = set()
+    inodes = set()
     with suppress(OSError):  # the process exited, or belongs to another user
         for descriptor in descriptors.iterdir():
-            with suppress(OSError):  # closed since; always true of the directory's own descriptor
-                found.add(str(descriptor.readlink()).removeprefix("socket:[").removesuffix("]"))
-    return found
+            with suppress(OSError):  # the descriptor was closed after the directory was listed
+                inodes.add(str(descriptor.readlink()).removeprefix("socket:[").removesuffix("]"))
+    return inodes
 
 
 def _describe_process(directory: Path) -> _Process:

@@ -34,11 +34,11 @@ def check_networks(facts: Facts) -> Iterator[Finding]:
     """Check the prerequisites of network nat, and the configured bridges."""
     if facts.wanted.backend != "libvirt":
         return
-    found, problem, remedy = facts.networks, "", ""
-    if not found.dnsmasq:
+    networks, problem, remedy = facts.networks, "", ""
+    if not networks.dnsmasq:
         problem, remedy = "dnsmasq is not installed", "apt-get install dnsmasq-base"
-    elif found.colliding_route:
-        problem = f"{found.nat_subnet} overlaps the host's route {found.colliding_route}"
+    elif networks.colliding_route:
+        problem = f"{networks.nat_subnet} overlaps the host's route {networks.colliding_route}"
         remedy = "set vm.nat_subnet to an unused subnet"
     if problem:
         yield Finding(
@@ -48,9 +48,9 @@ def check_networks(facts: Facts) -> Iterator[Finding]:
             remedy=remedy,
         )
     else:
-        yield Finding(check="network-nat", level=Level.OK, message=found.nat_subnet)
-    for name, bridge in sorted(found.bridges.items()):
-        if name in found.missing:
+        yield Finding(check="network-nat", level=Level.OK, message=networks.nat_subnet)
+    for name, bridge in sorted(networks.bridges.items()):
+        if name in networks.missing:
             yield Finding(
                 check=f"network-{name}",
                 level=Level.WARN,

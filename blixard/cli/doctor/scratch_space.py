@@ -1,5 +1,7 @@
-"""Checks the free space for scratch files, which hold blocks that a guest overwrites while a backup
-or replication reads its disks.
+"""Checks the free space for scratch files.
+
+While a backup or replication reads a VM's disks, QEMU saves the old content of each block that the
+guest overwrites in a scratch file.
 """
 
 from __future__ import annotations
@@ -22,7 +24,10 @@ def free_bytes() -> int | None:
 
 
 def check_scratch_space(facts: Facts) -> Iterator[Finding]:
-    """Warn if scratch space is low. It is often on a small root file system, not with the disks."""
+    """Warn if scratch space is low.
+
+    The directory is often on a small root file system, separate from the VMs' disks.
+    """
     free = facts.scratch_free_bytes
     if free is None or facts.wanted.backend != "libvirt":
         return

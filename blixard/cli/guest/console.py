@@ -88,17 +88,17 @@ async def _attach(session: Session, name: str, force: bool) -> None:
     session.print_note(
         f"Connected to the console of {name}. Press Ctrl-] to detach, or Enter for a prompt."
     )
-    fd, left = sys.stdin.fileno(), asyncio.Event()
-    typed = terminal.read_keys(fd, left)
+    fd, detached = sys.stdin.fileno(), asyncio.Event()
+    typed = terminal.read_keys(fd, detached)
 
     def on_migrated(node: str) -> None:
         session.print_note(f"\r\n[{name} migrated to {node}]\r")  # the terminal is in raw mode
 
-    printed = session.client.open_console(name, typed, force=force, on_move=on_migrated)
+    output = session.client.open_console(name, typed, force=force, on_move=on_migrated)
     with terminal.cancel_on_signal() as signals:
         try:
             with terminal.raw_mode(fd):
-                await _show_until_detached(printed, left)
+                await _show_until_detached(output, detached)
         except asyncio.CancelledError:
             if not signals:
                 raise
@@ -106,7 +106,7 @@ async def _attach(session: Session, name: str, force: bool) -> None:
         finally:
             sys.stderr.write("\n")
     session.print_note(
-        f"Detached from the console of {name}." if left.is_set() else f"{name} has stopped."
+        f"Detached from the console of {name}." if detached.is_set() else f"{name} has stopped."
     )
 
 
@@ -116,15 +116,18 @@ async def _show_until_detached(
     """Show the guest's output until it ends or the user detaches."""
     loop = asyncio.get_running_loop()
     # A TaskGroup would wrap the daemon's error in an ExceptionGroup.
-    showing, leaving = loop.create_task(_write_output(output)), loop.create_task(detached.wait())
+    output_task, detach_task = (
+        loop.create_task(_write_output(output)),
+        loop.create_task(detached.wait()),
+    )
     try:
-        await asyncio.wait({showing, leaving}, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait({output_task, detach_task}, return_when=asyncio.FIRST_COMPLETED)
     finally:
-        showing.cancel()
-        leaving.cancel()
-        await asyncio.gather(showing, leaving, return_exceptions=True)
-    if not showing.cancelled():
-        showing.result()
+        output_task.cancel()
+        detach_task.cancel()
+        await asyncio.gather(output_task, detach_task, return_exceptions=True)
+    if not output_task.cancelled():
+        output_task.result()
 
 
 async def _write_output(output: AsyncGenerator[bytes, None]) -> None:

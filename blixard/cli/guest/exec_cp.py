@@ -76,29 +76,29 @@ async def exec_(
     """
     session.vm, session.failure_code = name, FAILURE_EXIT_CODE
     environment = mapping(env, "--env")
-    given = b"" if no_stdin or sys.stdin.isatty() else await _read_all(sys.stdin.fileno())
+    input_data = b"" if no_stdin or sys.stdin.isatty() else await _read_all(sys.stdin.fileno())
     items = session.client.exec_vm(
         name,
         argv,
-        stdin=given,
+        stdin=input_data,
         environment=environment,
         timeout_seconds=patience or 0,
     )
-    kept = ExecInVmReply()
+    result = ExecInVmReply()
     async with aclosing(items):
         async for item in items:
-            kept = _merge_replies(kept, item) if not session.is_text_output else item
+            result = _merge_replies(result, item) if not session.is_text_output else item
             if session.is_text_output:
                 await stdout.write(item.stdout)
                 await stdout.write(item.stderr, sys.stderr)
     if not session.is_text_output:
-        session.show(kept, str)
-    if kept.truncated:
+        session.show(result, str)
+    if result.truncated:
         session.print_note(
             f"the program in {name} was killed because its output exceeded the limit"
         )
-    code = SIGNAL_EXIT_BASE + kept.signal if kept.signal else kept.exit_code
-    raise typer.Exit(code if kept.exited else FAILURE_EXIT_CODE)
+    code = SIGNAL_EXIT_BASE + result.signal if result.signal else result.exit_code
+    raise typer.Exit(code if result.exited else FAILURE_EXIT_CODE)
 
 
 def _merge_replies(merged: ExecInVmReply, item: ExecInVmReply) -> ExecInVmReply:
@@ -203,10 +203,10 @@ async def _copy_directory_to_guest(session: Session, source: str, destination: _
         path += _target_name(source)
     target = f"{destination.name}:{path}"
     with transfer_bar(target, quiet=session.settings.quiet) as report:
-        copy = await session.client.copy_directory_to_vm(
+        result = await session.client.copy_directory_to_vm(
             source, destination.name, path, progress=report
         )
-    _show_copy_result(session, copy, source, target)
+    _show_copy_result(session, result, source, target)
 
 
 async def _copy_directory_from_guest(session: Session, origin: _GuestPath, target: str) -> bool:
@@ -216,14 +216,14 @@ async def _copy_directory_from_guest(session: Session, origin: _GuestPath, targe
         local /= _target_name(origin.path)
     try:
         with transfer_bar(str(local), quiet=session.settings.quiet) as report:
-            copy = await session.client.copy_directory_from_vm(
+            result = await session.client.copy_directory_from_vm(
                 origin.name, origin.path, local, progress=report
             )
     except BlixardError as error:
         if (error.code, error.field) == (Code.INVALID_ARGUMENT, "directory"):
             return False
         raise
-    _show_copy_result(session, copy, f"{origin.name}:{origin.path}", str(local))
+    _show_copy_result(session, result, f"{origin.name}:{origin.path}", str(local))
     return True
 
 

@@ -55,11 +55,11 @@ class UnixAddress:
 @contextmanager
 def _bind_unix(path: Path) -> Iterator[Listener]:
     with socket.socket(socket.AF_UNIX) as sock:
-        before = os.umask(0o177)  # so that other users can never connect, even briefly
+        previous_umask = os.umask(0o177)  # so that other users can never connect, even briefly
         try:
             sock.bind(str(path))
         finally:
-            os.umask(before)
+            os.umask(previous_umask)
         try:
             yield Listener(sock, f"unix:{path}", str(path))
         finally:
@@ -76,12 +76,12 @@ class TcpAddress:
     @contextmanager
     def listener(self) -> Iterator[Listener]:
         """Bind the socket, or raise OSError if the port is in use."""
-        six = ":" in self.host
-        with socket.socket(socket.AF_INET6 if six else socket.AF_INET) as sock:
+        is_ipv6 = ":" in self.host
+        with socket.socket(socket.AF_INET6 if is_ipv6 else socket.AF_INET) as sock:
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             sock.bind((self.host, self.port))
             port = sock.getsockname()[1]
-            host = f"[{self.host}]" if six else self.host
+            host = f"[{self.host}]" if is_ipv6 else self.host
             yield Listener(sock, f"{host}:{port}", f"{host}::{port}")
 
 
@@ -94,10 +94,10 @@ def parse_listen_address(text: str, name: str) -> UnixAddress | TcpAddress:
         return UnixAddress("", name)
     if text.startswith("unix:") and len(text) > len("unix:"):
         return UnixAddress(text.removeprefix("unix:"), name)
-    found = _TCP.fullmatch(text)
-    if found is None or int(found["port"]) > _PORT_MAX:
+    match = _TCP.fullmatch(text)
+    if match is None or int(match["port"]) > _PORT_MAX:
         raise typer.BadParameter("use unix:PATH or 127.0.0.1:PORT", param_hint=_OPTION)
-    host = found["six"] or found["four"]
+    host = match["six"] or match["four"]
     try:
         loopback = ipaddress.ip_address(host).is_loopback
     except ValueError:
@@ -108,4 +108,4 @@ def parse_listen_address(text: str, name: str) -> UnixAddress | TcpAddress:
             "authenticated nor encrypted. To connect from another machine, use ssh -L",
             param_hint=_OPTION,
         )
-    return TcpAddress(host, int(found["port"]))
+    return TcpAddress(host, int(match["port"]))

@@ -51,11 +51,11 @@ async def show(session: Session, reference: Reference) -> None:
     session.image = reference
     name, _, version = reference.partition(":")
     image = await session.client.image(name, version=version)
-    due: tuple[ImageTransfer, ...] = ()
+    pending: tuple[ImageTransfer, ...] = ()
     if image.placing != Placing() or image.damaged_on:
-        found = await session.client.image_transfers(name, version=image.version)
-        due = tuple(transfer for transfer in found.transfers if transfer.reason)
-    session.show(image, lambda: image_details(image, due))
+        reply = await session.client.image_transfers(name, version=image.version)
+        pending = tuple(transfer for transfer in reply.transfers if transfer.reason)
+    session.show(image, lambda: image_details(image, pending))
 
 
 @command("image export")
@@ -115,19 +115,20 @@ async def verify(
     else:
         await resolve_image(session, reference)
         names = [session.image]
-    found = {name: await _verify_image(session, name) for name in names}
+    problems = {name: await _verify_image(session, name) for name in names}
     session.show_list(
-        [{"image": name, "problem": problem} for name, problem in found.items()],
-        [name for name, problem in found.items() if problem],
+        [{"image": name, "problem": problem} for name, problem in problems.items()],
+        [name for name, problem in problems.items() if problem],
         lambda: "".join(
             f"{name} {f'is damaged: {problem}' if problem else 'is intact'}\n"
-            for name, problem in found.items()
+            for name, problem in problems.items()
         ),
     )
-    if bad := sum(map(bool, found.values())):
+    if damaged_count := sum(map(bool, problems.values())):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"damaged images: {bad} of {len(found)}; they are repaired from nodes that have "
+            f"damaged images: {damaged_count} of {len(problems)}; they are repaired from nodes "
+            "that have "
             "an intact replica. If no node has one, import the same file again",
         )
 

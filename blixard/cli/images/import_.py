@@ -123,7 +123,7 @@ async def import_(
             "- requires a pipe or a file on standard input, not a terminal", param_hint="FILE"
         )
     session.image = f"{name}:{version}"
-    notes = mapping(metadata, "--metadata")
+    metadata_pairs = mapping(metadata, "--metadata")
     checksum = await asyncio.to_thread(_resolve_checksum, checksum, _file_name(source or on_node))
     headers = await asyncio.to_thread(_parse_headers, header or [])
     username, password = _resolve_login(user)
@@ -136,7 +136,7 @@ async def import_(
                 version,
                 format=format_,
                 checksum=checksum,
-                metadata=notes,
+                metadata=metadata_pairs,
                 tenant=tenant,
             )
             reply = await _follow_import(items, report)
@@ -147,7 +147,7 @@ async def import_(
                 version,
                 format=format_,
                 checksum=checksum,
-                metadata=notes,
+                metadata=metadata_pairs,
                 tenant=tenant,
                 username=username,
                 password=password,
@@ -161,7 +161,7 @@ async def import_(
                 version,
                 format=format_,
                 checksum=checksum,
-                metadata=notes,
+                metadata=metadata_pairs,
                 progress=lambda done, total: report("", done, total),
                 on_step=report,
                 tenant=tenant,
@@ -177,13 +177,13 @@ def is_url(source: str) -> bool:
 def _format_result(reference: str, reply: ImageReply) -> str:
     image = reply.image
     size = f" ({format_bytes(image.size_bytes)}, sha256 {image.sha256})" if image else ""
-    made = f" from {image.source.form}" if image and image.source and image.source.form else ""
+    origin = f" from {image.source.form}" if image and image.source and image.source.form else ""
     same = (
         f", with the same content as {reply.same_as}, which is stored only once"
         if reply.same_as
         else ""
     )
-    done = f"is imported{made}" if reply.changed else "already exists"
+    done = f"is imported{origin}" if reply.changed else "already exists"
     return f"{reference} {done}{size}{same}"
 
 
@@ -201,8 +201,8 @@ def _resolve_checksum(given: str, file_name: str) -> str:
         given = _read_text(given, "checksum") or " "
     elif re.fullmatch(r"[^\s:]*(SUM|sum|\.sha\d*$|/)[^\s:]*", given):
         raise invalid("checksum", f"there is no file {given}")
-    found = checksums.parse(given, file_name)
-    return found.sha256 or found.sha512
+    parsed = checksums.parse(given, file_name)
+    return parsed.sha256 or parsed.sha512
 
 
 def _read_text(path: str, field: str) -> str:
@@ -238,13 +238,13 @@ def _resolve_login(user: str) -> tuple[str, str]:
             param_hint="--user",
         )
     # With the event loop's SIGINT handler, Ctrl-C would not interrupt the prompt.
-    before = signal.signal(signal.SIGINT, signal.default_int_handler)
+    previous_handler = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         return name, getpass.getpass(f"Password for {name}: ")
     except EOFError:
         raise typer.Exit(1) from None
     finally:
-        signal.signal(signal.SIGINT, before)
+        signal.signal(signal.SIGINT, previous_handler)
 
 
 async def _follow_import(

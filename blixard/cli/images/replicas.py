@@ -176,8 +176,8 @@ async def copies(session: Session, node: Node = "") -> None:
     Examples:
         blixard image copies --node node2
     """
-    found = await session.client.image_copies(node=node)
-    session.show(found, lambda: _format_store(found))
+    reply = await session.client.image_copies(node=node)
+    session.show(reply, lambda: _format_store(reply))
 
 
 @command("image transfers")
@@ -215,9 +215,9 @@ async def transfers(
     elif follow:
         await _follow(session, name, version, node)
     else:
-        found = await session.client.image_transfers(name, version=version, node=node)
-        _warn_unreachable(session, found.silent)
-        shown = found.transfers
+        reply = await session.client.image_transfers(name, version=version, node=node)
+        _warn_unreachable(session, reply.silent)
+        shown = reply.transfers
         session.show_list(
             shown, [transfer.image for transfer in shown], lambda: transfer_table(shown)
         )
@@ -272,8 +272,8 @@ async def rules(
         status = "are changed" if reply.changed else "are unchanged"
         session.show_result(reply, f"the image rules {status}")
         return
-    found = await session.client.image_rules()
-    session.show(found, lambda: _format_rules(found))
+    current_rules = await session.client.image_rules()
+    session.show(current_rules, lambda: _format_rules(current_rules))
 
 
 async def resolve_image(session: Session, reference: str) -> tuple[str, str]:
@@ -305,21 +305,21 @@ async def _wait_and_show(
     """
     if wait:
         name, _, version = reference.partition(":")
-        watched = session.client.watch_image_transfers(
+        updates = session.client.watch_image_transfers(
             name, version=version, until_done=True, timeout_seconds=timeout_seconds or 0
         )
-        left: tuple[ImageTransfer, ...] = ()
+        pending: tuple[ImageTransfer, ...] = ()
         warned = set[str]()
         with live_transfers(quiet=session.settings.quiet) as show:
-            async with aclosing(watched) as items:
+            async with aclosing(updates) as items:
                 async for item in items:
                     show(item.transfers)
-                    left = tuple(transfer for transfer in item.transfers if transfer.reason)
-                    for transfer in left:
+                    pending = tuple(transfer for transfer in item.transfers if transfer.reason)
+                    for transfer in pending:
                         if transfer.lacking_bytes and transfer.node not in warned:
                             warned.add(transfer.node)
                             session.print_note(f"{reference} is waiting: {transfer.problem}")
-        for transfer in sorted(left, key=lambda transfer: not transfer.problem):
+        for transfer in sorted(pending, key=lambda transfer: not transfer.problem):
             why = transfer.problem or f"still {transfer.phase} after {timeout_seconds} s"
             # Not UNAVAILABLE: that exit code tells a script that the daemon did not respond.
             code = Code.FAILED_PRECONDITION if transfer.problem else Code.DEADLINE_EXCEEDED
@@ -332,15 +332,15 @@ async def _wait_and_show(
 async def _follow(session: Session, name: str, version: str, node: str) -> None:
     """Follow transfers until interrupted: progress bars on a terminal, and a line per change."""
     reported: dict[tuple[str, str], tuple[TransferPhase, bool]] = {}
-    watched = session.client.watch_image_transfers(name, version=version, node=node)
+    updates = session.client.watch_image_transfers(name, version=version, node=node)
     with live_transfers(quiet=session.settings.quiet) as show:
-        async with aclosing(watched) as items:
+        async with aclosing(updates) as items:
             async for item in items:
                 show(item.transfers)
                 for transfer in item.transfers:
-                    now = transfer.phase, transfer.lacking_bytes > 0
-                    if reported.get((transfer.image, transfer.node)) != now:
-                        reported[transfer.image, transfer.node] = now
+                    progress = transfer.phase, transfer.lacking_bytes > 0
+                    if reported.get((transfer.image, transfer.node)) != progress:
+                        reported[transfer.image, transfer.node] = progress
                         session.show_result(transfer, _format_transfer(transfer))
 
 
@@ -357,8 +357,8 @@ def _warn_unreachable(session: Session, unreachable: tuple[str, ...]) -> None:
 
 
 def _format_replica_nodes(reply: ImageReply, reference: str) -> str:
-    holders = () if reply.image is None else reply.image.holders
-    return f"{reference} is on {', '.join(holders) or 'no node'}"
+    nodes = () if reply.image is None else reply.image.holders
+    return f"{reference} is on {', '.join(nodes) or 'no node'}"
 
 
 def _format_store(reply: ListVmImageCopiesReply) -> str:

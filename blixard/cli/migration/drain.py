@@ -182,10 +182,10 @@ async def show_and_follow(
     if detach or dry_run:
         session.show_result(operation, format_still_running(operation))
         return
-    vms = StepReporter()
+    reporter = StepReporter()
 
-    def on_update(now: Operation) -> None:
-        for line in vms.new_lines(now):
+    def on_update(update: Operation) -> None:
+        for line in reporter.new_lines(update):
             session.print_status(line)
 
     with watch_operations(session, None, on_update) as watch:

@@ -122,7 +122,9 @@ async def migrate(
 
 
 async def _check_names(session: Session, names: list[str]) -> None:
-    """Start no migration if an argument is not a VM: ``vm migrate web1 node2`` lacks ``--to``.
+    """Check that all `names` are VMs, before any migration starts.
+
+    This catches a forgotten ``--to``, as in ``vm migrate web1 node2``.
 
     :raises MultiTargetError: for the names that are not VMs.
     """
@@ -147,13 +149,13 @@ async def _run_for_each(
 
     :raises MultiTargetError: if several VMs were named and any of them failed.
     """
-    under_way = {name: session.for_vm(name) for name in names}
-    if len(under_way) == 1:
+    sessions = {name: session.for_vm(name) for name in names}
+    if len(sessions) == 1:
         session.vm = names[0]
         operation = await action(session.vm)
         session.show_result(operation, *format_lines(operation))
         return
-    done, failed = await run_concurrently(under_way, action)
+    done, failed = await run_concurrently(sessions, action)
     session.show_result(
         list(done.values()),
         *(line for operation in done.values() for line in format_lines(operation)),

@@ -64,8 +64,10 @@ async def list_(
     Examples:
         blixard operation list --running --watch
     """
-    found = await session.client.operations(vm=vm, node=node, running=running, tenant=tenant)
-    session.show_list(found, [operation.id for operation in found], lambda: operation_table(found))
+    operations = await session.client.operations(vm=vm, node=node, running=running, tenant=tenant)
+    session.show_list(
+        operations, [operation.id for operation in operations], lambda: operation_table(operations)
+    )
 
 
 @command("operation show")
@@ -90,14 +92,14 @@ async def follow(session: Session, which: OperationReference, patience: Timeout 
     """
     operation = await session.client.operation(await _resolve_id(session, which))
     reported: list[tuple[OperationState, str]] = []
-    vms = StepReporter()
+    reporter = StepReporter()
 
-    def on_update(now: Operation) -> None:
-        for line in vms.new_lines(now):
+    def on_update(update: Operation) -> None:
+        for line in reporter.new_lines(update):
             session.print_status(line)
-        if (now.state, now.message) not in reported[-1:] and now.state not in ENDED:
-            reported.append((now.state, now.message))
-            session.show_result(now, step_line(now))
+        if (update.state, update.message) not in reported[-1:] and update.state not in ENDED:
+            reported.append((update.state, update.message))
+            session.show_result(update, step_line(update))
 
     with watch_operations(session, patience, on_update) as watch:
         operation = await watch.wait_completed(operation)
@@ -185,9 +187,11 @@ async def _resolve_id(session: Session, reference: str) -> str:
     """Return an operation's ID, given the ID itself, or a VM or node for its newest operation."""
     if _ID.fullmatch(reference):
         return reference
-    found = await session.client.operations(vm=reference)
-    found = found or tuple(filter(is_multi_vm, await session.client.operations(node=reference)))
-    if not found:
+    operations = await session.client.operations(vm=reference)
+    operations = operations or tuple(
+        filter(is_multi_vm, await session.client.operations(node=reference))
+    )
+    if not operations:
         why = f"there is no operation {reference}, and no VM or node of that name has an operation"
         raise BlixardError(Code.NOT_FOUND, why)
-    return found[0].id
+    return operations[0].id

@@ -1,1 +1,1 @@
-"""Commands for failover and old disks."""
+"""Commands for failover, and for the old disks that a failover leaves on the former node."""

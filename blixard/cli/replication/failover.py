@@ -122,14 +122,14 @@ async def recover(
         vm = await wait_for_vm(session, reply.vm, goal, wait, patience)
         return RecoverVmReply(vm=vm, recovery=reply.recovery, changed=reply.changed)
 
-    under_way = {name: session.for_vm(name) for name in names}
-    if len(under_way) == 1 and not all_:
+    sessions = {name: session.for_vm(name) for name in names}
+    if len(sessions) == 1 and not all_:
         session.vm = names[0]
         with vm_spinner(session, f"failing over {names[0]}", names[0]):
             reply = await recover_vm(names[0])
         session.show_result(reply, _format_result(reply, dry_run=dry_run))
         return
-    done, failed = await run_concurrently(under_way, recover_vm)
+    done, failed = await run_concurrently(sessions, recover_vm)
     session.show_result(
         list(done.values()), *(_format_result(result, dry_run=dry_run) for result in done.values())
     )
@@ -150,15 +150,15 @@ def _format_result(reply: RecoverVmReply, *, dry_run: bool) -> str:
     if failover is None:
         return f"{vm.spec.name} is on {vm.node}: nothing to do"
     age = roughly(max(failover.at_ms - failover.copy_at_ms, 0) / 1000)
-    copy = f"its replica of {format_time(failover.copy_at_ms)}"
+    replica = f"its replica of {format_time(failover.copy_at_ms)}"
     if not reply.changed:
         return (
-            f"{failover.name} has already failed over to {failover.target}, from {copy}: "
+            f"{failover.name} has already failed over to {failover.target}, from {replica}: "
             "nothing to do"
         )
-    lost = f"{copy}, {age} old: later writes on {failover.source} are lost"
+    lost = f"{replica}, {age} old: later writes on {failover.source} are lost"
     if failover.off_since:
-        lost = f"{copy}: the VM has been stopped since then, so no data is lost"
+        lost = f"{replica}: the VM has been stopped since then, so no data is lost"
     if dry_run:
         return f"{failover.name} would fail over to {failover.target} from {lost}"
     return f"{failover.name} is {vm.status.state.value} on {failover.target}, from {lost}"
@@ -184,9 +184,9 @@ async def list_(
     Examples:
         blixard vm old-disk list
     """
-    found = await session.client.old_disks(name, node=node, tenant=tenant)
-    quiet = "".join(f"{disk.id}\n" for disk in found)
-    session.show(list(found), lambda: quiet if session.settings.quiet else _table(found))
+    disks = await session.client.old_disks(name, node=node, tenant=tenant)
+    quiet = "".join(f"{disk.id}\n" for disk in disks)
+    session.show(list(disks), lambda: quiet if session.settings.quiet else _table(disks))
 
 
 def _table(disks: Sequence[OldDisk]) -> str:
@@ -226,13 +226,13 @@ async def delete(
 
     if missing := await missing_names(ids, known_ids):
         raise BlixardError(Code.NOT_FOUND, f"there is no old disk {', '.join(missing)}", field="id")
-    left = {key: await session.client.delete_old_disk(key) for key in dict.fromkeys(ids)}
+    pending = {key: await session.client.delete_old_disk(key) for key in dict.fromkeys(ids)}
     session.show_result(
-        [{"id": key, "deleted": disk is None} for key, disk in left.items()],
+        [{"id": key, "deleted": disk is None} for key, disk in pending.items()],
         *(
             f"old disk {key} is deleted"
             if disk is None
             else f"old disk {key} is marked for deletion on {disk.node}"
-            for key, disk in left.items()
+            for key, disk in pending.items()
         ),
     )

@@ -22,10 +22,10 @@ def clock_problems(members: Sequence[Member]) -> Iterator[tuple[str, str]]:
     known = [(member.clock.ahead_ms, member) for member in members if member.clock is not None]
     for ahead_ms, member in known:
         if member.clock is not None and member.clock.wrong:
-            far = roughly(abs(ahead_ms) / 1000)
-            where = "ahead of" if ahead_ms > 0 else "behind"
+            skew = roughly(abs(ahead_ms) / 1000)
+            direction = "ahead of" if ahead_ms > 0 else "behind"
             yield (
-                f"the clock of {member.name} is {far} {where} the clocks of most voters",
+                f"the clock of {member.name} is {skew} {direction} the clocks of most voters",
                 f"on {member.name}: {SYNC_CLOCK_HINT}",
             )
     in_sync = [

@@ -42,8 +42,8 @@ def title(operation: Operation) -> str:
 
 def format_done_count(operation: Operation) -> str:
     """Format how many of an operation's VMs are finished."""
-    over = sum(step.state in _FINISHED_STATES for step in operation.steps)
-    return f"{over} of {len(operation.steps)} VMs"
+    finished = sum(step.state in _FINISHED_STATES for step in operation.steps)
+    return f"{finished} of {len(operation.steps)} VMs"
 
 
 def steps_table(operation: Operation) -> str:
@@ -66,16 +66,21 @@ def steps_table(operation: Operation) -> str:
 
 def plan_text(operation: Operation) -> str:
     """Format the result of a dry run."""
-    ways = Counter(step.way in _MIGRATION_METHODS for step in operation.steps)
+    count_by_migrates = Counter(step.way in _MIGRATION_METHODS for step in operation.steps)
     size = (
         f", {format_bytes(operation.progress.bytes_total)}"
         if operation.progress.bytes_total
         else ""
     )
     time = f", about {roughly(operation.seconds_left)}" if operation.seconds_left else ""
-    stay = f"; {_format_vm_count(ways[False])} would not" if ways[False] else ""
+    stay = (
+        f"; {_format_vm_count(count_by_migrates[False])} would not"
+        if count_by_migrates[False]
+        else ""
+    )
     return (
-        f"{title(operation)}: {_format_vm_count(ways[True])} would migrate{size}{time}{stay}\n"
+        f"{title(operation)}: {_format_vm_count(count_by_migrates[True])} would "
+        f"migrate{size}{time}{stay}\n"
         f"{steps_table(operation)}"
     )
 

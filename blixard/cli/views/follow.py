@@ -58,7 +58,9 @@ class OperationWatcher:
 def watch_operations(
     session: Session, timeout: int | None, on_update: UpdateCallback = lambda operation: None
 ) -> Iterator[OperationWatcher]:
-    """Provide a Watch that draws a progress bar per operation. Ctrl-C only stops the watching.
+    """Yield an OperationWatcher that draws a progress bar per operation.
+
+    Ctrl-C stops only the display, and the operations continue.
 
     :param timeout: the timeout in seconds; None waits until the operations end.
     :param on_update: called with each update of an operation.

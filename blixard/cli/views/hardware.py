@@ -35,7 +35,11 @@ Drivers = Annotated[
 
 
 def explicit_default_fields(spec: VmSpec, mask: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the given fields that equal the defaults, which an OS preset would override."""
+    """Return the fields in `mask` that the user explicitly set to their default value.
+
+    The daemon cannot tell such a field from an omitted one, so it would apply the preset of the
+    guest OS instead.
+    """
     if spec.os is GuestOs.OTHER and not spec.secure_boot:
         return ()
     return tuple(name for name in mask if getattr(spec, name) == getattr(_DEFAULT_SPEC, name))

@@ -48,9 +48,12 @@ def members_details(reply: ListMembersReply) -> str:
 
 
 def _explain_no_leader(members: Sequence[Member], voters: Sequence[Member], needed: int) -> str:
-    """Explain why the responding member knows no leader. It sees only itself as ready."""
-    silent = [member for member in members if member.state is MemberState.UNREACHABLE]
-    if len(members) > 1 and len(silent) == len(members) - 1:
+    """Explain why the responding member knows no leader.
+
+    A member that is not the leader reports only itself as ready.
+    """
+    unreachable = [member for member in members if member.state is MemberState.UNREACHABLE]
+    if len(members) > 1 and len(unreachable) == len(members) - 1:
         return (
             "unknown: this node is partitioned, or all other nodes are down. They may "
             "still have quorum, so run this command on another node"
@@ -70,9 +73,9 @@ def _format_fault_tolerance(voters: Sequence[Member], needed: int) -> str:
 
 def _format_role(member: Member) -> str:
     """Format a member's current role, and its desired role if that differs."""
-    now = "agent" if member.role is MemberRole.AGENT else "learner"
-    now = "voter" if member.votes else now
-    return now if now == member.role.value else f"{now}, to be {member.role.value}"
+    current = "agent" if member.role is MemberRole.AGENT else "learner"
+    current = "voter" if member.votes else current
+    return current if current == member.role.value else f"{current}, to be {member.role.value}"
 
 
 def enrolment_table(enrolments: Iterable[Enrolment], now_ms: int) -> str:

@@ -51,7 +51,7 @@ def is_multi_vm(operation: Operation) -> bool:
 
 def operation_details(operation: Operation) -> str:
     """Format all details of an operation."""
-    progress, over = operation.progress, operation.state in ENDED
+    progress, has_ended = operation.progress, operation.state in ENDED
     downtime = f"{progress.downtime_ms} ms" if progress.downtime_ms else ""
     shown = pairs(
         (
@@ -70,10 +70,10 @@ def operation_details(operation: Operation) -> str:
             ("copied", format_bytes_copied(operation)),
             ("rate", format_rate(operation)),
             ("time left", roughly(operation.seconds_left) if operation.seconds_left else ""),
-            ("downtime" if over else "expected downtime", downtime),
+            ("downtime" if has_ended else "expected downtime", downtime),
             ("requested by", operation.principal),
             ("begun", format_time(operation.created_at_ms)),
-            ("ended" if over else "in this state since", format_time(operation.since_ms)),
+            ("ended" if has_ended else "in this state since", format_time(operation.since_ms)),
         )
     )
     return f"{shown}\n{plan_views.steps_table(operation)}" if is_multi_vm(operation) else shown

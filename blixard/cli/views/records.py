@@ -20,9 +20,9 @@ from blixard.model.vm import Autostart, DiskSpec, Firmware, Graphics, NicSpec, V
 def vm_table(vms: Sequence[Vm]) -> str:
     """Format VMs as a table."""
     headers = ("NAME", "STATE", "NODE", "VCPUS", "MEMORY", "IMAGE", "ADDRESS")
-    protected = any(vm.status.protection for vm in vms)
+    any_replicated = any(vm.status.protection for vm in vms)
     return tenant_table(
-        (*headers, "COPY") if protected else headers,
+        (*headers, "COPY") if any_replicated else headers,
         (
             (
                 vm.spec.name,
@@ -32,7 +32,7 @@ def vm_table(vms: Sequence[Vm]) -> str:
                 format_mib(vm.spec.memory_mib),
                 vm.image or vm.spec.image,
                 next(iter(vm.status.addresses), ""),
-                *([replication_views.format_summary(vm)] if protected else []),
+                *([replication_views.format_summary(vm)] if any_replicated else []),
             )
             for vm in vms
         ),
@@ -104,10 +104,14 @@ def _format_autostart(spec: VmSpec) -> str:
 
 
 def _format_memory(vm: Vm) -> str:
-    spec, has = vm.spec, vm.status.memory_mib
-    most = format_mib(spec.max_memory_mib) if spec.max_memory_mib else ""
-    shown = _with_maximum(format_mib(spec.memory_mib), most)
-    return shown if has in {0, spec.memory_mib} else f"{shown}; the guest has {format_mib(has)}"
+    spec, guest_mib = vm.spec, vm.status.memory_mib
+    maximum = format_mib(spec.max_memory_mib) if spec.max_memory_mib else ""
+    shown = _with_maximum(format_mib(spec.memory_mib), maximum)
+    return (
+        shown
+        if guest_mib in {0, spec.memory_mib}
+        else f"{shown}; the guest has {format_mib(guest_mib)}"
+    )
 
 
 def _with_maximum(value: str, maximum: str) -> str:
@@ -163,7 +167,7 @@ def image_table(images: Sequence[Image]) -> str:
 
 def image_details(image: Image, pending: Iterable[ImageTransfer] = ()) -> str:
     """Format all details of an image, including its pending transfers."""
-    coming = [
+    pending_texts = [
         f"{transfer.node}: {transfer.phase.value} ({transfer.problem or transfer.reason})"
         for transfer in pending
     ]
@@ -183,7 +187,7 @@ def image_details(image: Image, pending: Iterable[ImageTransfer] = ()) -> str:
             ("pinned on", ", ".join(image.placing.pins)),
             ("prefetched to", ", ".join(image.placing.prefetch)),
             ("damaged on", ", ".join(image.damaged_on) or "none"),
-            *((("coming to", "; ".join(coming)),) if coming else ()),
+            *((("coming to", "; ".join(pending_texts)),) if pending_texts else ()),
             ("used by", f"{image.used_by} VM{'s' * (image.used_by != 1)}"),
             ("created", format_time(image.created_at_ms)),
         )
@@ -194,8 +198,8 @@ def _source_rows(image: Image) -> list[tuple[str, str]]:
     """Return the rows that describe an image's source file, if the image's hash does not."""
     if (source := image.source) is None:
         return []
-    made = [("made of", source.form), ("source sha256", source.sha256)] if source.form else []
-    return [*made, *([("source sha512", source.sha512)] if source.sha512 else [])]
+    rows = [("made of", source.form), ("source sha256", source.sha256)] if source.form else []
+    return [*rows, *([("source sha512", source.sha512)] if source.sha512 else [])]
 
 
 def token_table(tokens: Iterable[Token], now_ms: int) -> str:

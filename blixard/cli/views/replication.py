@@ -60,28 +60,31 @@ def replication_settings(
 
 def format_summary(vm: Vm) -> str:
     """Format a table cell with the replication lag and the nodes that have a complete replica."""
-    if (seen := vm.status.protection) is None:
+    if (status := vm.status.protection) is None:
         return ""
-    damaged = ",".join(replica.node for replica in seen.copies if replica.damaged)
-    if not seen.taken_at_ms:
+    damaged = ",".join(replica.node for replica in status.copies if replica.damaged)
+    if not status.taken_at_ms:
         return f"damaged on {damaged}" if damaged else "none yet"
-    nodes = ",".join(replica.node for replica in seen.copies if replica.taken_at_ms)
-    usable = f"{_format_age(seen.age_seconds)} on {nodes}" + (" (late)" if seen.late else "")
+    nodes = ",".join(replica.node for replica in status.copies if replica.taken_at_ms)
+    usable = f"{_format_age(status.age_seconds)} on {nodes}" + (" (late)" if status.late else "")
     return f"{usable}, damaged on {damaged}" if damaged else usable
 
 
 def details(vm: Vm) -> Iterator[tuple[str, str]]:
     """Yield the replication settings, the state of each replica, and any problem."""
-    wanted, seen = vm.spec.protect, vm.status.protection
-    if wanted.copies:
-        count = "1 replica" if wanted.copies == 1 else f"{wanted.copies} replicas"
-        yield "protect", f"{count}, every {_format_age(wanted.every_seconds)}"
-    replicas, backups, usual = vm.spec.quiesce_replicas, vm.spec.quiesce_backups, VmSpec()
-    if wanted.copies or (replicas, backups) != (usual.quiesce_replicas, usual.quiesce_backups):
+    settings, status = vm.spec.protect, vm.status.protection
+    if settings.copies:
+        count = "1 replica" if settings.copies == 1 else f"{settings.copies} replicas"
+        yield "protect", f"{count}, every {_format_age(settings.every_seconds)}"
+    replicas, backups, defaults = vm.spec.quiesce_replicas, vm.spec.quiesce_backups, VmSpec()
+    if settings.copies or (replicas, backups) != (
+        defaults.quiesce_replicas,
+        defaults.quiesce_backups,
+    ):
         yield "quiesce", f"replicas: {replicas}, backups: {backups}"
-    if seen is not None:
-        yield "copies", "; ".join(map(_format_replica, seen.copies))
-        yield "copies note", seen.message
+    if status is not None:
+        yield "copies", "; ".join(map(_format_replica, status.copies))
+        yield "copies note", status.message
 
 
 def _format_replica(replica: Standby) -> str:

@@ -42,15 +42,15 @@ def percent(transfer: ImageTransfer) -> int:
 
 def format_sources(transfer: ImageTransfer) -> str:
     """Format how many bytes each source has contributed."""
-    given = [
+    contributions = [
         f"{source.node} {format_bytes(source.bytes)}"
         f"{f' ({source.problem})' if source.problem else ''}"
         for source in transfer.sources
         if source.bytes or source.problem
     ]
     if transfer.reused_bytes:
-        given.append(f"reused {format_bytes(transfer.reused_bytes)}")
-    return ", ".join(given)
+        contributions.append(f"reused {format_bytes(transfer.reused_bytes)}")
+    return ", ".join(contributions)
 
 
 @contextmanager

@@ -91,8 +91,8 @@ async def adopt(
             raise typer.BadParameter(
                 "cannot be combined with DOMAIN or --name", param_hint="--list"
             )
-        found = await session.client.foreign_domains()
-        session.show_list(found, [foreign.name for foreign in found], lambda: _table(found))
+        domains = await session.client.foreign_domains()
+        session.show_list(domains, [foreign.name for foreign in domains], lambda: _table(domains))
         return
     if not domain or not name:
         raise typer.BadParameter("give a DOMAIN and --name, or --list", param_hint="DOMAIN")

@@ -17,7 +17,8 @@ from blixard.cloud_init import first_boot, passwords, public_keys
 def _parse_keys(given: str) -> str:
     """Parse an --ssh-key value, which is a key or a file, into one key per line."""
     is_text = public_keys.is_key(given)
-    text = given if is_text else text_file(os.path.expanduser(given))  # noqa: PTH111 - keeps "-"
+    # pathlib would turn the file name "./-" into "-", which means standard input.
+    text = given if is_text else text_file(os.path.expanduser(given))  # noqa: PTH111
     try:
         return "\n".join(public_keys.read(text))
     except public_keys.PublicKeyError as error:
@@ -25,7 +26,11 @@ def _parse_keys(given: str) -> str:
 
 
 def _read_password(given: str) -> str:
-    """Read the password while arguments are parsed, before the event loop would block Ctrl-C."""
+    """Return the password, or read it from the terminal or standard input if `given` is ``-``.
+
+    This runs while arguments are parsed, because the event loop would prevent Ctrl-C from
+    interrupting the read.
+    """
     if given != "-":
         return given
     if not sys.stdin.isatty():

@@ -286,23 +286,25 @@ async def update(
             "give at least one setting to change", param_hint="--vcpus, --memory, --label ..."
         )
     before = await session.client.vm(name)
-    if place := vm_fields.placement(*place_options, current=before.spec.placement):
-        spec = replace(spec, placement=place)
-    if protect := replication_views.replication_settings(copies, copy_every, before.spec.protect):
-        spec = replace(spec, protect=protect)
+    if placement := vm_fields.placement(*place_options, current=before.spec.placement):
+        spec = replace(spec, placement=placement)
+    if replication := replication_views.replication_settings(
+        copies, copy_every, before.spec.protect
+    ):
+        spec = replace(spec, protect=replication)
     vm = await session.client.update_vm(
         spec, update_mask=mask, new_tenant=tenant, platform=platform, home=home
     )
-    other_data = vm.user_data_sha256 != before.user_data_sha256
-    changed = other_data or any(
+    user_data_changed = vm.user_data_sha256 != before.user_data_sha256
+    changed = user_data_changed or any(
         getattr(vm, part) != getattr(before, part) for part in ("spec", "platform", "home")
     )
     done = "changed" if changed else "unchanged"
     if vm.tenant != before.tenant:
         done = ("changed, and " if changed else "") + f"transferred to tenant {vm.tenant}"
-    later = "; restart it to apply the change" if vm.status.reboot_required else ""
-    lines = [FIRST_BOOT_NOTE] if other_data else []
-    session.show_result(vm, f"{name} is {done}{later}", *lines)
+    restart_hint = "; restart it to apply the change" if vm.status.reboot_required else ""
+    lines = [FIRST_BOOT_NOTE] if user_data_changed else []
+    session.show_result(vm, f"{name} is {done}{restart_hint}", *lines)
 
 
 @command("vm wait")

@@ -102,30 +102,30 @@ async def _serve(session: Session, name: str, listener: Listener, stopped: async
         server.close()
         for viewer in viewers:
             viewer.cancel()
-        for ended in await asyncio.gather(*viewers, return_exceptions=True):
-            if isinstance(ended, Exception):
-                raise ended
+        for outcome in await asyncio.gather(*viewers, return_exceptions=True):
+            if isinstance(outcome, Exception):
+                raise outcome
 
 
 async def _serve_viewer(
     session: Session, name: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter
 ) -> None:
     """Serve one viewer until the viewer or the display disconnects."""
-    gone = asyncio.Event()
+    disconnected = asyncio.Event()
     loop = asyncio.get_running_loop()
-    showing = loop.create_task(_relay_display(session, name, reader, writer, gone))
-    leaving = loop.create_task(gone.wait())
+    relay_task = loop.create_task(_relay_display(session, name, reader, writer, disconnected))
+    disconnect_task = loop.create_task(disconnected.wait())
     try:
-        await asyncio.wait({showing, leaving}, return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait({relay_task, disconnect_task}, return_when=asyncio.FIRST_COMPLETED)
     finally:
-        showing.cancel()
-        leaving.cancel()
-        (ended, _) = await asyncio.gather(showing, leaving, return_exceptions=True)
+        relay_task.cancel()
+        disconnect_task.cancel()
+        (outcome, _) = await asyncio.gather(relay_task, disconnect_task, return_exceptions=True)
         writer.close()
-    if isinstance(ended, BlixardError):
-        session.print_note(str(ended))
-    elif isinstance(ended, Exception) and not isinstance(ended, ConnectionError):
-        raise ended
+    if isinstance(outcome, BlixardError):
+        session.print_note(str(outcome))
+    elif isinstance(outcome, Exception) and not isinstance(outcome, ConnectionError):
+        raise outcome
 
 
 async def _relay_display(

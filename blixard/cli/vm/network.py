@@ -36,18 +36,18 @@ def parse_nic(text: str) -> NicSpec:
 
     :raises typer.BadParameter: if the text is invalid.
     """
-    found = NicSpec()
+    nic = NicSpec()
     for part in filter(None, text.split(",")):
         key, equals, value = (word.strip() for word in part.partition("="))
         if key in {"forward", "forwards"}:
-            found = replace(found, forwards=(*(found.forwards or ()), parse_forward(value)))
+            nic = replace(nic, forwards=(*(nic.forwards or ()), parse_forward(value)))
             continue
         if not equals or key not in NicSpec.__struct_fields__:
             raise typer.BadParameter(
                 f"{text!r}: use one or more of network=NAME,mac=MAC,address=ADDRESS"
             )
-        found = replace(found, **{key: spelling.mac(value) if key == "mac" else value})
-    return found
+        nic = replace(nic, **{key: spelling.mac(value) if key == "mac" else value})
+    return nic
 
 
 def parse_forward(text: str) -> Forward:
@@ -81,19 +81,23 @@ async def list_(session: Session) -> None:
     Examples:
         blixard network list
     """
-    found = collect_networks((await session.client.nodes()).nodes)
-    session.show_list(found, [network.name for network in found], lambda: network_table(found))
+    networks = collect_networks((await session.client.nodes()).nodes)
+    session.show_list(
+        networks, [network.name for network in networks], lambda: network_table(networks)
+    )
 
 
 def collect_networks(nodes: Iterable[Node]) -> list[Network]:
     """Return the nodes' networks: the built-in networks first, then the others by name."""
-    having: dict[str, list[str]] = {}
+    nodes_by_network: dict[str, list[str]] = {}
     for node in nodes:
         for name in node.networks:
-            having.setdefault(name, []).append(node.name)
-    order = sorted(having, key=lambda name: (name not in _KINDS, name != USER_NETWORK, name))
+            nodes_by_network.setdefault(name, []).append(node.name)
+    order = sorted(
+        nodes_by_network, key=lambda name: (name not in _KINDS, name != USER_NETWORK, name)
+    )
     return [
-        Network(name=name, kind=_KINDS.get(name, "bridge"), nodes=tuple(having[name]))
+        Network(name=name, kind=_KINDS.get(name, "bridge"), nodes=tuple(nodes_by_network[name]))
         for name in order
     ]
 

@@ -230,30 +230,31 @@ async def _run_for_each(
 ) -> None:
     """Run `action` for each VM concurrently, and print the results in the order of `names`.
 
-    :raises MultiTargetError: for several VMs: before any is changed if a name is unknown, and
-        otherwise after all have finished if any of them failed.
+    :raises MultiTargetError: if several VMs were named and any of them failed, after all have
+        finished.
     """
-    under_way = {name: session.for_vm(name) for name in names}
-    if len(under_way) == 1:
+    sessions = {name: session.for_vm(name) for name in names}
+    if len(sessions) == 1:
         session.vm = names[0]
         with vm_spinner(session, f"{progress_text} {session.vm}", session.vm):
             vm = await action(session.vm)
         session.show_result(vm, format_line(vm))
         return
 
-    # Only the syntax is checked first. A script that lists a deleted VM must still stop the others.
+    # Check only the syntax of the names, not that the VMs exist, so that a script that lists a
+    # deleted VM still acts on the others.
     for name in names:
         vm_name(name, "name")
 
     async def pending_names() -> str:
-        return ", ".join(under_way)
+        return ", ".join(sessions)
 
     with spinner(
-        f"{progress_text} {len(under_way)} VMs",
+        f"{progress_text} {len(sessions)} VMs",
         quiet=session.settings.quiet,
         get_status=pending_names,
     ):
-        done, failed = await run_concurrently(under_way, action)
+        done, failed = await run_concurrently(sessions, action)
     vms = list(done.values())
     session.show_result(vms, *map(format_line, vms))
     raise_if_any_failed(failed, names)

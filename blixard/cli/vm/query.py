@@ -1,4 +1,4 @@
-"""``blixard vm list`` and ``show``, kept apart from the other commands to start quickly."""
+"""``blixard vm list`` and ``show``. A separate module imports less, so they start quickly."""
 
 from __future__ import annotations
 

@@ -53,13 +53,15 @@ async def create(
     """
     session.vm = name
     with spinner(f"taking snapshot {snapshot} of {name}", quiet=session.settings.quiet):
-        new = await session.client.create_snapshot(name, snapshot, description=description)
+        created = await session.client.create_snapshot(name, snapshot, description=description)
         if wait:
             reply = await session.client.wait_snapshot(
                 name, snapshot, timeout_seconds=effective_timeout(patience)
             )
-            new = reply.snapshot or new
-    session.show_result(new, f"snapshot {snapshot} of {name} is {new.state}{_memory_suffix(new)}")
+            created = reply.snapshot or created
+    session.show_result(
+        created, f"snapshot {snapshot} of {name} is {created.state}{_memory_suffix(created)}"
+    )
 
 
 @command("vm snapshot list", watchable=True)

@@ -53,10 +53,10 @@ class AccessCalls(Calls):
         tenants: Sequence[str] = (),
         delegated: bool = False,
     ) -> bytes:
-        """Create a client certificate to use instead of a token, and return its key and
-        certificate.
+        """Create a client certificate to use instead of a token.
 
-        Both are returned as PEM. The key is generated locally and never sent.
+        Return the private key and the certificate as PEM. The key is generated locally and never
+        sent.
         """
         from blixard.security.caller_certificate import key_sha256  # noqa: PLC0415 - slow
         from blixard.security.certificate_request import new_request  # noqa: PLC0415

@@ -27,7 +27,7 @@ def log_warning(text: str) -> None:
 
 
 class Calls:
-    """Makes calls from the method table through one `caller`.
+    """Makes API calls through one `caller`. `blixard.schema.methods` is the method table.
 
     :param timeout: the default time limit of a UNARY call, in seconds.
     :param on_warning: called with each warning in a reply.
@@ -69,9 +69,7 @@ class Calls:
         request_id: str = "",
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
-        """Make any SERVER_STREAM call from the method table, or a BIDIRECTIONAL call with
-        `inputs`.
-        """
+        """Make any streaming call from the method table. A BIDIRECTIONAL call takes `inputs`."""
         return self._caller.stream(
             method, request, timeout_seconds=timeout_seconds, request_id=request_id, inputs=inputs
         )

@@ -36,9 +36,10 @@ class ClusterCalls(Calls):
         return await self._unary(r.GetPlatformRequest(), r.PlatformReply)
 
     async def raise_platform(self, *, dry_run: bool = False) -> r.PlatformReply:
-        """Raise the baseline for new VMs to the newest CPU and machine type that all nodes support.
+        """Upgrade the CPU baseline for new VMs to the newest that all nodes support.
 
-        :raises BlixardError: FAILED_PRECONDITION if the nodes have none in common.
+        :raises BlixardError: FAILED_PRECONDITION if the nodes have no CPU or machine type in
+            common.
         """
         return await self._unary(r.RaisePlatformRequest(dry_run=dry_run), r.PlatformReply)
 
@@ -97,7 +98,8 @@ class ClusterCalls(Calls):
 
         The file is created atomically. It does not contain images or disks.
 
-        :raises BlixardError: as for `blixard.client.download.FileTarget`.
+        :raises BlixardError: for field ``path``: INVALID_ARGUMENT if the file cannot be written,
+            ALREADY_EXISTS if it exists.
         """
         # No other call needs the state machine, which is slow to import.
         from blixard.state.nodes.state_backup import extract_snapshot  # noqa: PLC0415

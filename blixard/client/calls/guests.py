@@ -22,7 +22,7 @@ from blixard.model.base import Value
 
 
 def _ignore_migration(node: str) -> None:
-    """Ignore a migration notice. This is the default `on_address_change` handler."""
+    """Ignore a migration notice. This is the default `on_move` handler."""
 
 
 class GuestCalls(Calls):
@@ -165,19 +165,19 @@ class GuestCalls(Calls):
         *,
         progress: Progress | None = None,
     ) -> directories.DirectoryCopy:
-        """Copy a local directory's contents into a guest's directory, keeping other files there.
+        """Copy a local directory's contents into a guest's directory, keeping its other files.
 
         :raises BlixardError: INVALID_ARGUMENT for field ``path`` if the source is unreadable.
         """
-        place = Path(await in_thread(tempfile.mkdtemp, undo=shutil.rmtree))
+        work_dir = Path(await in_thread(tempfile.mkdtemp, undo=shutil.rmtree))
         try:
-            archive = place / "archive"
+            archive = work_dir / "archive"
             contents = await in_thread(lambda: directories.pack(Path(source), archive))
             body = await asyncio.to_thread(FileBody, archive, progress)
             request = r.CopyToVmRequest(name=name, directory=path, size_bytes=body.size_bytes)
             reply = await self._upload_call(request, r.CopyToVmReply, body)
         finally:
-            await in_thread(lambda: shutil.rmtree(place))
+            await in_thread(lambda: shutil.rmtree(work_dir))
         return replace(contents, verified=reply.verified)
 
     async def copy_directory_from_vm(
@@ -196,18 +196,18 @@ class GuestCalls(Calls):
             ``directory`` if `path` is not a directory.
         """
         local = Path(target)
-        place = await in_thread(lambda: directories.workplace(local), undo=shutil.rmtree)
+        work_dir = await in_thread(lambda: directories.workplace(local), undo=shutil.rmtree)
         try:
-            archive = place / "archive"
+            archive = work_dir / "archive"
             items = self._stream_items(
                 r.CopyFromVmRequest(name=name, directory=path), r.CopyFromVmReply
             )
             async with aclosing(items):
                 reply = await receive(items, archive, overwrite=False, progress=progress)
             await in_thread(lambda: archive.chmod(0o600))
-            contents = await in_thread(lambda: directories.unpack(archive, place, local))
+            contents = await in_thread(lambda: directories.unpack(archive, work_dir, local))
         finally:
-            await in_thread(lambda: shutil.rmtree(place))
+            await in_thread(lambda: shutil.rmtree(work_dir))
         return replace(contents, verified=reply.verified)
 
 

@@ -36,9 +36,7 @@ class ImageCopyCalls(Calls):
         return await self._unary(request, r.ImageReply)
 
     async def replicate_image(self, name: str, version: str, replicas: int) -> r.ImageReply:
-        """Set the minimum number of replicas of an image, where 0 uses the cluster's image
-        rules.
-        """
+        """Set an image's minimum number of replicas. 0 uses the cluster's image rules."""
         request = r.ReplicateVmImageRequest(name=name, version=version, replicas=replicas)
         return await self._unary(request, r.ImageReply)
 

@@ -24,6 +24,7 @@ OnStep = Callable[[str, int, int], None]
 """Called with the node's current processing step, the bytes done, and the total bytes."""
 
 ASK_SECONDS = 0.5
+"""Interval at which the node is polled for its progress in processing a finished upload."""
 _UPLOAD_ATTEMPTS = 3
 
 
@@ -74,14 +75,14 @@ class ImageImportCalls(Calls):
                 break
             resumes = await body.begins_with(upload.kept_bytes, upload.kept_sha256, on_step)
             body.offset_bytes = upload.kept_bytes if resumes else 0
-            rest = replace(
+            resume_request = replace(
                 request,
                 resumable=True,
                 offset_bytes=body.offset_bytes,
                 offset_sha256=upload.kept_sha256 if resumes else "",
             )
             try:
-                return await self._upload(rest, body, on_step)
+                return await self._upload(resume_request, body, on_step)
             except BlixardError as error:
                 if error.field != "offset_bytes":  # retry if the offset or the node has changed
                     raise
@@ -185,12 +186,12 @@ class ImageImportCalls(Calls):
                     on_step(upload.step, upload.done_bytes, upload.total_bytes)
 
         # Ignore polling errors: the upload itself reports any problem with the node.
-        asking = spawn(poll_progress(), name="poll upload progress", on_failure=lambda _: None)
+        poll_task = spawn(poll_progress(), name="poll upload progress", on_failure=lambda _: None)
         try:
             reply = await self._upload_call(request, r.ImageReply, body_then_signal)
         finally:
-            asking.cancel()
-            await asyncio.wait({asking})
+            poll_task.cancel()
+            await asyncio.wait({poll_task})
         _require_verified_checksum(reply.image, request.checksum)
         return reply
 
@@ -207,17 +208,23 @@ class ImageImportCalls(Calls):
 
 def _checksum_fields(sha256: str, checksum: str, file_name: str) -> tuple[str, str]:
     """Return the request's `sha256` and `checksum`. Older daemons read only `sha256`."""
-    first = checksums.parse(sha256, file_name, "sha256")
+    from_sha256 = checksums.parse(sha256, file_name, "sha256")
     if checksums.is_url(checksum):
-        return first.sha256 or first.sha512, checksum
-    second = checksums.parse(checksum, file_name)
-    if first and second:
-        return first.sha256 or first.sha512, second.sha256 or second.sha512
-    return (first or second).sha256, (first or second).sha512
+        return from_sha256.sha256 or from_sha256.sha512, checksum
+    from_checksum = checksums.parse(checksum, file_name)
+    if from_sha256 and from_checksum:
+        return (
+            from_sha256.sha256 or from_sha256.sha512,
+            from_checksum.sha256 or from_checksum.sha512,
+        )
+    return (from_sha256 or from_checksum).sha256, (from_sha256 or from_checksum).sha512
 
 
 def _require_verified_checksum(image: Image | None, checksum: str) -> None:
-    """Raise an error if an older daemon ignored a SHA-512, as gRPC drops unknown fields."""
+    """Raise an error if the daemon imported an image without verifying its SHA-512.
+
+    An older daemon does not know the field `checksum`, and gRPC silently drops unknown fields.
+    """
     if image is not None and image.source is None and len(checksum) == 128 and checksum.isalnum():
         raise BlixardError(
             Code.FAILED_PRECONDITION,

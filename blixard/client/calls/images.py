@@ -73,8 +73,9 @@ class ImageCalls(ImageImportCalls):
         dry_run: bool = False,
         tenant: str = "",
     ) -> r.ApplyVmImageReply:
-        """Bring an image's record to the declared state, or report that its content is needed
-        first.
+        """Bring an image's record to the declared state.
+
+        If the image must be imported first, the reply has `needs_content` set.
         """
         request = r.ApplyVmImageRequest(
             name=name,

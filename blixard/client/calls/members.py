@@ -85,8 +85,9 @@ class MemberCalls(Calls):
     async def member_certificate(
         self, name: str = "", *, timeout_seconds: float | None = None
     ) -> r.MemberCertificateReply:
-        """Return the CA certificate and the certificate of a member, by default the connected
-        node.
+        """Return a member's certificate and the CA certificate.
+
+        An empty `name` selects the connected node.
         """
         request = r.GetMemberCertificateRequest(name=name)
         return await self._unary(request, r.MemberCertificateReply, timeout_seconds=timeout_seconds)
@@ -108,8 +109,9 @@ class MemberCalls(Calls):
         return await self._unary(request, r.LocateMemberReply)
 
     async def transport_status(self, name: str = "") -> r.TransportStatusReply:
-        """Return the transport settings and link health of a member, by default the connected
-        node.
+        """Return a member's transport settings and link health.
+
+        An empty `name` selects the connected node.
         """
         request = r.GetTransportStatusRequest(name=name)
         return await self._unary(request, r.TransportStatusReply)

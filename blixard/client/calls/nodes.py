@@ -77,9 +77,9 @@ class NodeCalls(Calls):
     ) -> r.PlanReply:
         """Start migrating VMs back to a node.
 
-        By default, these are the VMs whose home is the node. With `which` ALL, the VMs that its
-        last drain migrated away return too. VMs that cannot return are listed in the operation's
-        notes, and stay on their current node.
+        By default, these are the VMs whose home is the node, because they were explicitly placed on
+        it. With `which` ALL, the VMs that its last drain migrated away return too. VMs that cannot
+        return are listed in the operation's notes, and stay on their current node.
 
         The call is rejected if the node is cordoned, unless `uncordon` is set. The other parameters
         are as for `drain_node`.

@@ -43,14 +43,14 @@ class VmBackupCalls(Calls):
         self, name: str = "", *, store: str = "", node: str = "", tenant: str = ""
     ) -> tuple[VmBackup, ...]:
         """List the backups of an existing or deleted VM, or of all VMs, oldest first."""
-        found: list[VmBackup] = []
+        backups: list[VmBackup] = []
         token = ""
         while True:
             request = r.ListVmBackupsRequest(name, store, node, tenant, PAGE_SIZE, token)
             reply = await self._unary(request, r.ListVmBackupsReply)
-            found += reply.backups
+            backups += reply.backups
             if not (token := reply.next_page_token):
-                return tuple(found)
+                return tuple(backups)
 
     async def verify_vm_backups(
         self, name: str = "", backups: Sequence[str] = (), *, store: str = "", node: str = ""
@@ -151,8 +151,8 @@ class VmBackupCalls(Calls):
     ) -> r.RestoreVmDiskProgress:
         """Restore one disk of a backup of `name` into the new volume `volume`.
 
-        `disk` is a volume in the backup; by default the root disk. The result has the new
-        volume and the id of the backup.
+        `disk` names a volume in the backup; empty selects the root disk. The result has the new
+        volume and the ID of the backup.
         """
         request = r.RestoreVmDiskRequest(name, backup, store, node, disk, volume, tenant, dry_run)
         last = None

@@ -140,7 +140,7 @@ class VmCopyCalls(Calls):
         return vm_of(await self._upload_call(request, r.VmReply, body))
 
     async def foreign_domains(self) -> tuple[ForeignDomain, ...]:
-        """List the connected node's libvirt domains that the cluster does not manage, by name."""
+        """List the connected node's unmanaged libvirt domains, sorted by name."""
         request = r.ListForeignDomainsRequest()
         return (await self._unary(request, r.ListForeignDomainsReply)).domains
 
@@ -166,10 +166,10 @@ class VmCopyCalls(Calls):
         the fields to override. `networks`, `dry_run` and the warnings are as for `import_vm`.
         """
         if dry_run or networks:  # over gRPC, an older daemon would ignore both and proceed
-            listed = await self.foreign_domains()
+            domains = await self.foreign_domains()
             if any(
                 foreign.name == domain and not (foreign.problem or foreign.disk_paths)
-                for foreign in listed
+                for foreign in domains
             ):
                 message = "this daemon does not support dry_run or networks: upgrade it first"
                 raise BlixardError(Code.UNSUPPORTED, message)

@@ -7,8 +7,10 @@ from blixard.model import requests as r
 from blixard.model.vm_recovery import OldDisk
 
 _FAILOVER_SECONDS = 120.0
-"""Minimum time limit for a failover. A host that has just failed is probed first, and must then
-stay unreachable for a while.
+"""Minimum time limit for a failover.
+
+The call can be slow, because the cluster first probes a host that has just failed, and proceeds
+only after the host has stayed unreachable for a while.
 """
 
 
@@ -43,8 +45,8 @@ class VmRecoveryCalls(Calls):
             force=force,
             dry_run=dry_run,
         )
-        within = max(self._timeout, _FAILOVER_SECONDS)
-        return await self._unary(request, r.RecoverVmReply, timeout_seconds=within)
+        time_limit = max(self._timeout, _FAILOVER_SECONDS)
+        return await self._unary(request, r.RecoverVmReply, timeout_seconds=time_limit)
 
     async def old_disks(
         self, name: str = "", *, node: str = "", tenant: str = ""

@@ -25,9 +25,9 @@ class VmCalls(Calls):
         """Create a VM.
 
         If `power` is None, the daemon decides whether the VM starts. `on_node` places the VM on
-        that node, which fetches the image if needed, and becomes the home node that the VM returns
-        to after being migrated away. `given` names fields that are explicitly empty, so that the
-        defaults of `spec.os` do not apply to them.
+        that node, which fetches the image if needed. That node becomes the VM's home node, to which
+        the VM returns after being migrated away. `given` names fields that are explicitly empty, so
+        that the defaults of `spec.os` do not apply to them.
         """
         request = r.CreateVmRequest(
             spec=spec, power=power, tenant=tenant, on_node=on_node, given=tuple(given)
@@ -95,8 +95,8 @@ class VmCalls(Calls):
             tenant=tenant,
             new_tenant=new_tenant,
         )
-        within = self._timeout + stop_timeout_seconds
-        return await self._unary(request, r.ApplyVmReply, timeout_seconds=within)
+        time_limit = self._timeout + stop_timeout_seconds
+        return await self._unary(request, r.ApplyVmReply, timeout_seconds=time_limit)
 
     async def rename_vm(self, name: str, new_name: str) -> Vm:
         """Rename a VM without interrupting its guest."""

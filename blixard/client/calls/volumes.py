@@ -48,8 +48,8 @@ class VolumeCalls(Calls):
         :raises BlixardError: NOT_FOUND; DEADLINE_EXCEEDED if the wait times out.
         """
         request = r.GetVolumeRequest(name=name, wait_seconds=wait_seconds)
-        within = wait_seconds + WAIT_GRACE if wait_seconds else None
-        return _volume_of(await self._unary(request, r.VolumeReply, timeout_seconds=within))
+        time_limit = wait_seconds + WAIT_GRACE if wait_seconds else None
+        return _volume_of(await self._unary(request, r.VolumeReply, timeout_seconds=time_limit))
 
     async def volumes(
         self, *, node: str = "", vm: str = "", tenant: str = ""

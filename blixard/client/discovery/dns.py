@@ -52,14 +52,14 @@ async def look_up(address: Address) -> Found:
             address, f"the TXT record of {name} names an unknown scheme, {scheme!r}"
         )
     try:
-        found = [_endpoint(scheme, record) for record in records if str(record.target) != "."]
+        endpoints = [_endpoint(scheme, record) for record in records if str(record.target) != "."]
     except AddressError as error:
         raise _discovery_error(address, f"an SRV record of {name} is invalid: {error}") from error
-    if not found:
+    if not endpoints:
         raise _discovery_error(
             address, f"the SRV records of {name} state that the service is not available"
         )
-    return Found(tuple(found), max(hosts.rrset.ttl, _TTL_SECONDS_MIN))
+    return Found(tuple(endpoints), max(hosts.rrset.ttl, _TTL_SECONDS_MIN))
 
 
 def _scheme(texts: Iterable[TXT]) -> str:

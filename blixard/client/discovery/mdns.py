@@ -31,22 +31,22 @@ async def browse(address: Address) -> Found:
     """
     try:
         async with AsyncZeroconf() as network:
-            found = await _listen(network.zeroconf, address.path)
+            endpoints = await _listen(network.zeroconf, address.path)
     except (OSError, RuntimeError, Error) as error:
         raise _discovery_error(
             address, f"multicast DNS is not available on this host: {error}"
         ) from error
-    if not found:
+    if not endpoints:
         raise _discovery_error(
             address, "no matching node is announced on the local network (transport.http.announce)"
         )
-    return Found(tuple(found), _TTL_SECONDS)
+    return Found(tuple(endpoints), _TTL_SECONDS)
 
 
 async def _listen(network: Zeroconf, cluster: str) -> dict[Address, None]:
     """Return the endpoints that respond in time, in the order of their responses."""
     loop = asyncio.get_running_loop()
-    found: dict[Address, None] = {}
+    endpoints: dict[Address, None] = {}
 
     async def resolve(name: str) -> None:
         try:
@@ -55,23 +55,23 @@ async def _listen(network: Zeroconf, cluster: str) -> dict[Address, None]:
             return  # anyone can respond, even with an invalid name
         answered = await info.async_request(network, ANSWER_SECONDS * 1000)
         if answered and (nodes := _endpoints(info, cluster)):
-            found.update(dict.fromkeys(nodes))
-            until.reschedule(min(until.when() or 0.0, loop.time() + _MORE_NODES_SECONDS))
+            endpoints.update(dict.fromkeys(nodes))
+            timeout.reschedule(min(timeout.when() or 0.0, loop.time() + _MORE_NODES_SECONDS))
 
     try:
         # Resolve each service in its own task, so that an unresponsive service cannot block the
         # others.
-        async with asyncio.timeout(ANSWER_SECONDS) as until, asyncio.TaskGroup() as asking:
+        async with asyncio.timeout(ANSWER_SECONDS) as timeout, asyncio.TaskGroup() as tasks:
 
             def on_service_change(name: str, state_change: ServiceStateChange, **_: object) -> None:
                 if state_change is ServiceStateChange.Added:
-                    asking.create_task(resolve(name))
+                    tasks.create_task(resolve(name))
 
             async with AsyncServiceBrowser(network, SERVICE, handlers=[on_service_change]):
                 await loop.create_future()  # wait for the timeout
     except TimeoutError:
         pass
-    return found
+    return endpoints
 
 
 def _endpoints(info: AsyncServiceInfo, cluster: str) -> list[Address]:

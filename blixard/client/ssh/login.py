@@ -124,17 +124,20 @@ def _authenticate(transport: Transport, route: Route) -> None:
         for key in _candidate_keys(route, agent.keys, locked):
             tried.append(f"{key.get_name()} {fingerprint(key.asbytes())}")
             try:
-                more = translated(route, lambda key=key: transport.auth_publickey(route.user, key))  # type: ignore[misc]
+                further_methods = translated(
+                    route, lambda key=key: transport.auth_publickey(route.user, key)
+                )  # type: ignore[misc]
             except paramiko.BadAuthenticationType:
                 break
             except paramiko.AuthenticationException:
                 if not transport.is_active():
                     break
                 continue
-            if not more:
+            if not further_methods:
                 return
             raise _auth_error(
-                f"{route} requires additional authentication besides a key: {', '.join(more)}"
+                f"{route} requires additional authentication besides a key: "
+                f"{', '.join(further_methods)}"
             )
     why = f"the server accepted none of {', '.join(tried)}" if tried else "no SSH key is available"
     hint = f"; {', '.join(locked)} needs a passphrase: run ssh-add {locked[0]}" if locked else ""
@@ -160,13 +163,13 @@ def _candidate_keys(
 
     :param locked: receives the paths of the key files that need a passphrase.
     """
-    named = {blob for path in route.identities if (blob := _read_public_key(path))}
-    held = {key.asbytes() for key in agent}
-    yield from (key for key in agent if key.asbytes() in named)
+    configured_keys = {blob for path in route.identities if (blob := _read_public_key(path))}
+    agent_keys = {key.asbytes() for key in agent}
+    yield from (key for key in agent if key.asbytes() in configured_keys)
     if not route.identities_only:
-        yield from (key for key in agent if key.asbytes() not in named)
+        yield from (key for key in agent if key.asbytes() not in configured_keys)
     for path in route.identities:
-        if _read_public_key(path) in held or not path.is_file():
+        if _read_public_key(path) in agent_keys or not path.is_file():
             continue
         try:
             yield paramiko.PKey.from_path(path)

@@ -15,13 +15,18 @@ _DISCONNECT_ERRORS = (OSError, EOFError, paramiko.SSHException)
 
 def near_end(channel: paramiko.Channel) -> socket.socket:
     """Return a local socket that is connected to `channel`. Closing it closes the channel."""
-    near, far = socket.socketpair()
-    inward = Thread(target=_copy_from_channel, args=(channel, far), name="ssh-in", daemon=True)
-    inward.start()
+    caller_end, thread_end = socket.socketpair()
+    reader_thread = Thread(
+        target=_copy_from_channel, args=(channel, thread_end), name="ssh-in", daemon=True
+    )
+    reader_thread.start()
     Thread(
-        target=_copy_to_channel, args=(channel, far, inward), name="ssh-out", daemon=True
+        target=_copy_to_channel,
+        args=(channel, thread_end, reader_thread),
+        name="ssh-out",
+        daemon=True,
     ).start()
-    return near
+    return caller_end
 
 
 def _copy_from_channel(channel: paramiko.Channel, sock: socket.socket) -> None:

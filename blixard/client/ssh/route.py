@@ -21,7 +21,8 @@ _KNOWN_HOSTS = ("~/.ssh/known_hosts", "/etc/ssh/ssh_known_hosts")
 class Route:
     """The settings for logging in to a host.
 
-    :param known_as: the host's name and port in known_hosts. An alias has the default port.
+    :param known_as: the host's name and port in known_hosts. With a HostKeyAlias, the name is that
+        alias and the port is 22.
     :param identities: paths of private keys, some of which may not exist.
     :param jumps: the jump hosts, in order.
     :param command: a ProxyCommand; not used with `jumps`.
@@ -50,7 +51,7 @@ def route_to(address: Address) -> Route:
     options = ["-l", address.user] if address.user else []
     options += ["-p", str(address.port)] if address.port else []
     try:
-        done = subprocess.run(
+        result = subprocess.run(
             ["ssh", "-G", *options, "--", address.host],
             stdin=subprocess.DEVNULL,
             capture_output=True,
@@ -62,9 +63,9 @@ def route_to(address: Address) -> Route:
         return parse_route("", address)
     except subprocess.TimeoutExpired as error:
         raise _config_error(address, "timed out reading the configuration") from error
-    if done.returncode:
-        raise _config_error(address, done.stderr.strip().partition("\n")[0])
-    return parse_route(done.stdout, address)
+    if result.returncode:
+        raise _config_error(address, result.stderr.strip().partition("\n")[0])
+    return parse_route(result.stdout, address)
 
 
 def parse_route(text: str, address: Address) -> Route:
@@ -75,17 +76,17 @@ def parse_route(text: str, address: Address) -> Route:
         if value and value != "none":
             options.setdefault(name, []).append(value)
 
-    def one(name: str, default: str) -> str:
+    def option(name: str, default: str) -> str:
         return options.get(name, [default])[0]
 
-    host = one("hostname", address.host)
-    port = int(one("port", str(address.port or SSH_PORT)))
-    alias = one("hostkeyalias", "")
+    host = option("hostname", address.host)
+    port = int(option("port", str(address.port or SSH_PORT)))
+    alias = option("hostkeyalias", "")
     files = " ".join(
         options.get("userknownhostsfile", []) + options.get("globalknownhostsfile", [])
     )
-    command = one("proxycommand", "")
-    user = one("user", address.user) or getpass.getuser()
+    command = option("proxycommand", "")
+    user = option("user", address.user) or getpass.getuser()
     tokens = {"%h": host, "%p": str(port), "%r": user, "%%": "%"}
     # A single pass, so that "%%h" gives "%h" and inserted values are not expanded again.
     command = re.sub("%.", lambda match: tokens.get(match[0], match[0]), command)
@@ -98,8 +99,8 @@ def parse_route(text: str, address: Address) -> Route:
         identities=tuple(
             Path(name).expanduser() for name in options.get("identityfile", _IDENTITIES)
         ),
-        identities_only=one("identitiesonly", "no") == "yes",
-        jumps=_parse_jump_hosts(one("proxyjump", ""), address),
+        identities_only=option("identitiesonly", "no") == "yes",
+        jumps=_parse_jump_hosts(option("proxyjump", ""), address),
         command=command,
     )
 

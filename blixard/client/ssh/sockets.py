@@ -1,4 +1,8 @@
-"""Opens SSH channels to Unix sockets on the remote host. Blocking I/O."""
+"""Opens SSH channels to Unix sockets on the remote host. Blocking I/O.
+
+If the SSH server does not forward Unix sockets, a relay is used instead: a small Python program
+(`blixard.client.relay`) that runs on the remote host.
+"""
 
 from __future__ import annotations
 
@@ -52,19 +56,19 @@ class FarSocket:
             try:
                 return self._transport.open_channel(_STREAMLOCAL, timeout=CHANNEL_SECONDS)
             except paramiko.ChannelException:
-                pass  # the server gives no reason, but the relay will
+                pass  # the server gives no reason; the relay works or reports the errno
         channel = self._connect_via_relay()
         self._use_relay = True
         return channel
 
     def _connect_via_relay(self) -> paramiko.Channel:
         channel = self._transport.open_session(timeout=CHANNEL_SECONDS)
-        greeting, number = relay.Greeting(), None
+        greeting, error_number = relay.Greeting(), None
         channel.settimeout(CHANNEL_SECONDS)
         try:
             channel.exec_command(relay.command(self._path))
-            while number is None:
-                number = greeting.feed(channel.recv(1))
+            while error_number is None:
+                error_number = greeting.feed(channel.recv(1))
         except (ValueError, TimeoutError) as error:
             channel.close()
             raise BlixardError(
@@ -73,9 +77,9 @@ class FarSocket:
                 "for this user: allow one of the two (sshd_config: AllowStreamLocalForwarding)",
                 field="endpoint",
             ) from error
-        if number:
+        if error_number:
             channel.close()
-            raise _socket_error(self._host, self._path, number)
+            raise _socket_error(self._host, self._path, error_number)
         channel.settimeout(None)
         return channel
 

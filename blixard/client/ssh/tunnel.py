@@ -23,7 +23,10 @@ HOPS_MAX = 8
 
 
 class Tunnel:
-    """A Dialler for an ``ssh://`` address. It logs in on first use, and after a disconnect."""
+    """Opens connections for the HTTP client to an ``ssh://`` address.
+
+    The tunnel logs in on first use, and again after a disconnect.
+    """
 
     def __init__(self, address: Address) -> None:
         self._address = address
@@ -31,7 +34,7 @@ class Tunnel:
         self._lock = asyncio.Lock()
 
     async def connect(self) -> socket.socket:
-        """As Dialler.connect."""
+        """Return a new socket that is connected to the daemon, logging in first if needed."""
         async with self._lock:
             if self._login is None or not self._login.alive:
                 await self.close()
@@ -42,13 +45,13 @@ class Tunnel:
         return await run_abandonable(login.open, undo=socket.socket.close, name="ssh")
 
     def lost(self, reason: str) -> BlixardError:
-        """As Dialler.lost."""
+        """Return the error for a broken connection, which names SSH if the login was lost."""
         if self._login is None or not self._login.alive:
             return broken(str(self._address).removeprefix("ssh://"), "the connection was lost")
         return unavailable(str(self._address), reason)
 
     async def close(self) -> None:
-        """As Dialler.close."""
+        """Close the SSH login, if there is one."""
         login, self._login = self._login, None
         if login is not None:
             await run_abandonable(login.close, undo=bool, name="ssh")
@@ -57,7 +60,8 @@ class Tunnel:
 class _Login:
     """An SSH login on the host of an address, through any configured jump hosts.
 
-    :raises BlixardError: from the constructor, as for `log_in`.
+    :raises BlixardError: from the constructor: UNAUTHENTICATED if host key verification or user
+        authentication fails, UNAVAILABLE if the connection breaks.
     """
 
     def __init__(self, address: Address) -> None:
@@ -121,11 +125,11 @@ class _Login:
 
     def _start_proxy_command(self, command: str) -> socket.socket:
         """Start a ProxyCommand in a shell, like OpenSSH, and return its stdin and stdout socket."""
-        near, far = socket.socketpair()
-        with far:
-            far_fd = far.fileno()
+        own_end, child_end = socket.socketpair()
+        with child_end:
+            child_fd = child_end.fileno()
             program = subprocess.Popen(
-                ["/bin/sh", "-c", f"exec {command}"], stdin=far_fd, stdout=far_fd
+                ["/bin/sh", "-c", f"exec {command}"], stdin=child_fd, stdout=child_fd
             )
         self._proxy_processes.append(program)
-        return near
+        return own_end

@@ -38,7 +38,7 @@ class VerifyAuditRequest(Value, frozen=True):
 
 
 class VerifyAuditReply(Value, frozen=True):
-    """`whole` is true if all chains are intact."""
+    """`whole` is true if all hash chains of the audit log are intact."""
 
     whole: bool = False
     chains: tuple[AuditChain, ...] = ()

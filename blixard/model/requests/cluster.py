@@ -1,4 +1,8 @@
-"""Requests and replies of ClusterService and NodeService: state, health, joining and leaving."""
+"""Requests and replies of ClusterService and NodeService: state, health, joining and leaving.
+
+A member is a node of the cluster. An agent node is a member that copies the state without taking
+part in Raft.
+"""
 
 from __future__ import annotations
 
@@ -11,6 +15,12 @@ class GetClusterStatusRequest(Value, frozen=True):
 
 
 class GetClusterStatusReply(Value, frozen=True):
+    """An overview of the cluster.
+
+    `old_disks` counts the disks that failovers left on former nodes. `split_brains` counts the VMs
+    that kept running there after the failover.
+    """
+
     cluster_id: str = ""
     leader: str = ""
     version: str = ""
@@ -51,8 +61,9 @@ class JoinClusterRequest(Value, frozen=True):
 
     `certificate_request` is a PKCS #10 request (PEM) whose common name is `name`. `address` is the
     HOST:PORT at which other members reach the host. `level` is the newest feature level that it
-    supports, and `now_ms` is its clock (Unix time). `shows` is the SHA-256 (hex) of the certificate
-    currently served at `address`, which members use to check connectivity; empty if there is none.
+    supports, and `now_ms` is its clock (Unix time). `shows` is the fingerprint (SHA-256, hex) of
+    the certificate that the host currently serves at `address`; empty if there is none. Members use
+    the fingerprint to check that they can reach the host.
     """
 
     name: str = ""
@@ -73,10 +84,11 @@ class MemberAddress(Value, frozen=True):
 
 
 class JoinClusterReply(Value, frozen=True):
-    """The identity and credentials of a new member or `agent`.
+    """The identity and credentials of a new member. `agent` is true for an agent node.
 
-    `id` is its Raft ID. `members` are the nodes that store the log. `secrets` can be decrypted only
-    with the key of the certificate request.
+    `id` is its Raft ID. `incarnation` is the cluster's generation, which disaster recovery
+    increments. `members` are the nodes that store the log. `secrets` can be decrypted only with the
+    key of the certificate request.
     """
 
     cluster_id: str = ""
@@ -96,14 +108,22 @@ class RenewCertificateRequest(Value, frozen=True):
 
 
 class RenewCertificateReply(Value, frozen=True):
-    """`secrets` is as in JoinClusterReply. A promoted learner receives the voters' secrets."""
+    """The new certificate, and the secrets that the member's role requires.
+
+    `secrets` can be decrypted only with the key of the certificate request. A promoted learner
+    receives the voters' secrets.
+    """
 
     certificate: str = ""
     secrets: bytes = b""
 
 
 class EnterClusterRequest(Value, frozen=True):
-    """`addresses` are the API listeners (HOST:PORT) of members, which are tried in order."""
+    """Tells the node that receives the request to join another cluster.
+
+    `addresses` are the API listeners (HOST:PORT) of that cluster's members, which are tried in
+    order.
+    """
 
     addresses: tuple[str, ...] = ()
     enrolment_token: str = ""

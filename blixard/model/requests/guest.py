@@ -21,7 +21,7 @@ class ConsoleChunk(Value, frozen=True):
     """Console output, or a notice that the VM has migrated.
 
     A notice has no data, and `moved_to` is the node that provides the output from then on.
-    `next_byte` is the `from_byte` with which a call would continue there.
+    `next_byte` is the `from_byte` with which a call would continue on that node.
     """
 
     data: bytes = b""
@@ -32,8 +32,8 @@ class ConsoleChunk(Value, frozen=True):
 class ConsoleInput(Value, frozen=True):
     """Console input. The first message names the VM; later messages carry only `data`.
 
-    `force` takes over an existing session. `from_byte` first replays the output from that position,
-    as in ReadVmConsoleRequest.
+    `force` takes over an existing session. `from_byte` first replays the output from that 1-based
+    position in the newest log file.
     """
 
     name: str = ""

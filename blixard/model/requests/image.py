@@ -7,10 +7,11 @@ from blixard.model.image import Image, ImageFormat, ImportPhase, Placing
 
 
 class ShareVmImageRequest(Value, frozen=True):
-    """Imports the file at `path` on the node. If `format` is None, the format is detected.
+    """Imports an image from the file at `path` on the node.
 
-    `sha256` and `checksum` apply to the source file as published; empty means no check. `checksum`
-    may be a SHA-512, and both may be lines of a list such as SHA256SUMS.
+    If `format` is None, the format is detected. `sha256` and `checksum` apply to the source file as
+    published; empty means no check. `checksum` may be a SHA-512, and both may be lines of a list
+    such as SHA256SUMS.
     """
 
     name: str = ""
@@ -87,8 +88,10 @@ class GetVmImageUploadRequest(Value, frozen=True):
 
 
 class GetVmImageUploadReply(Value, frozen=True):
-    """The state of the caller's upload on this node: the data kept from an interrupted upload, or
-    the processing `step` of a fully received upload.
+    """The state of the caller's upload on this node.
+
+    `kept_bytes` and `kept_sha256` describe the data kept from an interrupted upload. For a fully
+    received upload, `step` is the current processing step.
     """
 
     kept_bytes: int = 0
@@ -101,7 +104,7 @@ class GetVmImageUploadReply(Value, frozen=True):
 class ApplyVmImageRequest(Value, frozen=True):
     """Non-empty `metadata` replaces the stored metadata; empty `metadata` leaves it unchanged.
 
-    `placing_mask` names the fields of `placing` to apply.
+    `placing` is the placement policy, and `placing_mask` names the fields of `placing` to apply.
     """
 
     name: str = ""
@@ -118,6 +121,8 @@ class ApplyVmImageRequest(Value, frozen=True):
 
 
 class ApplyVmImageReply(Value, frozen=True):
+    """`needs_content` means that the image's content must be imported first."""
+
     changed: bool = False
     before: str = ""
     after: str = ""

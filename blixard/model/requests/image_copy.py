@@ -38,6 +38,8 @@ class ReplicateVmImageRequest(Value, frozen=True):
 
 
 class DropVmImageCopyRequest(Value, frozen=True):
+    """Removes an image's replica from a node."""
+
     name: str = ""
     version: str = ""
     node: str = ""
@@ -88,8 +90,8 @@ class ImageTransfer(Value, frozen=True):
     """An active or pending transfer of an image to a node. `reason` is a human-readable cause.
 
     `done_bytes` of `total_bytes` are present. Of these, `reused_bytes` came from other images on
-    the node. `wire_bytes` came over the network. `eta_seconds` is 0 if unknown. While the node is
-    short of `lacking_bytes` of disk space, the transfer waits.
+    the node. `wire_bytes` came over the network. `eta_seconds` is 0 if unknown. `lacking_bytes` is
+    the disk space that the node lacks; the transfer waits until that space is free.
     """
 
     image: str = ""

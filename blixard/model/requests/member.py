@@ -96,7 +96,7 @@ class GetMemberCertificateRequest(Value, frozen=True):
 
 
 class RenewMemberCertificateRequest(Value, frozen=True):
-    """As GetMemberCertificateRequest."""
+    """`name` is a member's name; empty means the node that receives the request."""
 
     name: str = ""
 
@@ -104,9 +104,10 @@ class RenewMemberCertificateRequest(Value, frozen=True):
 class MemberCertificateReply(Value, frozen=True):
     """A member's certificate.
 
-    `renews_at_ms` is 0 if it is no longer renewed automatically because the CA expires.
-    `has_ca_key` is whether the member can issue certificates, as voters can. `peer_id` is the
-    Ed25519 public key (hex) that the certificate is bound to; empty if there is none yet.
+    `renews_at_ms` is 0 if the certificate is not renewed automatically, because it already lasts
+    until the CA expires. `has_ca_key` is whether the member can issue certificates, as voters can.
+    `peer_id` is the Ed25519 public key (hex) that the certificate is bound to; empty if there is
+    none yet.
     """
 
     name: str = ""
@@ -119,7 +120,7 @@ class MemberCertificateReply(Value, frozen=True):
 
 
 class GetTransportStatusRequest(Value, frozen=True):
-    """As GetMemberCertificateRequest."""
+    """`name` is a member's name; empty means the node that receives the request."""
 
     name: str = ""
 
@@ -144,6 +145,6 @@ class LocateMemberRequest(Value, frozen=True):
 
 
 class LocateMemberReply(Value, frozen=True):
-    """`error` explains why the member is not reachable there yet; empty if it is reachable."""
+    """`error` explains why the member is not reachable at the new address; empty if it is."""
 
     error: str = ""

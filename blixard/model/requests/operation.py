@@ -71,6 +71,8 @@ class OperationReply(Value, frozen=True):
 
 
 class AdmitMigrationRequest(Value, frozen=True):
+    """A source node's request that the target accept the tunnel for the migration `id`."""
+
     id: str = ""
 
 
@@ -81,6 +83,8 @@ class AdmitMigrationReply(Value, frozen=True):
 
 
 class MeasureVmRequest(Value, frozen=True):
+    """Asks a VM's node for the VM's disk usage, and whether it can migrate live."""
+
     name: str = ""
 
 

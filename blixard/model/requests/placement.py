@@ -1,4 +1,8 @@
-"""Requests and replies for placement rules, cordon, drain and rebalance."""
+"""Requests and replies for placement rules, cordon, drain and rebalance.
+
+A VM's home node is the node on which it was explicitly placed. A return migrates VMs back to a node
+after a drain.
+"""
 
 from __future__ import annotations
 
@@ -47,8 +51,9 @@ class NodeReply(Value, frozen=True):
 class DrainNodeRequest(Value, frozen=True):
     """`unmovable` is what to do with a VM that cannot migrate; None rejects the drain.
 
-    `at_once` 0 uses the concurrency that the nodes' settings allow. `deadline_seconds` 0 means no
-    deadline. `force` overrides advisory checks. `all_vms` also migrates stopped VMs.
+    `at_once` is the number of concurrent migrations; 0 uses the concurrency that the nodes'
+    settings allow. `deadline_seconds` 0 means no deadline. `force` overrides advisory checks.
+    `all_vms` also migrates stopped VMs.
     """
 
     name: str = ""

@@ -1,4 +1,7 @@
-"""Requests and replies for the cluster's CPU baseline ("platform")."""
+"""Requests and replies for the CPU baseline ("platform").
+
+The baseline is the CPU model and machine type that all nodes support.
+"""
 
 from __future__ import annotations
 
@@ -33,7 +36,7 @@ class GetPlatformRequest(Value, frozen=True):
 
 
 class RaisePlatformRequest(Value, frozen=True):
-    """`dry_run` changes nothing."""
+    """Upgrades the CPU baseline for new VMs. `dry_run` changes nothing."""
 
     dry_run: bool = False
 

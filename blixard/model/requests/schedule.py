@@ -48,7 +48,7 @@ class ListBackupSchedulesReply(Value, frozen=True):
 
 
 class PruneBackupScheduleRequest(Value, frozen=True):
-    """`node` opens the store; empty means the node that receives the request."""
+    """`node` accesses the backup store; empty means the node that receives the request."""
 
     name: str = ""
     node: str = ""

@@ -43,13 +43,14 @@ class ApplyVmRequest(Value, frozen=True):
     """Like UpdateVmRequest, but creates the VM if it does not exist. `dry_run` changes nothing.
 
     If the VM is created, its disks are copied from the VM `clone_of`, or from that VM's snapshot
-    `from_snapshot`. `new_name` renames the VM, which may already have that name.
+    `from_snapshot`. `new_name` renames the VM; it is not an error if the VM already has that name.
 
-    `on_node` is as in CreateVmRequest. For an existing VM on another node, it only sets the home
-    node, and the VM stays until MigrateVm migrates it; '*' removes the home node.
+    `on_node` places a new VM on that node, and makes it the VM's home node. For an existing VM on
+    another node, it only sets the home node, and the VM stays until MigrateVm migrates it; '*'
+    removes the home node.
 
     `tenant` is the owner of a new VM; an existing VM of another tenant is rejected. `new_tenant`
-    transfers an existing VM and its volumes, and may already be the owner.
+    transfers an existing VM and its volumes; it is not an error if that tenant already owns the VM.
     """
 
     spec: VmSpec = VmSpec()

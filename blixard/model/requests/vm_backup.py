@@ -22,7 +22,10 @@ class BackupVmRequest(Value, frozen=True):
 
 
 class BackupVmProgress(Value, frozen=True):
-    """The last item has the backup. `moved_to` means that it continues on the VM's new node."""
+    """The last item has the backup. `moved_to` is the new node of a VM that has migrated.
+
+    The backup then continues on that node.
+    """
 
     done_bytes: int = 0
     total_bytes: int = 0
@@ -32,7 +35,10 @@ class BackupVmProgress(Value, frozen=True):
 
 
 class ListVmBackupsRequest(Value, frozen=True):
-    """`name` selects backups taken under that name or of the VM now named so; empty selects all."""
+    """`name` selects the backups of one VM; empty selects all backups.
+
+    A backup matches if it was taken under that name, or if its VM has that name now.
+    """
 
     name: str = ""
     store: str = ""
@@ -46,7 +52,7 @@ class ListVmBackupsReply(Value, frozen=True):
     """The backups, oldest first. `warnings` name the backups that cannot be read.
 
     `cluster_id` is the responding cluster's ID. `default_backup` is the ID that RestoreVm with
-    `replace` uses for the requested name if it is given no ID; empty if it would refuse.
+    `replace` uses for the requested name if it is given no ID; empty if RestoreVm would refuse.
     """
 
     backups: tuple[VmBackup, ...] = ()
@@ -101,7 +107,8 @@ class RestoreVmRequest(Value, frozen=True):
     By default a new VM is created, named `new_name` or as before. With `replace`, the stopped VM of
     that name gets the backup's disks and definition instead. `keep_identity` gives a new VM the old
     UUID (which is also its cloud-init instance ID), MACs, addresses and forwarded ports. `tenant`
-    is the owner of a new VM; empty uses the backup's tenant. `networks` are as in ImportVmRequest.
+    is the owner of a new VM; empty uses the backup's tenant. `networks` has one network per
+    interface, or one for all interfaces.
 
     `host_is_off`, with `replace`, confirms that the host of the VM to replace is off; the VM is
     then restored on `node`. `from_node` names that host, and the restore is rejected if the VM is
@@ -130,7 +137,7 @@ class RestoreVmRequest(Value, frozen=True):
 
 
 class RestoreVmProgress(Value, frozen=True):
-    """The last item has the VM, the id of its `backup`, and `warnings` as in VmReply."""
+    """The last item has the VM, the ID of the `backup` that was used, and any `warnings`."""
 
     done_bytes: int = 0
     total_bytes: int = 0
@@ -140,10 +147,11 @@ class RestoreVmProgress(Value, frozen=True):
 
 
 class RestoreVmDiskRequest(Value, frozen=True):
-    """Restore one disk of a backup into the new volume `volume`, on the node that opens the store.
+    """Restores one disk of a backup into the new `volume`, on the node that opens the store.
 
     `name` and `backup` select the backup as in RestoreVmRequest. `disk` is the name of a volume in
-    the backup; empty: the root disk. `tenant` gets the new volume; empty: the backup's.
+    the backup; empty selects the root disk. `tenant` owns the new volume; empty uses the backup's
+    tenant.
     """
 
     name: str = ""
@@ -157,7 +165,7 @@ class RestoreVmDiskRequest(Value, frozen=True):
 
 
 class RestoreVmDiskProgress(Value, frozen=True):
-    """The last item has the new volume and the id of the `backup` that was used."""
+    """The last item has the new volume and the ID of the `backup` that was used."""
 
     done_bytes: int = 0
     total_bytes: int = 0

@@ -1,4 +1,8 @@
-"""Requests and replies for cloning, exporting, importing and adopting VMs."""
+"""Requests and replies for cloning, exporting, importing and adopting VMs.
+
+A foreign domain is a libvirt domain that Blixard does not manage. Adopting it creates a VM from a
+copy of its disks.
+"""
 
 from __future__ import annotations
 
@@ -94,7 +98,7 @@ class AdoptVmRequest(Value, frozen=True):
 
 
 class AdoptProgress(Value, frozen=True):
-    """The last item has the VM, and `warnings` as in VmReply."""
+    """The last item has the VM, and `warnings` about settings that are unlikely to work."""
 
     done_bytes: int = 0
     total_bytes: int = 0

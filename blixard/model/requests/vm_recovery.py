@@ -1,4 +1,8 @@
-"""Requests and replies for failover to a replica, and for the old disks that it leaves behind."""
+"""Requests and replies for failover to a replica, and for the old disks that it leaves behind.
+
+Class names call a failover a "recovery". An old disk is a disk that stays on the VM's former node
+after a failover.
+"""
 
 from __future__ import annotations
 
