@@ -197,7 +197,7 @@ def _reject_missing(name: str, missing: list[str]) -> None:
         raise CommandError(error, f"blixard vm backup list {name}")
 
 
-_NOT_IN_REQUEST = {"network", "label", "drop_label", "no_labels", "start", "wait", "patience"}
+_NOT_IN_REQUEST = {"network", "label", "drop_label", "no_labels", "start", "wait", "wait_timeout"}
 """The arguments of `restore` that the client's `restore_vm` does not take under the same name."""
 
 
@@ -314,7 +314,7 @@ async def restore(
     ] = False,
     start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = False,
     wait: Wait = True,
-    patience: Timeout = None,
+    wait_timeout: Timeout = None,
 ) -> None:
     """Restore a VM from a backup.
 
@@ -350,7 +350,7 @@ async def restore(
         session.show(vm, lambda: f"{heading}:\n{vm_details(vm, exists=False)}")
         return
     goal = WaitCondition.RUNNING if start else WaitCondition.DEFINED
-    vm = await wait_for_vm(session, vm, goal, wait, patience)
+    vm = await wait_for_vm(session, vm, goal, wait, wait_timeout)
     session.show_result(vm, f"{session.vm} is restored from backup {backup_id}", vm_line(vm))
 
 
@@ -432,7 +432,7 @@ async def restore_disk(
 
 def _restore_hint(error: BlixardError, name: str) -> str:
     if error.code is Code.ALREADY_EXISTS and error.field == "new_name":
-        return "--name NAME makes a new VM; --replace gives this one the disks of the backup"
+        return "--name NAME makes a new VM; --replace overwrites the existing VM"
     if error.reason == Reason.VM_NOT_STOPPED:
         return f"blixard vm stop {name}"
     if error.field == "without_user_data":

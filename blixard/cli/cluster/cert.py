@@ -107,7 +107,7 @@ def _details(reply: MemberCertificateReply) -> str:
             ("sha256", certificate.sha256),
             ("valid from", format_time(certificate.not_before_ms)),
             ("valid until", format_time(certificate.not_after_ms)),
-            ("renewed from", _format_renewal_time(reply)),
+            ("next renewal", _format_renewal_time(reply)),
         )
     )
     authority = pairs(

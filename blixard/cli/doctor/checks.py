@@ -9,7 +9,7 @@ from blixard.cli.doctor.accelerator import check_accelerator
 from blixard.cli.doctor.backup_stores import check_backup_stores
 from blixard.cli.doctor.clocks import check_clock_skew, check_time_sync
 from blixard.cli.doctor.facts import Facts, Finding, Level, PathFacts
-from blixard.cli.doctor.guest_logs import check_settings as judge_guest_logs
+from blixard.cli.doctor.guest_logs import check_settings as check_log_settings
 from blixard.cli.doctor.networks import check_networks
 from blixard.cli.doctor.scratch_space import check_scratch_space
 from blixard.cli.doctor.split_brains import check_split_brains
@@ -456,4 +456,4 @@ def check_confinement(facts: Facts) -> Iterator[Finding]:
 def check_guest_logs(facts: Facts) -> Iterator[Finding]:
     """Check that the size of guests' serial logs is limited."""
     if facts.wanted.backend == "libvirt":
-        yield from judge_guest_logs(facts.guest_logs)
+        yield from check_log_settings(facts.guest_logs)

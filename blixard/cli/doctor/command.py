@@ -67,11 +67,10 @@ def format_findings(findings: tuple[Finding, ...], *, quiet: bool = False) -> st
 
 async def gather_facts(session: Session, path: Path, *, probe: bool) -> Facts:
     """Gather all facts for the checks. The daemon does not have to be running."""
-    from blixard.cli.doctor import gather as of  # noqa: PLC0415 - slow to import
-    from blixard.cli.doctor import guest_logs, listeners, scratch_space  # noqa: PLC0415
-    from blixard.cli.doctor.networks import network_facts  # noqa: PLC0415
+    from blixard.cli.doctor import gather, guest_logs, listeners, scratch_space  # noqa: PLC0415
+    from blixard.cli.doctor.networks import network_facts  # noqa: PLC0415 - slow to import
 
-    config, settings = await asyncio.to_thread(of.config, path)
+    config, settings = await asyncio.to_thread(gather.config, path)
     requirements = Requirements(
         backend=settings.vm.backend,
         accelerator=settings.vm.accelerator,
@@ -88,14 +87,16 @@ async def gather_facts(session: Session, path: Path, *, probe: bool) -> Facts:
         now=datetime.now(UTC),
         wanted=requirements,
         config=config,
-        software=await asyncio.to_thread(of.software, requirements.libvirt_uri),
-        kvm=await asyncio.to_thread(of.kvm, runs_guest=await _probe_kvm(requirements, probe=probe)),
-        access=await asyncio.to_thread(of.access, settings),
+        software=await asyncio.to_thread(gather.software, requirements.libvirt_uri),
+        kvm=await asyncio.to_thread(
+            gather.kvm, runs_guest=await _probe_kvm(requirements, probe=probe)
+        ),
+        access=await asyncio.to_thread(gather.access, settings),
         daemon=await _query_daemon(session, settings),
         ports=await asyncio.to_thread(listeners.ports, port_numbers),
-        storage=await asyncio.to_thread(of.storage, settings.node.data_dir),
-        certificate=await asyncio.to_thread(of.certificate, settings.node.data_dir),
-        system=await asyncio.to_thread(of.system),
+        storage=await asyncio.to_thread(gather.storage, settings.node.data_dir),
+        certificate=await asyncio.to_thread(gather.certificate, settings.node.data_dir),
+        system=await asyncio.to_thread(gather.system),
         guest_logs=await asyncio.to_thread(guest_logs.gather),
         networks=await asyncio.to_thread(network_facts, settings),
         scratch_free_bytes=await asyncio.to_thread(scratch_space.free_bytes),

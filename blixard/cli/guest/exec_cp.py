@@ -54,7 +54,7 @@ async def exec_(
     no_stdin: Annotated[
         bool, typer.Option("--no-stdin", "-n", help="Do not read standard input.")
     ] = False,
-    patience: Annotated[
+    wait_timeout: Annotated[
         int | None,
         typer.Option(
             "--timeout",
@@ -82,7 +82,7 @@ async def exec_(
         argv,
         stdin=input_data,
         environment=environment,
-        timeout_seconds=patience or 0,
+        timeout_seconds=wait_timeout or 0,
     )
     result = ExecInVmReply()
     async with aclosing(items):

@@ -77,7 +77,7 @@ async def share(
         ),
     ],
     wait: Wait = True,
-    patience: Timeout = None,
+    wait_timeout: Timeout = None,
 ) -> None:
     """Set the number of replicas of an image.
 
@@ -88,7 +88,7 @@ async def share(
     """
     name, version = await resolve_image(session, reference)
     reply = await session.client.replicate_image(name, version, replicas)
-    await _wait_and_show(session, reply, session.image, wait, patience)
+    await _wait_and_show(session, reply, session.image, wait, wait_timeout)
 
 
 @command("image prefetch")
@@ -100,7 +100,7 @@ async def prefetch(
         bool, typer.Option("--cancel", help="Withdraw earlier prefetch requests.")
     ] = False,
     wait: Wait = True,
-    patience: Timeout = None,
+    wait_timeout: Timeout = None,
 ) -> None:
     """Transfer an image to nodes before a VM needs it.
 
@@ -118,7 +118,7 @@ async def prefetch(
     )
     on = _selectors(nodes or [])
     reply = await session.client.prefetch_image(*parts, on, cancel=cancel)
-    await _wait_and_show(session, reply, session.image, wait and not cancel, patience)
+    await _wait_and_show(session, reply, session.image, wait and not cancel, wait_timeout)
 
 
 @command("image pin")
@@ -127,7 +127,7 @@ async def pin(
     reference: Reference,
     nodes: Nodes,
     wait: Wait = True,
-    patience: Timeout = None,
+    wait_timeout: Timeout = None,
 ) -> None:
     """Keep an image on nodes until it is unpinned.
 
@@ -138,7 +138,7 @@ async def pin(
     """
     name, version = await resolve_image(session, reference)
     reply = await session.client.pin_image(name, version, _selectors(nodes))
-    await _wait_and_show(session, reply, session.image, wait, patience)
+    await _wait_and_show(session, reply, session.image, wait, wait_timeout)
 
 
 @command("image unpin")

@@ -68,7 +68,7 @@ async def migrate(
     wait: Annotated[
         bool, typer.Option("--wait/--no-wait", help="Wait until the migration is complete.")
     ] = True,
-    patience: Annotated[
+    wait_timeout: Annotated[
         int | None,
         typer.Option(
             "--timeout",
@@ -111,7 +111,7 @@ async def migrate(
             session, names, start_migration, lambda operation: [started_line(operation)]
         )
     else:
-        with watch_operations(session, patience) as watch:
+        with watch_operations(session, wait_timeout) as watch:
 
             async def migrate_and_wait(name: str) -> Operation:
                 return await watch.wait_completed(await start_migration(name))

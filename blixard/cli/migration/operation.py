@@ -82,7 +82,7 @@ async def show(session: Session, which: OperationReference) -> None:
 
 
 @command("operation follow")
-async def follow(session: Session, which: OperationReference, patience: Timeout = None) -> None:
+async def follow(session: Session, which: OperationReference, wait_timeout: Timeout = None) -> None:
     """Show an operation's progress until it ends.
 
     Ctrl-C stops only the display. The operation continues.
@@ -101,7 +101,7 @@ async def follow(session: Session, which: OperationReference, patience: Timeout 
             reported.append((update.state, update.message))
             session.show_result(update, step_line(update))
 
-    with watch_operations(session, patience, on_update) as watch:
+    with watch_operations(session, wait_timeout, on_update) as watch:
         operation = await watch.wait_completed(operation)
     session.show_result(operation, format_outcome(operation))
 
@@ -113,7 +113,7 @@ async def cancel(
     wait: Annotated[
         bool, typer.Option("--wait/--no-wait", help="Wait until the cancellation is complete.")
     ] = True,
-    patience: Timeout = None,
+    wait_timeout: Timeout = None,
 ) -> None:
     """Cancel a migration, drain or rebalance.
 
@@ -130,7 +130,7 @@ async def cancel(
     if wait:
         with spinner(f"cancelling {operation.id}", quiet=session.settings.quiet):
             operation = await session.client.wait_operation(
-                operation.id, timeout_seconds=effective_timeout(patience)
+                operation.id, timeout_seconds=effective_timeout(wait_timeout)
             )
         if operation.state is OperationState.COMPLETED:
             raise BlixardError(
@@ -165,7 +165,7 @@ async def resolve(
             "will run twice (split brain).",
         ),
     ],
-    patience: Timeout = None,
+    wait_timeout: Timeout = None,
 ) -> None:
     """Finish a migration whose source host is down.
 
@@ -178,7 +178,7 @@ async def resolve(
     operation = await session.client.resolve_operation(
         await _resolve_id(session, which), host_is_off=True
     )
-    with watch_operations(session, patience) as watch:
+    with watch_operations(session, wait_timeout) as watch:
         operation = await watch.wait_completed(operation)
     session.show_result(operation, f"{operation.name} runs on {operation.target}")
 

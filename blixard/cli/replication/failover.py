@@ -82,7 +82,7 @@ async def recover(
         ),
     ] = False,
     wait: Wait = True,
-    patience: Timeout = None,
+    wait_timeout: Timeout = None,
 ) -> None:
     """Fail over VMs to their replicas on other nodes.
 
@@ -119,7 +119,7 @@ async def recover(
         if dry_run or not (reply.changed or reply.vm.status.state is VmState.CREATING):
             return reply
         goal = WaitCondition.RUNNING if reply.recovery.starts else WaitCondition.STOPPED
-        vm = await wait_for_vm(session, reply.vm, goal, wait, patience)
+        vm = await wait_for_vm(session, reply.vm, goal, wait, wait_timeout)
         return RecoverVmReply(vm=vm, recovery=reply.recovery, changed=reply.changed)
 
     sessions = {name: session.for_vm(name) for name in names}

@@ -74,7 +74,7 @@ async def adopt(
     dry_run: DryRun = False,
     start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = False,
     wait: Wait = True,
-    patience: Timeout = None,
+    wait_timeout: Timeout = None,
     tenant: Tenant = "",
 ) -> None:
     """Create a VM from an unmanaged libvirt domain.
@@ -133,7 +133,7 @@ async def adopt(
     if dry_run:
         show_dry_run(session, vm)
         return
-    vm = await wait_for_vm(session, vm, goal, wait, patience)
+    vm = await wait_for_vm(session, vm, goal, wait, wait_timeout)
     session.show_result(vm, vm_line(vm))
 
 

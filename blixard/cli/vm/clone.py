@@ -64,7 +64,7 @@ async def clone(
     tpm: hardware.Tpm = None,
     start: Annotated[bool, typer.Option("--start/--no-start", help="Start the clone.")] = False,
     wait: Wait = True,
-    patience: CloneTimeout = None,
+    wait_timeout: CloneTimeout = None,
 ) -> None:
     """Create a copy of a VM with a new identity.
 
@@ -99,7 +99,7 @@ async def clone(
         )
         session.vm = new
         if wait:
-            limit = CLONE_TIMEOUT_SECONDS if patience is None else patience
+            limit = CLONE_TIMEOUT_SECONDS if wait_timeout is None else wait_timeout
             vm = (await session.client.wait_vm(new, [goal], timeout_seconds=limit)).vm or vm
     session.show_result(vm, vm_line(vm))
 

@@ -78,7 +78,7 @@ async def create(
     quiesce_backups: replication_views.QuiesceBackups = None,
     start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = True,
     wait: Wait = True,
-    patience: Timeout = None,
+    wait_timeout: Timeout = None,
     nic: Nics = None,
     tenant: Tenant = "",
     node: Annotated[
@@ -155,7 +155,7 @@ async def create(
         vm = await session.client.create_vm(
             spec, power=power, tenant=tenant, on_node=node, given=given
         )
-        vm = await wait_for_vm(session, vm, goal, wait, patience)
+        vm = await wait_for_vm(session, vm, goal, wait, wait_timeout)
     session.show_result(vm, vm_line(vm))
 
 
@@ -318,7 +318,7 @@ async def wait_(
     console_text: Annotated[
         str, typer.Option(metavar="TEXT", help="Wait until this text appears in the serial log.")
     ] = "",
-    patience: Timeout = None,
+    wait_timeout: Timeout = None,
 ) -> None:
     """Wait until a VM meets a condition.
 
@@ -340,7 +340,7 @@ async def wait_(
             name,
             conditions or [WaitCondition.RUNNING],
             console_text=console_text,
-            timeout_seconds=effective_timeout(patience),
+            timeout_seconds=effective_timeout(wait_timeout),
         )
     line = vm_line(reply.vm) if reply.vm else f"{name} is absent"
     session.show_result(reply, f"{line}: {reply.console_line}" if reply.console_line else line)

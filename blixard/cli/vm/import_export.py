@@ -95,7 +95,7 @@ async def import_(
     dry_run: DryRun = False,
     start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = False,
     wait: Wait = True,
-    patience: Timeout = None,
+    wait_timeout: Timeout = None,
     tenant: Tenant = "",
 ) -> None:
     """Import a VM from an archive, Proxmox, VMware or libvirt.
@@ -136,7 +136,7 @@ async def import_(
         show_dry_run(session, vm)
         return
     session.vm = vm.spec.name
-    vm = await wait_for_vm(session, vm, goal, wait, patience)
+    vm = await wait_for_vm(session, vm, goal, wait, wait_timeout)
     session.show_result(vm, vm_line(vm))
 
 

@@ -60,7 +60,7 @@ async def start(
     session: Session,
     names: Names,
     wait: Wait = True,
-    patience: Timeout = None,
+    wait_timeout: Timeout = None,
     alone: WithoutQuorum = False,
 ) -> None:
     """Start VMs.
@@ -73,7 +73,7 @@ async def start(
         if alone:
             return await session.client.start_vm_alone(name)
         vm = await session.client.start_vm(name)
-        return await wait_for_vm(session, vm, WaitCondition.RUNNING, wait, patience)
+        return await wait_for_vm(session, vm, WaitCondition.RUNNING, wait, wait_timeout)
 
     if alone:
         await _run_for_each(
@@ -94,7 +94,7 @@ async def stop(
     force: Force = False,
     grace: Grace = None,
     wait: Wait = True,
-    patience: Timeout = None,
+    wait_timeout: Timeout = None,
 ) -> None:
     """Shut down VMs gracefully.
 
@@ -107,14 +107,14 @@ async def stop(
 
     async def stop_vm(name: str) -> Vm:
         vm = await session.client.stop_vm(name, force=force, timeout_seconds=grace or 0)
-        return await wait_for_vm(session, vm, WaitCondition.STOPPED, wait, patience)
+        return await wait_for_vm(session, vm, WaitCondition.STOPPED, wait, wait_timeout)
 
     await _run_for_each(session, names, "stopping", stop_vm)
 
 
 @command("vm pause")
 async def pause(
-    session: Session, names: Names, wait: Wait = True, patience: Timeout = None
+    session: Session, names: Names, wait: Wait = True, wait_timeout: Timeout = None
 ) -> None:
     """Pause running VMs, keeping their memory.
 
@@ -124,14 +124,14 @@ async def pause(
 
     async def pause_vm(name: str) -> Vm:
         vm = await session.client.pause_vm(name)
-        return await wait_for_vm(session, vm, WaitCondition.PAUSED, wait, patience)
+        return await wait_for_vm(session, vm, WaitCondition.PAUSED, wait, wait_timeout)
 
     await _run_for_each(session, names, "pausing", pause_vm)
 
 
 @command("vm resume")
 async def resume(
-    session: Session, names: Names, wait: Wait = True, patience: Timeout = None
+    session: Session, names: Names, wait: Wait = True, wait_timeout: Timeout = None
 ) -> None:
     """Resume paused VMs.
 
@@ -141,7 +141,7 @@ async def resume(
 
     async def resume_vm(name: str) -> Vm:
         vm = await session.client.resume_vm(name)
-        return await wait_for_vm(session, vm, WaitCondition.RUNNING, wait, patience)
+        return await wait_for_vm(session, vm, WaitCondition.RUNNING, wait, wait_timeout)
 
     await _run_for_each(session, names, "resuming", resume_vm)
 
@@ -153,7 +153,7 @@ async def restart(
     force: Force = False,
     grace: Grace = None,
     wait: Wait = True,
-    patience: Timeout = None,
+    wait_timeout: Timeout = None,
 ) -> None:
     """Shut down VMs gracefully and start them again.
 
@@ -165,14 +165,14 @@ async def restart(
 
     async def restart_vm(name: str) -> Vm:
         vm = await session.client.restart_vm(name, force=force, timeout_seconds=grace or 0)
-        return await wait_for_vm(session, vm, WaitCondition.RUNNING, wait, patience)
+        return await wait_for_vm(session, vm, WaitCondition.RUNNING, wait, wait_timeout)
 
     await _run_for_each(session, names, "restarting", restart_vm)
 
 
 @command("vm reset")
 async def reset(
-    session: Session, names: Names, wait: Wait = True, patience: Timeout = None
+    session: Session, names: Names, wait: Wait = True, wait_timeout: Timeout = None
 ) -> None:
     """Reset running VMs without a graceful shutdown.
 
@@ -184,7 +184,7 @@ async def reset(
 
     async def reset_vm(name: str) -> Vm:
         vm = await session.client.reset_vm(name)
-        return await wait_for_vm(session, vm, WaitCondition.RUNNING, wait, patience)
+        return await wait_for_vm(session, vm, WaitCondition.RUNNING, wait, wait_timeout)
 
     await _run_for_each(session, names, "resetting", reset_vm)
 
@@ -200,7 +200,7 @@ async def delete(
         ),
     ] = False,
     wait: Wait = True,
-    patience: Timeout = None,
+    wait_timeout: Timeout = None,
 ) -> None:
     """Delete VMs with their root disks and snapshots.
 
@@ -212,7 +212,7 @@ async def delete(
 
     async def delete_vm(name: str) -> Vm:
         vm = await session.client.delete_vm(name, force=force)
-        await wait_for_vm(session, vm, WaitCondition.ABSENT, wait, patience)
+        await wait_for_vm(session, vm, WaitCondition.ABSENT, wait, wait_timeout)
         return vm
 
     end = "deleted" if wait else "being deleted"

@@ -41,7 +41,7 @@ async def create(
     snapshot: NewSnapshot,
     description: Annotated[str, typer.Option(metavar="TEXT", help="Free-form description.")] = "",
     wait: Wait = True,
-    patience: Timeout = None,
+    wait_timeout: Timeout = None,
 ) -> None:
     """Take a snapshot of a VM's disks and memory.
 
@@ -56,7 +56,7 @@ async def create(
         created = await session.client.create_snapshot(name, snapshot, description=description)
         if wait:
             reply = await session.client.wait_snapshot(
-                name, snapshot, timeout_seconds=effective_timeout(patience)
+                name, snapshot, timeout_seconds=effective_timeout(wait_timeout)
             )
             created = reply.snapshot or created
     session.show_result(
@@ -88,7 +88,7 @@ async def delete(
     name: Name,
     snapshot: Snapshot,
     wait: Wait = True,
-    patience: Timeout = None,
+    wait_timeout: Timeout = None,
 ) -> None:
     """Delete a snapshot.
 
@@ -102,7 +102,7 @@ async def delete(
         vm = await session.client.delete_snapshot(name, snapshot)
         if wait:
             reply = await session.client.wait_snapshot(
-                name, snapshot, timeout_seconds=effective_timeout(patience)
+                name, snapshot, timeout_seconds=effective_timeout(wait_timeout)
             )
             vm = reply.vm or vm
     done = "deleted" if wait else "being deleted"
@@ -124,7 +124,7 @@ async def revert(
         ),
     ] = PowerAfter.AS_IT_WAS,
     wait: Wait = True,
-    patience: Timeout = None,
+    wait_timeout: Timeout = None,
 ) -> None:
     """Revert a VM to a snapshot, discarding later changes.
 
@@ -139,7 +139,7 @@ async def revert(
         vm = await session.client.revert_vm(name, snapshot, power=wanted)
         if wait:
             reply = await session.client.wait_snapshot(
-                name, snapshot, timeout_seconds=effective_timeout(patience)
+                name, snapshot, timeout_seconds=effective_timeout(wait_timeout)
             )
             vm = reply.vm or vm
     done = f"reverted to {snapshot}" if wait else f"being reverted to {snapshot}"

@@ -47,7 +47,7 @@ async def create(
     name: NewName,
     size: Size,
     wait: Wait = True,
-    patience: Timeout = None,
+    wait_timeout: Timeout = None,
     tenant: Tenant = "",
 ) -> None:
     """Create an empty volume.
@@ -57,7 +57,7 @@ async def create(
     """
     with spinner(f"creating {name}", quiet=session.settings.quiet):
         volume = await session.client.create_volume(name, size, tenant=tenant)
-        volume = await _wait_applied(session, volume, wait, patience)
+        volume = await _wait_applied(session, volume, wait, wait_timeout)
     session.show_result(volume, _format_status(volume))
 
 
@@ -93,7 +93,7 @@ async def show(session: Session, name: Name) -> None:
 
 @command("volume resize")
 async def resize(
-    session: Session, name: Name, size: Size, wait: Wait = True, patience: Timeout = None
+    session: Session, name: Name, size: Size, wait: Wait = True, wait_timeout: Timeout = None
 ) -> None:
     """Grow a volume.
 
@@ -104,12 +104,14 @@ async def resize(
     """
     with spinner(f"growing {name}", quiet=session.settings.quiet):
         volume = await session.client.resize_volume(name, size)
-        volume = await _wait_applied(session, volume, wait, patience)
+        volume = await _wait_applied(session, volume, wait, wait_timeout)
     session.show_result(volume, _format_status(volume))
 
 
 @command("volume delete", prompt="Permanently delete volume {name} and its data")
-async def delete(session: Session, name: Name, wait: Wait = True, patience: Timeout = None) -> None:
+async def delete(
+    session: Session, name: Name, wait: Wait = True, wait_timeout: Timeout = None
+) -> None:
     """Delete a detached volume and its data.
 
     Examples:
@@ -118,7 +120,7 @@ async def delete(session: Session, name: Name, wait: Wait = True, patience: Time
     with spinner(f"deleting {name}", quiet=session.settings.quiet):
         reply = await session.client.delete_volume(name)
         if wait:
-            await _wait_deleted(session, name, patience)
+            await _wait_deleted(session, name, wait_timeout)
     session.show_result(reply.volume or {}, f"{name} is {'deleted' if wait else 'being deleted'}")
 
 

@@ -44,7 +44,7 @@ async def test_cert_show_output(run: Run, cluster: ApiNode) -> None:
         f" sha256        {'1' * 64}\n"
         " valid from    2027-01-15 08:00:00 UTC\n"
         " valid until   2027-12-28 13:20:00 UTC\n"
-        " renewed from  2027-09-03 19:33:20 UTC\n"
+        " next renewal  2027-09-03 19:33:20 UTC\n"
         "\n"
         f" ca sha256    {'ab' * 32}\n"
         " valid until  2033-05-18 03:33:20 UTC\n"

@@ -160,7 +160,7 @@ async def test_vm_show_output(run: Run, cluster: ApiNode) -> None:
     assert (await run("vm", "show", "web1")).out == (
         " name       web1\n"
         " state      running\n"
-        " asked for  running\n"
+        " requested  running\n"
         " node       n1\n"
         " vcpus      1\n"
         " memory     128 MiB\n"
