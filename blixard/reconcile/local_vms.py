@@ -13,9 +13,7 @@ from blixard.state.cluster import ClusterState
 
 
 class VmChange(NamedTuple):
-    """A change to one VM. `old` is None if the VM was added, and `new` is None if it was
-    removed.
-    """
+    """A change to one VM. `old` is None for an added VM, and `new` is None for a removed VM."""
 
     uuid: str
     old: VmRecord | None
@@ -23,7 +21,7 @@ class VmChange(NamedTuple):
 
 
 class LocalVms:
-    """Holds, in `vms` by UUID, the node's VMs for which `chosen` returns True."""
+    """Holds, in `vms` by UUID, the node's VMs for which `predicate` returns True."""
 
     def __init__(self, node: str, predicate: Callable[[VmRecord], bool] = lambda vm: True) -> None:
         self.vms: dict[str, VmRecord] = {}

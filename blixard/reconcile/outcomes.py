@@ -7,7 +7,10 @@ from blixard.model.record import Outcome
 
 
 def raise_if_refused(outcome: Outcome) -> Outcome:
-    """Return the outcome of a successful command. :raises BlixardError: if it was rejected."""
+    """Return the outcome of a successful command.
+
+    :raises BlixardError: if it was rejected.
+    """
     if outcome.code is not None:
         raise BlixardError(
             outcome.code, outcome.message, field=outcome.field, reason=outcome.reason or ""

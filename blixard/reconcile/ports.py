@@ -21,8 +21,9 @@ from blixard.state.cluster import ClusterState
 WORKER_CONCURRENCY = 8
 """The maximum number of VMs and volumes that are worked on concurrently.
 
-Work in progress runs to completion when the daemon stops, and holds file descriptors and processes
-until then. libvirt does not serve more calls at once anyway.
+The limit is low because work in progress holds file descriptors and processes, and must run to
+completion when the daemon stops. A higher limit would not be faster, because libvirt does not serve
+more calls at once.
 """
 
 
@@ -36,8 +37,8 @@ class ReconcilePorts:
     A task that creates, starts or removes something acquires `slots`, and must not wait for other
     tasks while it holds that semaphore. `held_back` contains the VMs that wait for their place in
     the autostart order. `status_notes` holds other loops' status messages by VM UUID. The
-    `before_stop_hooks` hooks are awaited with the UUID of a guest that has shut down, before the
-    stop is reported.
+    `before_stop_hooks` are awaited with the UUID of a guest that has shut down, before the stop is
+    reported.
     """
 
     node: str

@@ -18,12 +18,15 @@ def encode_boot_state(state: BootState) -> bytes:
 
 
 def digest(data: bytes) -> str:
-    """Return the digest that names a packed boot state."""
+    """Return the digest of an encoded boot state, which is also part of its file name."""
     return blake3(data).hexdigest()
 
 
 def read(directory: Path, point: ReplicaCheckpoint) -> BootState:
-    """Read a checkpoint's boot state. :raises Damaged: if it does not match its digest."""
+    """Read a checkpoint's boot state.
+
+    :raises ReplicaDamagedError: if it does not match its digest.
+    """
     path = directory / point.boot_file
     data = path.read_bytes()
     if digest(data) != point.boot:

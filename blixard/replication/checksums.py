@@ -23,8 +23,10 @@ _ENTRIES_PER_WRITE = 1 << 16
 
 
 def checksum(block: bytes | memoryview) -> bytes:
-    """Return a block's checksum. Padding keeps it valid for a short last block if the
-    disk grows."""
+    """Return a block's checksum.
+
+    A short last block is padded with zeros, so that its checksum stays valid if the disk grows.
+    """
     return blake3(block).update(bytes(BLOCK_BYTES - len(block))).digest(ENTRY_BYTES)
 
 
@@ -34,8 +36,9 @@ ZERO_BLOCK_CHECKSUM = checksum(b"")
 class ChecksumFile:
     """The open checksum file of one disk; it is created if it is missing.
 
-    :param image_bytes: the virtual size of the image under the disk; 0 for a volume. Only within
-        the image does a zeroed block differ from a block that was never written.
+    :param image_bytes: the virtual size of the image under the disk; 0 for a volume. Within the
+        image's size, a block that was never written shows the image's data, so a zeroed block needs
+        an entry. Beyond that size both read as zeros.
     """
 
     def __init__(self, path: Path, image_bytes: int) -> None:
@@ -56,13 +59,13 @@ class ChecksumFile:
 
     def read(self, offset: int, length: int) -> dict[int, bytes]:
         """Return the checksums in this range of the disk, by block offset."""
-        found = {}
+        checksums = {}
         for start, stop in self._allocated_ranges(*_block_range(offset, length)):
             entries = os.pread(self._fd, (stop - start) * ENTRY_BYTES, start * ENTRY_BYTES)
             for number, at in enumerate(range(0, len(entries), ENTRY_BYTES), start):
                 if (entry := entries[at : at + ENTRY_BYTES]) != _NO_ENTRY:
-                    found[number * BLOCK_BYTES] = entry
-        return found
+                    checksums[number * BLOCK_BYTES] = entry
+        return checksums
 
     def sync(self) -> None:
         """Make the entries durable."""

@@ -1,4 +1,7 @@
-"""Opens the disks of a replica and writes pieces to them."""
+"""Opens the disks of a replica and writes pieces to them.
+
+A piece is the unit of transfer: some extents of one disk, with their data and a digest.
+"""
 
 from __future__ import annotations
 
@@ -33,16 +36,16 @@ class OpenDisks:
         """Return the writer of a disk, creating or growing its file if necessary."""
         if key not in self._writers:
             point, disks = self._point, self._disks
-            kept = point.disks[key]
-            path, base = str(disks.directory / kept.file), None
+            disk_file = point.disks[key]
+            path, base = str(disks.directory / disk_file.file), None
             if key == ROOT_DISK_KEY:
                 base = Overlay(
                     path=path,
                     base_path=str(disks.image_path(point.image)),
                     base_format=point.image_format,
-                    size_bytes=kept.size_bytes,
+                    size_bytes=disk_file.size_bytes,
                 )
-            opened = disks.backend.write_disk(path, kept.size_bytes, base=base)
+            opened = disks.backend.write_disk(path, disk_file.size_bytes, base=base)
             self._writers[key] = await self._stack.enter_async_context(opened)
             checksums = disks.open_checksums(point, key)
             self._checksums[key] = await self._stack.enter_async_context(checksums)
@@ -52,8 +55,10 @@ class OpenDisks:
         """Write a piece to its disk, and record the checksums of its blocks."""
         writer = await self.writer(piece.disk)
         writes = (
-            writer.zero(at.offset, at.length) if at.zero else writer.write(at.offset, part)
-            for at, part in piece.parts(data)
+            writer.zero(extent.offset, extent.length)
+            if extent.zero
+            else writer.write(extent.offset, part)
+            for extent, part in piece.parts(data)
         )
         recording = in_thread(partial(_record_checksums, self._checksums[piece.disk], piece, data))
         # Wait for all writes before the file is closed, even if one fails.

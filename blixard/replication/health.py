@@ -1,7 +1,10 @@
-"""Stores the known integrity of a replica in a file beside the index.
+"""Stores the known integrity of a replica in a file beside the replica's index file.
 
-The index keeps the format of version 0.10.0. That version deletes this file and the checksum files
-when it opens a replica, so they cannot become stale during a downgrade. Every function blocks.
+The data is not in the index, because the index must stay readable by version 0.10.0. That version
+deletes this file and the checksum files when it opens a replica, so they cannot become stale during
+a downgrade. Every function blocks.
+
+A scrub reads a whole replica and compares each block with its checksum.
 """
 
 from __future__ import annotations
@@ -24,9 +27,9 @@ class FileStamp(NamedTuple):
 
 
 class ReplicaHealth(Value, frozen=True):
-    """The default value describes a replica that was never verified.
+    """What is known about a replica's integrity. The defaults mean that it was never verified.
 
-    :param stamps: each disk file as Blixard last left it, by file name.
+    :param stamps: the stamp of each disk file after Blixard last wrote or checked it, by file name.
     :param covered: the disk files that have a checksum for each of their blocks.
     :param verified_at: when the last scrub ended, in Unix seconds; 0 requests a scrub now.
     :param position: the disk file and the offset at which a scrub in progress continues.
@@ -42,8 +45,8 @@ class ReplicaHealth(Value, frozen=True):
 
 def file_stamp(path: Path) -> FileStamp:
     """Return the current stamp of a file."""
-    found = path.stat()
-    return FileStamp(found.st_size, found.st_mtime_ns)
+    stat = path.stat()
+    return FileStamp(stat.st_size, stat.st_mtime_ns)
 
 
 def read(directory: Path) -> ReplicaHealth:

@@ -13,6 +13,10 @@
 
 The complete replica is the disks with the deltas applied in order. Applying a delta is idempotent.
 Files that the index does not refer to are garbage. Every function blocks.
+
+A checkpoint is a point in time of a VM's disks, from which a dirty bitmap tracks changes. A piece
+is the unit of transfer: some extents of one disk, with their data and a digest. A run permit is the
+fencing token (node and epoch) that allows one node to run a VM.
 """
 
 from __future__ import annotations
@@ -109,8 +113,9 @@ class PartialCheckpoint(Value, frozen=True):
 class ReplicaIndex(Value, frozen=True):
     """The contents of a replica: the complete checkpoint, its deltas, and any partial checkpoint.
 
-    `sealed` is set when a failover claims the replica: senders with that epoch or an older one may
-    no longer write. `handed` means that all files have become the VM's own.
+    `sealed` is set when a failover claims the replica: it holds a permit epoch, and senders with
+    that epoch or an older one may no longer write. `handed` means that the failover has moved all
+    files into place as the VM's disks.
     """
 
     whole: ReplicaCheckpoint | None = None
@@ -142,7 +147,10 @@ class ReplicaIndex(Value, frozen=True):
 
 
 def read(directory: Path) -> ReplicaIndex:
-    """Read the index; a missing index is empty. :raises Damaged: if it cannot be decoded."""
+    """Read the index; a missing index is empty.
+
+    :raises ReplicaDamagedError: if it cannot be decoded.
+    """
     try:
         return msgspec.msgpack.decode((directory / _INDEX_FILE).read_bytes(), type=ReplicaIndex)
     except FileNotFoundError:
@@ -152,7 +160,10 @@ def read(directory: Path) -> ReplicaIndex:
 
 
 def verify(directory: Path) -> None:
-    """Compare the index with its checksum; version 0.10.0 wrote none. :raises Damaged:"""
+    """Compare the index with its checksum, if it has one. Version 0.10.0 wrote none.
+
+    :raises ReplicaDamagedError: if they differ.
+    """
     path, markers = directory / _INDEX_FILE, _checksum_markers(directory)
     if markers and path.exists() and _checksum_marker(path.read_bytes()) not in markers:
         raise ReplicaDamagedError(path, "does not match its checksum")
@@ -161,7 +172,8 @@ def verify(directory: Path) -> None:
 def write(directory: Path, index: ReplicaIndex) -> None:
     """Replace the index durably, then remove the files that it does not refer to."""
     path, content = directory / _INDEX_FILE, msgspec.msgpack.encode(index)
-    # Both versions have a checksum before the rename, so that a crash leaves a valid pair.
+    # Create the checksum files of both the old and the new index before the rename, so that
+    # whichever index survives a crash has its checksum.
     if not _checksum_markers(directory) and path.exists():
         (directory / _checksum_marker(path.read_bytes())).touch(PRIVATE_MODE)
     (directory / _checksum_marker(content)).touch(PRIVATE_MODE)

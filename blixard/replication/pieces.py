@@ -2,6 +2,8 @@
 
 The digest is computed where the disk is read. It is checked when the piece arrives, and again when
 the piece is read from a delta. Every function is slow and must run outside the event loop.
+
+A delta is a file of received changes that are not merged into the replica's disks yet.
 """
 
 from __future__ import annotations
@@ -35,11 +37,11 @@ class Piece(msgspec.Struct, frozen=True, array_like=True, tag=True):
 
     def parts(self, data: bytes | memoryview) -> Iterator[tuple[Extent, memoryview]]:
         """Yield each extent with its data."""
-        left = memoryview(data)
+        remaining = memoryview(data)
         for extent in self.extents:
             length = 0 if extent.zero else extent.length
-            yield extent, left[:length]
-            left = left[length:]
+            yield extent, remaining[:length]
+            remaining = remaining[length:]
 
     def matches(self, data: bytes | memoryview) -> bool:
         """Return whether the extents and data match the digest."""
@@ -111,7 +113,7 @@ class DeltaWriter:
 def read_piece(directory: Path, delta: Delta, offset: int) -> tuple[str, Piece, bytes, int]:
     """Read a delta at `offset`; return the disk file name, piece, data and next offset.
 
-    :raises Damaged: if the delta is missing or corrupt.
+    :raises ReplicaDamagedError: if the delta is missing or corrupt.
     """
     path = directory / delta.file
     try:

@@ -3,6 +3,10 @@
 Each connection carries one checkpoint. The replica node starts with `Has`. The sender sends a
 `Plan`, the pieces, and `End`. The replica node replies `Stored`, or `Failed` at any time. A sender
 that has to yield the disks to another job just closes the connection.
+
+A checkpoint is a point in time of a VM's disks, from which a dirty bitmap tracks changes. A piece
+is the unit of transfer: some extents of one disk, with their data and a digest. The boot state is a
+VM's firmware variables and TPM state.
 """
 
 from __future__ import annotations
@@ -37,7 +41,11 @@ class _Message(msgspec.Struct, frozen=True, array_like=True, tag=True):
 
 
 class Has(_Message, frozen=True):
-    """The complete checkpoint, the checkpoint to continue from, and its missing extents."""
+    """The replica node's state, which it sends first.
+
+    `whole` is its complete checkpoint, and `size_bytes` is the replica's disk usage. `newest` is
+    the checkpoint to continue from, and `owed` has the extents that `newest` still lacks.
+    """
 
     whole: ReplicaCheckpoint | None
     size_bytes: int
@@ -46,7 +54,7 @@ class Has(_Message, frozen=True):
 
 
 class Plan(_Message, frozen=True):
-    """The extents that complete the replica at a checkpoint. Disks in `new` are sent in full.
+    """The extents that the sender will send for a checkpoint. Disks in `new` are sent in full.
 
     The boot state follows, unless the replica node has it.
     """
@@ -96,7 +104,11 @@ class ReplicationConnection:
         self.sent_bytes = 0
 
     async def send(self, message: Message, body: bytes = b"", *, timeout_seconds: float) -> None:
-        """Send a message. :raises Broken: also if the peer stalls for `timeout_seconds` seconds."""
+        """Send a message.
+
+        :raises ConnectionLostError: if the connection closes, or the peer accepts no data for
+            `timeout_seconds`.
+        """
         encode = partial(msgspec.msgpack.encode, message)
         head = await in_thread(encode) if isinstance(message, Has | Plan) else encode()
         loop = asyncio.get_running_loop()
@@ -154,21 +166,21 @@ class ReplicationConnection:
 
     async def _read(self, count: int, timeout_seconds: float | None) -> memoryview:
         loop = asyncio.get_running_loop()
-        left = whole = memoryview(bytearray(count))
+        unfilled = buffer = memoryview(bytearray(count))
         try:
-            while left:
+            while unfilled:
                 async with asyncio.timeout(timeout_seconds):
-                    got = await loop.sock_recv_into(self._socket, left)
-                if not got:
+                    received = await loop.sock_recv_into(self._socket, unfilled)
+                if not received:
                     raise self._closed_error()
-                left = left[got:]
+                unfilled = unfilled[received:]
         except TimeoutError:
             raise ConnectionLostError(
                 f"{self.peer} has sent no data for {timeout_seconds:g} seconds"
             ) from None
         except OSError as error:
             raise self._closed_error() from error
-        return whole
+        return buffer
 
     def _closed_error(self) -> ConnectionLostError:
         return ConnectionLostError(f"the connection to {self.peer} was closed")

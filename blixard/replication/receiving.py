@@ -1,4 +1,12 @@
-"""Receives one checkpoint on the replica node."""
+"""Receives one checkpoint on the replica node.
+
+The sender first sends a plan, which lists the extents that follow, and the VM's boot state
+(firmware variables and TPM state).
+
+A checkpoint is a point in time of a VM's disks, from which a dirty bitmap tracks changes. A run
+permit is the fencing token (node and epoch) that allows one node to run a VM. A delta is a file of
+received changes that are not merged into the replica's disks yet.
+"""
 
 from __future__ import annotations
 
@@ -43,21 +51,24 @@ async def receive(
     *,
     check_permit: Callable[[], Awaitable[None]],
 ) -> None:
-    """Receive a checkpoint from the node with the run permit of `epoch`, and send it any error.
+    """Receive a checkpoint from the node with the run permit of `epoch`.
+
+    Errors are reported to the sender instead of being raised.
 
     :param check_permit: raises if that permit is no longer current.
     """
     try:
-        async with store.open_replica(uuid, interrupt=connection.shut_down) as copy:
+        async with store.open_replica(uuid, interrupt=connection.shut_down) as replica:
             await check_permit()  # waiting for the lock may have taken long
-            usable = await _load_index(store, copy, epoch)
-            plan, state = await _request_plan(connection, copy, usable, epoch)
-            if usable is not copy.index:
-                # Discard only now: a sender that has sent a plan has intact disks to send.
-                await store.discard(copy)
-            async with store.mark_if_damaged(copy):
-                await _receive_checkpoint(connection, copy, plan, state, check_permit)
-            await _merge_if_due(store, copy)
+            usable_index = await _load_index(store, replica, epoch)
+            plan, boot_state = await _request_plan(connection, replica, usable_index, epoch)
+            if usable_index is not replica.index:
+                # Discard the unusable replica only now. It may be the VM's last data, and the plan
+                # shows that the sender has intact disks to replace it with.
+                await store.discard(replica)
+            async with store.mark_if_damaged(replica):
+                await _receive_checkpoint(connection, replica, plan, boot_state, check_permit)
+            await _merge_if_due(store, replica)
     except ConnectionLostError as error:
         _log.info("received an incomplete checkpoint", uuid=uuid, why=error.message)
     except BlixardError as error:
@@ -85,11 +96,11 @@ async def _request_plan(
 ) -> tuple[Plan, bytes]:
     """Tell the sender what it can build on; return its plan and the boot state that follows."""
     size = 0 if index.whole is None else await in_thread(replica.size_bytes)
-    owed = {} if index.arriving is None else index.arriving.owed
+    missing = {} if index.arriving is None else index.arriving.owed
     await connection.send(
-        Has(index.whole, size, index.newest, owed), timeout_seconds=RECEIVE_TIMEOUT_SECONDS
+        Has(index.whole, size, index.newest, missing), timeout_seconds=RECEIVE_TIMEOUT_SECONDS
     )
-    plan, state = await connection.expect(Plan, timeout_seconds=PLAN_TIMEOUT_SECONDS)
+    plan, boot_state = await connection.expect(Plan, timeout_seconds=PLAN_TIMEOUT_SECONDS)
     point = plan.point
     has_state = index.newest is not None and index.newest.boot == point.boot
     if (
@@ -98,9 +109,9 @@ async def _request_plan(
         or point.disks.keys() != plan.extents.keys()
     ):
         raise connection.protocol_error()
-    if not has_state and await in_thread(partial(boot.digest, bytes(state))) != point.boot:
+    if not has_state and await in_thread(partial(boot.digest, bytes(boot_state))) != point.boot:
         raise _corrupt_data_error(connection)
-    return plan, bytes(state)
+    return plan, bytes(boot_state)
 
 
 async def _receive_checkpoint(
@@ -110,17 +121,17 @@ async def _receive_checkpoint(
     boot_state: bytes,
     check_permit: Callable[[], Awaitable[None]],
 ) -> None:
-    broken = None
+    lost_error = None
     async with replica.receive_checkpoint(
         replica.assign_files(plan.point, plan.new), plan.extents, boot_state
-    ) as arrival:
+    ) as writer:
         try:
-            await _receive_pieces(connection, arrival)
+            await _receive_pieces(connection, writer)
         except ConnectionLostError as error:
-            broken = error  # keep the pieces received so far
+            lost_error = error  # keep the pieces received so far
         await check_permit()
-    if broken is not None:
-        raise broken
+    if lost_error is not None:
+        raise lost_error
     if replica.index.arriving is not None:
         raise connection.protocol_error()
     await connection.send(
@@ -141,8 +152,10 @@ async def _receive_pieces(connection: ReplicationConnection, writer: CheckpointW
 
 
 async def _merge_if_due(store: ReplicaStore, replica: Replica) -> None:
-    """Merge deltas if due, after the sender is done. A failure is retried at the next
-    checkpoint."""
+    """Merge the deltas into the disks, if that is due. The sender does not wait for the merge.
+
+    A failed merge is retried at the next checkpoint.
+    """
     try:
         with file_errors("merging the replica"):
             if replica.is_merge_due:
@@ -153,7 +166,10 @@ async def _merge_if_due(store: ReplicaStore, replica: Replica) -> None:
 
 
 async def _send_error(connection: ReplicationConnection, error: BlixardError) -> None:
-    """Send the error and drain the connection, because closing early could lose the message."""
+    """Send the error, and read until the sender closes the connection.
+
+    Closing with unread data would reset the connection, and the sender could miss the error.
+    """
     why = f"{FULL}: {error.message}" if error.code is Code.RESOURCE_EXHAUSTED else error.message
     with suppress(BlixardError, TimeoutError):
         async with asyncio.timeout(_DRAIN_SECONDS):

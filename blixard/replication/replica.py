@@ -1,4 +1,10 @@
-"""Stores the replica of one VM. The last complete checkpoint survives any interruption."""
+"""Stores the replica of one VM. The last complete checkpoint survives any interruption.
+
+A checkpoint is a point in time of a VM's disks, from which a dirty bitmap tracks changes. A piece
+is the unit of transfer: some extents of one disk, with their data and a digest. A delta is a file
+of received changes that are not merged into the replica's disks yet. A scrub reads a whole replica
+and compares each block with its checksum.
+"""
 
 from __future__ import annotations
 
@@ -58,9 +64,9 @@ class CheckpointWriter:
 
     async def put(self, piece: Piece, data: bytes | memoryview) -> None:
         """Write a verified piece to the delta or directly to a new disk."""
-        kept = self._point.disks.get(piece.disk)
-        if kept is None or not all(
-            0 <= extent.offset < extent.offset + extent.length <= kept.size_bytes
+        recorded = self._point.disks.get(piece.disk)
+        if recorded is None or not all(
+            0 <= extent.offset < extent.offset + extent.length <= recorded.size_bytes
             for extent in piece.extents
         ):
             raise BlixardError(Code.INVALID_ARGUMENT, "a received piece is outside the VM's disks")
@@ -69,15 +75,17 @@ class CheckpointWriter:
                 Code.INVALID_ARGUMENT, "a received piece is not aligned to block boundaries"
             )
         if piece.disk in self._delta_disks:
-            await in_thread(partial(self._delta.add, kept.file, piece, data))
+            await in_thread(partial(self._delta.add, recorded.file, piece, data))
         else:
             await self._disks.write(piece, data)
         self.written_extents[piece.disk] += piece.extents
 
 
 class Replica:
-    """An open replica, for one user at a time (`ReplicaStore.open_replica`). Methods may raise
-    OSError."""
+    """An open replica, for one user at a time (see `ReplicaStore.open_replica`).
+
+    Methods may raise OSError.
+    """
 
     def __init__(self, disks: ReplicaDisks) -> None:
         self.disks = disks
@@ -88,7 +96,8 @@ class Replica:
     def load(self) -> None:
         """Read the index, run the cheap checks, and remove crash leftovers. Blocking.
 
-        :raises Damaged: for a missing or truncated file, or a changed index or boot state.
+        :raises ReplicaDamagedError: for a missing or truncated file, or a changed index or boot
+            state.
         """
         self.health = health_file.read(self.directory)
         index_file.verify(self.directory)
@@ -96,19 +105,20 @@ class Replica:
         if index.sealed is not None or not self.directory.exists():
             return
         deltas = (*index.deltas, *((index.arriving.delta,) if index.arriving else ()))
-        least = {delta.file: delta.length for delta in deltas}
-        least |= {name: left.size for name, left in self.health.stamps.items()}
+        min_sizes = {delta.file: delta.length for delta in deltas}
+        min_sizes |= {name: stamp.size for name, stamp in self.health.stamps.items()}
         for name in sorted(index.files) if index.newest is not None else ():
             path = self.directory / name
             if not path.exists():
                 raise ReplicaDamagedError(path, "is missing")
-            if (size := path.stat().st_size) < least.get(name, 0):
+            if (size := path.stat().st_size) < min_sizes.get(name, 0):
                 raise ReplicaDamagedError(
-                    path, f"is truncated: it has {size} of {least[name]} bytes"
+                    path, f"is truncated: it has {size} of {min_sizes[name]} bytes"
                 )
         for point in filter(None, (index.whole, index.newest)):
             boot_file.read(self.directory, point)
-        # Only after the checks: a damaged index of version 0.10.0 could name the wrong files.
+        # Remove files only after the checks. An index from version 0.10.0 has no checksum, and if
+        # it is damaged it could omit files that are needed.
         index_file.remove_unreferenced(self.directory, index)
         covered = {n for n in self.health.covered if (self.directory / checksum_file(n)).exists()}
         if lost := (self.health.covered - covered) & index.disk_files:
@@ -117,16 +127,19 @@ class Replica:
             )
 
     async def check_structure(self, up_to_bytes: float = 0) -> None:
-        """Check the disk files up to `up_to_bytes` long, and any file that changed unexpectedly.
+        """Check the qcow2 structure of some of the disk files.
+
+        A file is checked if it is at most `up_to_bytes` long, or if its length or modification time
+        changed unexpectedly.
 
         An unexpected change also requests a scrub, since only a scrub can find what was changed.
 
-        :raises Damaged:
+        :raises ReplicaDamagedError: if the replica is damaged.
         """
         if (point := self.index.whole) is None:
             return
         stamps = await in_thread(partial(self._stamps, point.files))
-        changed = {name for name, now in stamps.items() if now != self.health.stamps.get(name)}
+        changed = {name for name, stamp in stamps.items() if stamp != self.health.stamps.get(name)}
         for key, disk in point.disks.items():
             if disk.file in changed or stamps[disk.file].size <= up_to_bytes:
                 path = self.directory / disk.file
@@ -161,15 +174,16 @@ class Replica:
         return sum(path.stat().st_blocks * 512 for path in self.directory.iterdir())
 
     def assign_files(self, offered: ReplicaCheckpoint, new_disks: set[str]) -> ReplicaCheckpoint:
-        """Return the sender's checkpoint with a file for each disk; disks in `new_disks` get new
-        files.
+        """Return the sender's checkpoint with a file name for each disk.
+
+        The disks in `new_disks` get new files, and the others keep their files.
 
         :raises BlixardError: CONFLICT if an incremental disk has no base here.
         """
-        before = self.index.newest
+        previous = self.index.newest
         disks = {}
         for key, disk in offered.disks.items():
-            old = None if before is None else before.disks.get(key)
+            old = None if previous is None else previous.disks.get(key)
             if key in new_disks:
                 file = f"disk-{secrets.token_hex(8)}.qcow2"
             elif old is None or old.size_bytes > disk.size_bytes:
@@ -192,30 +206,33 @@ class Replica:
         extents are recorded for the next transfer.
 
         :param point: the result of `assign_files`.
-        :param boot: the checkpoint's boot state; ignored if the replica already has the same.
+        :param boot: the VM's encoded firmware variables and TPM state; ignored if the replica
+            already has the same.
         """
         if len(self.index.deltas) >= DELTAS_MAX:
             await self.merge()
         index = self.index
-        whole = set() if index.whole is None else index.whole.files
-        waiting = {key for key, disk in point.disks.items() if disk.file in whole}
+        complete_files = set() if index.whole is None else index.whole.files
+        delta_disks = {key for key, disk in point.disks.items() if disk.file in complete_files}
         delta = Delta(file=f"delta-{secrets.token_hex(8)}")
-        if index.arriving is not None and waiting:
+        if index.arriving is not None and delta_disks:
             delta = index.arriving.delta
         writer = DeltaWriter(self.directory, delta)
         try:
-            await in_thread(partial(self._prepare, point, plan, waiting, boot))
+            await in_thread(partial(self._prepare, point, plan, delta_disks, boot))
             async with self.disks.open_disks(point) as disks:
-                for key in point.disks.keys() - waiting:
+                for key in point.disks.keys() - delta_disks:
                     await disks.writer(key)  # create the file even for an empty disk
-                arrival = CheckpointWriter(point, waiting, disks, writer)
-                yield arrival
+                checkpoint_writer = CheckpointWriter(point, delta_disks, disks, writer)
+                yield checkpoint_writer
             delta = await in_thread(writer.sync)
-            owed = await in_thread(partial(_pending_extents, plan, arrival.written_extents))
-            if written := {point.disks[key].file for key in point.disks.keys() - waiting}:
+            missing = await in_thread(
+                partial(_pending_extents, plan, checkpoint_writer.written_extents)
+            )
+            if written := {point.disks[key].file for key in point.disks.keys() - delta_disks}:
                 await in_thread(partial(self._record_stamps, written))
             await self.save(
-                _index_after(index, PartialCheckpoint(point=point, delta=delta, owed=owed))
+                _index_after(index, PartialCheckpoint(point=point, delta=delta, owed=missing))
             )
         except BaseException:
             await in_thread(self._clean_up)
@@ -232,9 +249,10 @@ class Replica:
     async def merge(self, check_up_to_bytes: float = QUICK_CHECK_BYTES) -> None:
         """Check the disks, write the deltas to them, and grow them to their current sizes.
 
-        :param check_up_to_bytes: as for `check_structure`. By default the tables of a very long
-            file are left to the scrub, since checking them would cost far more than the changes.
-        :raises Damaged:
+        :param check_up_to_bytes: the length up to which files get a check of their structure. By
+            default a very long file is left to the scrub, because checking its qcow2 tables would
+            cost far more than merging the changes.
+        :raises ReplicaDamagedError: if the replica is damaged.
         """
         index = self.index
         if index.whole is None:
@@ -259,15 +277,15 @@ class Replica:
         return {name: file_stamp(self.directory / name) for name in files}
 
     def _record_stamps(self, files: set[str]) -> None:
-        """Record the stamps of disk files that were just written and closed."""
-        health, kept = self.health, self.index.disk_files
-        stamps = {name: left for name, left in health.stamps.items() if name in kept}
+        """Record the length and modification time of disk files that were just written."""
+        health, recorded = self.health, self.index.disk_files
+        stamps = {name: stamp for name, stamp in health.stamps.items() if name in recorded}
         self._write_health(
             replace(
                 health,
                 stamps=stamps | self._stamps(files),
-                covered=(health.covered & kept) | (files - kept),
-                verified_at=health.verified_at if kept else time.time(),
+                covered=(health.covered & recorded) | (files - recorded),
+                verified_at=health.verified_at if recorded else time.time(),
             )
         )
 
@@ -301,10 +319,10 @@ class Replica:
             for extent in parts
             if not extent.zero
         )
-        facts = os.statvfs(self.directory)
-        spare = min(RESERVE_BYTES, facts.f_blocks * facts.f_frsize // 50)
-        spare += sum(delta.length for delta in self.index.deltas)
-        free = max(facts.f_bavail * facts.f_frsize - spare, 0)
+        stats = os.statvfs(self.directory)
+        reserve = min(RESERVE_BYTES, stats.f_blocks * stats.f_frsize // 50)
+        reserve += sum(delta.length for delta in self.index.deltas)
+        free = max(stats.f_bavail * stats.f_frsize - reserve, 0)
         if needed > free:
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,

@@ -1,4 +1,9 @@
-"""Sends one checkpoint of a VM to one replica node."""
+"""Sends one checkpoint of a VM to one replica node.
+
+A checkpoint is a point in time of a VM's disks, from which a dirty bitmap tracks changes. A piece
+is the unit of transfer: some extents of one disk, with their data and a digest. The boot state is a
+VM's firmware variables and TPM state.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +36,10 @@ T = TypeVar("T")
 
 CHAIN_PREFIX = "standby-"
 STALL_SECONDS = 10.0
-"""Timeout for a replica node that accepts no data. Meanwhile no other job can read the disks."""
+"""Timeout for a replica node that accepts no data.
+
+It is short because no other job, such as a backup, can read the disks during the wait.
+"""
 FIRST_MESSAGE_SECONDS = 60.0
 """Timeout for the replica node's first message; the node may still be merging."""
 SYNC_SECONDS = 600.0
@@ -41,7 +49,10 @@ _EXTENTS_MAX = 256
 
 
 def chain_for(replica_node: str) -> str:
-    """Return a replica node's checkpoint chain. Each has its own, so none delays another."""
+    """Return the name of a replica node's chain of checkpoints.
+
+    Each node has its own chain, so that a slow node does not delay the others.
+    """
     return CHAIN_PREFIX + hashlib.sha256(replica_node.encode()).hexdigest()[:16]
 
 
@@ -62,52 +73,54 @@ async def send(
     :raises BlixardError: CONFLICT if another job needed the disks. The replica node keeps what it
         received and reports the missing extents next time.
     """
-    has, _ = await connection.expect(Has, timeout_seconds=FIRST_MESSAGE_SECONDS)
-    of_use = has.whole is not None and has.whole.image == vm.image_sha256
-    on_replica_state(has.whole if of_use else None, has.size_bytes)
-    since = "" if has.newest is None else has.newest.checkpoint
+    replica_state, _ = await connection.expect(Has, timeout_seconds=FIRST_MESSAGE_SECONDS)
+    is_usable = replica_state.whole is not None and replica_state.whole.image == vm.image_sha256
+    on_replica_state(replica_state.whole if is_usable else None, replica_state.size_bytes)
+    since = "" if replica_state.newest is None else replica_state.newest.checkpoint
     chain, quiesce = chain_for(connection.peer), vm.spec.quiesce_replicas is Quiesce.AUTO
-    answer = _start_task(connection.expect(Stored, timeout_seconds=None))
+    reply = _start_task(connection.expect(Stored, timeout_seconds=None))
     try:
         while True:
             began_ms = now_ms()  # the checkpoint has every write acknowledged by now
             async with backend.checkpoint(
                 vm.uuid, chain=chain, since=since, quiesce=quiesce
-            ) as read:
+            ) as export:
                 disks = {
-                    ROOT_DISK_KEY: read.root,
-                    **{Path(path).stem: reader for path, reader in read.volumes.items()},
+                    ROOT_DISK_KEY: export.root,
+                    **{Path(path).stem: reader for path, reader in export.volumes.items()},
                 }
-                if since and not _has_base(has.newest, vm, disks):
+                if since and not _has_base(replica_state.newest, vm, disks):
                     since = ""
                     continue
-                plan, state = await in_thread(partial(_make_plan, has, vm, read, disks, began_ms))
+                plan, boot_state = await in_thread(
+                    partial(_make_plan, replica_state, vm, export, disks, began_ms)
+                )
                 await _run_until_interrupted(
-                    _send_all(connection, plan, state, disks), answer, read.stop_requested
+                    _send_all(connection, plan, boot_state, disks), reply, export.stop_requested
                 )
             break
-        done, _ = await asyncio.wait([answer], timeout=SYNC_SECONDS)
+        done, _ = await asyncio.wait([reply], timeout=SYNC_SECONDS)
         if not done:
             raise BlixardError(
                 Code.UNAVAILABLE, f"{connection.peer} did not confirm that it stored the replica"
             )
-        on_replica_state(plan.point, answer.result()[0].size_bytes)
+        on_replica_state(plan.point, reply.result()[0].size_bytes)
     finally:
-        await _cancel_all(answer)
-    if quiesce and not read.quiesced:
-        return f"not quiesced: {read.freeze_problem or 'the guest agent is not responding'}"
-    return read.freeze_problem
+        await _cancel_all(reply)
+    if quiesce and not export.quiesced:
+        return f"not quiesced: {export.freeze_problem or 'the guest agent is not responding'}"
+    return export.freeze_problem
 
 
 def _has_base(
     base: ReplicaCheckpoint | None, vm: VmRecord, disks: Mapping[str, DiskReader]
 ) -> bool:
     """Return whether the replica has a base for every disk that is read incrementally."""
-    had = {} if base is None else base.disks
+    base_disks = {} if base is None else base.disks
     if disks[ROOT_DISK_KEY].incremental and base is not None and base.image != vm.image_sha256:
         return False
     return all(
-        key in had and had[key].size_bytes <= disk.size_bytes
+        key in base_disks and base_disks[key].size_bytes <= disk.size_bytes
         for key, disk in disks.items()
         if disk.incremental
     )
@@ -121,7 +134,7 @@ def _make_plan(
     now_ms: int,
 ) -> tuple[Plan, bytes]:
     """Return the plan, and the boot state if the replica node lacks it."""
-    state = boot.encode_boot_state(export.boot_state)
+    boot_state = boot.encode_boot_state(export.boot_state)
     point = ReplicaCheckpoint(
         checkpoint=export.checkpoint,
         taken_at_ms=now_ms,
@@ -129,7 +142,7 @@ def _make_plan(
         quiesced=export.quiesced,
         image=vm.image_sha256,
         image_format=vm.image_format.value,
-        boot=boot.digest(state),
+        boot=boot.digest(boot_state),
         disks={key: DiskFile(file="", size_bytes=disk.size_bytes) for key, disk in disks.items()},
     )
     plan = Plan(
@@ -144,7 +157,7 @@ def _make_plan(
         plan,
         b""
         if replica_state.newest is not None and replica_state.newest.boot == point.boot
-        else state,
+        else boot_state,
     )
 
 
@@ -152,9 +165,9 @@ async def _run_until_interrupted(
     work: Coroutine[Any, Any, None], reply: asyncio.Future[Any], stop_requested: Signal
 ) -> None:
     """Run `work` until it ends, the replica node fails, or another job needs the disks."""
-    sending, asked = _start_task(work), _start_task(stop_requested.wait())
+    sending, stop_wait = _start_task(work), _start_task(stop_requested.wait())
     try:
-        await asyncio.wait([sending, reply, asked], return_when=asyncio.FIRST_COMPLETED)
+        await asyncio.wait([sending, reply, stop_wait], return_when=asyncio.FIRST_COMPLETED)
         if reply.done():
             reply.result()
         elif sending.done():
@@ -165,7 +178,7 @@ async def _run_until_interrupted(
                 "replication was interrupted because another job needed the VM's disks",
             )
     finally:
-        await _cancel_all(sending, asked)
+        await _cancel_all(sending, stop_wait)
 
 
 async def _send_all(
@@ -179,13 +192,13 @@ async def _send_all(
     ready: tuple[Piece, bytes] | None = None
     for key, parts in plan.extents.items():
         for batch in _batches(parts):
-            following = _start_task(_read_piece(key, disks[key], batch))
+            next_piece = _start_task(_read_piece(key, disks[key], batch))
             try:
                 if ready is not None:
                     await connection.send(*ready, timeout_seconds=STALL_SECONDS)
-                ready = await following
+                ready = await next_piece
             finally:
-                await _cancel_all(following)
+                await _cancel_all(next_piece)
     if ready is not None:
         await connection.send(*ready, timeout_seconds=STALL_SECONDS)
     await connection.send(End(), timeout_seconds=STALL_SECONDS)
@@ -194,14 +207,14 @@ async def _send_all(
 def _batches(parts: Iterable[Extent]) -> Iterator[list[Extent]]:
     """Group extents into batches that each fit into a piece."""
     batch: list[Extent] = []
-    room = PIECE_BYTES
+    free_bytes = PIECE_BYTES
     for extent in extents.split_for_reading(parts, PIECE_BYTES):
         needs = 0 if extent.zero else extent.length
-        if needs > room or len(batch) == _EXTENTS_MAX:
+        if needs > free_bytes or len(batch) == _EXTENTS_MAX:
             yield batch
-            batch, room = [], PIECE_BYTES
+            batch, free_bytes = [], PIECE_BYTES
         batch.append(extent)
-        room -= needs
+        free_bytes -= needs
     if batch:
         yield batch
 

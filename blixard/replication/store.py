@@ -1,4 +1,10 @@
-"""Manages the replicas that a node stores for other nodes' VMs, and promotes them in a failover."""
+"""Manages the replicas that a node stores for other nodes' VMs, and promotes them in a failover.
+
+A checkpoint is a point in time of a VM's disks, from which a dirty bitmap tracks changes. A scrub
+reads a whole replica and compares each block with its checksum. A run permit is the fencing token
+(node and epoch) that allows one node to run a VM. The boot state is a VM's firmware variables and
+TPM state.
+"""
 
 from __future__ import annotations
 
@@ -67,7 +73,7 @@ class ReplicaStore:
         self._image_path = image_path
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._interrupts: dict[str, Callable[[], None]] = {}
-        # Also kept in memory, since a failing disk may not take the mark.
+        # The damage is also kept in memory, because writing the mark to a failing disk may fail.
         self._damage: dict[str, tuple[str, str]] = {}
         self.on_damage: Callable[[], None] = _do_nothing
 
@@ -91,9 +97,7 @@ class ReplicaStore:
                 del self._interrupts[uuid]
 
     def is_busy(self, uuid: str) -> bool:
-        """Return whether the replica is open, in which case `open_replica` would interrupt its
-        user.
-        """
+        """Return whether the replica is open, so that `open_replica` would interrupt its user."""
         lock = self._locks.get(uuid)
         return lock is not None and lock.locked()
 
@@ -104,7 +108,7 @@ class ReplicaStore:
 
     @asynccontextmanager
     async def mark_if_damaged(self, replica: Replica) -> AsyncIterator[None]:
-        """Mark the open replica if the block finds it damaged. The error is raised again."""
+        """Mark the open replica as damaged if the `with` block finds damage, and re-raise."""
         try:
             try:
                 yield
@@ -125,14 +129,17 @@ class ReplicaStore:
             raise
 
     async def load(self, replica: Replica) -> None:
-        """Load an open replica. :raises Damaged: also if it was marked earlier."""
+        """Load an open replica.
+
+        :raises ReplicaDamagedError: if the replica is damaged, or was marked as damaged earlier.
+        """
         async with self.mark_if_damaged(replica):
             await in_thread(replica.load)
             if replica.index.sealed is None:
                 self._raise_if_marked(replica.directory, replica.health)
 
     async def discard(self, replica: Replica) -> None:
-        """Empty an open replica, which also removes its mark."""
+        """Empty an open replica, which also removes its damage mark."""
         await replica.discard()
         self._damage.pop(replica.directory.name, None)
 
@@ -152,20 +159,20 @@ class ReplicaStore:
     async def check(self, uuid: str, *, request_scrub: bool) -> None:
         """Check the files and the structure of a replica, but not the data in its disks."""
         with suppress(ReplicaDamagedError):
-            async with self.open_replica(uuid) as copy, self.mark_if_damaged(copy):
-                await self.load(copy)
-                if copy.index.whole is not None and copy.index.sealed is None:
-                    await copy.check_structure(math.inf)
+            async with self.open_replica(uuid) as replica, self.mark_if_damaged(replica):
+                await self.load(replica)
+                if replica.index.whole is not None and replica.index.sealed is None:
+                    await replica.check_structure(math.inf)
                     if request_scrub:
-                        await copy.save_health(replace(copy.health, verified_at=0.0))
+                        await replica.save_health(replace(replica.health, verified_at=0.0))
 
     async def scrub(self, uuid: str, budget_bytes: int) -> int:
         """Verify about `budget_bytes` more of a replica, and return the number of bytes read."""
         with suppress(ReplicaDamagedError):
-            async with self.open_replica(uuid) as copy, self.mark_if_damaged(copy):
-                await self.load(copy)
-                if copy.index.whole is not None and copy.index.sealed is None:
-                    return await scrub_step(copy, copy.index.whole, budget_bytes)
+            async with self.open_replica(uuid) as replica, self.mark_if_damaged(replica):
+                await self.load(replica)
+                if replica.index.whole is not None and replica.index.sealed is None:
+                    return await scrub_step(replica, replica.index.whole, budget_bytes)
         return 0
 
     def _raise_if_marked(self, directory: Path, health: ReplicaHealth) -> None:
@@ -182,7 +189,7 @@ class ReplicaStore:
     async def complete_checkpoint(self, uuid: str) -> ReplicaCheckpoint | None:
         """Return the checkpoint that `promote` would promote or has promoted, or None.
 
-        :raises Damaged: if the replica is marked as damaged, or its index is corrupt.
+        :raises ReplicaDamagedError: if the replica is marked as damaged, or its index is corrupt.
         """
         directory = self._layout.replicas / uuid
         with file_errors("reading the replica"):
@@ -191,66 +198,71 @@ class ReplicaStore:
 
     async def remove(self, uuid: str, *, unless: Callable[[], bool] = bool) -> None:
         """Remove a VM's replica, unless `unless()`, which is called under the lock, is true."""
-        async with self.open_replica(uuid) as copy:
+        async with self.open_replica(uuid) as replica:
             if not unless():
-                if await in_thread(copy.directory.exists):
-                    await in_thread(partial(index_file.remove_index, copy.directory))
-                await in_thread(partial(remove_directory, copy.directory))
+                if await in_thread(replica.directory.exists):
+                    await in_thread(partial(index_file.remove_index, replica.directory))
+                await in_thread(partial(remove_directory, replica.directory))
                 self._damage.pop(uuid, None)
 
     async def promote(self, vm: VmRecord, volumes: Collection[str]) -> ReplicaCheckpoint:
         """Promote the complete replica to the VM's own root disk, volumes and boot state.
 
-        The replica is verified first, even if it is marked: a read error may have been transient.
-        Everything is durable on return. The call is idempotent, so repeat it after a crash or an
-        error. Afterwards only a sender with a newer run permit than that of `vm` can write the
-        replica.
+        The replica is verified first, even if it is marked as damaged, because the read error
+        behind the mark may have been transient. Everything is durable on return. The call is
+        idempotent, so repeat it after a crash or an error. Afterwards only a sender with a newer
+        run permit than that of `vm` can write the replica.
 
         :param volumes: the UUIDs of the volumes to promote. Other volumes are removed with the
             replica; a volume that is not in the replica gets no file.
         :raises BlixardError: FAILED_PRECONDITION if there is no complete replica, it is damaged, or
             a file exists at a disk's destination; RESOURCE_EXHAUSTED for a full disk.
         """
-        async with self.open_replica(vm.uuid) as copy:
-            async with self.mark_if_damaged(copy):
-                await in_thread(copy.load)
-            if (point := copy.index.whole) is None:
+        async with self.open_replica(vm.uuid) as replica:
+            async with self.mark_if_damaged(replica):
+                await in_thread(replica.load)
+            if (point := replica.index.whole) is None:
                 why = f"this node has no complete replica of VM {vm.name}"
                 raise BlixardError(Code.FAILED_PRECONDITION, why)
-            if copy.index.handed:
+            if replica.index.handed:
                 return point
-            places = {ROOT_DISK_KEY: self._layout.vm(vm.uuid).disk}
-            places |= {
+            destinations = {ROOT_DISK_KEY: self._layout.vm(vm.uuid).disk}
+            destinations |= {
                 volume: self._layout.volume(volume) for volume in point.volumes if volume in volumes
             }
-            if copy.index.sealed is None:
-                await in_thread(partial(_check_destinations_free, places.values()))
-                async with self.mark_if_damaged(copy):
-                    await verify_all(copy, point)
-                await copy.save(replace(copy.index, arriving=None, sealed=vm.permit_epoch))
-            await in_thread(partial(self._install_files, vm, copy.directory, point, places))
-            await copy.save(replace(copy.index, handed=True))
+            if replica.index.sealed is None:
+                await in_thread(partial(_check_destinations_free, destinations.values()))
+                async with self.mark_if_damaged(replica):
+                    await verify_all(replica, point)
+                await replica.save(replace(replica.index, arriving=None, sealed=vm.permit_epoch))
+            await in_thread(
+                partial(self._install_files, vm, replica.directory, point, destinations)
+            )
+            await replica.save(replace(replica.index, handed=True))
             return point
 
     def _install_files(
         self, vm: VmRecord, directory: Path, point: ReplicaCheckpoint, destinations: dict[str, Path]
     ) -> None:
-        for key, place in destinations.items():
+        for key, destination in destinations.items():
             source = directory / point.disks[key].file
             if source.exists():
-                make_directory(place.parent)
-                _move_file(source, place)
-            elif not place.exists():
+                make_directory(destination.parent)
+                _move_file(source, destination)
+            elif not destination.exists():
                 raise ReplicaDamagedError(source, "is missing")
-            sync_directory(place.parent)
+            sync_directory(destination.parent)
         state, files = boot.read(directory, point), self._layout.vm(vm.uuid)
         nvram_tpm.write(files, state, secure_boot=vm.spec.secure_boot)
 
 
 def _check_destinations_free(destinations: Collection[Path]) -> None:
-    for place in destinations:
-        if place.exists():
-            why = f"cannot promote the replica: {place} already exists and will not be overwritten"
+    for destination in destinations:
+        if destination.exists():
+            why = (
+                f"cannot promote the replica: {destination} already exists and will not be "
+                "overwritten"
+            )
             raise BlixardError(Code.FAILED_PRECONDITION, why)
 
 

@@ -1,4 +1,9 @@
-"""Compares the content of a replica's disks with their checksums."""
+"""Compares the content of a replica's disks with their checksums.
+
+A scrub does this for a whole replica in the background, in steps of limited size.
+
+A delta is a file of received changes that are not merged into the replica's disks yet.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +31,10 @@ _CONCURRENT_READS = 4
 
 
 async def verify_all(replica: Replica, point: ReplicaCheckpoint) -> None:
-    """Merge a loaded replica that is complete at `point`, and verify it all. :raises Damaged:"""
+    """Merge the deltas of a loaded replica that is complete at `point`, and verify all its data.
+
+    :raises ReplicaDamagedError: if the replica is damaged.
+    """
     await replica.merge(math.inf)
     for key in point.disks:
         await _verify_disk(replica, point, key, 0, math.inf)
@@ -36,7 +44,7 @@ async def scrub_step(replica: Replica, point: ReplicaCheckpoint, budget_bytes: i
     """Continue or begin the scrub of a loaded replica, and return the number of bytes read.
 
     :param point: the checkpoint at which the replica is complete.
-    :raises Damaged:
+    :raises ReplicaDamagedError: if the replica is damaged.
     """
     # The checksums describe the disk files, so the deltas are verified and merged first.
     if replica.health.position is None:
@@ -67,31 +75,35 @@ async def _verify_disk(
     replica: Replica, point: ReplicaCheckpoint, key: str, start: int, budget_bytes: float
 ) -> tuple[int, int]:
     """Verify from `start` until the budget is spent; return the offset reached and bytes read."""
-    kept = point.disks[key]
-    path = replica.directory / kept.file
+    disk_file = point.disks[key]
+    path = replica.directory / disk_file.file
     async with (
         replica.disks.open_checksums(point, key) as checksums,
         replica.disks.backend.read_disk(str(path)) as disk,
     ):
-        if disk.size_bytes > kept.size_bytes:  # a shorter disk grows at the next merge
+        if disk.size_bytes > disk_file.size_bytes:  # a shorter disk grows at the next merge
             raise ReplicaDamagedError(
-                path, f"contains a disk of {disk.size_bytes} bytes instead of {kept.size_bytes}"
+                path,
+                f"contains a disk of {disk.size_bytes} bytes instead of {disk_file.size_bytes}",
             )
-        comparison = _DiskVerifier(
-            path, disk, checksums, has_checksums=kept.file in replica.health.covered
+        verifier = _DiskVerifier(
+            path, disk, checksums, has_checksums=disk_file.file in replica.health.covered
         )
         try:
-            while start < disk.size_bytes and comparison.read_bytes < budget_bytes:
-                start = await comparison.verify_window(start, budget_bytes)
+            while start < disk.size_bytes and verifier.read_bytes < budget_bytes:
+                start = await verifier.verify_window(start, budget_bytes)
         except BlixardError as error:
             if isinstance(error, ReplicaDamagedError) or error.code is not Code.FAILED_PRECONDITION:
                 raise
             raise ReplicaDamagedError(path, f"cannot be read ({error.message})") from error
-    return start if start < disk.size_bytes else kept.size_bytes, comparison.read_bytes
+    return start if start < disk.size_bytes else disk_file.size_bytes, verifier.read_bytes
 
 
 class _DiskVerifier:
-    """Compares one disk. If it is not `covered`, missing checksums are recorded instead."""
+    """Compares one disk with its checksums.
+
+    If `has_checksums` is False, a block without a checksum gets one instead of being compared.
+    """
 
     def __init__(
         self, path: Path, disk: StoredDisk, checksums: ChecksumFile, *, has_checksums: bool
@@ -105,8 +117,8 @@ class _DiskVerifier:
     async def verify_window(self, start: int, budget_bytes: float) -> int:
         """Compare the window that begins at `start`, and return the offset reached."""
         length = min(_WINDOW_BYTES, self._disk.size_bytes - start)
-        own = await self._disk.allocated_extents(start, length)
-        recorded, parts = await in_thread(partial(self._blocks_to_read, start, length, own))
+        allocated = await self._disk.allocated_extents(start, length)
+        recorded, parts = await in_thread(partial(self._blocks_to_read, start, length, allocated))
         while batch := list(islice(parts, _CONCURRENT_READS)):
             if self.read_bytes >= budget_bytes:
                 return batch[0].offset
@@ -118,8 +130,11 @@ class _DiskVerifier:
     def _blocks_to_read(
         self, start: int, length: int, allocated: Sequence[Extent]
     ) -> tuple[dict[int, bytes], Iterator[Extent]]:
-        """Return the checksums and the blocks that are allocated or recorded; either may
-        be wrong."""
+        """Return the recorded checksums, and the blocks that are allocated or have a checksum.
+
+        Both sets of blocks are read, because damage can affect the disk's allocation tables as well
+        as the checksum file.
+        """
         recorded = self._checksums.read(start, length)
         over_image = extents.intersect(allocated, [Extent(0, self._checksums.image_bytes)])
         parts = [

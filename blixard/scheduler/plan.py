@@ -1,6 +1,8 @@
 """Turns the desired state of one VM into the command that achieves it. Pure.
 
 Real requests, dry runs and the leader's loops all use this planner, so they cannot disagree.
+
+A VM's home is the node that the VM returns to after a drain.
 """
 
 from __future__ import annotations
@@ -53,29 +55,32 @@ def current_name(state: ClusterState, desired: DesiredVm) -> str:
 
 
 def _check_node(state: ClusterState, desired: DesiredVm) -> None:
-    """Check that the requested node exists. :raises BlixardError: if the node is unusable.
+    """Check that the requested node exists.
 
-    Before PLACEMENT_LEVEL, a VM that is on a different node is refused. From that level on, the
-    requested node becomes the VM's home, and the VM stays where it is until it is migrated.
+    :raises BlixardError: if the node is unusable.
+
+    Before feature level PLACEMENT_LEVEL, a VM that is on a different node is refused. From that
+    level on, the requested node becomes the VM's home, and the VM stays where it is until it is
+    migrated.
     """
-    asked = desired.on_node or desired.home
-    if asked in {"", ANY_NODE} or desired.state is DesiredState.ABSENT:
+    requested = desired.on_node or desired.home
+    if requested in {"", ANY_NODE} or desired.state is DesiredState.ABSENT:
         return
-    if asked not in state.nodes:
+    if requested not in state.nodes:
         known = ", ".join(sorted(state.nodes))
         field = "on_node" if desired.on_node else "home"
         raise BlixardError(
-            Code.NOT_FOUND, f"there is no node {asked} (nodes: {known})", field=field
+            Code.NOT_FOUND, f"there is no node {requested} (nodes: {known})", field=field
         )
     existing = state.vm(desired.spec.name) or (
         state.vm(desired.clone_of) if desired.clone_of else None
     )
-    if state.level < c.PLACEMENT_LEVEL and existing is not None and existing.node != asked:
+    if state.level < c.PLACEMENT_LEVEL and existing is not None and existing.node != requested:
         same = existing.name == desired.spec.name
-        which, do = ("is", ": migrate the VM first") if same else ("can only be cloned", "")
+        verb, advice = ("is", ": migrate the VM first") if same else ("can only be cloned", "")
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"VM {existing.name} {which} on node {existing.node}{do}",
+            f"VM {existing.name} {verb} on node {existing.node}{advice}",
             field="on_node",
         )
 
@@ -121,7 +126,10 @@ def _plan_rename(state: ClusterState, desired: DesiredVm) -> VmPlan:
 
 
 def _plan_new_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:
-    """Plan a new VM on the best node that can take it. :raises BlixardError: if none can."""
+    """Plan a new VM on the best node that can take it.
+
+    :raises BlixardError: if none can.
+    """
     if desired.new_tenant:
         message = f"there is no VM {desired.spec.name} to transfer to tenant {desired.new_tenant}"
         raise BlixardError(Code.NOT_FOUND, message, field="new_tenant")
@@ -131,29 +139,29 @@ def _plan_new_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:
         raise invalid(
             "spec.image", f"missing: required because VM {desired.spec.name} does not exist yet"
         )
-    outline = new_vm.draft_record(state, desired)
+    draft = new_vm.draft_record(state, desired)
     if desired.on_node:
-        planned = new_vm.plan_create(state, desired, outline, desired.on_node)
+        planned = new_vm.plan_create(state, desired, draft, desired.on_node)
         chosen = NodeVerdict(
             node=desired.on_node, verdict=Verdict.CHOSEN, reason="requested by name"
         )
         return replace(planned, nodes=(chosen,))
-    if not replica_nodes_of(state, state.images[outline.image].sha256):
+    if not replica_nodes_of(state, state.images[draft.image].sha256):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"no node has a replica of image {outline.image}: import the same file again as "
-            f"{outline.image}",
+            f"no node has a replica of image {draft.image}: import the same file again as "
+            f"{draft.image}",
             field="spec.image",
         )
     choice = choose_node(
         state,
-        outline,
-        lambda node: new_vm.plan_create(state, desired, outline, node),
+        draft,
+        lambda node: new_vm.plan_create(state, desired, draft, node),
         preferred_node=desired.preferred_node,
         excluded_nodes=desired.excluded_nodes,
         explain=desired.explain,
     )
     if choice.result is None:
-        raise no_node_error(state, outline, choice.refusals, field="spec")
-    nodes = node_verdicts(state, outline, choice) if desired.explain else ()
+        raise no_node_error(state, draft, choice.refusals, field="spec")
+    nodes = node_verdicts(state, draft, choice) if desired.explain else ()
     return replace(choice.result, nodes=nodes)

@@ -58,9 +58,11 @@ def with_planned_migrations(
     """
     operations, cordons = state.operations, state.cordons
     for operation in operations.values():
-        left = tuple(node for node in operation.leftovers if unreachable_reason(state, node))
-        if left != operation.leftovers:
-            operations = operations.insert(operation.id, replace(operation, left_on=left or UNSET))
+        remaining = tuple(node for node in operation.leftovers if unreachable_reason(state, node))
+        if remaining != operation.leftovers:
+            operations = operations.insert(
+                operation.id, replace(operation, left_on=remaining or UNSET)
+            )
     steps = tuple(StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.LIVE) for vm in vms)
     plan = OperationRecord(
         id=PLANNED_OPERATION_ID,
@@ -86,9 +88,9 @@ def with_vm_on(
     :param disk_bytes: the disk space that the VM takes on that node.
     """
     placed, volumes = replace(vm, node=node), state.volumes
-    if disk_bytes and (room := state.rooms.get(node)) is not None:
-        less = replace(room, free_mib=max(0, room.free_mib - -(-disk_bytes // MIB)))
-        state = replace(state, rooms=state.rooms.insert(node, less))
+    if disk_bytes and (disk_space := state.rooms.get(node)) is not None:
+        reduced = replace(disk_space, free_mib=max(0, disk_space.free_mib - -(-disk_bytes // MIB)))
+        state = replace(state, rooms=state.rooms.insert(node, reduced))
     for disk in vm.spec.disks:
         volumes = volumes.insert(disk.volume, replace(volumes[disk.volume], node=node))
     return vm_table.put(replace(state, volumes=volumes), placed)

@@ -8,12 +8,15 @@ A committed command that creates a VM takes this path:
 
 1. `blixard.state.machine.StateMachine.apply` decodes the log entry and calls `apply`.
 2. `apply` advances the state's clock and returns the stored result if the request is a repeat.
-3. `apply` checks the proposer's membership, the quotas and the cordons.
+3. `apply` checks that the proposer (the node that submitted the command) is a member, and checks
+   the quotas and the cordons.
 4. `blixard.state.vm.lifecycle.create` checks the proposer's decision again, against the current
-state. 5. `blixard.state.tables.vms.put` stores the record and updates the indexes. 6. `apply`
-checks the node's capacity and stores the result under the request ID.
+   state.
+5. `blixard.state.tables.vms.put` stores the record and updates the indexes.
+6. `apply` checks the node's capacity and stores the result under the request ID.
 
 A rule rejects a command by raising `Refused`. The code CONFLICT means that the decision was based
 on stale state, and the proposer decides again. The text of any other refusal is stored with the
-result and is part of the state's digest, so change that text only under a new feature level.
+result and is part of the state's digest, so change that text only under a new feature level (a
+version of the rules that becomes active once every node supports it).
 """

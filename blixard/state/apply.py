@@ -3,6 +3,9 @@
 The state may have changed since the proposer made its decision, so `apply` checks the decision
 again. A decision based on an old revision gets CONFLICT, and the proposer decides again. The rules
 of feature level 1 never change; new rules require a new feature level.
+
+The proposer is the node that submitted a command to the log. A feature level is a version of the
+log's commands and rules. A level becomes active once every node supports it.
 """
 
 from __future__ import annotations
@@ -25,9 +28,7 @@ _NOT_A_MEMBER = Outcome(
     code=Code.UNAVAILABLE,
     message="this node is not a member of the cluster: send the request to another node",
 )
-"""The outcome for a removed node. Not stored, so that the request can be retried on another
-node.
-"""
+"""The outcome for a removed node. It is not stored, so that another node can retry the request."""
 
 
 _RESULT_EVICTED = Outcome(
@@ -63,9 +64,9 @@ def apply(state: ClusterState, command: c.Command) -> ApplyResult:
         )
     state = advance_clock(state, command)
     if command.request_id:
-        known = find_outcome(state, command.request_id, command.digest)
-        if known is not None:
-            return ApplyResult(state, known)
+        stored_outcome = find_outcome(state, command.request_id, command.digest)
+        if stored_outcome is not None:
+            return ApplyResult(state, stored_outcome)
         if may_be_evicted(state, command):
             return ApplyResult(state, _RESULT_EVICTED)
     if members.is_from_non_member(state, command):
@@ -75,9 +76,9 @@ def apply(state: ClusterState, command: c.Command) -> ApplyResult:
             quotas.check(state, command.body, command.level)
         if command.level >= c.PLACEMENT_LEVEL:
             cordons.check(state, command.body)
-        row = COMMANDS[type(command.body)]
-        row.check_proposer(state, command, command.body)
-        after, key = row.rule(state, command, command.body)
+        spec = COMMANDS[type(command.body)]
+        spec.check_proposer(state, command, command.body)
+        after, key = spec.rule(state, command, command.body)
         if command.level >= c.PLACEMENT_LEVEL:
             capacity.check(state, after, command.body)
         state = after

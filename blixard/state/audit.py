@@ -27,12 +27,19 @@ def describe(
     same request ID.
     """
     body, with_tenant = command.body, command.level >= c.TELLING_LEVEL
-    about, details = COMMANDS[type(body)].audit_resource, COMMANDS[type(body)].audit_fields
-    if not about or outcome.code is Code.CONFLICT:
+    audit_resource, audit_fields = (
+        COMMANDS[type(body)].audit_resource,
+        COMMANDS[type(body)].audit_fields,
+    )
+    if not audit_resource or outcome.code is Code.CONFLICT:
         return None
     if command.request_id and find_outcome(before, command.request_id, command.digest) is not None:
         return None
-    resource = about.format(body) if isinstance(about, str) else about(before, body)
+    resource = (
+        audit_resource.format(body)
+        if isinstance(audit_resource, str)
+        else audit_resource(before, body)
+    )
     if not resource:
         return None
     return AuditEvent(
@@ -41,7 +48,7 @@ def describe(
         caller=command.caller,
         method=command.method or str(type(body).__struct_config__.tag),
         resource=resource,
-        fields=details(before, command, body),
+        fields=audit_fields(before, command, body),
         code=OK if outcome.code is None else outcome.code.value,
         request_id=command.request_id,
         node=command.proposer,
@@ -51,7 +58,10 @@ def describe(
 
 
 def gap_event(state: ClusterState, first: int, last: int) -> AuditEvent:
-    """Return a placeholder for entries `first` to `last`, which a snapshot replaced unaudited."""
+    """Return a placeholder for the log entries `first` to `last`.
+
+    This node received a snapshot instead of those entries, so it could not audit them.
+    """
     return AuditEvent(
         at_ms=state.clock_ms, method="lost", resource=f"entries/{first}-{last}", code="unknown"
     )

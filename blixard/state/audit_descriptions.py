@@ -1,4 +1,8 @@
-"""Describes commands for the audit log: the affected resource and the fields that changed."""
+"""Describes commands for the audit log: the affected resource and the fields that changed.
+
+A feature level is a version of the log's commands and rules. A level becomes active once every node
+supports it.
+"""
 
 from __future__ import annotations
 
@@ -51,16 +55,16 @@ def no_fields(before: ClusterState, command: c.Command, body: object) -> tuple[s
 
 
 def change_vm_fields(before: ClusterState, command: c.Command, body: c.ChangeVm) -> tuple[str, ...]:
-    """Return the changed field names and any new platform, power state, name, home or tenant."""
+    """Return the names of the changed spec fields, and the other values that the command sets."""
     if (old := before.vms.get(body.uuid)) is None:
         return ()
-    differ = [row.name for row in differing(old.spec, body.spec)]
+    changed_fields = [row.name for row in differing(old.spec, body.spec)]
     power = () if body.power is None else (f"power={body.power.value}",)
     name = (f"name={body.new_name}",) if body.new_name else ()
     platform = () if body.platform is UNSET else (f"platform={body.platform}",)
     moved = () if body.tenant is UNSET else _tenant_transfer_fields(before, old, body, body.tenant)
     home = () if body.home is UNSET else (f"home={body.home}",)
-    return (*differ, *platform, *power, *name, *home, *moved)
+    return (*changed_fields, *platform, *power, *name, *home, *moved)
 
 
 def _tenant_transfer_fields(
@@ -131,12 +135,12 @@ def create_token_fields(
     if command.level < c.FORGETTING_LEVEL:
         return ()
     new = body.token
-    found = (f"name={new.name}", f"role={new.role.value}")
+    fields = (f"name={new.name}", f"role={new.role.value}")
     if command.level < c.TELLING_LEVEL:
-        return found
+        return fields
     delegated = ("delegated",) if new.delegated is True else ()
     return (
-        *found,
+        *fields,
         *_token_tenant_fields(new),
         *delegated,
         _ttl_field(new.created_at_ms, new.expires_at_ms),
@@ -180,18 +184,18 @@ def quota_fields(before: ClusterState, command: c.Command, body: c.PutQuota) -> 
     if command.level < c.TELLING_LEVEL:
         return ()
     old = before.quotas.get(body.quota.tenant)
-    had = asdict(Amounts() if old is None else old.limits)
-    had |= asdict((old and old.backup_limits) or BackupAmounts())
+    old_limits = asdict(Amounts() if old is None else old.limits)
+    old_limits |= asdict((old and old.backup_limits) or BackupAmounts())
     new = asdict(body.quota.limits) | asdict(body.quota.backup_limits or BackupAmounts())
-    return tuple(f"{name}={limit}" for name, limit in new.items() if limit != had[name])
+    return tuple(f"{name}={limit}" for name, limit in new.items() if limit != old_limits[name])
 
 
 def admit_member_fields(
     before: ClusterState, command: c.Command, body: c.AdmitMember
 ) -> tuple[str, ...]:
     """Return the new member's role and ID, and the enrolment token that it used."""
-    by = (f"enrolment={body.enrolment}",) if body.enrolment else ()
-    return (f"role={body.member.role.value}", f"id={body.member.id}", *by)
+    enrolment_field = (f"enrolment={body.enrolment}",) if body.enrolment else ()
+    return (f"role={body.member.role.value}", f"id={body.member.id}", *enrolment_field)
 
 
 def change_member_fields(
@@ -238,13 +242,13 @@ def platform_fields(
 
 def operation_resource(before: ClusterState, body: Any) -> str:
     """Return the resource name of an operation's VM, or '' for a step with no lasting effect."""
-    found = before.operations.get(body.id)
+    operation = before.operations.get(body.id)
     if isinstance(body, c.AdvanceOperation):
         lasting = ENDED | {OperationState.COMPLETING}
         if body.seen is body.state or body.state not in lasting:
             return ""
-    single_vm = found is not None and found.plan is UNSET
-    return f"vm/{found.name}" if found is not None and single_vm else f"operation/{body.id}"
+    single_vm = operation is not None and operation.plan is UNSET
+    return f"vm/{operation.name}" if operation is not None and single_vm else f"operation/{body.id}"
 
 
 def begin_migration_fields(
@@ -278,8 +282,11 @@ def resolve_operation_fields(
     before: ClusterState, command: c.Command, body: c.ResolveOperation
 ) -> tuple[str, ...]:
     """Return the operation and the node whose host was confirmed to be off."""
-    found = before.operations.get(body.id)
-    return (f"operation={body.id}", *(() if found is None else (f"host_is_off={found.source}",)))
+    operation = before.operations.get(body.id)
+    return (
+        f"operation={body.id}",
+        *(() if operation is None else (f"host_is_off={operation.source}",)),
+    )
 
 
 def placement_rules_fields(
@@ -344,8 +351,8 @@ def _power_step(before: ClusterState, body: c.AdvancePlan) -> StepRecord | None:
     """Return the step that begins to start or stop a VM. The leader begins one at a time."""
     record = before.operations.get(body.id)
     old = () if record is None or record.plan is UNSET else record.plan.steps
-    for place, step in body.steps.items():
-        begun = place >= len(old) or old[place].state is not step.state
+    for index, step in body.steps.items():
+        begun = index >= len(old) or old[index].state is not step.state
         if step.state is StepState.RUNNING and begun and not step.moves:
             return step
     return None
@@ -373,12 +380,12 @@ def resource_owner(before: ClusterState, command: c.Command, resource: str) -> s
             return before.schedules[body.name].tenant
     kind, _, name = resource.partition("/")
     if kind == "vm":
-        found: VmRecord | VolumeRecord | ImageRecord | None = before.vm(name)
+        operation: VmRecord | VolumeRecord | ImageRecord | None = before.vm(name)
     elif kind in {"volume", "image"}:
-        found = (before.volumes if kind == "volume" else before.images).get(name)
+        operation = (before.volumes if kind == "volume" else before.images).get(name)
     else:
         return ""
-    return "" if found is None else found.owner
+    return "" if operation is None else operation.owner
 
 
 def _ttl_field(from_ms: int, to_ms: int) -> str:

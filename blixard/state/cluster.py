@@ -2,6 +2,9 @@
 
 Each version stays valid while the next is derived from it, so readers and snapshots never wait for
 writers. The maps are unordered: code that lists records must sort them.
+
+A feature level is a version of the log's commands and rules. A level becomes active once every node
+supports it.
 """
 
 from __future__ import annotations
@@ -41,8 +44,9 @@ LEVEL_BEFORE_MEMBERS = 2
 class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     """All tables of the replicated state.
 
-    `clock_ms` is the time of the newest command. It goes backwards only by more than the allowed
-    clock skew. Before CLOCKS_LEVEL it was the greatest time seen and never went backwards.
+    `clock_ms` is the time of the newest command. It goes backwards only if a command's time is
+    behind it by more than the allowed clock skew. Before CLOCKS_LEVEL it was the greatest time seen
+    and never went backwards.
 
     `age_ms` is the state's age since CLOCKS_LEVEL, measured on monotonic clocks. It never exceeds
     the time that has really passed. `forgotten_age_ms` is the age at which the newest evicted
@@ -65,13 +69,15 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     - `groups`: see :mod:`blixard.state.indexes.affinity_groups`.
 
     `level` is the active feature level, in which commands are written. `members` is the desired
-    Raft membership, by name. It is empty for a log that predates memberships, until the log's node
-    has admitted itself. `removed_members` holds the IDs of former members, which are refused
-    permanently. `wrong_clocks` holds the nodes that have reported a wrong clock.
+    Raft membership, by name. In a log from a version without membership, `members` is empty until
+    the single node of that cluster has added itself. `removed_members` holds the IDs of former
+    members, which are refused permanently. `wrong_clocks` holds the nodes that have reported a
+    wrong clock.
 
     Keys of the other tables: `launches` by ``IMAGE@NODE`` (see :mod:`blixard.state.images.usage`);
-    `operations` and `old_disks` by ID; `platforms`, which are never removed, by number; `rooms`
-    (free disk space) and `cordons` by node; backup `schedules` by name; their `runs` by VM UUID.
+    `operations` and `old_disks` by ID; `platforms` (CPU baselines, which are never removed) by
+    number; `rooms` (free disk space) and `cordons` by node; backup `schedules` by name; their
+    `runs` by VM UUID.
     """
 
     cluster_id: str = ""
@@ -126,7 +132,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         return None if uuid is None else self.vms.get(uuid)
 
     def visible_vms(self) -> Iterable[VmRecord]:
-        """Return the VMs that are visible in this state. Only a scoped state hides any."""
+        """Return the visible VMs. Only a tenant's view of the state (`ScopedState`) hides any."""
         return self.vms.values()
 
     def vms_on(self, node: str) -> list[VmRecord]:
@@ -139,9 +145,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         return None if uuids is None else self.vms.get(uuids[0])
 
     def vm_by_address(self, address: str) -> VmRecord | None:
-        """Return the VM with this address on the `nat` network; any of them if there are
-        several.
-        """
+        """Return a VM that has this address on the `nat` network. Rarely, several VMs have it."""
         uuids = self.addresses.get(address)
         return None if uuids is None else self.vms.get(uuids[0])
 
@@ -166,8 +170,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
     def image_by_content(self, sha256: str) -> ImageRecord | None:
         """Return the oldest image record with that SHA-256."""
-        found = self.images_by_content(sha256)
-        return found[0] if found else None
+        records = self.images_by_content(sha256)
+        return records[0] if records else None
 
     def images_by_content(self, sha256: str) -> list[ImageRecord]:
         """Return the image records with that SHA-256, oldest first."""
@@ -180,18 +184,18 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
     def vms_using_image(self, sha256: str) -> list[VmRecord]:
         """Return the VMs that need the image content (see `VmRecord.images`), sorted by name."""
-        found = [
+        users = [
             vm for vm in self.visible_vms() if any(sha256 == needed for _, needed in vm.images)
         ]
-        return sorted(found, key=lambda vm: vm.name)
+        return sorted(users, key=lambda vm: vm.name)
 
     def vms_by_volume(self) -> dict[str, VmRecord]:
         """Return the VM that holds each attached or still detaching volume, by volume name."""
-        found = {disk.volume: vm for vm in self.vms.values() for disk in vm.spec.disks}
+        by_volume = {disk.volume: vm for vm in self.vms.values() for disk in vm.spec.disks}
         for vm in self.vms.values():
             if vm.detaching is not msgspec.UNSET:
-                found |= dict.fromkeys(vm.detaching, vm)
-        return found
+                by_volume |= dict.fromkeys(vm.detaching, vm)
+        return by_volume
 
     def vm_by_volume(self, name: str) -> VmRecord | None:
         """Return the VM that the volume is attached to or still detaching from."""

@@ -1,4 +1,8 @@
-"""Encodes and decodes snapshots of the state. Equal states produce equal bytes."""
+"""Encodes and decodes snapshots of the state. Equal states produce equal bytes.
+
+A feature level is a version of the log's commands and rules. A level becomes active once every node
+supports it.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,10 @@
-"""The command table, with one row per command type. `apply`, auditing and proposers read it.
+"""The command table: the rule, audit description and restrictions of each command type.
 
 To add a command, define its class, add the class to `Body` in :mod:`blixard.model.command`, write
 its rule, and add a row here.
+
+A feature level is a version of the log's commands and rules. A level becomes active once every node
+supports it.
 """
 
 from __future__ import annotations

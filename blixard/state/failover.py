@@ -1,8 +1,11 @@
 """Failover rules: transfer a VM and its run permit to a node that has a replica.
 
-Unlike in a migration, no source node has seen the guest leave. A failover therefore requires either
-an operator's confirmation that the old host is off, or that host's confirmation that the guest is
-off and cannot start.
+In a migration the source confirms that the guest has left, but a failover has no such confirmation.
+A failover therefore requires either an operator's confirmation that the old host is off, or that
+host's confirmation that the guest is off and cannot start.
+
+A run permit is the fencing token (node and epoch) that allows one node to run a VM. An old disk is
+the set of files that a VM left on its previous node in a failover.
 """
 
 from __future__ import annotations
@@ -57,9 +60,9 @@ def fail_over(state: ClusterState, command: c.Command, body: RecoverVm) -> RuleR
     )
     if not body.forced:
         affinity.check(state, command, vm, replica.node)
-    lacking = capacity.compute_blocker(state, replica.node, state.vms[vm.uuid])
-    if lacking and state.placement_rules.enforced:
-        raise Refused(Code.RESOURCE_EXHAUSTED, lacking, field="node")
+    shortage = capacity.compute_blocker(state, replica.node, state.vms[vm.uuid])
+    if shortage and state.placement_rules.enforced:
+        raise Refused(Code.RESOURCE_EXHAUSTED, shortage, field="node")
     return state, vm.uuid
 
 
@@ -179,9 +182,7 @@ def _replicated_disks(
 
 
 def is_image_available(state: ClusterState, sha256: str, lost_node: str) -> bool:
-    """Return whether a reachable node other than `lost_node` has an undamaged replica of the
-    image.
-    """
+    """Return whether a reachable node other than `lost_node` has an undamaged copy of the image."""
     nodes = {node for image in state.images_by_content(sha256) for node in image.sources}
     return any(node != lost_node and not unreachable_reason(state, node) for node in nodes)
 
@@ -208,17 +209,17 @@ def fence_old_node(
     :param volumes: the names of the volumes that the VM gets on its new node.
     :param reason: the message for an active migration of the VM, which fails as a result.
     """
-    keepers = [vm.node]
+    nodes_with_disks = [vm.node]
     if vm.moving is not UNSET:
         migration = state.operations[vm.moving]
         # The migration's other node may have complete disks that are newer than any replica.
         if migration.state is OperationState.COMPLETING:
-            keepers.append(migration.source)
+            nodes_with_disks.append(migration.source)
         elif migration.arrived is True:
-            keepers.append(migration.target)
+            nodes_with_disks.append(migration.target)
         state = operations.fail_migration(state, migration, reason)
     vm = state.vms[vm.uuid]
-    for node in keepers:
+    for node in nodes_with_disks:
         state = old_disks.record_old_disk(
             operations.cancel_cleanup(state, vm.uuid, node), vm, node, volumes
         )

@@ -1,4 +1,7 @@
-"""The rule for feature levels: a newer level is activated only when every node supports it."""
+"""The rule for feature levels: a newer level is activated only when every node supports it.
+
+A feature level is a version of the log's commands and rules.
+"""
 
 from __future__ import annotations
 

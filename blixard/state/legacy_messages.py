@@ -1,8 +1,11 @@
-"""The wording that the replicated state stores below REASONS_LEVEL.
+"""The older wording of messages, which the state stores below feature level REASONS_LEVEL.
 
 Refusals and a few status messages are stored in the state, and every node must store the same
 bytes. While a cluster may still contain an older version, and whenever an old log is replayed, a
 message is therefore converted to the older version's wording before it is stored.
+
+A feature level is a version of the log's commands and rules. A level becomes active once every node
+supports it.
 """
 
 from __future__ import annotations
@@ -248,7 +251,10 @@ def stored_outcome(level: int, outcome: Outcome) -> Outcome:
 
 @cache
 def _substitutions() -> tuple[tuple[re.Pattern[str], str], ...]:
-    """Compile the table. A value that both wordings begin or end with need not be matched."""
+    """Compile the table into regular expressions.
+
+    If both wordings begin or end with a value, that value is left out of the pattern.
+    """
     substitutions = []
     for current, legacy in LEGACY_WORDING.items():
         new_parts, old_parts = current.split("{}"), legacy.split("{}")

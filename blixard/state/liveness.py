@@ -16,7 +16,10 @@ from blixard.state.outcome import Refused
 def record_liveness(
     state: ClusterState, command: c.Command, body: c.NoteSilence
 ) -> tuple[ClusterState, str]:
-    """Record that a node became unreachable or reachable. A `PutNode` also clears the mark."""
+    """Record that a node became unreachable or reachable.
+
+    The mark is also cleared when the node itself proposes its description (`PutNode`).
+    """
     node = state.nodes.get(body.node)
     if node is None:
         raise Refused(Code.NOT_FOUND, f"there is no node {body.node}", field="node")

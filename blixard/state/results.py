@@ -3,6 +3,9 @@
 From CLOCKS_LEVEL on, eviction does not depend on wall clocks. A clock that ran ahead would evict
 results that are still needed, and requests from all other nodes would then be refused. Eviction
 uses the state's age instead, which nodes measure on monotonic clocks.
+
+A feature level is a version of the log's commands and rules. A level becomes active once every node
+supports it. The proposer is the node that submitted a command to the log.
 """
 
 from __future__ import annotations
@@ -106,7 +109,8 @@ def _advance_by_age(state: ClusterState, command: c.Command) -> ClusterState:
         clock_ms = max(state.clock_ms, clock_ms)
     age_ms = state.age_ms if command.age_ms is UNSET else max(state.age_ms, command.age_ms)
     evicted_ms = state.evicted_ms
-    if evicted_ms is UNSET:  # Initialised as before CLOCKS_LEVEL, and constant from then on.
+    # Initialise as `advance_clock` does for older levels. The value never changes afterwards.
+    if evicted_ms is UNSET:
         evicted_ms = max(0, _eviction_horizon_ms(state, state.clock_ms))
     results, order, forgotten_ms = state.results, state.result_order, state.forgotten_age_ms
     horizon = _eviction_horizon_ms(state, age_ms)
@@ -140,7 +144,8 @@ def _eviction_horizon_ms(state: ClusterState, now_ms: int) -> int:
 def earliest_accepted_ms(state: ClusterState, now_ms: int) -> int:
     """Return the earliest request ID timestamp whose result cannot have been evicted too early.
 
-    An ID's timestamp may be slightly later than the time at which its result was recorded.
+    A request ID contains the time at which it was generated. That timestamp may be slightly later
+    than the time at which its result was recorded.
 
     :param now_ms: the proposer's clock. No result has been evicted too early since the state began
         to track its age.

@@ -32,8 +32,8 @@ class ScopedState(ClusterState, frozen=True, kw_only=True):
 
     def vm(self, name: str) -> VmRecord | None:
         """Return the VM with that name, if it is visible."""
-        found = super().vm(name)
-        return found if found is not None and found.owner in self.tenants else None
+        vm = super().vm(name)
+        return vm if vm is not None and vm.owner in self.tenants else None
 
     def visible_vms(self) -> Iterable[VmRecord]:
         """Return the VMs of the view's tenants."""
@@ -92,8 +92,8 @@ class Scope:
     def _visible_images(
         self, images: HashTrieMap[str, ImageRecord]
     ) -> HashTrieMap[str, ImageRecord]:
-        seen = self._tenants | {SHARED}
-        return HashTrieMap({key: image for key, image in images.items() if image.owner in seen})
+        owners = self._tenants | {SHARED}
+        return HashTrieMap({key: image for key, image in images.items() if image.owner in owners})
 
     def _visible_volumes(
         self, volumes: HashTrieMap[str, VolumeRecord]

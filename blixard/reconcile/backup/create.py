@@ -1,4 +1,9 @@
-"""Takes a backup of a VM on this node."""
+"""Takes a backup of a VM on this node.
+
+A backup store keeps deduplicated chunks in pack files, and one manifest for each backup.
+
+A checkpoint is a point in time of a VM's disks, from which a dirty bitmap tracks changes.
+"""
 
 from __future__ import annotations
 
@@ -87,13 +92,13 @@ async def take_backup(
     lock = _backup_locks.setdefault((id(stores), store, uuid), asyncio.Lock())
 
     async def attempt(*, full: bool) -> BackupResult:
-        async with stores.open_store(store) as visit:
-            taking = _BackupJob(ports, uuid, visit, progress or (lambda done, total: None))
-            return await taking.run(backup_id, schedule, full=full)
+        async with stores.open_store(store) as handle:
+            job = _BackupJob(ports, uuid, handle, progress or (lambda done, total: None))
+            return await job.run(backup_id, schedule, full=full)
 
     async with lock, stores.backup_slots[store]:
         try:
-            taken = await attempt(full=full)
+            result = await attempt(full=full)
         except CorruptDataError as found:
             _log.warning(
                 "backup found damaged data, restarting as a full backup",
@@ -101,23 +106,27 @@ async def take_backup(
                 error=str(found),
             )
             try:
-                taken = await attempt(full=True)
+                result = await attempt(full=True)
             except CorruptDataError as error:
                 message = f"backup store {store} {error}: check the store's disks, and try again"
                 raise BlixardError(Code.FAILED_PRECONDITION, message, field="store") from error
-    warnings = await _after_backup(ports, store, taken.backup)
-    return BackupResult(replace(taken.backup, store=store), (*taken.warnings, *warnings))
+    warnings = await _after_backup(ports, store, result.backup)
+    return BackupResult(replace(result.backup, store=store), (*result.warnings, *warnings))
 
 
 async def _after_backup(ports: BackupPorts, store: str, backup: VmBackup) -> tuple[str, ...]:
-    """Update the damage marks, and free space. The backup is complete, whatever fails here."""
+    """Update the store's record of damaged data, free unused space, and return any warnings.
+
+    An error here is only logged, because the backup is already complete.
+    """
     stores, damaged = ports.stores, 0
     try:
-        async with stores.open_store(store) as visit:
-            damaged = await visit.run(partial(_count_damaged, uuid=backup.uuid))
-            stores.health[store] = await visit.run(lambda at: read_health(at.directory))
-            waiting = await visit.run(lambda at: marks.retired_packs(at.directory))
-        if waiting:  # the retired data may have been waiting for this backup to finish
+        async with stores.open_store(store) as handle:
+            damaged = await handle.run(partial(_count_damaged, uuid=backup.uuid))
+            stores.health[store] = await handle.run(lambda opened: read_health(opened.directory))
+            retired_packs = await handle.run(lambda opened: marks.retired_packs(opened.directory))
+        # Packs that are due for deletion may have been waiting for this backup to finish.
+        if retired_packs:
             await stores.prune(store, tries=1)
     except BlixardError as error:
         _log.warning(
@@ -147,32 +156,34 @@ class _BackupJob:
         self._read_bytes = self._total_bytes = 0
 
     async def run(self, backup_id: str, schedule: str, *, full: bool) -> BackupResult:
-        visit = self._handle
-        existing, last = await visit.run(
+        handle = self._handle
+        existing, last = await handle.run(
             partial(_find_previous, uuid=self._uuid, backup_id=backup_id)
         )
         if existing is not None:
             return BackupResult(existing)
         vm = await self._wait_until_settled()
-        await visit.run(lambda store: store.take_lease(LeasePurpose.WRITE))
+        await handle.run(lambda store: store.take_lease(LeasePurpose.WRITE))
         if full:
-            await visit.run(_enable_reuse_verification)
+            await handle.run(_enable_reuse_verification)
         if last is not None and last.image.sha256 != vm.image_sha256:
             last = None
         image = await self._image_entry(vm, None if last is None else last.image)
-        if last is not None and not full and await visit.run(partial(_has_disks, body=last)):
-            had = {_ROOT_DISK: last.root} | {volume.uuid: volume.content for volume in last.volumes}
-            self._disks = {key: DiskCopy(content) for key, content in had.items()}
+        if last is not None and not full and await handle.run(partial(_has_disks, body=last)):
+            previous_contents = {_ROOT_DISK: last.root} | {
+                volume.uuid: volume.content for volume in last.volumes
+            }
+            self._disks = {key: DiskCopy(content) for key, content in previous_contents.items()}
             self._base_checkpoint = last.checkpoint
-        moment = await self._read_disks(await visit.run(lambda store: store.directory.id))
-        if moment.vm.image_sha256 != image.sha256:
+        captured = await self._read_disks(await handle.run(lambda store: store.directory.id))
+        if captured.vm.image_sha256 != image.sha256:
             message = f"VM {vm.name} was restored during the backup: try again"
             raise BlixardError(Code.CONFLICT, message)
-        backup = self._summary(moment, backup_id, schedule)
-        backup = await visit.run(
-            partial(self._publish, backup=backup, captured=moment, image=image)
+        backup = self._summary(captured, backup_id, schedule)
+        backup = await handle.run(
+            partial(self._publish, backup=backup, captured=captured, image=image)
         )
-        left_out = {disk.volume for disk in moment.vm.spec.disks} - set(backup.volumes)
+        left_out = {disk.volume for disk in captured.vm.spec.disks} - set(backup.volumes)
         return BackupResult(
             backup,
             tuple(
@@ -183,7 +194,10 @@ class _BackupJob:
         )
 
     async def _wait_until_settled(self) -> VmRecord:
-        """Wait until the VM is created and not migrating. :raises BlixardError: if it is gone."""
+        """Wait until the VM is created and not migrating.
+
+        :raises BlixardError: if the VM was deleted or has left this node.
+        """
         async for _ in self._ports.watch():
             vm = self._current_vm()
             if vm.moving is UNSET and vm.report.state is not VmState.CREATING:
@@ -199,13 +213,13 @@ class _BackupJob:
         return vm
 
     async def _image_entry(self, vm: VmRecord, previous: manifest.Image | None) -> manifest.Image:
-        known = self._ports.stores.images
-        content = known.get(vm.image_sha256) if previous is None else previous.content
+        cached_images = self._ports.stores.images
+        content = cached_images.get(vm.image_sha256) if previous is None else previous.content
         if content is None or not await self._handle.run(
             partial(_has_contents, contents_=[content])
         ):
             content = await self._read_image(vm)
-        known[vm.image_sha256] = content
+        cached_images[vm.image_sha256] = content
         state = self._ports.state()
         record = state.image_by_content(vm.image_sha256)
         name, _, version = vm.image.partition(":")
@@ -223,22 +237,22 @@ class _BackupJob:
     async def _read_image(self, vm: VmRecord) -> StoredContent:
         async with self._ports.images.hold(vm.image_sha256) as path:
             with storage_errors(path.parent, f"read image {vm.image}"):
-                copy = await in_thread(partial(contents.FileBackup, path))
-            while copy.done_bytes < copy.size_bytes:
-                await self._handle.run(lambda store: copy.step(store.chunks))
-                self._progress(copy.done_bytes, copy.size_bytes)
-        if copy.sha256.hexdigest() != vm.image_sha256:
+                file_backup = await in_thread(partial(contents.FileBackup, path))
+            while file_backup.done_bytes < file_backup.size_bytes:
+                await self._handle.run(lambda store: file_backup.step(store.chunks))
+                self._progress(file_backup.done_bytes, file_backup.size_bytes)
+        if file_backup.sha256.hexdigest() != vm.image_sha256:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"image {vm.image} is damaged on {vm.node}, so a backup that includes it could "
                 f"not be restored: run 'blixard image verify {vm.image}'",
             )
-        return StoredContent(copy.size_bytes, copy.lists)
+        return StoredContent(file_backup.size_bytes, file_backup.lists)
 
     async def _read_disks(self, store_id: str) -> _CheckpointState:
         """Read from successive checkpoints until a pass ends with no dirty blocks left."""
-        setbacks, previous_left, why = 0, None, ""
-        while setbacks < INTERRUPTIONS_MAX:
+        interruptions, previous_left, why = 0, None, ""
+        while interruptions < INTERRUPTIONS_MAX:
             before = await self._wait_until_settled()
             try:
                 async with self._ports.hypervisor().checkpoint(
@@ -246,21 +260,25 @@ class _BackupJob:
                     chain=f"backup-{store_id}",
                     since=self._base_checkpoint,
                     quiesce=before.spec.quiesce_backups is Quiesce.AUTO,
-                ) as reading:
-                    self._freeze_problem = reading.freeze_problem
-                    moment = await self._read_checkpoint(reading)
-                if moment is not None:
-                    return moment
+                ) as export:
+                    self._freeze_problem = export.freeze_problem
+                    captured = await self._read_checkpoint(export)
+                if captured is not None:
+                    return captured
                 why = "the guest writes faster than the backup store can accept the data"
             except BlixardError as error:
-                now = self._current_vm()
-                changed = now.moving is not UNSET or now.restoring is not UNSET
-                if error.code is not Code.CONFLICT and not changed and now.epoch == before.epoch:
+                current_vm = self._current_vm()
+                changed = current_vm.moving is not UNSET or current_vm.restoring is not UNSET
+                if (
+                    error.code is not Code.CONFLICT
+                    and not changed
+                    and current_vm.epoch == before.epoch
+                ):
                     raise
                 why = error.message
                 await asyncio.sleep(RETRY_SECONDS)
             left = self._dirty_bytes()
-            setbacks += previous_left is not None and left >= previous_left
+            interruptions += previous_left is not None and left >= previous_left
             previous_left = left
         message = (
             f"the backup of VM {self._current_vm().name} was interrupted too often to complete: "
@@ -271,10 +289,10 @@ class _BackupJob:
     async def _read_checkpoint(self, export: CheckpointExport) -> _CheckpointState | None:
         """Copy the dirty blocks at a checkpoint. Return None if another operation interrupts."""
         vm, at_ms, state = self._current_vm(), self._ports.now_ms(), self._ports.state()
-        read = {Path(path).stem: reader for path, reader in export.volumes.items()}
+        volume_readers = {Path(path).stem: reader for path, reader in export.volumes.items()}
         attached = (state.volumes[disk.volume] for disk in vm.spec.disks)
-        volumes = {volume.uuid: volume.name for volume in attached if volume.uuid in read}
-        readers = {_ROOT_DISK: export.root} | {uuid: read[uuid] for uuid in volumes}
+        volumes = {volume.uuid: volume.name for volume in attached if volume.uuid in volume_readers}
+        readers = {_ROOT_DISK: export.root} | {uuid: volume_readers[uuid] for uuid in volumes}
         self._disks = {key: self._disks.get(key) or DiskCopy(None) for key in readers}
         for key, reader in readers.items():
             self._disks[key].add_changes(reader)
@@ -292,16 +310,20 @@ class _BackupJob:
     async def _copy_dirty(self, readers: dict[str, DiskReader], export: CheckpointExport) -> None:
         async def copy_span(job: tuple[str, int]) -> None:
             if not export.stop_requested.is_set():
-                key, place = job
+                key, list_index = job
                 await self._disks[key].copy_dirty(
-                    place, readers[key], self._handle, self._add_progress
+                    list_index, readers[key], self._handle, self._add_progress
                 )
 
         async def wait_for_preemption() -> None:
             await export.stop_requested.wait()
             await asyncio.sleep(PREEMPT_GRACE_SECONDS)
 
-        jobs = [(key, place) for key, disk in self._disks.items() for place in disk.dirty_lists]
+        jobs = [
+            (key, list_index)
+            for key, disk in self._disks.items()
+            for list_index in disk.dirty_lists
+        ]
         await run_concurrently(jobs, copy_span, until=wait_for_preemption)
 
     def _dirty_bytes(self) -> int:
@@ -334,8 +356,8 @@ class _BackupJob:
     def _publish(
         self, store: OpenStore, backup: VmBackup, captured: _CheckpointState, image: manifest.Image
     ) -> VmBackup:
-        """Write the last pack and then the manifest. Blocking."""
-        vm, pieces = captured.vm, store.chunks
+        """Write the last pack and then the manifest, which makes the backup visible. Blocking."""
+        vm, chunks = captured.vm, store.chunks
         disks = tuple(disk for disk in vm.spec.disks if disk.volume in backup.volumes)
         spec = replace(vm.spec, user_data="", disks=disks)
         discs = {"cdrom": vm.cdrom_sha256, "drivers": vm.drivers_sha256}
@@ -350,16 +372,16 @@ class _BackupJob:
                 manifest.Volume(name, uuid, self._disks[uuid].content)
                 for uuid, name in captured.volumes.items()
             ),
-            variables=contents.store_bytes(pieces, captured.boot_state.variables),
-            tpm=contents.store_bytes(pieces, captured.boot_state.tpm),
+            variables=contents.store_bytes(chunks, captured.boot_state.variables),
+            tpm=contents.store_bytes(chunks, captured.boot_state.tpm),
         )
-        while pieces.drop_damaged():
+        while chunks.drop_damaged():
             for _, content in body.contents():
-                contents.rewrite_from_damaged_packs(pieces, content)
-        pieces.flush()
-        pieces.check_reused_packs_exist()
-        own_bytes = len(manifest.encode_manifest(Manifest(backup, body)))
-        backup = replace(backup, written_bytes=pieces.written_bytes + own_bytes)
+                contents.rewrite_from_damaged_packs(chunks, content)
+        chunks.flush()
+        chunks.check_reused_packs_exist()
+        manifest_bytes = len(manifest.encode_manifest(Manifest(backup, body)))
+        backup = replace(backup, written_bytes=chunks.written_bytes + manifest_bytes)
         path = store.directory.manifest_path(manifest.label_of(backup))
         assert store.lease is not None
         store.report_progress()
@@ -370,11 +392,15 @@ class _BackupJob:
 def _find_previous(
     store: OpenStore, uuid: str, backup_id: str
 ) -> tuple[VmBackup | None, ManifestBody | None]:
-    """Return the backup with that ID if it exists, else the newest readable body. Blocking."""
+    """Return (backup, None) if the store has a backup with `backup_id`. Blocking.
+
+    Otherwise return (None, the VM's newest readable manifest), or (None, None) if there is none.
+    """
     directory = store.directory
     heads: list[VmBackup] = []
     for label in reversed([label for label in directory.labels() if label.uuid == uuid]):
-        # IDs hold the request time to the second, so the newest backup is among the last few.
+        # IDs sort by the time of the request, but only to the second. The newest backup is
+        # therefore among the last few, though not necessarily the last.
         if len(heads) < 8 or label.id == backup_id:
             with suppress(CorruptDataError, FileNotFoundError):
                 heads.append(directory.read_head(label).backup)

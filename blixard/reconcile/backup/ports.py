@@ -47,7 +47,7 @@ class ScheduleAuthorizer(Protocol):
     async def deletable(
         self, schedule: ScheduleRecord, vm: VmRecord, backups: Sequence[VmBackup]
     ) -> tuple[list[VmBackup], BlixardError | None]:
-        """Return the backups that the schedule may delete, and a denial if any are protected.
+        """Return the backups that the schedule may delete, and an error if a policy protects any.
 
         :raises BlixardError: PERMISSION_DENIED if the schedule may delete no backup of the VM.
         """

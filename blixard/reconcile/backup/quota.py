@@ -28,7 +28,7 @@ ExpiryPredictor = Callable[[Sequence[VmBackup]], Collection[str]]
 """Given a store's backups, returns the IDs that retention removes after the new backup."""
 
 _backups_in_progress: WeakKeyDictionary[BackupStores, list[VmBackup]] = WeakKeyDictionary()
-"""The admitted backups that each node is still taking. The store does not list them yet."""
+"""The backups that passed the quota check and are still running. No store lists them yet."""
 
 
 class QuotaExceededError(BlixardError):
@@ -43,7 +43,7 @@ async def within_quota(
     backup_id: str,
     expiring: ExpiryPredictor | None = None,
 ) -> AsyncIterator[None]:
-    """Admit a backup of a VM, and count it while the block takes it.
+    """Check a backup against the quota, and count it as usage while the `with` block runs.
 
     :raises QuotaExceededError: before the block is entered.
     """
@@ -66,9 +66,12 @@ async def within_quota(
     running.append(new)
     try:
         stored = await list_backups(ports.stores, store=new.store)
-        if all(backup.id != backup_id for backup in stored):  # else this is a retry
-            gone = () if expiring is None else expiring(stored)
-            counted = {backup.id: backup for backup in (*earlier, *stored) if backup.id not in gone}
+        # A backup that is already stored is being retried, and needs no more quota.
+        if all(backup.id != backup_id for backup in stored):
+            expiring_ids = () if expiring is None else expiring(stored)
+            counted = {
+                backup.id: backup for backup in (*earlier, *stored) if backup.id not in expiring_ids
+            }
             counted.pop(backup_id, None)
             _check_limits(limits, _tenant_usage(counted.values(), new.tenant, new.cluster_id), new)
         yield
@@ -90,21 +93,22 @@ async def backup_usage(ports: BackupPorts, tenants: Iterable[str]) -> dict[str, 
             stores = [await list_backups(ports.stores, store=name) for name in ports.stores.paths]
     except (BlixardError, TimeoutError):
         return {}
-    found = {}
+    usage = {}
     for tenant in limited:
         used = [_tenant_usage(backups, tenant, state.cluster_id) for backups in stores]
-        found[tenant] = BackupAmounts(
+        usage[tenant] = BackupAmounts(
             backups=max((amounts.backups for amounts in used), default=0),
             backup_mib=max((amounts.backup_mib for amounts in used), default=0),
         )
-    return found
+    return usage
 
 
 def _tenant_usage(backups: Iterable[VmBackup], tenant: str, cluster_id: str) -> BackupAmounts:
     """Return a tenant's backup count and size.
 
-    A backup counts with the size of its disks. The space it adds to the store would depend on which
-    other backups exist, including those of other tenants.
+    A backup counts with the size of its disks. The space that a backup adds to the store is not
+    used, because deduplication makes it depend on all other backups, including those of other
+    tenants.
     """
     sizes = [
         -(-backup.size_bytes // MIB)
@@ -115,13 +119,14 @@ def _tenant_usage(backups: Iterable[VmBackup], tenant: str, cluster_id: str) -> 
 
 
 def _check_limits(limits: BackupAmounts, used: BackupAmounts, backup: VmBackup) -> None:
-    asked = _tenant_usage([backup], backup.tenant, backup.cluster_id)
+    requested = _tenant_usage([backup], backup.tenant, backup.cluster_id)
     for name in BackupAmounts.__struct_fields__:
-        limit, have, more = (getattr(amounts, name) for amounts in (limits, used, asked))
-        if limit and have + more > limit:
+        limit, current, added = (getattr(amounts, name) for amounts in (limits, used, requested))
+        if limit and current + added > limit:
             raise QuotaExceededError(
                 Code.RESOURCE_EXHAUSTED,
-                f"quota {name} of tenant {backup.tenant} is {limit}: {have} used in store "
-                f"{backup.store}, {more} more requested. Delete backups, or ask for a higher quota",
+                f"quota {name} of tenant {backup.tenant} is {limit}: {current} used in store "
+                f"{backup.store}, {added} more requested. Delete backups, or ask for a higher "
+                "quota",
                 field="name",
             )

@@ -2,6 +2,8 @@
 
 Each attempt is recorded in the replicated state before it begins. After a crash or a migration, the
 VM's node finds the open attempt, checks whether its backup exists, and records the result.
+
+A run is the record of a schedule's latest backup attempt for one VM.
 """
 
 from __future__ import annotations
@@ -26,11 +28,14 @@ from blixard.state.backup.schedules import last_run
 _log = structlog.get_logger(__name__)
 
 MAX_INTERVAL_SECONDS = 30.0
-"""The maximum interval between passes. No event announces that a clock was set."""
+"""The maximum interval between passes, so that the loop notices when the wall clock is set."""
 MIN_INTERVAL_SECONDS = 0.2
 """The minimum interval between passes. The state may change a thousand times a second."""
 PAUSE_FACTOR = 20
-"""The loop also pauses for this multiple of a pass's duration, which grows with the node's VMs."""
+"""The loop also pauses for this multiple of the last pass's duration.
+
+A pass takes longer on a node with many VMs, so this limits the loop's share of the CPU.
+"""
 RETRY_SECONDS = 2.0
 """The delay after a proposal that failed."""
 
@@ -95,13 +100,14 @@ class ScheduleLoop:
                 self._wakeup.set()
 
     async def _run(self) -> None:
-        steady = asyncio.get_running_loop().time
+        monotonic = asyncio.get_running_loop().time
         while True:
             self._wakeup.clear()
-            began = steady()
+            began = monotonic()
             until = began + self._start_due_backups() if self._ports.state().schedules else None
             await asyncio.sleep(
-                MIN_INTERVAL_SECONDS + min(MAX_INTERVAL_SECONDS, (steady() - began) * PAUSE_FACTOR)
+                MIN_INTERVAL_SECONDS
+                + min(MAX_INTERVAL_SECONDS, (monotonic() - began) * PAUSE_FACTOR)
             )
             with suppress(TimeoutError):
                 async with asyncio.timeout_at(until):
@@ -115,11 +121,11 @@ class ScheduleLoop:
                 if not run.ended_ms and self._has_free_slot(vm.uuid):
                     self._start_task(vm.uuid, self._resolve_interrupted_run(run))
         seconds = MAX_INTERVAL_SECONDS
-        for turn in next_backups_on(state, ports.node, now_ms, zone_or_utc):
-            if turn.earliest_start_ms > now_ms:
-                seconds = min(seconds, (turn.earliest_start_ms - now_ms) / 1000)
-            elif self._has_free_slot(turn.vm.uuid):
-                self._start_task(turn.vm.uuid, self._attempt_backup(turn))
+        for due_backup in next_backups_on(state, ports.node, now_ms, zone_or_utc):
+            if due_backup.earliest_start_ms > now_ms:
+                seconds = min(seconds, (due_backup.earliest_start_ms - now_ms) / 1000)
+            elif self._has_free_slot(due_backup.vm.uuid):
+                self._start_task(due_backup.vm.uuid, self._attempt_backup(due_backup))
         return seconds
 
     def _has_free_slot(self, uuid: str) -> bool:
@@ -146,7 +152,8 @@ class ScheduleLoop:
         state = self._ports.state()
         if (run := last_run(state, schedule.name, uuid)) is None:
             return
-        # The schedule may have been deleted and created again since the turn was computed.
+        # Read the schedule again: it may have been deleted and recreated since `due_backup` was
+        # computed.
         schedule = state.schedules[run.schedule]
         backup = scheduled_backup_id(state.cluster_id, schedule, run)
         try:
@@ -163,10 +170,11 @@ class ScheduleLoop:
         if (schedule := state.schedules.get(run.schedule)) is None:
             return
         backup, exists = scheduled_backup_id(state.cluster_id, schedule, run), False
+        # If the store cannot be read, assume no backup. The next attempt reports the error.
         with (
             suppress(BlixardError),
             _internal_errors_translated(),
-        ):  # The next attempt reports the error.
+        ):
             exists = await self._backups.exists(schedule, run.uuid, backup)
         if exists:
             await self._end_run(run, backup, await self._prune(schedule, run.uuid))
@@ -188,11 +196,11 @@ class ScheduleLoop:
 
     async def _end_run(self, run: RunRecord, backup: str, *messages: str) -> None:
         message = "; ".join(filter(None, messages))[:MESSAGE_MAX]
-        about = {"schedule": run.schedule, "vm": run.uuid, "message": message}
+        log_fields = {"schedule": run.schedule, "vm": run.uuid, "message": message}
         if backup:
-            _log.info("scheduled backup completed", backup=backup, **about)
+            _log.info("scheduled backup completed", backup=backup, **log_fields)
         else:
-            _log.warning("scheduled backup failed", **about)
+            _log.warning("scheduled backup failed", **log_fields)
         await self._try_propose(
             EndRun(
                 schedule=run.schedule,

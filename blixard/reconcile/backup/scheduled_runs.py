@@ -39,7 +39,8 @@ class ScheduledBackups:
         try:
             return await self._take(schedule, vm, backup)
         except QuotaExceededError:
-            # Retention normally runs after a backup. Stricter rules must be able to free the quota.
+            # Retention normally runs only after a backup. If the rules were made stricter, applying
+            # them now may free enough quota.
             await self.prune(schedule.name, uuid)
             return await self._take(schedule, vm, backup)
 
@@ -48,10 +49,10 @@ class ScheduledBackups:
         async with within_quota(
             ports, vm, store, backup, partial(_expiring_backup_ids, ports, schedule, vm)
         ):
-            taken = await take_backup(
+            result = await take_backup(
                 ports, vm.uuid, store=store, backup_id=backup, schedule=schedule.name
             )
-        return taken.warnings
+        return result.warnings
 
     async def exists(self, schedule: ScheduleRecord, uuid: str, backup: str) -> bool:
         """Return whether the store has the backup with the given ID."""
@@ -69,15 +70,15 @@ class ScheduledBackups:
         verdicts = await apply_retention(
             ports, schedule, await list_backups(ports.stores, uuid, store=store)
         )
-        going = [verdict.backup for verdict in verdicts if not verdict.kept_by]
-        if not going:
+        expired = [verdict.backup for verdict in verdicts if not verdict.kept_by]
+        if not expired:
             return
-        going, denial = await self._authorizer.deletable(schedule, vm, going)
-        if going:
-            raise_if_refused(await ports.propose(deletion_audit_command(vm, store, going)))
-            if hindrance := (await delete_backups(ports.stores, going, store=store)).blocker:
+        expired, denial = await self._authorizer.deletable(schedule, vm, expired)
+        if expired:
+            raise_if_refused(await ports.propose(deletion_audit_command(vm, store, expired)))
+            if blocker := (await delete_backups(ports.stores, expired, store=store)).blocker:
                 raise BlixardError(
-                    Code.FAILED_PRECONDITION, redact_reclaim_blocker(hindrance, schedule)
+                    Code.FAILED_PRECONDITION, redact_reclaim_blocker(blocker, schedule)
                 )
         if denial is not None:
             raise denial
@@ -94,23 +95,25 @@ async def apply_retention(
     :param backups: oldest first.
     :raises BlixardError: if the store cannot be read.
     """
-    own = {
+    owned = {
         backup.id: backup
         for backup in backups
         if is_owned_by_schedule(ports.state().cluster_id, schedule, backup)
     }
     zone, now_ms, intact = zone_or_utc(schedule.spec.time_zone), ports.now_ms(), dict[str, bool]()
     while True:
-        dated = [
+        summaries = [
             BackupSummary(key, backup.created_at_ms, intact.get(key, True))
-            for key, backup in own.items()
+            for key, backup in owned.items()
         ]
-        rules = select_retained(dated, schedule.spec.keep, now_ms, zone)
-        unseen = [own[key] for key in rules if key not in intact]
-        if len(rules) == len(own) or not unseen:
-            return [r.RetainedBackup(backup=own[key], kept_by=rules.get(key, ())) for key in own]
+        rules = select_retained(summaries, schedule.spec.keep, now_ms, zone)
+        unchecked = [owned[key] for key in rules if key not in intact]
+        if len(rules) == len(owned) or not unchecked:
+            return [
+                r.RetainedBackup(backup=owned[key], kept_by=rules.get(key, ())) for key in owned
+            ]
         async with ports.stores.open_store(schedule.spec.store) as visit:
-            intact |= await visit.run(partial(_restorable_by_id, backups=unseen))
+            intact |= await visit.run(partial(_restorable_by_id, backups=unchecked))
 
 
 def _expiring_backup_ids(
@@ -123,13 +126,13 @@ def _expiring_backup_ids(
     """
     cluster_id, now_ms = ports.state().cluster_id, ports.now_ms()
     keep, zone = schedule.spec.keep, zone_or_utc(schedule.spec.time_zone)
-    dated = [
+    summaries = [
         BackupSummary(backup.id, backup.created_at_ms)
         for backup in backups
         if backup.uuid == vm.uuid and is_owned_by_schedule(cluster_id, schedule, backup)
     ]
-    after = select_retained([*dated, BackupSummary("new", now_ms)], keep, now_ms, zone)
-    return select_retained(dated, keep, now_ms, zone).keys() - after.keys()
+    after = select_retained([*summaries, BackupSummary("new", now_ms)], keep, now_ms, zone)
+    return select_retained(summaries, keep, now_ms, zone).keys() - after.keys()
 
 
 def deletion_audit_command(vm: VmRecord, store: str, backups: Sequence[VmBackup]) -> NoteVmBackups:
@@ -139,14 +142,18 @@ def deletion_audit_command(vm: VmRecord, store: str, backups: Sequence[VmBackup]
 
 
 def redact_reclaim_blocker(blocker: str, schedule: ScheduleRecord) -> str:
-    """Return why not all space was freed. Tenants get no details, which may name other tenants."""
+    """Return why not all space was freed.
+
+    A tenant's schedule gets no details, because the details may name other tenants.
+    """
     return "some space could not be freed" if schedule.tenant else blocker
 
 
 def _restorable_by_id(store: OpenStore, backups: Sequence[VmBackup]) -> dict[str, bool]:
     """Return, by ID, whether a backup can be restored as far as is known. Blocking.
 
-    A marked pack alone does not condemn a backup: the chunks that it needs there may be intact.
+    A backup that uses a pack file marked as damaged can still be restorable, because the chunks
+    that it needs from that pack may be intact.
     """
     assessor = DamageAssessor(store.chunks)
 

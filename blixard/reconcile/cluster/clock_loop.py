@@ -1,4 +1,7 @@
-"""Polls the clocks of the other nodes. A leader whose clock is wrong transfers leadership."""
+"""Polls the clocks of the other nodes. A leader whose clock is wrong transfers leadership.
+
+Agent nodes copy the log without being Raft members.
+"""
 
 from __future__ import annotations
 
@@ -62,9 +65,9 @@ class ClockLoop:
 
     async def _watch_leader(self) -> None:
         leader = 0
-        async for standing in self._ports.membership.watch_status():
-            if standing.leader != leader:
-                leader = standing.leader
+        async for status in self._ports.membership.watch_status():
+            if status.leader != leader:
+                leader = status.leader
                 self._wakeup.set()
 
     async def _run(self) -> None:
@@ -72,9 +75,9 @@ class ClockLoop:
             self._wakeup.clear()  # Cleared before the work, so that no wake-up is lost.
             await self._poll_clocks()
             own = self._ports.state().members.get(self._ports.node)
-            agent = own is not None and own.role is MemberRole.AGENT
+            is_agent = own is not None and own.role is MemberRole.AGENT
             with suppress(TimeoutError):
-                async with asyncio.timeout(AGENT_POLL_SECONDS if agent else POLL_SECONDS):
+                async with asyncio.timeout(AGENT_POLL_SECONDS if is_agent else POLL_SECONDS):
                     await self._wakeup.wait()
 
     async def _poll_clocks(self) -> None:
@@ -86,15 +89,17 @@ class ClockLoop:
             if member.name != ports.node and member.role is not MemberRole.AGENT
         ]
         await asyncio.gather(*map(self._poll_member, others))
-        ports.clocks.age_ms(state.age_ms)  # Advance the age even while no command is proposed.
-        trouble = ports.clocks.skew_error
-        if trouble != self._logged_error:
-            self._logged_error = trouble
-            if trouble:
-                _log.error("clock skew detected on this host", why=trouble)
+        # Called for its side effect: the estimate of the state's age (monotonic time since the
+        # cluster began to track it) must advance even while no command is proposed.
+        ports.clocks.age_ms(state.age_ms)
+        skew_error = ports.clocks.skew_error
+        if skew_error != self._logged_error:
+            self._logged_error = skew_error
+            if skew_error:
+                _log.error("clock skew detected on this host", why=skew_error)
             else:
                 _log.info("clock skew resolved on this host")
-        if trouble:
+        if skew_error:
             await self._transfer_leadership(ports.membership.status())
 
     async def _poll_member(self, member: MemberRecord) -> None:
@@ -104,19 +109,17 @@ class ClockLoop:
                 clocks.record_reading(member.id, now_ms, (began + clocks.monotonic()) / 2)
 
     async def _transfer_leadership(self, status: RaftStatus) -> None:
-        """Transfer leadership to a voter with a correct clock. If none exists, the next poll
-        retries.
-        """
+        """Transfer leadership to a voter with a correct clock. Without such a voter, do nothing."""
         if not status.is_leader:
             return
         successors = [
-            (seen.matched, number)
-            for number, seen in self._ports.membership.member_progress().items()
-            if number != status.node
-            and number in status.configuration.voters
-            and seen.active
-            and self._ports.clocks.ahead_ms(number) is not None
-            and not self._ports.clocks.is_skewed(number)
+            (progress.matched, member_id)
+            for member_id, progress in self._ports.membership.member_progress().items()
+            if member_id != status.node
+            and member_id in status.configuration.voters
+            and progress.active
+            and self._ports.clocks.ahead_ms(member_id) is not None
+            and not self._ports.clocks.is_skewed(member_id)
         ]
         if successors:
             _, successor = max(successors)

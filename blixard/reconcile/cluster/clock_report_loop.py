@@ -1,6 +1,7 @@
 """Each node records in the state whether its own clock is wrong, so that the scheduler knows.
 
-The node reports this itself because the leader does not ask agents for their time.
+Each node reports for itself, because the leader does not poll the clocks of agent nodes (which copy
+the log without being Raft members).
 """
 
 from __future__ import annotations

@@ -22,11 +22,12 @@ TOLERANCE_MS = CLOCKS_DIFFER_MS
 READING_TTL_SECONDS = 600.0
 """How long the last reading of an unreachable node's clock stays valid."""
 VIEW_TTL_SECONDS = 1.0
-"""How long a computed view is cached, and so how soon a change of voters is noticed."""
+"""How long a comparison of the clocks is cached, and so how soon a change of voters is noticed."""
 CLOCK_STEP_MS = 500
 """A jump of more than this against the monotonic clock means that the wall clock was set."""
 SPREAD_MAX_MS = 24 * 3600 * 1000
-"""The maximum extra time for which clock skew can keep a request's result stored."""
+"""The limit on how much longer a request's result is stored because of skew. See `Clocks.age_ms`.
+"""
 
 
 class _View(NamedTuple):
@@ -142,7 +143,7 @@ class Clocks:
 
     @property
     def is_certain(self) -> bool:
-        """Whether a time can be judged: a quorum agrees, or there is a reading of every voter."""
+        """Whether enough clocks are known: a quorum agrees, or every voter has a reading."""
         view = self._view()
         others = [voter for voter in self._voters() if voter != self._local_id()]
         return view.quorum_offset_ms is not None or all(
@@ -151,8 +152,10 @@ class Clocks:
 
     @property
     def is_trusted(self) -> bool:
-        """Whether this node's clock may be copied into a guest: no voter is known to contradict it
-        without being outvoted, and enough voters were heard to tell.
+        """Whether this node's clock may be copied into a guest.
+
+        That is the case if this node's clock matches the time that a quorum agrees on. If no quorum
+        agrees, there must be a reading of every voter, and each must match.
         """
         own_ms = self.own_ms()
         return self.is_certain and all(
@@ -162,8 +165,10 @@ class Clocks:
     def age_ms(self, known_ms: int) -> int:
         """Return a lower bound for the current age of the replicated state.
 
-        If the voters' clocks differ and no quorum agrees, the age is reduced by their spread. A
-        request dated by one clock and retried under another then still finds its result.
+        The age is the time that the cluster has counted on monotonic clocks. Stored results of
+        requests expire by this age. If no quorum agrees on the time, the age is reduced by the
+        spread of the voters' clocks, so results are stored longer. A request that was dated by one
+        node's clock and is retried on another node then still finds its result.
 
         :param known_ms: the age that the state recorded at its newest command.
         """
@@ -177,7 +182,10 @@ class Clocks:
     def command_ages(
         self, state: ClusterState, level: int
     ) -> tuple[int | UnsetType, int | UnsetType]:
-        """Return `age_ms` and `seen_age_ms` for a command of that level, decided on `state`."""
+        """Return the fields `age_ms` and `seen_age_ms` for a command that was decided on `state`.
+
+        :param level: the command's feature level. Commands of older levels have neither field.
+        """
         if level < CLOCKS_LEVEL:
             return UNSET, UNSET
         return self.age_ms(state.age_ms), state.age_ms
@@ -190,16 +198,16 @@ class Clocks:
         return self._cached_view
 
     def _compute_view(self, now: float) -> _View:
-        own_ms, here, voters = self.own_ms(), self._local_id(), self._voters()
+        own_ms, local_id, voters = self.own_ms(), self._local_id(), self._voters()
         others = {
             member: round(offset + now * 1000 - own_ms)
             for member, (offset, at) in self._readings.items()
-            if member != here and now - at <= READING_TTL_SECONDS
+            if member != local_id and now - at <= READING_TTL_SECONDS
         }
-        measure = tuple(ahead for member, ahead in others.items() if member in voters)
-        own = (0,) if here in voters or not voters else ()
-        agreed = quorum_time_ms((*own, *measure), max(1, len(voters)))
-        return _View(now + VIEW_TTL_SECONDS, own_ms - now * 1000, others, measure, agreed)
+        voter_offsets = tuple(ahead for member, ahead in others.items() if member in voters)
+        own = (0,) if local_id in voters or not voters else ()
+        agreed = quorum_time_ms((*own, *voter_offsets), max(1, len(voters)))
+        return _View(now + VIEW_TTL_SECONDS, own_ms - now * 1000, others, voter_offsets, agreed)
 
 
 def quorum_time_ms(clocks: Iterable[int], voters: int) -> int | None:

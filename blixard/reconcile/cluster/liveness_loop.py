@@ -1,8 +1,8 @@
 """Failure detection: the leader marks unreachable nodes, so that their VMs' status shows as stale.
 
-The loop runs on every node and acts only on the leader. Raft traffic shows that voters and learners
-are alive. Agents, and nodes without recent Raft traffic, are probed. A new leader restarts the
-timers.
+The loop runs on every node and acts only while that node is the leader. Raft traffic shows that
+voters and learners are alive. Agent nodes (which copy the log without being Raft members), and
+nodes without recent Raft traffic, are probed. A new leader restarts the timers.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ PROBE_CONCURRENCY = 16
 
 @dataclass(frozen=True, kw_only=True)
 class LivenessPorts:
-    """The dependencies of `LivenessLoop`. `probe` probes whether another node is reachable."""
+    """The dependencies of `LivenessLoop`. `probe` returns whether another node is reachable."""
 
     node: str
     state: Callable[[], ClusterState]
@@ -59,15 +59,15 @@ def liveness_changes(
         peer for peer in unreachable_nodes if peer in answering or peer not in state.nodes
     ]:
         del unreachable_nodes[name]
-    notes = []
+    changes = []
     for name in sorted(state.nodes):
         if name not in answering:
-            silent = now - unreachable_nodes.setdefault(name, now) >= UNREACHABLE_SECONDS
-            if silent and not unreachable_since(state, name):
-                notes.append(NoteSilence(node=name, silent=True))
+            timed_out = now - unreachable_nodes.setdefault(name, now) >= UNREACHABLE_SECONDS
+            if timed_out and not unreachable_since(state, name):
+                changes.append(NoteSilence(node=name, silent=True))
         elif unreachable_since(state, name):
-            notes.append(NoteSilence(node=name, silent=False))
-    return tuple(notes)
+            changes.append(NoteSilence(node=name, silent=False))
+    return tuple(changes)
 
 
 class LivenessLoop:
@@ -91,9 +91,9 @@ class LivenessLoop:
         await cancel_and_wait(self._task)
 
     async def _run(self) -> None:
-        async for standing in self._ports.membership.watch_status():
+        async for status in self._ports.membership.watch_status():
             self._unreachable_since.clear()
-            while standing.is_leader and self._ports.membership.status().is_leader:
+            while status.is_leader and self._ports.membership.status().is_leader:
                 try:
                     await self._check_nodes()
                 except BlixardError as error:
@@ -105,22 +105,25 @@ class LivenessLoop:
         state = ports.state()
         if state.level < SILENCE_LEVEL or len(state.nodes) < 2:
             return
-        numbers = {name: member.id for name, member in state.members.items()}
+        member_ids = {name: member.id for name, member in state.members.items()}
         active = {
-            number for number, seen in ports.membership.member_progress().items() if seen.active
+            member_id
+            for member_id, progress in ports.membership.member_progress().items()
+            if progress.active
         }
-        heard = {name for name in state.nodes if numbers.get(name) in active} | {ports.node}
-        asked = sorted(set(state.nodes) - heard)
-        answers = await asyncio.gather(*map(self._probe, asked))
-        heard |= {name for name, answered in zip(asked, answers, strict=True) if answered}
+        reachable = {name for name in state.nodes if member_ids.get(name) in active} | {ports.node}
+        to_probe = sorted(set(state.nodes) - reachable)
+        answers = await asyncio.gather(*map(self._probe, to_probe))
+        reachable |= {name for name, answered in zip(to_probe, answers, strict=True) if answered}
         now = asyncio.get_running_loop().time()
-        for note in liveness_changes(
-            ports.state(), ports.node, self._unreachable_since, heard, now
+        for change in liveness_changes(
+            ports.state(), ports.node, self._unreachable_since, reachable, now
         ):
             _log.warning(
-                "node is unreachable" if note.silent else "node is reachable again", node=note.node
+                "node is unreachable" if change.silent else "node is reachable again",
+                node=change.node,
             )
-            await ports.propose(note)
+            await ports.propose(change)
 
     async def _probe(self, node: str) -> bool:
         async with self._probe_slots:

@@ -34,8 +34,8 @@ POLL_SECONDS = 0.5
 class MemberPorts:
     """The dependencies of `MemberLoop`. `address` is where other nodes reach this node.
 
-    `changed_addresses` returns, by member ID, the addresses of members that this node has seen at a
-    different address than the table has.
+    `changed_addresses` returns the new address, by member ID, of each member that this node has
+    seen at an address other than the one in the members table.
     """
 
     node: str
@@ -117,10 +117,10 @@ class MemberLoop:
         while ports.membership.status().is_leader:
             # A new leader may not have applied all of its predecessor's entries yet.
             await ports.read_index()
-            standing, state = ports.membership.status(), ports.state()
-            if not standing.is_leader or not state.cluster_id:
+            status, state = ports.membership.status(), ports.state()
+            if not status.is_leader or not state.cluster_id:
                 return False
-            if body := next_command(state, self._bootstrap_member(standing.node)):
+            if body := next_command(state, self._bootstrap_member(status.node)):
                 outcome = await ports.propose(body)
                 if outcome.code is not None:
                     self._log_wait_reason(outcome.message)
@@ -129,7 +129,7 @@ class MemberLoop:
                     _log_capacity_limits(ports.state())
                 continue
             roles = {member.id: member.role for member in state.members.values()}
-            step = next_step(roles, standing, ports.membership.member_progress())
+            step = next_step(roles, status, ports.membership.member_progress())
             if step is None or isinstance(step, Wait):
                 self._log_wait_reason("" if step is None else step.reason)
                 return step is not None
@@ -137,10 +137,15 @@ class MemberLoop:
         return False
 
     async def _report_changed_addresses(self) -> None:
-        """Propose other members' new addresses, as they and the leader may not reach each other."""
-        await self._ports.read_index()  # They may have updated their addresses themselves.
-        for number, address in self._ports.changed_addresses().items():
-            member = self._ports.state().member_by_id(number)
+        """Propose the new addresses at which this node has seen other members.
+
+        Such a member may be unable to propose its own address, if it and the leader cannot reach
+        each other.
+        """
+        # The members may have updated their own addresses meanwhile.
+        await self._ports.read_index()
+        for member_id, address in self._ports.changed_addresses().items():
+            member = self._ports.state().member_by_id(member_id)
             if member is not None:
                 _log.info(
                     "reporting the new address of another node", name=member.name, address=address

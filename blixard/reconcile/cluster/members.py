@@ -4,7 +4,7 @@ Each step is planned from the current configuration, so a new leader can continu
 Voters change one at a time. A node joins as a learner, so that it delays no commit while it fetches
 the log, and is promoted when it has caught up. Departing voters that are unreachable are demoted
 first, because they endanger the quorum. Reachable ones are demoted after new voters were added.
-Agents are not in the Raft configuration.
+Agent nodes copy the log without being in the Raft configuration.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ def _remaining_steps(
 ) -> Iterator[Step]:
     """Yield all remaining steps, most urgent first."""
     voters, learners = status.configuration.voters, status.configuration.learners
-    answering = {node for node, seen in followers.items() if seen.active} | {status.node}
+    answering = {node for node, progress in followers.items() if progress.active} | {status.node}
     leaving = [node for node in voters if roles.get(node) is not MemberRole.VOTER]
     for node in leaving:
         if node not in answering:
@@ -96,7 +96,8 @@ def _remaining_steps(
         if node not in roles:
             yield _conf_change(ConfChangeOp.REMOVE, node)
         elif node in agents:
-            # The node must first learn from the log that it is an agent. It then stops answering.
+            # Keep replicating to the learner until it has read from the log that it is now an agent
+            # node. It then stops answering Raft messages, and can be removed.
             busy = Wait("a new agent is still replicating the Raft log")
             yield busy if node in answering else _conf_change(ConfChangeOp.REMOVE, node)
         elif roles[node] is MemberRole.VOTER:
@@ -117,9 +118,8 @@ def no_quorum_reason(voters: Collection[int], reachable: Collection[int]) -> str
 
 
 def _promotion_step(node: int, commit: int, progress: MemberProgress | None) -> Step:
-    if (
-        progress is None or not progress.active or not progress.matched
-    ):  # A newly added node counts as active.
+    # A newly added node counts as active before it has answered, so `matched` is checked too.
+    if progress is None or not progress.active or not progress.matched:
         return Wait("a new voter has not responded yet")
     if progress.matched + CAUGHT_UP_ENTRIES < commit:
         return Wait(f"a new voter has replicated {progress.matched} of {commit} log entries")
@@ -129,8 +129,8 @@ def _promotion_step(node: int, commit: int, progress: MemberProgress | None) -> 
 def _demotion_step(
     node: int, roles: Roles, voters: Collection[int], reachable: Collection[int]
 ) -> Step:
-    # Checked for unreachable voters too: a new leader has not heard from any voter yet, and must
-    # not treat them all as failed.
+    # The quorum is checked even when `node` is unreachable. A new leader has not heard from any
+    # voter yet, and would otherwise demote them all as failed.
     if reason := no_quorum_reason([voter for voter in voters if voter != node], reachable):
         return Wait(reason)
     return _conf_change(ConfChangeOp.ADD_LEARNER if node in roles else ConfChangeOp.REMOVE, node)
@@ -140,7 +140,7 @@ def _leadership_transfer_step(
     successors: list[int], followers: Mapping[int, MemberProgress]
 ) -> Step:
     known = {node: followers[node] for node in successors if node in followers}
-    ready = [node for node, seen in known.items() if seen.active]
+    ready = [node for node, progress in known.items() if progress.active]
     if not ready:
         return Wait("no other voter can take over as leader")
     return TransferLeadership(max(ready, key=lambda node: (known[node].matched, -node)))

@@ -1,8 +1,8 @@
 """The leader enforces the deadlines of migrations.
 
-The loop runs on every node and works only on the leader. It measures time on its own monotonic
-clock, and a new leader starts from zero: time without a quorum must not count against a migration,
-because no node could report progress then.
+The loop runs on every node and acts only while that node is the leader. It measures time on its own
+monotonic clock, and a new leader restarts the timers. Time without a quorum therefore does not
+count against a migration, whose nodes could not report progress during that time.
 """
 
 from __future__ import annotations
@@ -52,10 +52,10 @@ class DeadlineLoop:
         async for _ in ports.watch(lambda: (ports.state().operations,)):
             term, progress, obstacles = -1, Stopwatch(), Stopwatch()
             while active_migrations(ports.state()):
-                standing = ports.membership.status()
-                if standing.term != term or not standing.is_leader:
-                    term, progress, obstacles = standing.term, Stopwatch(), Stopwatch()
-                if standing.is_leader and ports.state().level >= INTEGRITY_LEVEL:
+                status = ports.membership.status()
+                if status.term != term or not status.is_leader:
+                    term, progress, obstacles = status.term, Stopwatch(), Stopwatch()
+                if status.is_leader and ports.state().level >= INTEGRITY_LEVEL:
                     for command in self._due_expiries(progress, obstacles):
                         await self._propose(command)
                 await asyncio.sleep(CHECK_SECONDS)
@@ -68,9 +68,11 @@ class DeadlineLoop:
             stopwatch.keep_only({migration.id for migration in active})
         due = []
         for migration in active:
-            mark = queued_progress_key(migration, active, cluster_limit=bool(ports.limits.cluster))
+            progress_key = queued_progress_key(
+                migration, active, cluster_limit=bool(ports.limits.cluster)
+            )
             elapsed = Elapsed(
-                progress=progress.unchanged_for(migration.id, mark, now),
+                progress=progress.unchanged_for(migration.id, progress_key, now),
                 obstacle=obstacles.unchanged_for(
                     migration.id, migration_obstacle(state, migration), now
                 ),

@@ -1,7 +1,10 @@
 """The control loop for batch operations: draining a node, moving its VMs back, and rebalancing.
 
-The loop runs on every node and acts only on the leader. Its progress is stored in the replicated
-state, so a new leader continues where the old one stopped. Only the stall timers restart from zero.
+The loop runs on every node and acts only while that node is the leader. Its progress is stored in
+the replicated state, so a new leader continues where the old one stopped. Only the stall timers
+restart from zero.
+
+An operation has one step for each VM.
 """
 
 from __future__ import annotations
@@ -32,9 +35,7 @@ from blixard.state.migration.drain import active_batch
 _log = structlog.get_logger(__name__)
 
 POLL_SECONDS = 5.0
-"""The poll interval while the state does not change, because deadlines and timeouts still
-expire.
-"""
+"""The poll interval while the state does not change, so that expired deadlines are noticed."""
 RETRY_SECONDS = 1.0
 REFUSAL_BACKOFF_SECONDS = 10.0
 """How long a refused step is not retried, unless another step changes first."""
@@ -45,8 +46,9 @@ _UNFINISHED_STATES = {StepState.WAITING, StepState.RUNNING}
 class BatchPorts:
     """The dependencies of `BatchLoop`.
 
-    `age_ms` returns the state's current age. `random` supplies the bytes for migration IDs.
-    `stop_timeout_seconds` is how long a guest may take to shut down.
+    `age_ms` returns the state's age: the cluster's monotonic time, in which deadlines are given.
+    `random` supplies the bytes for migration IDs. `stop_timeout_seconds` is how long a guest may
+    take to shut down.
     """
 
     state: Callable[[], ClusterState]
@@ -87,9 +89,9 @@ class BatchLoop:
 
     async def _run(self) -> None:
         membership = self._ports.membership
-        async for standing in membership.watch_status():
+        async for status in membership.watch_status():
             self._blocked_since, self._progress = None, Stopwatch()
-            while standing.is_leader and membership.status().is_leader:
+            while status.is_leader and membership.status().is_leader:
                 try:
                     if not await self._step_or_wait():
                         return
@@ -98,8 +100,9 @@ class BatchLoop:
                     await asyncio.sleep(RETRY_SECONDS)
 
     async def _step_or_wait(self) -> bool:
-        """Execute the next step, or wait until one may be possible. Return False if the node
-        stops.
+        """Execute the next step, or wait until one may be possible.
+
+        Return False if the node is stopping.
         """
         operation = active_batch(self._ports.state())
         if operation is None:  # The refusals belonged to the previous operation.
@@ -116,32 +119,34 @@ class BatchLoop:
 
     def _seconds_until_next_pass(self) -> float:
         """Return the seconds until the next pass if the state does not change."""
-        time = asyncio.get_running_loop().time()
-        expiring = (max(0.0, refusal.until - time) for refusal in self._refusals.values())
+        now_seconds = asyncio.get_running_loop().time()
+        expiring = (max(0.0, refusal.until - now_seconds) for refusal in self._refusals.values())
         return min((POLL_SECONDS, *expiring))
 
     async def _try_step(self, operation: OperationRecord) -> bool:
         """Plan and execute the next step. Return whether there was anything to do."""
-        ports, time = self._ports, asyncio.get_running_loop().time()
-        self._refusals = {vm: old for vm, old in self._refusals.items() if time < old.until}
-        since = time if self._blocked_since is None else self._blocked_since
-        now = LeaderInputs(
+        ports, now_seconds = self._ports, asyncio.get_running_loop().time()
+        self._refusals = {
+            vm: refusal for vm, refusal in self._refusals.items() if now_seconds < refusal.until
+        }
+        since = now_seconds if self._blocked_since is None else self._blocked_since
+        inputs = LeaderInputs(
             age_ms=ports.age_ms(),
-            blocked_seconds=time - since,
+            blocked_seconds=now_seconds - since,
             limits=ports.limits,
-            refusals={vm: old.reason for vm, old in self._refusals.items()},
+            refusals={vm: refusal.reason for vm, refusal in self._refusals.items()},
             stop_timeout_seconds=ports.stop_timeout_seconds,
             stalled_seconds=self._progress.unchanged_for(
-                "", _progress_key(ports.state(), operation), time
+                "", _progress_key(ports.state(), operation), now_seconds
             ),
         )
-        body, stuck, refused = plan_next_step(ports.state(), operation, now)
+        body, is_blocked, refused = plan_next_step(ports.state(), operation, inputs)
         if refused:
-            until = time + REFUSAL_BACKOFF_SECONDS
+            until = now_seconds + REFUSAL_BACKOFF_SECONDS
             self._refusals |= {vm: _Refusal(why, until) for vm, why in refused.items()}
             await asyncio.sleep(0)  # Let other tasks run.
             return True
-        self._blocked_since = since if stuck else None
+        self._blocked_since = since if is_blocked else None
         if isinstance(body, BeginMigration):
             await self._begin_migration(body, since)
         elif body is not None:
@@ -152,7 +157,7 @@ class BatchLoop:
                 _log.info(
                     "batch operation step superseded", id=operation.id, reason=outcome.message
                 )
-                # Back off: a refused command is a log entry too.
+                # Back off, because even a refused command adds an entry to the log.
                 await asyncio.sleep(RETRY_SECONDS)
         return body is not None
 
@@ -170,15 +175,18 @@ class BatchLoop:
                 to=migration.target,
                 reason=outcome.message,
             )
-            again = RETRY_SECONDS if outcome.code is Code.CONFLICT else REFUSAL_BACKOFF_SECONDS
-            until = asyncio.get_running_loop().time() + again
+            backoff_seconds = (
+                RETRY_SECONDS if outcome.code is Code.CONFLICT else REFUSAL_BACKOFF_SECONDS
+            )
+            until = asyncio.get_running_loop().time() + backoff_seconds
             self._refusals[migration.vm] = _Refusal(outcome.message, until)
             self._blocked_since = since
 
 
 def _progress_key(state: ClusterState, operation: OperationRecord) -> tuple[object, ...]:
-    """Return a value that changes with each step, and each migration that a step may queue
-    behind.
+    """Return a value that changes when a step changes or any migration makes progress.
+
+    All migrations count, because a step may be queued behind any of them.
     """
     return operation.id, operation.plan, *map(progress_key, active_migrations(state))
 

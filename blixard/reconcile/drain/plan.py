@@ -2,6 +2,8 @@
 
 Each command is decided on the current state, so a new leader can continue after any command. The
 operation's message says what the operation is waiting for.
+
+A batch operation (a drain, a move back or a rebalance) has one step for each VM.
 """
 
 from __future__ import annotations
@@ -43,10 +45,13 @@ _S = OperationState
 BLOCKED_TIMEOUT_SECONDS = 60.0
 """How long a step waits for a possibly permanent obstacle while no other step makes progress."""
 STALLED_SECONDS = 900.0
-"""How long an operation waits for anything else without progress, in addition to the time that a
-guest has to shut down. Longer than the deadlines of migrations, so that those expire first."""
+"""How long an operation waits without progress when `BLOCKED_TIMEOUT_SECONDS` does not apply.
+
+The time that a guest has to shut down is added. The value exceeds the deadlines of migrations, so
+that a stalled migration expires before its operation does.
+"""
 END_TIMEOUT_SECONDS = 30.0
-"""How long an ending operation waits for its migrations, which a hung hypervisor never ends."""
+"""How long an ending operation waits for its migrations. With a hung hypervisor they never end."""
 BLOCKED_TRIES_MAX = 4
 """The maximum number of blocked steps tried in one pass. Each try may evaluate every node."""
 ITEMS_SHOWN = 5
@@ -73,20 +78,20 @@ def plan_next_step(
     assert operation.plan is not UNSET
     steps = operation.plan.steps
     changed = {
-        place: new
-        for place, step in enumerate(steps)
+        index: new
+        for index, step in enumerate(steps)
         if (new := refresh_step(state, operation, step)) is not step and new != step
     }
     changed |= dict(enumerate(late_arrival_steps(state, operation), start=len(steps)))
     if changed:
         return NextStep(_advance_command(operation, operation.message, changed))
     steps_ended = all(step.state in {StepState.DONE, StepState.FAILED} for step in steps)
-    left = (
+    remaining = (
         remaining_vms(state, operation)
         if steps_ended and operation.kind is OperationKind.DRAIN_NODE
         else []
     )
-    done = steps_ended and not left
+    done = steps_ended and not remaining
     if end := _early_end(operation, inputs, done=done):
         return _finish_operation(state, operation, end, inputs)
     if done:
@@ -94,7 +99,7 @@ def plan_next_step(
             _advance_command(operation, _result_summary(state, operation), state=_S.COMPLETED)
         )
     if steps_ended:
-        return _wait_until_drained(state, operation, left, inputs)
+        return _wait_until_drained(state, operation, remaining, inputs)
     return _begin_next_step(state, operation, inputs)
 
 
@@ -102,7 +107,7 @@ def _wait_until_drained(
     state: ClusterState, drain: OperationRecord, remaining: Iterable[VmRecord], inputs: LeaderInputs
 ) -> NextStep:
     """Wait for guests that are still stopping or arriving after all steps of a drain are done."""
-    which = _join_truncated(f"{vm.name} ({vm.state})" for vm in remaining)
+    vm_list = _join_truncated(f"{vm.name} ({vm.state})" for vm in remaining)
     unreachable = unreachable_reason(state, drain.source)
     why = (
         unreachable
@@ -110,9 +115,9 @@ def _wait_until_drained(
         else _stall_reason(inputs)
     )
     if why:
-        end = _EarlyEnd(_S.FAILED, f"guests are still on {drain.source}: {which}; {why}")
+        end = _EarlyEnd(_S.FAILED, f"guests are still on {drain.source}: {vm_list}; {why}")
         return _finish_operation(state, drain, end, inputs)
-    message = f"waiting for guests to leave {drain.source}: {which}"
+    message = f"waiting for guests to leave {drain.source}: {vm_list}"
     return NextStep(
         _advance_command(drain, f"{message}; {unreachable}" if unreachable else message),
         is_blocked=bool(unreachable),
@@ -136,24 +141,26 @@ def _begin_next_step(
     assert operation.plan is not UNSET
     steps = operation.plan.steps
     running = [step for step in steps if step.state is StepState.RUNNING]
-    waiting = {place: step for place, step in enumerate(steps) if step.state is StepState.WAITING}
-    early = {place for place, step in waiting.items() if step.way is not PlannedWay.SHUT_DOWN}
-    late = set() if early or any(step.moves for step in running) else waiting.keys()
+    waiting = {index: step for index, step in enumerate(steps) if step.state is StepState.WAITING}
+    before_shutdowns = {
+        index for index, step in waiting.items() if step.way is not PlannedWay.SHUT_DOWN
+    }
+    shutdowns = set() if before_shutdowns or any(step.moves for step in running) else waiting.keys()
     blocked: dict[int, Blocker] = {}
-    tried: dict[str, str] = {}
-    others = count_migrations(state)
+    refusals: dict[str, str] = {}
+    active_counts = count_migrations(state)
     if len(running) < operation.plan.at_once:
-        for place in sorted(early or late):
-            found = begin_step(state, operation, place, inputs, others)
-            if not isinstance(found, Blocker):
-                return NextStep(found)
-            blocked[place] = found
-            if not found.is_transient and waiting[place].vm not in inputs.refusals:
-                tried[waiting[place].vm] = found.reason
-                if len(tried) == BLOCKED_TRIES_MAX:
+        for index in sorted(before_shutdowns or shutdowns):
+            result = begin_step(state, operation, index, inputs, active_counts)
+            if not isinstance(result, Blocker):
+                return NextStep(result)
+            blocked[index] = result
+            if not result.is_transient and waiting[index].vm not in inputs.refusals:
+                refusals[waiting[index].vm] = result.reason
+                if len(refusals) == BLOCKED_TRIES_MAX:
                     break
-    if tried:
-        return NextStep(refusals=tried)
+    if refusals:
+        return NextStep(refusals=refusals)
     if stalled := _stall_reason(inputs):
         return NextStep(
             _advance_command(
@@ -161,28 +168,28 @@ def _begin_next_step(
             )
         )
     if running:
-        lost = {
-            place: abandon_step(state, operation, step, why)
-            for place, step in enumerate(steps)
+        abandoned = {
+            index: abandon_step(state, operation, step, why)
+            for index, step in enumerate(steps)
             if step.state is StepState.RUNNING and (why := step_stall_reason(state, step))
         }
-        stuck = len(lost) == len(running)
+        stuck = len(abandoned) == len(running)
         if stuck and inputs.blocked_seconds >= BLOCKED_TIMEOUT_SECONDS:
-            return NextStep(_advance_command(operation, operation.message, lost))
+            return NextStep(_advance_command(operation, operation.message, abandoned))
         return NextStep(
             _advance_command(operation, _describe_running_steps(state, running)), is_blocked=stuck
         )
-    passing = [why.reason for why in blocked.values() if why.is_transient]
-    if passing:
-        return NextStep(_advance_command(operation, f"waiting: {passing[0]}"))
+    transient_reasons = [why.reason for why in blocked.values() if why.is_transient]
+    if transient_reasons:
+        return NextStep(_advance_command(operation, f"waiting: {transient_reasons[0]}"))
     if inputs.blocked_seconds < BLOCKED_TIMEOUT_SECONDS:
         first = next(iter(blocked.values()))
         return NextStep(_advance_command(operation, f"waiting: {first.reason}"), is_blocked=True)
-    left = {
-        place: give_up_step(state, operation, steps[place], why.reason)
-        for place, why in blocked.items()
+    given_up = {
+        index: give_up_step(state, operation, steps[index], why.reason)
+        for index, why in blocked.items()
     }
-    return NextStep(_advance_command(operation, operation.message, left))
+    return NextStep(_advance_command(operation, operation.message, given_up))
 
 
 def _expired_steps(
@@ -199,19 +206,20 @@ def _expired_steps(
     assert operation.plan is not UNSET
     steps = operation.plan.steps
     running = {
-        place: abandon_step(state, operation, step, f"{stall_reason}: {_unfinished_reason(step)}")
-        for place, step in enumerate(steps)
+        index: abandon_step(state, operation, step, f"{stall_reason}: {_unfinished_reason(step)}")
+        for index, step in enumerate(steps)
         if step.state is StepState.RUNNING
     }
     return running or {
-        place: replace(steps[place], state=StepState.FAILED, reason=f"{stall_reason}: {why.reason}")
-        for place, why in blocked.items()
+        index: replace(steps[index], state=StepState.FAILED, reason=f"{stall_reason}: {why.reason}")
+        for index, why in blocked.items()
     }
 
 
 class _EarlyEnd(NamedTuple):
-    """The final state and reason of an early end. `cancels_migrations` cancels the running
-    migrations too.
+    """The final state and the reason of an operation that ends early.
+
+    If `cancels_migrations` is set, the operation's running migrations are cancelled too.
     """
 
     state: OperationState
@@ -228,7 +236,7 @@ def _early_end(operation: OperationRecord, inputs: LeaderInputs, *, done: bool) 
     if operation.cancel is not UNSET:
         return _EarlyEnd(_S.CANCELLED, "cancelled on request")
     failed = [step for step in operation.plan.steps if step.state is StepState.FAILED]
-    which = _join_truncated(
+    vm_list = _join_truncated(
         (f"VM {step.name} is still on the node: {step.reason}" for step in failed), "; "
     )
     if (
@@ -237,9 +245,9 @@ def _early_end(operation: OperationRecord, inputs: LeaderInputs, *, done: bool) 
         and inputs.age_ms >= operation.plan.deadline_age_ms
     ):
         late = "the operation did not finish by its deadline"
-        return _EarlyEnd(_S.FAILED, "; ".join(filter(None, (late, which))))
+        return _EarlyEnd(_S.FAILED, "; ".join(filter(None, (late, vm_list))))
     if failed and operation.kind is OperationKind.DRAIN_NODE:
-        return _EarlyEnd(_S.FAILED, which, cancels_migrations=False)
+        return _EarlyEnd(_S.FAILED, vm_list, cancels_migrations=False)
     return None
 
 
@@ -248,7 +256,8 @@ def _finish_operation(
 ) -> NextStep:
     """End the operation once its running migrations have finished or were cancelled.
 
-    Migrations on an unresponsive node or hypervisor are not awaited. They end when it responds.
+    Migrations on an unresponsive node or hypervisor are not awaited. Such a migration ends when the
+    node or hypervisor responds again.
     """
     assert operation.plan is not UNSET
     running = {
@@ -256,23 +265,27 @@ def _finish_operation(
     }
     moving = [step for step in running.values() if step.moves]
     for step in moving if end.cancels_migrations else ():
-        move = state.operations.get(step.operation or "")
-        if move is not None and move.cancel is UNSET and move.state is not _S.COMPLETING:
-            return NextStep(c.CancelOperation(id=move.id))
-    patient = not end.cancels_migrations or inputs.blocked_seconds < END_TIMEOUT_SECONDS
-    if patient and any(not step_stall_reason(state, step) for step in moving):
+        migration = state.operations.get(step.operation or "")
+        if (
+            migration is not None
+            and migration.cancel is UNSET
+            and migration.state is not _S.COMPLETING
+        ):
+            return NextStep(c.CancelOperation(id=migration.id))
+    may_wait = not end.cancels_migrations or inputs.blocked_seconds < END_TIMEOUT_SECONDS
+    if may_wait and any(not step_stall_reason(state, step) for step in moving):
         return NextStep(
             _advance_command(operation, f"{end.reason}; {_describe_running_steps(state, moving)}"),
             is_blocked=end.cancels_migrations,
         )
     if running:
-        left = {
-            place: abandon_step(
+        abandoned = {
+            index: abandon_step(
                 state, operation, step, step_stall_reason(state, step) or _unfinished_reason(step)
             )
-            for place, step in running.items()
+            for index, step in running.items()
         }
-        return NextStep(_advance_command(operation, operation.message, left))
+        return NextStep(_advance_command(operation, operation.message, abandoned))
     reason = end.reason
     if end.state is _S.FAILED and operation.kind is OperationKind.DRAIN_NODE:
         reason += (
@@ -309,11 +322,16 @@ def _advance_command(
 
 def _describe_running_steps(state: ClusterState, running: Iterable[StepRecord]) -> str:
     """Describe the running steps and their obstacles."""
-    words = {PlannedWay.SHUT_DOWN: "shutting down {0.name}", PlannedWay.START: "starting {0.name}"}
+    templates = {
+        PlannedWay.SHUT_DOWN: "shutting down {0.name}",
+        PlannedWay.START: "starting {0.name}",
+    }
     parts = []
     for step in running:
-        lost = f" ({why})" if (why := step_stall_reason(state, step)) else ""
-        parts.append(words.get(step.way, "migrating {0.name} to {0.target}").format(step) + lost)
+        obstacle = f" ({why})" if (why := step_stall_reason(state, step)) else ""
+        parts.append(
+            templates.get(step.way, "migrating {0.name} to {0.target}").format(step) + obstacle
+        )
     return _join_truncated(parts)
 
 
@@ -338,6 +356,8 @@ def _result_summary(state: ClusterState, operation: OperationRecord) -> str:
 
 
 def _join_truncated(items: Iterable[str], separator: str = ", ") -> str:
-    every = list(items)
-    more = len(every) - ITEMS_SHOWN
-    return separator.join(every[:ITEMS_SHOWN]) + (f"{separator}and {more} more" if more > 0 else "")
+    all_items = list(items)
+    more = len(all_items) - ITEMS_SHOWN
+    return separator.join(all_items[:ITEMS_SHOWN]) + (
+        f"{separator}and {more} more" if more > 0 else ""
+    )

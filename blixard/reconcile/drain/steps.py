@@ -2,6 +2,8 @@
 
 A step that cannot begin now is *blocked*. The obstacle is either transient, such as a pending power
 change of the VM, or possibly permanent, such as a lack of capacity on every node.
+
+A batch operation (a drain, a move back or a rebalance) has one step for each VM.
 """
 
 from __future__ import annotations
@@ -40,8 +42,9 @@ ATTEMPTS_MAX = 3
 
 
 class ConcurrencyLimits(NamedTuple):
-    """Limits on concurrent migrations: into or out of one node, and in the cluster. 0:
-    unlimited.
+    """Limits on concurrent migrations, for one node (in or out) and for the cluster.
+
+    0 means unlimited.
     """
 
     node: int = 0
@@ -55,10 +58,11 @@ UNLIMITED = ConcurrencyLimits()
 class LeaderInputs:
     """The leader's inputs besides the replicated state.
 
-    `age_ms` is the state's current age. `blocked_seconds` is how long no step could begin.
-    `refusals` maps a VM's UUID to the reason why its step was recently refused; such a step is not
-    retried for a while. `stop_timeout_seconds` is how long a guest may take to shut down.
-    `stalled_seconds` is how long no step has changed and no migration has made progress.
+    `age_ms` is the state's age: the cluster's monotonic time, in which deadlines are given.
+    `blocked_seconds` is how long no step could begin. `refusals` maps a VM's UUID to the reason why
+    its step was recently refused; such a step is not retried for a while. `stop_timeout_seconds` is
+    how long a guest may take to shut down. `stalled_seconds` is how long no step has changed and no
+    migration has made progress.
     """
 
     age_ms: int
@@ -79,11 +83,11 @@ class MigrationCounts(NamedTuple):
 
 def count_migrations(state: ClusterState) -> MigrationCounts:
     """Count all active migrations in the cluster, except overdue ones, which send nothing."""
-    moves = [move for move in active_migrations(state) if move.overdue is UNSET]
+    migrations = [active for active in active_migrations(state) if active.overdue is UNSET]
     return MigrationCounts(
-        len(moves),
-        Counter(migration.source for migration in moves),
-        Counter(migration.target for migration in moves),
+        len(migrations),
+        Counter(migration.source for migration in migrations),
+        Counter(migration.target for migration in migrations),
     )
 
 
@@ -131,9 +135,9 @@ def _refresh_migration_step(
 ) -> StepRecord:
     """Return the updated step for a migration that is running or has ended."""
     migration = state.operations.get(step.operation or "")
-    again = replace(step, state=StepState.WAITING)
+    waiting_step = replace(step, state=StepState.WAITING)
     if migration is None:
-        return again
+        return waiting_step
     if not migration.ended:
         return step
     if migration.state is OperationState.COMPLETED:
@@ -141,13 +145,14 @@ def _refresh_migration_step(
     if migration.state is OperationState.CANCELLED:
         if operation.cancel is UNSET and migration.cancel is not UNSET:
             return replace(step, state=StepState.FAILED, reason="the VM's migration was cancelled")
-        return again  # Cancelled by a request for the VM, which takes priority.
+        # A request for the VM, such as a stop, cancelled the migration. Try again afterwards.
+        return waiting_step
     attempts = (step.attempts or 0) + 1
-    tried = replace(again, attempts=attempts, reason=migration.message)
+    retried_step = replace(waiting_step, attempts=attempts, reason=migration.message)
     return (
-        tried
+        retried_step
         if attempts < ATTEMPTS_MAX
-        else give_up_step(state, operation, tried, migration.message)
+        else give_up_step(state, operation, retried_step, migration.message)
     )
 
 
@@ -182,10 +187,10 @@ def abandon_step(
 ) -> StepRecord:
     """End a step without waiting further. A drain step is done if its VM has left the node."""
     vm = state.vms.get(step.vm)
-    left = operation.kind is OperationKind.DRAIN_NODE and (
+    has_left = operation.kind is OperationKind.DRAIN_NODE and (
         vm is None or vm.node != operation.source
     )
-    return replace(step, state=StepState.DONE if left else StepState.FAILED, reason=reason)
+    return replace(step, state=StepState.DONE if has_left else StepState.FAILED, reason=reason)
 
 
 def give_up_step(
@@ -194,8 +199,8 @@ def give_up_step(
     """Return the step for a VM that cannot migrate, according to the plan's `unmovable` setting."""
     assert operation.plan is not UNSET
     unmovable = operation.plan.unmovable
-    answers = not unreachable_reason(state, operation.source)
-    if operation.kind is not OperationKind.DRAIN_NODE or not step.moves or not answers:
+    source_reachable = not unreachable_reason(state, operation.source)
+    if operation.kind is not OperationKind.DRAIN_NODE or not step.moves or not source_reachable:
         unmovable = Unmovable.REFUSE
     if unmovable is Unmovable.REFUSE:
         return replace(step, state=StepState.FAILED, reason=reason)
@@ -213,13 +218,13 @@ def late_arrival_steps(state: ClusterState, operation: OperationRecord) -> list[
     assert operation.plan is not UNSET
     if operation.kind is not OperationKind.DRAIN_NODE:
         return []
-    open_ones = {
+    covered_vms = {
         step.vm
         for step in operation.plan.steps
         if step.state is not StepState.DONE or step.way is PlannedWay.LEAVE
     }
-    found = [vm for vm in vms_needing_step(state, operation.source) if vm.uuid not in open_ones]
-    new = [StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.LIVE) for vm in found]
+    arrived = [vm for vm in vms_needing_step(state, operation.source) if vm.uuid not in covered_vms]
+    new = [StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.LIVE) for vm in arrived]
     if not state.policies:
         return new
     why = (
@@ -242,7 +247,8 @@ def begin_step(
     vm = state.vms[step.vm]
     if vm.uuid in inputs.refusals:
         return Blocker(inputs.refusals[vm.uuid])
-    if reason := unreachable_reason(state, vm.node):  # First: on such a node no obstacle clears.
+    # Checked first, because a transient obstacle never clears while the VM's node is unreachable.
+    if reason := unreachable_reason(state, vm.node):
         return Blocker(reason)
     if reason := busy_message(state, vm):
         return Blocker(reason, is_transient=True)
@@ -250,7 +256,9 @@ def begin_step(
         return _begin_migration(state, operation, step, vm, inputs.limits, active)
     if step.way is PlannedWay.START and (reason := cordon_message(state, vm.node)):
         return Blocker(reason)
-    if not vm.settled:  # A VM that is being stopped right now must not be restarted later.
+    # Wait for a pending power request. If a user is stopping the VM right now and this step shut it
+    # down too, uncordoning the node would start the VM again.
+    if not vm.settled:
         return Blocker(f"VM {vm.name} is {vm.state}", is_transient=True)
     return c.AdvancePlan(
         id=operation.id,
@@ -283,9 +291,11 @@ def _begin_migration(
         return Blocker(
             f"VM {vm.name} is queued behind other migrations from {vm.node}", is_transient=True
         )
-    coming = active.incoming.items()
-    full = frozenset(node for node, count in coming if limits.node and count >= limits.node)
-    barred = frozenset(step.barred or ())
+    incoming = active.incoming.items()
+    busy_targets = frozenset(
+        node for node, count in incoming if limits.node and count >= limits.node
+    )
+    forbidden = frozenset(step.barred or ())
     request = MigrationRequest(
         vm=vm.name,
         target=step.target,
@@ -294,30 +304,30 @@ def _begin_migration(
         parent_operation=operation.id,
     )
     if operation.kind is not OperationKind.DRAIN_NODE:
-        if step.target in full:
+        if step.target in busy_targets:
             return Blocker(
                 f"VM {vm.name} is queued behind other migrations to {step.target}",
                 is_transient=True,
             )
         return _try_plan_migration(state, request)
     failed = _failed_targets(state, operation, vm) if step.attempts else frozenset[str]()
-    if step.target and step.target not in full | failed:
-        found = _try_plan_migration(state, request)
-        if not isinstance(found, Blocker) or found.is_transient:
-            return found
-    for avoided in dict.fromkeys((full | failed, full)):
-        found = _try_plan_migration(
-            state, dataclasses.replace(request, target="", excluded_nodes=barred | avoided)
+    if step.target and step.target not in busy_targets | failed:
+        result = _try_plan_migration(state, request)
+        if not isinstance(result, Blocker) or result.is_transient:
+            return result
+    for avoided in dict.fromkeys((busy_targets | failed, busy_targets)):
+        result = _try_plan_migration(
+            state, dataclasses.replace(request, target="", excluded_nodes=forbidden | avoided)
         )
-        if not isinstance(found, Blocker) or found.is_transient or not avoided:
-            return found
-    found = _try_plan_migration(
-        state, dataclasses.replace(request, target="", excluded_nodes=barred)
+        if not isinstance(result, Blocker) or result.is_transient or not avoided:
+            return result
+    result = _try_plan_migration(
+        state, dataclasses.replace(request, target="", excluded_nodes=forbidden)
     )
-    if isinstance(found, Blocker):
-        return found
+    if isinstance(result, Blocker):
+        return result
     return Blocker(
-        f"VM {vm.name} is queued behind other migrations to {found.operation.target}",
+        f"VM {vm.name} is queued behind other migrations to {result.operation.target}",
         is_transient=True,
     )
 
@@ -337,9 +347,9 @@ def _failed_targets(
 ) -> frozenset[str]:
     """Return the targets to which this operation has failed to migrate the VM."""
     return frozenset(
-        move.target
-        for move in state.operations.values()
-        if move.part_of == operation.id
-        and move.vm == vm.uuid
-        and move.state is OperationState.FAILED
+        migration.target
+        for migration in state.operations.values()
+        if migration.part_of == operation.id
+        and migration.vm == vm.uuid
+        and migration.state is OperationState.FAILED
     )

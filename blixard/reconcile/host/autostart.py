@@ -2,6 +2,8 @@
 
 The desired state of all these VMs is set to running at once. The actual starts are held back
 according to the autostart order.
+
+A VM's power generation is a counter that increases with each power request.
 """
 
 from __future__ import annotations
@@ -26,8 +28,8 @@ class BootRecord(Value, frozen=True):
     """One boot of a host, with the autostarts that remain.
 
     `due` maps the UUID of each VM that still waits to start to its power generation when the boot
-    was recorded. The next generation is either the autostart or a caller's request, which takes
-    precedence.
+    was recorded. A later generation means that the autostart was proposed or that a user made a
+    power request. A user's request takes precedence over the autostart.
     """
 
     id: str
@@ -59,8 +61,8 @@ def _should_autostart(vm: VmRecord, due: Mapping[str, int]) -> bool:
     if vm.deleting or vm.clone_of is not UNSET or _has_conflicting_request(vm):
         return False
     if not vm.settled and vm.power is Power.RUNNING and vm.action not in _RUNNING_GUEST_ACTIONS:
-        # Request the start again. The report that the previous start completed, before the host
-        # went down, may still be about to be applied.
+        # A start was pending when the host went down, so request it again. The node's report that
+        # this start completed may still be in the log, and would mark it as done.
         return True
     if vm.spec.autostart is Autostart.PREVIOUS:
         return vm.report.state in _ON or due.get(vm.uuid) == vm.power_generation
@@ -110,16 +112,18 @@ def plan_next_starts(
     """Return the waiting VMs with the lowest order, once earlier VMs run and their delays are over.
 
     :param vms: all VMs of the host.
-    :param since: when each VM was first seen starting (key False) and running (key True). Updated
-        in place.
+    :param since: the time at which each VM was first seen starting or running, keyed by (UUID, is
+        running). Updated in place.
     """
-    here = tuple(vms)
-    waiting = [vm for vm in here if vm.uuid in boot.due and has_new_power_request(boot, vm)]
+    all_vms = tuple(vms)
+    waiting = [vm for vm in all_vms if vm.uuid in boot.due and has_new_power_request(boot, vm)]
     if not waiting:
         return NextStarts()
     order = min(vm.spec.autostart_order for vm in waiting)
-    before = (vm for vm in here if vm.uuid not in boot.due and vm.spec.autostart_order < order)
-    wait = max((_remaining_delay(vm, since, now) for vm in before), default=0.0)
+    earlier_vms = (
+        vm for vm in all_vms if vm.uuid not in boot.due and vm.spec.autostart_order < order
+    )
+    wait = max((_remaining_delay(vm, since, now) for vm in earlier_vms), default=0.0)
     if wait > 0:
         return NextStarts(wait_seconds=wait)
     return NextStarts(tuple(vm for vm in waiting if vm.spec.autostart_order == order))
@@ -130,5 +134,7 @@ def _remaining_delay(vm: VmRecord, since: dict[tuple[str, bool], float], now: fl
     starting = not vm.settled and vm.power is Power.RUNNING
     if not starting and vm.report.state is not VmState.RUNNING:
         return 0.0
-    seen = since.setdefault((vm.uuid, not starting), now)
-    return seen + (START_TIMEOUT_SECONDS if starting else vm.spec.autostart_delay_seconds) - now
+    first_seen = since.setdefault((vm.uuid, not starting), now)
+    return (
+        first_seen + (START_TIMEOUT_SECONDS if starting else vm.spec.autostart_delay_seconds) - now
+    )

@@ -1,7 +1,8 @@
 """Startup of a node's VM reconciliation, including autostart after a host boot.
 
 After each start of the daemon, the loop first waits for a quorum to confirm the state, because a VM
-that this node believes to own may have failed over. Running guests are not touched meanwhile.
+that belongs to this node in the local state may have failed over to another node. Running guests
+are not touched meanwhile.
 
 If the host has booted, the loop records in a local file which VMs must start. It does so before
 reconciliation can report those VMs as off. It then proposes a start for each, which is valid only
@@ -83,12 +84,12 @@ class AutostartLoop:
 
     async def _run(self) -> None:
         await self._wait_for_quorum()
-        known = await in_thread(self._load_record)
-        boot = current_boot_record(known, self._boot_id, self._vms().values())
-        if boot.due and boot != known:
+        stored = await in_thread(self._load_record)
+        boot = current_boot_record(stored, self._boot_id, self._vms().values())
+        if boot.due and boot != stored:
             waits = cordon_message(self._ports.state(), self._ports.node) or "nothing"
             _log.info("host has booted, autostarting VMs", vms=len(boot.due), waits_for=waits)
-        await self._save_record(boot, known)
+        await self._save_record(boot, stored)
         changes = await self._watch_changes()
         boot, wait = await self._advance(boot)  # Before any worker reports the VMs as off.
         self._start_reconciling()
@@ -101,9 +102,7 @@ class AutostartLoop:
             boot, wait = await self._advance(boot)
 
     async def _watch_changes(self) -> AsyncIterator[int]:
-        """Subscribe to future changes. Call this before reading the state, so that none is
-        missed.
-        """
+        """Subscribe to future changes. Call this before reading the state, to miss no change."""
         changes = self._ports.watch()
         await anext(changes, None)  # Skip the item for the current state.
         return changes
@@ -130,8 +129,8 @@ class AutostartLoop:
     def _vms(self, due: Iterable[str] = ()) -> dict[str, VmRecord]:
         """Return this node's VMs, and the VMs in `due` that have left the node since the boot."""
         state = self._ports.state()
-        gone = {uuid: state.vms[uuid] for uuid in due if uuid in state.vms}
-        return gone | {vm.uuid: vm for vm in state.vms_on(self._ports.node)}
+        due_vms = {uuid: state.vms[uuid] for uuid in due if uuid in state.vms}
+        return due_vms | {vm.uuid: vm for vm in state.vms_on(self._ports.node)}
 
     async def _advance(self, boot: BootRecord) -> tuple[BootRecord, float | None]:
         """Propose the due starts and release the next VMs in the autostart order.
@@ -139,15 +138,17 @@ class AutostartLoop:
         Return the remaining work and the maximum number of seconds to wait.
         """
         try:
-            left = await self._propose_starts(prune_finished(boot, self._vms(boot.due)))
+            remaining = await self._propose_starts(prune_finished(boot, self._vms(boot.due)))
         except BlixardError as error:
             _log.warning("failed to autostart VMs, retrying", error=str(error))
             return boot, RETRY_SECONDS
-        turn = plan_next_starts(left, self._vms(left.due).values(), self._since, self._now())
-        left = without_vms(left, {vm.uuid for vm in turn.vms})
-        await self._save_record(left, boot)
-        self._hold_back_due_vms(left)
-        return left, 0.0 if turn.vms else turn.wait_seconds
+        next_starts = plan_next_starts(
+            remaining, self._vms(remaining.due).values(), self._since, self._now()
+        )
+        remaining = without_vms(remaining, {vm.uuid for vm in next_starts.vms})
+        await self._save_record(remaining, boot)
+        self._hold_back_due_vms(remaining)
+        return remaining, 0.0 if next_starts.vms else next_starts.wait_seconds
 
     async def _propose_starts(self, boot: BootRecord) -> BootRecord:
         """Propose a start for each due VM that has had no power change and is not migrating.
@@ -157,13 +158,19 @@ class AutostartLoop:
         """
         while True:
             vms = self._vms(boot.due).values()
-            new = [vm for vm in vms if vm.uuid in boot.due and not has_new_power_request(boot, vm)]
+            candidates = [
+                vm for vm in vms if vm.uuid in boot.due and not has_new_power_request(boot, vm)
+            ]
             if not (
-                new := [vm for vm in new if vm.moving is UNSET and not self._waits_for_uncordon(vm)]
+                candidates := [
+                    vm
+                    for vm in candidates
+                    if vm.moving is UNSET and not self._waits_for_uncordon(vm)
+                ]
             ):
                 return boot
             boot = without_vms(
-                boot, {vm.uuid for vm in new if await self._propose_start_is_refused(vm)}
+                boot, {vm.uuid for vm in candidates if await self._propose_start_is_refused(vm)}
             )
 
     def _waits_for_uncordon(self, vm: VmRecord) -> bool:
@@ -172,15 +179,16 @@ class AutostartLoop:
 
     def _hold_back_due_vms(self, boot: BootRecord) -> None:
         """Hold back the VMs that are still due, and wake the workers of the released VMs."""
-        free = self._ports.held_back - boot.due.keys()
+        released = self._ports.held_back - boot.due.keys()
         self._ports.held_back.clear()
         self._ports.held_back.update(boot.due)
-        for uuid in free:
+        for uuid in released:
             self._wake_vm(uuid)
 
     async def _propose_start_is_refused(self, vm: VmRecord) -> bool:
-        """Propose a VM's start and return whether it was refused for good. Conflicts are
-        retried.
+        """Propose a VM's start, and return whether it was refused permanently.
+
+        A conflict returns False, so that the caller retries.
         """
         body = ChangeVm(
             uuid=vm.uuid,
@@ -190,8 +198,8 @@ class AutostartLoop:
             again=True if self._ports.state().level >= PLACEMENT_LEVEL else UNSET,
         )
         outcome = await self._ports.propose(body)
-        now = self._ports.state().vms.get(vm.uuid, vm)
-        if outcome.code in {None, Code.CONFLICT} or self._waits_for_uncordon(now):
+        current_vm = self._ports.state().vms.get(vm.uuid, vm)
+        if outcome.code in {None, Code.CONFLICT} or self._waits_for_uncordon(current_vm):
             return False
         _log.warning("failed to autostart VM", vm=vm.name, reason=outcome.message)
         return True

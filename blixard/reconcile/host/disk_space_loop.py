@@ -33,7 +33,7 @@ from blixard.state.indexes.node_load import ZERO_LOAD
 _log = structlog.get_logger(__name__)
 
 MAX_INTERVAL_SECONDS = 60.0
-"""The maximum interval between measurements. Guests' writes cause no event."""
+"""The maximum interval between measurements. Guests fill the disk without causing an event."""
 MIN_INTERVAL_SECONDS = 2.0
 """The minimum interval between measurements. Files often arrive for several VMs at once."""
 REPORT_THRESHOLD_PER_MILLE = 10
@@ -77,25 +77,29 @@ def _is_close(reported: tuple[int, int], current: tuple[int, int]) -> bool:
 
 
 def measure_replica_disk(data_dir: Path) -> tuple[int, int] | UnsetType:
-    """Return the value of `RoomRecord.replica_disk` for this data directory."""
+    """Return (size, free space) in MiB of the file system that holds VM replicas.
+
+    Return UNSET if the replicas are on the same file system as `data_dir`.
+    """
     directory = Layout(data_dir).replicas
     if not directory.exists() or directory.stat().st_dev == data_dir.stat().st_dev:
         return UNSET
-    facts = os.statvfs(directory)
-    return facts.f_blocks * facts.f_frsize // MIB, facts.f_bavail * facts.f_frsize // MIB
+    stats = os.statvfs(directory)
+    return stats.f_blocks * stats.f_frsize // MIB, stats.f_bavail * stats.f_frsize // MIB
 
 
 def measure_disk_space(node: str, data_dir: Path, images_dir: Path, evictable: int) -> RoomRecord:
-    """Measure the disk of the two directories. If they are on two disks, use the one with less
-    free.
+    """Measure the disk that holds `data_dir` and `images_dir`.
+
+    If the directories are on different disks, return the disk with less free space.
 
     :param evictable: the bytes of evictable images.
     """
     disks: dict[int, tuple[int, int]] = {}
-    for directory, may_go in ((data_dir, 0), (images_dir, evictable)):
-        device, facts = directory.stat().st_dev, os.statvfs(directory)
-        free = facts.f_bavail * facts.f_frsize + may_go
-        disks[device] = max((free, facts.f_blocks * facts.f_frsize), disks.get(device, (0, 0)))
+    for directory, evictable_here in ((data_dir, 0), (images_dir, evictable)):
+        device, stats = directory.stat().st_dev, os.statvfs(directory)
+        free = stats.f_bavail * stats.f_frsize + evictable_here
+        disks[device] = max((free, stats.f_blocks * stats.f_frsize), disks.get(device, (0, 0)))
     free, size = min(disks.values())
     return RoomRecord(node=node, disk_mib=size // MIB, free_mib=min(free, size) // MIB)
 
@@ -111,9 +115,7 @@ class DiskSpaceLoop:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Start the loop. The consensus engine must have started and the image store must be
-        open.
-        """
+        """Start the loop. The consensus engine and the image store must be running."""
         self._task = spawn(self._run(), name="room", on_failure=self._on_failure)
 
     async def close(self) -> None:
@@ -121,9 +123,9 @@ class DiskSpaceLoop:
         await cancel_and_wait(self._task)
 
     async def _run(self) -> None:
-        goes_on = True
-        while goes_on:
-            here, level = self._local_vms(), self._ports.state().level
+        is_running = True
+        while is_running:
+            local_vms, level = self._local_vms(), self._ports.state().level
             try:
                 await self._measure_and_report()
             except (BlixardError, OSError) as error:
@@ -131,11 +133,13 @@ class DiskSpaceLoop:
             await asyncio.sleep(MIN_INTERVAL_SECONDS)
             with suppress(TimeoutError):
                 async with asyncio.timeout(MAX_INTERVAL_SECONDS - MIN_INTERVAL_SECONDS):
-                    goes_on = await self._wait_for_change(here, level)
+                    is_running = await self._wait_for_change(local_vms, level)
 
     def _local_vms(self) -> frozenset[str]:
-        """Return the VMs whose files are all on this node. The state accounts for incoming
-        files.
+        """Return the VMs whose files are all on this node.
+
+        VMs whose files are still arriving are omitted, because the capacity rules already reserve
+        space for those files.
         """
         state, node = self._ports.state(), self._ports.node
         vms, load = state.vms_by_node.get(node), state.loads.get(node, ZERO_LOAD)
@@ -162,13 +166,14 @@ class DiskSpaceLoop:
         }
         state = ports.state()
         # Runs in a thread, because it goes through all VMs of the node for each image.
-        spare = await asyncio.to_thread(evictable_bytes, state, ports.node, stored)
-        room = await in_thread(
-            lambda: measure_disk_space(ports.node, ports.data_dir, ports.images.root, spare)
+        evictable = await asyncio.to_thread(evictable_bytes, state, ports.node, stored)
+        space = await in_thread(
+            lambda: measure_disk_space(ports.node, ports.data_dir, ports.images.root, evictable)
         )
-        with suppress(OSError):  # A failed replica disk must not block the report.
-            room = replace(
-                room, replica_disk=await in_thread(lambda: measure_replica_disk(ports.data_dir))
+        # If the disk for VM replicas has failed, still report the main disk.
+        with suppress(OSError):
+            space = replace(
+                space, replica_disk=await in_thread(lambda: measure_replica_disk(ports.data_dir))
             )
-        if body := pending_space_report(ports.state(), room):
+        if body := pending_space_report(ports.state(), space):
             await ports.propose(body)

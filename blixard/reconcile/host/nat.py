@@ -1,4 +1,7 @@
-"""Computes a node's DNS names and forwarded ports on the `nat` network. Pure."""
+"""Computes a node's DNS names and forwarded ports on the `nat` network. Pure.
+
+`nat` is the built-in network on which each node connects its guests through NAT.
+"""
 
 from __future__ import annotations
 
@@ -34,31 +37,32 @@ def is_on_nat(vm: VmRecord) -> bool:
 def nat_config(vms: Iterable[VmRecord], subnet: str, *, beyond_loopback: bool) -> NatConfig:
     """Return the names and forwards for a node's VMs.
 
-    A port is open only while its guest is on, so that nothing accepts connections in its place.
+    A port is open only while its guest is on, so that clients of a stopped guest are refused
+    instead of being accepted by the forwarder.
 
     :param subnet: the node's subnet; '' if the node has not reported it yet.
     """
-    found = NatConfig({}, [], [])
+    config = NatConfig({}, [], [])
     for vm in vms:
         for nic in vm.spec.nics:
             address = nic.address if nic.network == NAT_NETWORK and nic.address else ""
-            here = bool(address and subnet and is_guests(subnet, address))
-            if here:
-                found.names[address] = vm.name
+            in_subnet = bool(address and subnet and is_guests(subnet, address))
+            if in_subnet:
+                config.names[address] = vm.name
             for forward in nic.forwards or () if vm.report.state in _ON else ():
                 if not (forward.is_local or beyond_loopback):
                     why = f"vm.forward_beyond_loopback is false on node {vm.node}"
-                    found.closed.append((vm.uuid, forward, why))
-                elif not here:
-                    found.closed.append((vm.uuid, forward, "the interface has no address yet"))
+                    config.closed.append((vm.uuid, forward, why))
+                elif not in_subnet:
+                    config.closed.append((vm.uuid, forward, "the interface has no address yet"))
                 else:
-                    found.routes.append(Route(vm.uuid, forward, address))
-    return found
+                    config.routes.append(Route(vm.uuid, forward, address))
+    return config
 
 
 def closed_port_messages(closed: Iterable[tuple[str, Forward, str]]) -> dict[str, str]:
     """Return the status message about each VM's closed ports, by UUID."""
-    found: dict[str, list[str]] = {}
+    messages: dict[str, list[str]] = {}
     for uuid, forward, why in closed:
-        found.setdefault(uuid, []).append(f"{forward.listener} is not forwarded: {why}")
-    return {uuid: "; ".join(sorted(lines)[:3]) for uuid, lines in found.items()}
+        messages.setdefault(uuid, []).append(f"{forward.listener} is not forwarded: {why}")
+    return {uuid: "; ".join(sorted(lines)[:3]) for uuid, lines in messages.items()}

@@ -1,7 +1,9 @@
 """The control loop for a node's DNS names and forwarded ports on the `nat` network.
 
-Both are derived only from the replicated state, so they follow a VM to another node and come back
-after any restart.
+Names and ports are derived only from the replicated state, so they follow a VM to another node and
+come back after any restart.
+
+`nat` is the built-in network on which each node connects its guests through NAT.
 """
 
 from __future__ import annotations
@@ -32,7 +34,7 @@ RETRY_SECONDS = 5.0
 class NatLoop:
     """Runs until closed. `on_failure` is called if the loop itself crashes.
 
-    :param wake_vm: called with the UUID of a VM whose status remark has changed.
+    :param wake_vm: called with the UUID of a VM whose status message has changed.
     """
 
     def __init__(
@@ -54,13 +56,14 @@ class NatLoop:
         self._tasks: list[asyncio.Task[None]] = []
 
     def start(self) -> None:
-        """Start the loop. The backend must be open."""
+        """Start the loop. The hypervisor backend must be open."""
         for work in (self._watch_state(), self._reconcile_ports(), self._reconcile_names()):
             self._tasks.append(spawn(work, name="nat", on_failure=self._on_failure))
 
     async def close(self) -> None:
-        """Close the forwarded ports. The names stay, because guests keep running without the
-        daemon.
+        """Close the forwarded ports.
+
+        The DNS names stay, because guests keep running and using them while blixardd is stopped.
         """
         for task in self._tasks:
             task.cancel()
@@ -86,17 +89,19 @@ class NatLoop:
         failed: dict[Route, str] = {}
         while True:
             await _wait_for_wakeup(self._ports_wakeup, retry=bool(failed))
-            wanted = self._desired_config()
-            failed = await self._forwarding.set_routes(wanted.routes)
+            desired = self._desired_config()
+            failed = await self._forwarding.set_routes(desired.routes)
             closed = [(route.uuid, route.forward, why) for route, why in failed.items()]
-            old, new = dict(self._ports.status_notes), closed_port_messages(wanted.closed + closed)
+            old, new = dict(self._ports.status_notes), closed_port_messages(desired.closed + closed)
             self._ports.status_notes.clear()
             self._ports.status_notes.update(new)
             for uuid in {uuid for uuid, _ in old.items() ^ new.items()}:
                 self._wake_vm(uuid)
 
     async def _reconcile_names(self) -> None:
-        """Update the names, even after a mere report: the network may have just been created.
+        """Update the DNS names at each wake-up, even if they have not changed.
+
+        A VM's status report may mean that the network was just created and has no names yet.
 
         This is a separate task, so that port forwarding does not wait for a hung libvirtd.
         """

@@ -58,17 +58,18 @@ class NoQuorumStarter:
         """Start the guest on this node, even if it may be running elsewhere.
 
         :param subject: who requested the start and when, for the audit log.
-        :raises BlixardError: as `Backend.start`; also if the start cannot be recorded, or if quorum
-            briefly returned and gave the VM to another node or to an operation.
+        :raises BlixardError: if the hypervisor cannot start the guest, if the start cannot be
+            recorded, or if quorum briefly returned and gave the VM to another node or to an
+            operation.
         """
         had_permit = vm.uuid in self._ports.permits.epochs
         async with self._ports.vm_locks.lock(vm.uuid):
             require_permit(self._ports, vm.uuid)
             try:
                 async with self._file_lock:
-                    notes = await in_thread(self._load_records)
+                    records = await in_thread(self._load_records)
                     await self._save_records(
-                        (*notes, NoteGuestAccess(uuid=vm.uuid, subject=subject))
+                        (*records, NoteGuestAccess(uuid=vm.uuid, subject=subject))
                     )
                 await self._ports.backend.start(vm.uuid)
             except BlixardError:
@@ -87,14 +88,17 @@ class NoQuorumStarter:
                 self._wakeup.set()
 
     async def _propose_recorded_starts(self) -> bool:
-        """Propose all recorded starts and return whether that worked. A crash can duplicate one."""
+        """Propose all recorded starts, and return whether that worked.
+
+        After a crash between a proposal and the update of the file, that start is proposed twice.
+        """
         async with self._file_lock:
-            notes = await in_thread(self._load_records)
+            records = await in_thread(self._load_records)
             try:
-                while notes:
-                    await self._propose_start(notes[0])
-                    notes = notes[1:]
-                    await self._save_records(notes)
+                while records:
+                    await self._propose_start(records[0])
+                    records = records[1:]
+                    await self._save_records(records)
             except BlixardError:
                 return False
         return True

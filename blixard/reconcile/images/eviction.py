@@ -3,6 +3,8 @@
 A needed replica is never evicted. `blixard.state.images.replicas.drop_blocker` checks this here,
 and again when the drop is applied. Other replicas are evicted by the cluster's rules or to free
 space.
+
+An image replica is one node's copy of an image. A prefetch fetches an image before any VM needs it.
 """
 
 from __future__ import annotations
@@ -33,9 +35,7 @@ The gap to HIGH_WATERMARK_PERCENT prevents fetching images that would be evicted
 
 
 class StoredReplica(Value, frozen=True):
-    """A replica on this node's disk: its allocated size, and when it arrived or was last
-    verified.
-    """
+    """A replica on this node's disk. `since_ms` is when it arrived or was last verified."""
 
     sha256: str
     allocated_bytes: int
@@ -49,9 +49,7 @@ class DiskSpace(Value, frozen=True):
     free_bytes: int
 
     def bytes_until(self, percent: int) -> int:
-        """Return the bytes that fit until the usage reaches `percent`; negative above that
-        usage.
-        """
+        """Return the bytes that fit until the usage reaches `percent`; negative if it is above."""
         return self.free_bytes - self.total_bytes * (100 - percent) // 100
 
 
@@ -64,26 +62,29 @@ class Eviction(Value, frozen=True):
 
 def images_that_fit(wanted: Iterable[WantedImage], space: DiskSpace) -> tuple[WantedImage, ...]:
     """Return the wanted images that fit on the disk together."""
-    return tuple(want for want, lacking in _with_shortfall(wanted, space) if not lacking)
+    return tuple(image for image, shortfall in _with_shortfall(wanted, space) if not shortfall)
 
 
 def space_shortfalls(wanted: Iterable[WantedImage], space: DiskSpace) -> dict[str, int]:
     """Return the missing bytes, by SHA-256, of the wanted images that do not fit."""
-    return {want.sha256: lacking for want, lacking in _with_shortfall(wanted, space) if lacking}
+    return {
+        image.sha256: shortfall for image, shortfall in _with_shortfall(wanted, space) if shortfall
+    }
 
 
 def _with_shortfall(
     wanted: Iterable[WantedImage], space: DiskSpace
 ) -> Iterator[tuple[WantedImage, int]]:
-    """Yield each image with its missing bytes. An image that fits uses up space for later
-    images.
+    """Yield each image with the number of bytes of space that it lacks.
+
+    An image that fits reduces the space that is left for the images after it.
     """
-    for want in wanted:
-        spare = want.priority is Priority.PREFETCH
-        left = space.bytes_until(LOW_WATERMARK_PERCENT) if spare else space.free_bytes
-        yield want, max(0, want.size_bytes - left)
-        if want.size_bytes <= left:
-            space = DiskSpace(space.total_bytes, space.free_bytes - want.size_bytes)
+    for image in wanted:
+        is_prefetch = image.priority is Priority.PREFETCH
+        left = space.bytes_until(LOW_WATERMARK_PERCENT) if is_prefetch else space.free_bytes
+        yield image, max(0, image.size_bytes - left)
+        if image.size_bytes <= left:
+            space = DiskSpace(space.total_bytes, space.free_bytes - image.size_bytes)
 
 
 def evictable_bytes(state: ClusterState, node: str, stored: Mapping[str, int]) -> int:
@@ -92,15 +93,16 @@ def evictable_bytes(state: ClusterState, node: str, stored: Mapping[str, int]) -
     :param stored: the allocated bytes of each image on the node, by SHA-256.
     """
     known = records_by_sha256(state)
-    found = 0
+    total = 0
     for sha256, size in stored.items():
         if _can_evict(state, sha256, node, source_nodes(known.get(sha256, []))):
-            found += size
-    return found
+            total += size
+    return total
 
 
 def _can_evict(state: ClusterState, sha256: str, node: str, replica_nodes: frozenset[str]) -> bool:
-    # A fast path for most replicas: `drop_blocker` goes through all VMs of the node to name one.
+    # A fast path that decides most replicas. `drop_blocker` is slower, because it sorts all VMs of
+    # the node in order to name one in its message.
     if node not in replica_nodes or is_used_on(state, node, sha256):
         return False
     return not drop_blocker(state, sha256, node, replica_nodes)
@@ -120,46 +122,50 @@ def plan_evictions(
     """
     replicas = {stored.sha256: stored for stored in stored_replicas}
     known = records_by_sha256(state)
-    guesses = predict_images(state, node)
-    going: list[Eviction] = []
-    spare: list[tuple[tuple[int, int], StoredReplica]] = []
+    predicted = predict_images(state, node)
+    evictions: list[Eviction] = []
+    candidates: list[tuple[tuple[int, int], StoredReplica]] = []
     for sha256, replica in replicas.items():
         records = known.get(sha256, [])
         if not _can_evict(state, sha256, node, source_nodes(records)):
             continue
-        asked = explicit_demand(records, state.nodes[node]) is not None
+        is_requested = explicit_demand(records, state.nodes[node]) is not None
         used_ms = _last_use_ms(state, records, node, replica)
-        if not asked and sha256 not in guesses and (why := _expiry_reason(state, records, used_ms)):
-            going.append(Eviction(sha256, why))
+        if (
+            not is_requested
+            and sha256 not in predicted
+            and (why := _expiry_reason(state, records, used_ms))
+        ):
+            evictions.append(Eviction(sha256, why))
         else:
-            spare.append(((2 if asked else int(sha256 in guesses), used_ms), replica))
-    gained = sum(replicas[drop.sha256].allocated_bytes for drop in going)
+            candidates.append(((2 if is_requested else int(sha256 in predicted), used_ms), replica))
+    freed = sum(replicas[eviction.sha256].allocated_bytes for eviction in evictions)
     needed = _bytes_to_free(space, wanted)
-    for _, replica in sorted(spare, key=lambda entry: (entry[0], entry[1].sha256)):
-        if gained >= needed:
+    for _, replica in sorted(candidates, key=lambda entry: (entry[0], entry[1].sha256)):
+        if freed >= needed:
             break
-        going.append(Eviction(replica.sha256, "the image store is full"))
-        gained += replica.allocated_bytes
-    return tuple(going)
+        evictions.append(Eviction(replica.sha256, "the image store is full"))
+        freed += replica.allocated_bytes
+    return tuple(evictions)
 
 
 def _bytes_to_free(space: DiskSpace, wanted: Iterable[WantedImage]) -> int:
     """Return the number of bytes to free, or 0 if there is enough space."""
-    crowded = (
+    excess = (
         -space.bytes_until(LOW_WATERMARK_PERCENT)
         if space.bytes_until(HIGH_WATERMARK_PERCENT) < 0
         else 0
     )
-    urgent = (want.size_bytes for want in wanted if want.priority is not Priority.PREFETCH)
-    return max(0, crowded, next(urgent, 0) - space.free_bytes)
+    urgent = (image.size_bytes for image in wanted if image.priority is not Priority.PREFETCH)
+    return max(0, excess, next(urgent, 0) - space.free_bytes)
 
 
 def _last_use_ms(
     state: ClusterState, records: list[ImageRecord], node: str, replica: StoredReplica
 ) -> int:
     """Return the later of the image's last launch on the node and the replica's time (Unix ms)."""
-    started = (state.launches.get(f"{image.name}@{node}") for image in records)
-    return max(replica.since_ms, *(launch.last_ms for launch in started if launch is not None), 0)
+    launches = (state.launches.get(f"{image.name}@{node}") for image in records)
+    return max(replica.since_ms, *(launch.last_ms for launch in launches if launch is not None), 0)
 
 
 def _expiry_reason(state: ClusterState, records: list[ImageRecord], used_ms: int) -> str:

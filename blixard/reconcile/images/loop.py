@@ -53,7 +53,8 @@ FETCH_CONCURRENCY = 2
 class ImageLoop:
     """Runs until closed.
 
-    :param sweep: removes stored images that have no record and are not about to get one.
+    :param sweep: removes the stored images that have no record in the cluster state, except those
+        that are being imported.
     :param on_failure: called if the loop itself crashes.
     """
 
@@ -107,7 +108,7 @@ class ImageLoop:
                 _log.warning("failed to reconcile image replicas", error=str(error))
 
     async def _reconcile(self) -> None:
-        """Record unlisted replicas, evict unneeded replicas, and fetch wanted replicas."""
+        """Record unlisted replicas in the state, evict unneeded ones, and fetch wanted ones."""
         state, node = self._ports.state(), self._ports.node
         if state.level < PLACING_LEVEL:
             return
@@ -120,49 +121,53 @@ class ImageLoop:
             await self._sweep()
         for image in stored:
             records = known.get(image.sha256, [])
-            if records and node not in {holder for record in records for holder in record.holders}:
+            if records and node not in {
+                replica_node for record in records for replica_node in record.holders
+            }:
                 await self._run_with_backoff(
                     image.sha256, partial(self._replicas.record, image.sha256)
                 )
         await self._report_missing(state, known, {image.sha256 for image in stored})
-        missing_ms, held, room = (
+        missing_ms, replicas, space = (
             self._backoff.missing_ms(), await self._stored_replicas(stored),
             await self._disk_space(),
         )  # fmt: skip
 
         def decide() -> tuple[tuple[WantedImage, ...], tuple[Eviction, ...]]:
             wanted = wanted_images(state, node, missing_ms)
-            return wanted, plan_evictions(state, node, held, room, wanted)
+            return wanted, plan_evictions(state, node, replicas, space, wanted)
 
         # Runs in a thread, because with a thousand nodes it takes some tenths of a second.
-        wanted, going = await asyncio.to_thread(decide)
-        for drop in going:
-            await self._run_with_backoff(drop.sha256, partial(self._evict, drop))
-        for want in images_that_fit(wanted, await self._disk_space()):
-            self._start_fetch(want)
+        wanted, evictions = await asyncio.to_thread(decide)
+        for eviction in evictions:
+            await self._run_with_backoff(eviction.sha256, partial(self._evict, eviction))
+        for wanted_image in images_that_fit(wanted, await self._disk_space()):
+            self._start_fetch(wanted_image)
 
     async def _report_missing(
         self, state: ClusterState, known: dict[str, list[ImageRecord]], stored: set[str]
     ) -> None:
         """Report the replicas that the state lists on this node but that are missing or invalid."""
-        here = {
+        listed_here = {
             content
             for content, records in known.items()
             if self._ports.node in source_nodes(records)
         }
-        for sha256 in sorted(here - stored):
+        for sha256 in sorted(listed_here - stored):
             await self._run_with_backoff(sha256, partial(self._replicas.report_if_damaged, sha256))
 
     async def _stored_replicas(self, stored: tuple[StoredImage, ...]) -> list[StoredReplica]:
         def stat_files() -> list[StoredReplica]:
-            found = []
+            replicas = []
             for image in stored:
                 try:
                     since = self._ports.images.path(image.sha256).stat().st_mtime_ns
                 except FileNotFoundError:
                     continue
-                found.append(StoredReplica(image.sha256, image.allocated_bytes, since // 1_000_000))
-            return found
+                replicas.append(
+                    StoredReplica(image.sha256, image.allocated_bytes, since // 1_000_000)
+                )
+            return replicas
 
         return await in_thread(stat_files)
 
@@ -202,8 +207,8 @@ class ImageLoop:
             await work()
             self._backoff.record_success(sha256)
         except BlixardError as error:
-            hopeless = sha256 in self._fetching and error.code is Code.FAILED_PRECONDITION
-            self._backoff.record_failure(sha256, permanent=hopeless)
+            permanent = sha256 in self._fetching and error.code is Code.FAILED_PRECONDITION
+            self._backoff.record_failure(sha256, permanent=permanent)
             _log.warning("failed to update image replica", sha256=sha256, error=str(error))
 
 

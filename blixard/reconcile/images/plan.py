@@ -1,7 +1,9 @@
 """Decides which images a node should have, and why. Pure, so all nodes reach the same result.
 
-Explicit demand comes first: pins, missing replicas and prefetch requests. Then come the images that
-the node will probably need, predicted from its past launches.
+An image replica is one node's copy of an image. Explicit demand comes first: images that an
+operator pinned to the node, images with too few replicas, and prefetch requests. Then come the
+images that the node will probably need, predicted from its past launches (starts of a guest from an
+image).
 """
 
 from __future__ import annotations
@@ -25,9 +27,12 @@ from blixard.state.images.sources import source_nodes
 ZONE, REGION = "zone", "region"
 """The node labels that identify failure domains."""
 TAKEOVER_MS = 300_000
-"""How long a replica may be missing before one more node creates it, as the first may be down."""
+"""How long a replica may be missing before an additional node creates it.
+
+The node that was chosen first may be down.
+"""
 LAUNCHES_MIN = 2
-"""The number of launches from which a node is predicted to need an image. One may be a test."""
+"""The number of launches that predict a need for an image. A single launch may be a test."""
 DAY_MS = 86_400_000
 
 
@@ -42,11 +47,11 @@ class WantedImage(Value, frozen=True):
 
 def records_by_sha256(state: ClusterState) -> dict[str, list[ImageRecord]]:
     """Return the image records grouped by SHA-256, sorted by name."""
-    found: dict[str, list[ImageRecord]] = {}
+    grouped: dict[str, list[ImageRecord]] = {}
     for key in sorted(state.images):
         image = state.images[key]
-        found.setdefault(image.sha256, []).append(image)
-    return found
+        grouped.setdefault(image.sha256, []).append(image)
+    return grouped
 
 
 def wanted_images(
@@ -56,13 +61,13 @@ def wanted_images(
 
     :param missing_ms: how long this node has seen each image under-replicated, by SHA-256.
     """
-    here = state.nodes.get(node)
-    if here is None or not here.shares_images:
+    node_record = state.nodes.get(node)
+    if node_record is None or not node_record.shares_images:
         return ()
-    guesses, waited = predict_images(state, node), missing_ms or {}
-    standbys = (state.vms[uuid] for uuid in sorted(state.replicas_by_node.get(node, ())))
-    held = {sha256: vm for vm in standbys for _, sha256 in vm.images}
-    found = []
+    predicted, waited = predict_images(state, node), missing_ms or {}
+    replicated_vms = (state.vms[uuid] for uuid in sorted(state.replicas_by_node.get(node, ())))
+    needed_by_replicas = {sha256: vm for vm in replicated_vms for _, sha256 in vm.images}
+    wanted = []
     for sha256, records in records_by_sha256(state).items():
         complete = source_nodes(records)
         if node in complete or not complete:
@@ -77,24 +82,24 @@ def wanted_images(
                     Priority.BOOT,
                     f"{vm_name} needs the image, and the local replica is damaged or missing",
                 )
-        if reason is None and sha256 in held:
+        if reason is None and sha256 in needed_by_replicas:
             reason = (
                 Priority.REPLICA,
-                f"the replica of {describe_vm(state, held[sha256])} needs the image",
+                f"the replica of {describe_vm(state, needed_by_replicas[sha256])} needs the image",
             )
-        reason = reason or explicit_demand(records, here)
-        reason = reason or _replica_demand(state, records, here, waited.get(sha256, 0))
-        if reason is None and sha256 in guesses:
-            reason = Priority.PREFETCH, guesses[sha256]
+        reason = reason or explicit_demand(records, node_record)
+        reason = reason or _replica_demand(state, records, node_record, waited.get(sha256, 0))
+        if reason is None and sha256 in predicted:
+            reason = Priority.PREFETCH, predicted[sha256]
         if reason is not None:
             size = max(image.size_bytes for image in records)
-            found.append(WantedImage(sha256, size, *reason))
+            wanted.append(WantedImage(sha256, size, *reason))
     order = list(Priority)
-    return tuple(sorted(found, key=lambda want: (order.index(want.priority), want.size_bytes)))
+    return tuple(sorted(wanted, key=lambda want: (order.index(want.priority), want.size_bytes)))
 
 
 def describe_vm(state: ClusterState, vm: VmRecord) -> str:
-    """Return the VM's name for a message, or a placeholder if a scoped state hides the VM."""
+    """Return the VM's name for a message, or a placeholder if the caller may not see the VM."""
     return "another tenant's VM" if state.vm(vm.name) is None else f"VM {vm.name}"
 
 
@@ -104,11 +109,11 @@ def explicit_demand(
     """Return the priority and reason if the image is pinned or prefetched to the node, or None."""
     records = list(records)
     for image in records:
-        if by := matching_selector(image.placed.pins, node):
-            return Priority.REPLICA, f"pinned on {_describe_selector(by)}"
+        if selector := matching_selector(image.placed.pins, node):
+            return Priority.REPLICA, f"pinned on {_describe_selector(selector)}"
     for image in records:
-        if by := matching_selector(image.placed.prefetch, node):
-            return Priority.PREFETCH, f"prefetched to {_describe_selector(by)}"
+        if selector := matching_selector(image.placed.prefetch, node):
+            return Priority.PREFETCH, f"prefetched to {_describe_selector(selector)}"
     return None
 
 
@@ -117,19 +122,19 @@ def predict_images(state: ClusterState, node: str) -> dict[str, str]:
 
     These are the newest versions of the images that guests were recently started from on the node.
     """
-    found: dict[str, str] = {}
+    predicted: dict[str, str] = {}
     if not state.image_rules.predict:
-        return found
+        return predicted
     for launch in sorted(state.launches.values(), key=lambda record: record.key):
         ago_ms = state.clock_ms - launch.last_ms
         if launch.node != node or launch.count < LAUNCHES_MIN or ago_ms >= LAUNCHES_FORGOTTEN_MS:
             continue
         if (image := state.newest_image(launch.image)) is not None:
-            found[image.sha256] = (
+            predicted[image.sha256] = (
                 f"predicted: {launch.count} VMs were started from {launch.image} on this node, "
                 f"most recently {_format_days_ago(ago_ms)}"
             )
-    return found
+    return predicted
 
 
 def count_missing_replicas(state: ClusterState, records: list[ImageRecord]) -> int:
@@ -138,9 +143,7 @@ def count_missing_replicas(state: ClusterState, records: list[ImageRecord]) -> i
 
 
 def sources_by_distance(state: ClusterState, records: list[ImageRecord], node: str) -> list[str]:
-    """Return the nodes that have the image, nearest to `node` first: same zone, then same
-    region.
-    """
+    """Return the other nodes that have the image: first in `node`'s zone, then in its region."""
     return sorted(
         source_nodes(records) - {node}, key=lambda peer: (_distance(state, node, peer), peer)
     )
@@ -149,17 +152,17 @@ def sources_by_distance(state: ClusterState, records: list[ImageRecord], node: s
 def other_fetching_nodes(state: ClusterState, records: list[ImageRecord], node: str) -> list[str]:
     """Return the other nodes that should be fetching the image now, nearest first."""
     sha256 = records[0].sha256
-    wanting = {
+    fetching = {
         peer.name
         for peer in state.nodes.values()
         if explicit_demand(records, peer) is not None or is_used_on(state, peer.name, sha256)
     }
-    wanting.update(node for image in records for node in image.damaged_on)
-    wanting.update(
+    fetching.update(node for image in records for node in image.damaged_on)
+    fetching.update(
         islice(_candidates_by_spread(state, records), count_missing_replicas(state, records))
     )
-    wanting -= source_nodes(records) | {node}
-    return sorted(wanting, key=lambda peer: (_distance(state, node, peer), peer))
+    fetching -= source_nodes(records) | {node}
+    return sorted(fetching, key=lambda peer: (_distance(state, node, peer), peer))
 
 
 def _replica_demand(
@@ -168,11 +171,14 @@ def _replica_demand(
     """Return the priority and reason if this node should create a missing replica, or None."""
     if not (missing := count_missing_replicas(state, records)):
         return None
-    turns = missing + missing_ms // TAKEOVER_MS
-    if local_node.name not in islice(_candidates_by_spread(state, records), turns):
+    candidate_count = missing + missing_ms // TAKEOVER_MS
+    if local_node.name not in islice(_candidates_by_spread(state, records), candidate_count):
         return None
-    have = len(source_nodes(records))
-    return Priority.REPLICA, f"{have} of {desired_replica_count(state, records)} replicas exist"
+    replica_count = len(source_nodes(records))
+    return (
+        Priority.REPLICA,
+        f"{replica_count} of {desired_replica_count(state, records)} replicas exist",
+    )
 
 
 def _assigned_nodes(state: ClusterState, records: list[ImageRecord]) -> frozenset[str]:
@@ -192,24 +198,26 @@ def _candidates_by_spread(state: ClusterState, records: list[ImageRecord]) -> It
     with the fewest replicas in their region, and then in their zone. A hash of the content and the
     node name breaks ties, so that images do not all gather on the same nodes.
     """
-    have = _assigned_nodes(state, records)
-    places = [_failure_domain(state, name) for name in have]
-    left = [
-        peer.name for peer in state.nodes.values() if peer.shares_images and peer.name not in have
+    assigned = _assigned_nodes(state, records)
+    domains = [_failure_domain(state, name) for name in assigned]
+    candidates = [
+        peer.name
+        for peer in state.nodes.values()
+        if peer.shares_images and peer.name not in assigned
     ]
     sha256, damaged = records[0].sha256, {peer for image in records for peer in image.damaged_on}
 
     def key(name: str) -> tuple[bool, int, int, bytes]:
-        place = _failure_domain(state, name)
+        domain = _failure_domain(state, name)
         tiebreak = hashlib.sha256(f"{sha256}/{name}".encode()).digest()
-        in_region = sum(place[0] == other for other, _ in places)
-        return name not in damaged, in_region, places.count(place), tiebreak
+        in_region = sum(domain[0] == other for other, _ in domains)
+        return name not in damaged, in_region, domains.count(domain), tiebreak
 
-    while left:
-        following = min(left, key=key)
-        yield following
-        left.remove(following)
-        places.append(_failure_domain(state, following))
+    while candidates:
+        best = min(candidates, key=key)
+        yield best
+        candidates.remove(best)
+        domains.append(_failure_domain(state, best))
 
 
 def _failure_domain(state: ClusterState, name: str) -> tuple[str, str]:

@@ -1,4 +1,8 @@
-"""Executes the steps that add and remove this node's image replicas."""
+"""Executes the steps that add and remove this node's image replicas.
+
+An image replica is one node's copy of an image. A hold protects the file from removal, and any
+number of holds can exist at once. A claim is exclusive, and is required to remove the file.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +30,7 @@ from blixard.state.images.sources import source_nodes
 _log = structlog.get_logger(__name__)
 
 DROP_APPROVAL_SECONDS = 30.0
-"""The timeout for the cluster's approval to drop a replica, which is unusable meanwhile."""
+"""How long to wait for the cluster to approve a drop. The replica is unusable during the wait."""
 
 TransferCallback = Callable[[Transfer], Awaitable[None]]
 
@@ -51,7 +55,7 @@ class ImageReplicaPorts:
 
 
 class ImageReplicas:
-    """The only way to fetch a replica from other nodes, or to remove one that still has a name."""
+    """The only code that may fetch a replica, or remove the replica of a recorded image."""
 
     def __init__(self, ports: ImageReplicaPorts) -> None:
         self._ports = ports
@@ -81,7 +85,8 @@ class ImageReplicas:
             `ImageMover.fetch`.
         """
         async with AsyncExitStack() as stack:
-            # This level cannot record a fetched replica.
+            # Below this feature level (version of the log's commands) a fetched replica cannot be
+            # recorded, so only an image that is already here can be used.
             if self._ports.state().level < PLACING_LEVEL:
                 yield await stack.enter_async_context(self._ports.images.hold(sha256))
                 return
@@ -116,7 +121,7 @@ class ImageReplicas:
         node, images = self._ports.node, self._ports.images
         if await images.is_intact(sha256) and not await images.verify(sha256):
             return
-        # Unless it was dropped meanwhile.
+        # A missing file is not damage if the replica was dropped meanwhile.
         if node in source_nodes(records_with_sha256(self._ports.state(), sha256)):
             _log.error("image replica is damaged or missing", sha256=sha256)
             await self._ports.propose(ReportImage(sha256=sha256, node=node, damaged=True))
@@ -148,30 +153,30 @@ class ImageReplicas:
         on_progress: TransferCallback,
     ) -> None:
         """Execute the steps. Their holds and claims last until `stack` is closed."""
-        removing: list[Callable[[], Awaitable[bool]]] = []
-        answer: Any = None
+        removers: list[Callable[[], Awaitable[bool]]] = []
+        result: Any = None
         while True:
             try:
-                step = steps.send(answer)
+                step = steps.send(result)
             except StopIteration:
                 return
             match step:
                 case s.ReadState():
-                    answer = self._ports.state()
+                    result = self._ports.state()
                 case s.Hold():
-                    answer = await self._try_hold(step.sha256, stack)
+                    result = await self._try_hold(step.sha256, stack)
                 case s.Claim():
-                    answer = await self._try_claim(step.sha256, stack, removing)
+                    result = await self._try_claim(step.sha256, stack, removers)
                 case s.Fetch():
                     await self._fetch(step.order, on_progress)
                 case s.ConfirmReplicas():
-                    answer = await self._ports.confirm(step.sha256, step.nodes)
+                    result = await self._ports.confirm(step.sha256, step.nodes)
                 case s.Propose():
-                    answer = await self._propose(
-                        step.body, DROP_APPROVAL_SECONDS if removing else None
+                    result = await self._propose(
+                        step.body, DROP_APPROVAL_SECONDS if removers else None
                     )
                 case s.Remove():
-                    answer = await removing[0]()
+                    result = await removers[0]()
 
     async def _try_hold(self, sha256: str, stack: AsyncExitStack) -> str | None:
         """Hold an image and return its manifest's digest, or None if no usable replica is here."""

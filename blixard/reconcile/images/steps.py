@@ -6,6 +6,8 @@ Each protocol is a generator that yields the next step and is sent the step's re
 Two rules protect a needed replica. A node reports a replica only while it holds the file. A node
 drops a replica only under an exclusive claim, which lasts from before the proposal until the file
 is removed.
+
+An image's manifest lists the hashes of its chunks, so that a transfer can verify each chunk.
 """
 
 from __future__ import annotations
@@ -57,9 +59,7 @@ class Fetch(Value, frozen=True):
 
 
 class ConfirmReplicas(Value, frozen=True):
-    """Ask nodes whether their replica is complete. The result is the names of those that
-    confirm.
-    """
+    """Ask nodes whether their replica is complete. The result lists the nodes that confirm."""
 
     sha256: str
     nodes: tuple[str, ...]
@@ -86,8 +86,8 @@ def hold_replica(
 ) -> Generator[Step, Any, str]:
     """Hold a replica on this node, fetching it if necessary, and return its manifest's digest.
 
-    A newly imported image needs this too: it may have been evicted concurrently, because other
-    nodes have the same content.
+    A newly imported image may need the fetch too. If other nodes already have the same content,
+    this node may evict the file before the import is recorded.
 
     :raises BlixardError: if the image cannot be fetched.
     """
@@ -130,9 +130,8 @@ def drop_replica(node: str, sha256: str) -> Steps:
         )
     state: ClusterState = yield ReadState()
     others = source_nodes(records_with_sha256(state, sha256)) - {node}
-    if reason := drop_blocker(
-        state, sha256, node, others
-    ):  # Checked first, to avoid needless calls.
+    # Check the state first, to avoid needless calls to the other nodes.
+    if reason := drop_blocker(state, sha256, node, others):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="node")
     confirmed = yield ConfirmReplicas(sha256, tuple(sorted(others)))
     body = c.DropReplica(sha256=sha256, node=node, confirmed=tuple(sorted(confirmed)))
@@ -151,17 +150,18 @@ def build_fetch_request(
     records = records_with_sha256(state, sha256)
     if not records:
         raise BlixardError(Code.NOT_FOUND, f"there is no image with sha256 {sha256}")
-    holders = sources_by_distance(state, records, node)
+    sources = sources_by_distance(state, records, node)
     image = min(records, key=lambda record: record.key)
-    if not holders:
+    if not sources:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"no other node has a complete replica of image {image.key}: import the same file "
             f"again as {image.key} (sha256 {sha256})",
         )
     others = other_fetching_nodes(state, records, node)
-    # Different names of one content may have manifests of different kinds. Nodes that got their
-    # replica earlier have the older kind.
+    # Records with the same content may have manifests that use different hash functions. Prefer a
+    # manifest that several nodes have confirmed, and then the older kind (SHA-256), because nodes
+    # that got their replica earlier have that kind.
     manifest = min(
         (str(record.manifest) for record in records if record.manifest),
         key=lambda digest: (
@@ -174,11 +174,11 @@ def build_fetch_request(
     return FetchOrder(
         sha256=sha256,
         size_bytes=image.size_bytes,
-        holders=tuple(holders),
+        holders=tuple(sources),
         manifest_digest=manifest,
         is_confirmed=is_confirmed(records, manifest),
         others=tuple(others),
-        near=tuple(peer for peer in (*holders, *others) if is_same_region(state, node, peer)),
+        near=tuple(peer for peer in (*sources, *others) if is_same_region(state, node, peer)),
         priority=priority,
     )
 

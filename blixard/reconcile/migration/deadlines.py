@@ -3,6 +3,8 @@
 The leader fails an overdue migration itself only while the source has not begun to send the guest.
 Afterwards only the source knows where the guest is, so the leader can only tell the source to
 abort. See docs/guides/live-migration.md, "Deadlines".
+
+A run permit is the fencing token (node and epoch) that allows one node to run a VM.
 """
 
 from __future__ import annotations
@@ -29,13 +31,17 @@ PROGRESS_SECONDS: Mapping[OperationState, float] = {
 }
 """How long a migration may stay in each state without progress."""
 SCANNED_MIB_PER_SECOND = 8192
-"""QEMU reports no progress while it scans a disk's tables and zeroes the new disk. That takes time
-in proportion to the virtual size, so a live transfer gets a second more for this much of it."""
+"""A live transfer's deadline grows by one second for this many MiB of virtual disk size.
+
+QEMU reports no progress while it scans a disk's tables and zeroes the new disk, which takes time in
+proportion to the virtual size.
+"""
 OFFLINE_SECONDS = 600.0
-"""The progress deadline for an offline transfer, which ends with a sync of complete disks."""
+"""The progress deadline for an offline transfer, which ends with a slow fsync of all disks."""
 UNREACHABLE_SECONDS = 10.0
-"""How long a migration waits for a node that is marked unreachable. A new leader needs a few
-seconds to record that it can reach the node.
+"""How long a migration waits for a node that is marked unreachable.
+
+The mark may be stale, because a new leader needs a few seconds to record that it reaches the node.
 """
 CANCEL_SECONDS = 5.0
 """How long the source has to confirm a cancel before the leader confirms it."""
@@ -60,7 +66,7 @@ class Stopwatch:
 
 
 class Elapsed(NamedTuple):
-    """Seconds since a migration's last progress, and since `obstacle` last changed for it."""
+    """Seconds since a migration's last progress, and since `migration_obstacle` last changed."""
 
     progress: float
     obstacle: float
@@ -68,8 +74,8 @@ class Elapsed(NamedTuple):
 
 def active_migrations(state: ClusterState) -> list[OperationRecord]:
     """Return the migrations that have not ended, oldest first."""
-    found = (op for op in state.operations.values() if not op.ended and op.plan is UNSET)
-    return sorted(found, key=lambda op: (op.created_at_ms, op.id))
+    active = (op for op in state.operations.values() if not op.ended and op.plan is UNSET)
+    return sorted(active, key=lambda op: (op.created_at_ms, op.id))
 
 
 def progress_key(migration: OperationRecord) -> tuple[object, ...]:
@@ -86,19 +92,23 @@ def progress_key(migration: OperationRecord) -> tuple[object, ...]:
 def queued_progress_key(
     migration: OperationRecord, active: Collection[OperationRecord], *, cluster_limit: bool
 ) -> tuple[object, ...]:
-    """As `progress_key`, but a queued migration also progresses with the migrations ahead of it.
+    """Like `progress_key`, but the value also changes when a migration ahead in the queue advances.
 
     :param cluster_limit: whether migrations to other targets can be ahead of it too.
     """
     if migration.state is not _S.PREPARING:
         return progress_key(migration)
-    # Slots are not granted in order of age, so a younger migration can be ahead as well.
+    # Concurrency slots are not granted in order of age, so a younger migration can be ahead as
+    # well.
     ahead = (other for other in active if cluster_limit or other.target == migration.target)
     return tuple(map(progress_key, ahead))
 
 
 def migration_obstacle(state: ClusterState, migration: OperationRecord) -> tuple[str, str]:
-    """Return why a required node is unreachable, and why the migration is cancelled; '' if not."""
+    """Return (why a required node is unreachable, why the migration is cancelled).
+
+    Each reason is '' if it does not apply.
+    """
     vm = state.vms.get(migration.vm)
     return _unreachable_reason(state, migration), "" if vm is None else cancel_reason(migration, vm)
 
@@ -111,7 +121,8 @@ def expiry_command(
     :param stop_timeout_seconds: how long a guest may take to shut down.
     """
     if migration.overdue is not UNSET and migration.may_have_left:
-        return None  # the leader has done all that is safe
+        # The migration is already marked overdue, and only the source can safely end it.
+        return None
     unreachable, cancelled = migration_obstacle(state, migration)
     if migration.may_have_left:
         cancelled = ""
@@ -149,16 +160,16 @@ def wait_message(state: ClusterState, migration: OperationRecord) -> str:
     completing = migration.state is _S.COMPLETING
     vm = state.vms.get(migration.vm)
     name = migration.name if vm is None else vm.name
-    if unanswered := unreachable_reason(state, node):
+    if unreachable := unreachable_reason(state, node):
         if completing:
-            waits = f"waiting for {node} to resume the VM"
+            status = f"waiting for {node} to resume the VM"
         elif migration.arrived is True:
-            waits = f"transfer to {migration.target} is complete, waiting for {node}"
+            status = f"transfer to {migration.target} is complete, waiting for {node}"
         else:
-            waits = f"waiting for {node}, the only node that knows where the guest is"
+            status = f"waiting for {node}, the only node that knows where the guest is"
         remedy = _lost_host_remedy(state, migration, node, name)
         return (
-            f"{waits}: {unanswered}. Bring {node} back online. Only if its host is off and will "
+            f"{status}: {unreachable}. Bring {node} back online. Only if its host is off and will "
             f"not return, run: {remedy}"
         )
     task = "resume the VM" if completing else "abort the migration"
@@ -171,8 +182,8 @@ def wait_message(state: ClusterState, migration: OperationRecord) -> str:
 
 def _lost_host_remedy(state: ClusterState, migration: OperationRecord, node: str, name: str) -> str:
     """Return the CLI command that ends a migration without `node` and loses the least data."""
-    target_has_it = migration.arrived is True and not unreachable_reason(state, migration.target)
-    if target_has_it and node == migration.source:
+    target_has_guest = migration.arrived is True and not unreachable_reason(state, migration.target)
+    if target_has_guest and node == migration.source:
         return f"blixard operation resolve {migration.id} --host-is-off"
     vm = state.vms.get(migration.vm)
     if vm is not None and vm.has_copy:
@@ -206,14 +217,14 @@ def _disks_mib(state: ClusterState, migration: OperationRecord) -> int:
 
 
 def _stall_reason(migration: OperationRecord, limit: float) -> str:
-    source, target, time = migration.source, migration.target, roughly(limit)
+    source, target, duration = migration.source, migration.target, roughly(limit)
     if migration.state is _S.COMPLETING:
-        return f"node {target} has not resumed the VM within {time}"
+        return f"node {target} has not resumed the VM within {duration}"
     if migration.state is _S.SWITCHING:
-        return f"the switchover from {source} to {target} has not finished within {time}"
+        return f"the switchover from {source} to {target} has not finished within {duration}"
     if migration.may_have_left:
-        return f"no data was transferred from {source} to {target} for {time}"
+        return f"no data was transferred from {source} to {target} for {duration}"
     last = f" (last report: {migration.message})" if migration.message else ""
     if migration.state is _S.PREPARING:
-        return f"node {target} made no progress in preparing for the VM for {time}{last}"
-    return f"node {source} did not begin to send the VM within {time}{last}"
+        return f"node {target} made no progress in preparing for the VM for {duration}{last}"
+    return f"node {source} did not begin to send the VM within {duration}{last}"

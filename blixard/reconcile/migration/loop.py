@@ -55,7 +55,7 @@ class MigrationLoop:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Start the loop. The backend must be open."""
+        """Start the loop. The hypervisor backend must be open."""
         self._task = spawn(self._watch_state(), name="migrations", on_failure=self._on_failure)
 
     async def close(self) -> None:
@@ -69,15 +69,15 @@ class MigrationLoop:
             participant.on_domain_event(uuid)
 
     async def admit(self, operation: OperationRecord) -> bytes:
-        """Admit the source of a migration, and return the encoded offer.
+        """Allow the source of a migration to connect, and return the encoded `TargetOffer`.
 
         :raises BlixardError: if this node is not ready for the guest.
         """
-        found = self._participants.get(operation.id)
-        if found is None:
+        participant = self._participants.get(operation.id)
+        if participant is None:
             why = f"node {operation.target} has not applied operation {operation.id} yet"
             raise BlixardError(Code.UNAVAILABLE, why, retry_after=0.5)
-        return await found.target.admit(operation)
+        return await participant.target.admit(operation)
 
     async def _watch_state(self) -> None:
         table: HashTrieMap[str, OperationRecord] | None = None
@@ -145,9 +145,9 @@ class _Participant:
 
     def wake_if_changed(self) -> None:
         """Wake the participant if the operation or its VM has changed."""
-        now = self._current_records()
-        if any(a is not b for a, b in zip(now, self._last_records, strict=True)):
-            self._last_records = now
+        records = self._current_records()
+        if any(a is not b for a, b in zip(records, self._last_records, strict=True)):
+            self._last_records = records
             self._wakeup.set()
 
     def on_domain_event(self, uuid: str) -> None:
@@ -166,7 +166,7 @@ class _Participant:
         self._release_slot()
 
     async def _warm_up(self) -> None:
-        """Start the tunnel process while the target is still preparing."""
+        """Start the process that tunnels the migration's data while the target prepares."""
         operation, _ = self._current_records()
         if operation is not None and operation.state is OperationState.PREPARING:
             with suppress(BlixardError):  # Opening the tunnel reports the error later.
@@ -197,13 +197,14 @@ class _Participant:
     async def _report_error(self, error: BlixardError) -> None:
         """Show a repeated error in the operation's message, if this node is the one that must act.
 
-        If both nodes reported their errors, each report would wake the other node.
+        If both nodes reported their errors, each report would wake the other node, and the two
+        would keep overwriting each other's message.
         """
         operation, _ = self._current_records()
         if operation is None or operation.ended or self._failures < REPORT_AFTER_FAILURES:
             return
-        at_target = operation.state in {OperationState.PREPARING, OperationState.COMPLETING}
-        node = operation.target if at_target else operation.source
+        target_must_act = operation.state in {OperationState.PREPARING, OperationState.COMPLETING}
+        node = operation.target if target_must_act else operation.source
         why = f"{node} is retrying: {error.message}"
         if node == self._ports.vms.node and operation.message != why:
             with suppress(BlixardError):
@@ -232,7 +233,9 @@ class _Participant:
             return Step.NOTHING
         step = next_step(operation, vm, self._ports.vms.node)
         if step is Step.RECEIVE and self.target.withdraw():
-            return Step.NOTHING  # The guest may have arrived since the state was read.
+            # An unused earlier preparation was withdrawn. Plan again on fresh state, because the
+            # guest may have arrived since the state was read.
+            return Step.NOTHING
         if step is not Step.NOTHING:
             log = _log.debug if step is Step.WATCH else _log.info
             log("operation step", operation=operation.id, vm=operation.name, step=step.value)
@@ -262,21 +265,21 @@ class _Participant:
 
     async def _receive(self, operation: OperationRecord, vm: VmRecord) -> None:
         if not self._has_slot:
-            waits = f"queued behind other migrations to {operation.target}"
-            if self._slots.locked() and operation.message != waits:
-                await advance_migration(self._ports, operation, operation.state, waits)
+            message = f"queued behind other migrations to {operation.target}"
+            if self._slots.locked() and operation.message != message:
+                await advance_migration(self._ports, operation, operation.state, message)
             with suppress(TimeoutError):  # Bounded, because the migration may be cancelled.
                 async with asyncio.timeout(SLOT_WAIT_SECONDS):
                     await self._slots.acquire()
                     self._has_slot = True
             return  # The state may have changed meanwhile.
         if self._is_over_cluster_limit(operation):
-            waits = (
+            message = (
                 f"waiting: {self._ports.cluster_concurrency} migrations are already in progress in "
                 "the cluster"
             )
-            if operation.message != waits:
-                await advance_migration(self._ports, operation, operation.state, waits)
+            if operation.message != message:
+                await advance_migration(self._ports, operation, operation.state, message)
             await self._wait_for_cluster_slot(operation)
             return
         try:
@@ -288,14 +291,14 @@ class _Participant:
 
     def _is_over_cluster_limit(self, operation: OperationRecord) -> bool:
         """Return whether the cluster-wide limit makes the migration wait. The oldest go first."""
-        most = self._ports.cluster_concurrency
+        limit = self._ports.cluster_concurrency
         known = self._ports.vms.state().operations_sorted()
-        under_way = [
+        active = [
             other
             for other in known
             if not other.ended and other.plan is UNSET and not other.overdue
         ]
-        return bool(most) and operation.id in {queued.id for queued in under_way[most:]}
+        return bool(limit) and operation.id in {queued.id for queued in active[limit:]}
 
     async def _wait_for_cluster_slot(self, operation: OperationRecord) -> None:
         with suppress(TimeoutError):  # Bounded, because the migration may be cancelled.
@@ -305,8 +308,10 @@ class _Participant:
                         return
 
     async def _clean_up(self, operation: OperationRecord, vm: VmRecord | None) -> None:
-        """Remove the local files of a VM that belongs to another node or is failing over to this
-        one.
+        """Remove this node's leftover files of the migration.
+
+        The VM's files are obsolete if the VM belongs to another node, or if it is failing over to
+        this node and gets its disks from a replica.
         """
         vms, permits = self._ports.vms, self._ports.permits
         permits.remove_migration_ticket(operation.vm, operation.id)

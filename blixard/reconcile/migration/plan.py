@@ -71,13 +71,16 @@ def cancel_reason(operation: OperationRecord, vm: VmRecord) -> str:
     if vm.deleting:
         return f"VM {vm.name} is being deleted"
     if is_forced_off(vm) or (operation.way is MigrationWay.LIVE and not vm.settled):
-        order = vm.power.value if vm.action is UNSET else vm.action.value
-        return f"VM {vm.name} received another power request during the migration: {order}"
+        request = vm.power.value if vm.action is UNSET else vm.action.value
+        return f"VM {vm.name} received another power request during the migration: {request}"
     return ""
 
 
 def should_run_on_target(operation: OperationRecord, vm: VmRecord) -> bool:
-    """Return whether the target starts or resumes the guest. Its worker handles later requests."""
+    """Return whether the target starts or resumes the guest at the end of the migration.
+
+    Later power requests are left to the VM's worker on the target.
+    """
     if vm.deleting or is_forced_off(vm) or operation.way is MigrationWay.OFFLINE:
         return False
     if operation.way is MigrationWay.LIVE:

@@ -18,8 +18,8 @@ from blixard.reconcile.ports import ReconcilePorts
 class Permits(Protocol):
     """The files that tell the host's hypervisor which VMs it may run.
 
-    A run permit (`grant`) is for a VM of this node. A ticket (`add_migration_ticket`) is for an
-    incoming VM.
+    A run permit (`grant`) allows a VM that belongs to this node to run. A migration ticket
+    (`add_migration_ticket`) allows the hypervisor to receive a VM that still belongs to the source.
     """
 
     def grant(self, uuid: str, epoch: int) -> None: ...
@@ -41,8 +41,8 @@ class MigrationPorts:
     `vms` holds the VM loop's dependencies, and `guests` is the hypervisor's migration interface.
     `concurrency` limits concurrent incoming migrations. `cluster_concurrency` makes an incoming
     migration wait while that many older ones are active in the cluster. `mib_per_second` limits the
-    bandwidth. For these two, 0 means unlimited. `stop_timeout_seconds` is how long a guest may take
-    to shut down for a migration with restart.
+    bandwidth. For `cluster_concurrency` and `mib_per_second`, 0 means unlimited.
+    `stop_timeout_seconds` is how long a guest may take to shut down for a migration with restart.
     """
 
     vms: ReconcilePorts

@@ -30,16 +30,16 @@ async def shut_down(
     :param is_forced: returns whether a forced stop is pending, which must not wait for the guest.
     :param wakeup: set when the hypervisor reports an event for the guest.
     """
-    now, pressed = time.monotonic, float("-inf")
-    until = now() + timeout_seconds
-    while (seen := await backend.observe(uuid)) is not None and not is_off(seen):
-        if now() >= until or is_forced():
+    clock, pressed_at = time.monotonic, float("-inf")
+    deadline = clock() + timeout_seconds
+    while (observed := await backend.observe(uuid)) is not None and not is_off(observed):
+        if clock() >= deadline or is_forced():
             return False
-        if is_wanted() and now() - pressed >= ACPI_REPEAT_SECONDS:
+        if is_wanted() and clock() - pressed_at >= ACPI_REPEAT_SECONDS:
             await backend.shutdown(uuid)
-            pressed = now()
+            pressed_at = clock()
         wakeup.clear()
         with suppress(TimeoutError):
-            async with asyncio.timeout(min(ACPI_REPEAT_SECONDS, max(until - now(), 0))):
+            async with asyncio.timeout(min(ACPI_REPEAT_SECONDS, max(deadline - clock(), 0))):
                 await wakeup.wait()
     return True

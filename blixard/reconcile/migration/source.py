@@ -1,6 +1,8 @@
 """The source's side of a migration: send the VM, and report that the guest has left.
 
 The source gives up the run permit only after its hypervisor confirms that the guest has left.
+
+A run permit is the fencing token (node and epoch) that allows one node to run a VM.
 """
 
 from __future__ import annotations
@@ -47,14 +49,14 @@ transferred at that point.
 DOWNTIME_MS = 50
 """The initial downtime limit.
 
-QEMU uses all of it: QEMU pauses the guest as soon as the remaining memory can be sent in this time,
-even in the first pass.
+The limit is small because QEMU uses all of it: QEMU pauses the guest as soon as the remaining
+memory can be sent in this time, even in the first pass.
 """
 ABORT_SECONDS = 5.0
-"""How long the hypervisor has for each stage of an abort before the next, harder one."""
+"""How long each stage of an abort may take before the next, more forceful stage begins."""
 ABORT_RETRY_SECONDS = 0.2
 STALLED_SECONDS = 15.0
-"""After this long without data sent, the operation's message says so."""
+"""After this long without data sent, the operation's message reports the stall."""
 _STAGE_MESSAGES = {
     MigrationStage.STARTING: "starting QEMU on the target",
     MigrationStage.DISKS: "copying disks",
@@ -114,13 +116,15 @@ class MigrationSource:
                 await self._try_shut_down()  # An earlier attempt may have pressed the power button.
             await self._handle_abort()
             return
-        # Record that sending begins. This makes delayed commands stale: a request that the target
-        # prepare again would destroy the guest from here on.
+        # Record that sending begins, which makes all earlier commands for this migration stale.
+        # Otherwise a delayed command could make the target prepare again, and that would destroy a
+        # guest that has already arrived.
         if not await advance_migration(self._ports, operation, operation.state, sending=True):
             return
         self._operation = replace(operation, turn=operation.turns + 1, sending=True)
         try:
-            # The migration drops a replica on the target, which may be the last good copy.
+            # The migration drops the VM's replica on the target, which may be the last good copy.
+            # So first check that the disks here are undamaged.
             if operation.way is MigrationWay.OFFLINE and has_replica_on(vm, operation.target):
                 await check_before_start(self._ports.vms, vm)
             if operation.way is MigrationWay.RESTART:
@@ -141,10 +145,11 @@ class MigrationSource:
             await self._handle_abort()
 
     async def _has_domain(self) -> bool:
-        """Return whether the hypervisor still has the guest. No tunnel may be open.
+        """Return whether the hypervisor still has the guest. Call this only with the tunnel closed.
 
-        The hypervisor cannot tell while QEMU hangs at the switchover. A forced stop kills that
-        process here, because the VM's worker does not act before the migration has ended.
+        The hypervisor cannot answer while QEMU hangs at the switchover. If a forced stop is
+        pending, this method kills QEMU itself, because the VM's worker does not act before the
+        migration has ended.
         """
         uuid = self._vm.uuid
         try:
@@ -213,7 +218,8 @@ class MigrationSource:
                         limits=self._limits(may_switch=has_leader),
                         on_progress=self._on_progress,
                     )
-            if sent:  # The guest is paused, so report first and clean up later.
+            # The guest is paused until the report is applied, so report first and clean up later.
+            if sent:
                 for task in tasks:
                     task.cancel()
                 await self._release_permit()
@@ -251,25 +257,29 @@ class MigrationSource:
         done, done_at = 0, time.monotonic()
         while True:
             await asyncio.sleep(REPORT_SECONDS)
-            now = self._progress_report()
+            report = self._progress_report()
             switching = self._last_progress.stage is MigrationStage.SWITCHING
             state = OperationState.SWITCHING if switching else self._operation.state
-            if now.bytes_done != done:
-                done, done_at = now.bytes_done, time.monotonic()
+            if report.bytes_done != done:
+                done, done_at = report.bytes_done, time.monotonic()
             stalled = not switching and time.monotonic() - done_at >= STALLED_SECONDS
-            if (now, stalled) == (reported, reported_stalled) and state is self._operation.state:
+            if (report, stalled) == (reported, reported_stalled) and state is self._operation.state:
                 continue
             message = _STAGE_MESSAGES[self._last_progress.stage]
             if stalled:
                 message += (
                     f"; no data was sent to {self._operation.target} for over {STALLED_SECONDS:g} s"
                 )
-            if await advance_migration(self._ports, self._operation, state, message, progress=now):
-                reported, reported_stalled = now, stalled
+            if await advance_migration(
+                self._ports, self._operation, state, message, progress=report
+            ):
+                reported, reported_stalled = report, stalled
                 self._operation = self._latest_operation()
 
     async def _abort_on_request(self, tunnel: Tunnel, limit: asyncio.Timeout) -> None:
-        """Abort the transfer once the VM is to stay. This task is cancelled when `send` returns.
+        """Abort the transfer when the migration is cancelled or overdue.
+
+        This task is cancelled when `send` returns.
 
         An abort waits for both QEMU processes. Closing the tunnel frees the source from a target
         that hangs. If the source's own QEMU hangs, `limit` ends the wait for the hypervisor.
@@ -277,7 +287,8 @@ class MigrationSource:
         await self._wait_for_abort_request()
         with suppress(TimeoutError):
             async with asyncio.timeout(ABORT_SECONDS):
-                while True:  # the hypervisor ignores an abort that comes before the transfer
+                # Repeat, because the hypervisor ignores an abort before the transfer has begun.
+                while True:
                     with suppress(BlixardError):
                         await self._ports.guests.abort_migration(self._vm.uuid)
                     await asyncio.sleep(ABORT_RETRY_SECONDS)
@@ -302,9 +313,11 @@ class MigrationSource:
             await asyncio.sleep(LEADER_CHECK_SECONDS / 2)
             has_leader = await self._has_leader()
             if has_leader is not had_leader:
-                with suppress(BlixardError):  # Retried, or the switchover could never happen.
-                    pace = self._limits(may_switch=has_leader)
-                    await self._ports.guests.set_migration_limits(self._vm.uuid, pace)
+                # `had_leader` is unchanged after an error, so the call is retried. Otherwise the
+                # switchover could stay forbidden forever.
+                with suppress(BlixardError):
+                    limits = self._limits(may_switch=has_leader)
+                    await self._ports.guests.set_migration_limits(self._vm.uuid, limits)
                     had_leader = has_leader
 
     async def _has_leader(self) -> bool:
@@ -322,12 +335,12 @@ class MigrationSource:
         )
 
     def _progress_report(self) -> Progress:
-        sent = self._last_progress
+        progress = self._last_progress
         return Progress(
-            bytes_done=sent.bytes_done,
-            bytes_total=sent.bytes_total,
-            bytes_per_second=sent.bytes_per_second,
-            downtime_ms=sent.downtime_ms,
+            bytes_done=progress.bytes_done,
+            bytes_total=progress.bytes_total,
+            bytes_per_second=progress.bytes_per_second,
+            downtime_ms=progress.downtime_ms,
         )
 
     async def _release_permit(self) -> None:
@@ -347,7 +360,8 @@ class MigrationSource:
         if await advance_migration(
             self._ports, operation, OperationState.COMPLETING, progress=progress
         ):
-            # The guest is paused, so do not wait for the target's next update from the leader.
+            # The guest is paused until the target learns that it has the permit. Make the target
+            # catch up with the log now, instead of at the leader's next message.
             self._spawn_helper(self._wake_target())
 
     async def _wake_target(self) -> None:
@@ -367,8 +381,8 @@ class MigrationSource:
             )
             return
         operation = self._latest_operation()
-        tried = operation.attempts if isinstance(operation.attempts, int) else 0
-        retry = error.code in {Code.UNAVAILABLE, Code.CONFLICT} and tried + 1 < ATTEMPTS_MAX
+        attempts = operation.attempts if isinstance(operation.attempts, int) else 0
+        retry = error.code in {Code.UNAVAILABLE, Code.CONFLICT} and attempts + 1 < ATTEMPTS_MAX
         if self._operation.way is MigrationWay.RESTART:
             retry = False  # The guest is off and should run, so restart it here without delay.
         if retry and not await self._has_crashed():
@@ -383,9 +397,7 @@ class MigrationSource:
         await self._end_on_source(state, self._abort_reason() or "the migration was aborted")
 
     async def _end_on_source(self, state: OperationState, reason: str) -> None:
-        """End the migration with the VM on this node, and restart its guest if the attempt ended
-        it.
-        """
+        """End the migration with the VM here. Restart the guest if the attempt stopped it."""
         vm = self._latest_vm()
         if not vm.deleting and vm.power is Power.RUNNING:
             if await self._has_crashed():
@@ -404,19 +416,24 @@ class MigrationSource:
         await advance_migration(self._ports, self._latest_operation(), state, reason)
 
     async def _has_crashed(self) -> bool:
-        seen = await self._ports.vms.backend.observe(self._vm.uuid)
-        return seen is not None and seen.state is DomainState.FAILED
+        observed = await self._ports.vms.backend.observe(self._vm.uuid)
+        return observed is not None and observed.state is DomainState.FAILED
 
     async def _has_shut_down(self) -> bool:
-        seen = await self._ports.vms.backend.observe(self._vm.uuid)
-        return seen is not None and seen.state in {DomainState.STOPPING, DomainState.STOPPED}
+        observed = await self._ports.vms.backend.observe(self._vm.uuid)
+        return observed is not None and observed.state in {
+            DomainState.STOPPING,
+            DomainState.STOPPED,
+        }
 
     def _latest_vm(self) -> VmRecord:
         return self._ports.vms.state().vms.get(self._vm.uuid, self._vm)
 
     def _latest_operation(self) -> OperationRecord:
-        """Return the newest known record. This node's own last command may not be applied here
-        yet.
+        """Return the newest known record of the migration.
+
+        The local state can be older than `self._operation`, because this node's own last command
+        may not be applied here yet.
         """
         known = self._ports.vms.state().operations.get(self._operation.id, self._operation)
         return known if known.turns >= self._operation.turns else self._operation

@@ -20,7 +20,7 @@ from blixard.reconcile.vm.plan import is_off
 async def has_ended_after_transfer(
     ports: ReconcilePorts, operation: OperationRecord, vm: VmRecord
 ) -> bool:
-    """Return whether the guest ended here after the target had it complete, with no later writes.
+    """Return whether the guest ended here after its complete transfer, and wrote nothing since.
 
     The source's hypervisor resumes its guest only after several seconds without an answer, while
     the target reports the arrival after one second. A write that is newer than that report
@@ -28,8 +28,8 @@ async def has_ended_after_transfer(
     """
     if operation.arrived is not True or operation.way is not MigrationWay.LIVE:
         return False
-    seen = await ports.backend.observe(vm.uuid)
-    if seen is None or not is_off(seen):
+    observed = await ports.backend.observe(vm.uuid)
+    if observed is None or not is_off(observed):
         return False
     volumes = ports.state().volumes
     disks = [ports.files(vm.uuid).disk]

@@ -1,4 +1,7 @@
-"""The target's side of a migration: prepare for the VM, admit the source, resume the guest."""
+"""The target's side of a migration: prepare for the VM, admit the source, resume the guest.
+
+A run permit is the fencing token (node and epoch) that allows one node to run a VM.
+"""
 
 from __future__ import annotations
 
@@ -45,9 +48,9 @@ class MigrationTarget:
         self._layout: TargetLayout | None = None
 
     def withdraw(self) -> bool:
-        """Withdraw the current preparation from the source. Return whether it was still unused."""
-        berth, self._layout = self._layout, None
-        return berth is not None
+        """Discard the preparation, so that no source can use it. Return whether it was unused."""
+        layout, self._layout = self._layout, None
+        return layout is not None
 
     async def prepare(self, operation: OperationRecord, vm: VmRecord) -> None:
         """Prepare this node for the VM and advance the migration to TRANSFERRING.
@@ -74,22 +77,21 @@ class MigrationTarget:
         await advance_migration(self._ports, operation, OperationState.TRANSFERRING)
 
     async def admit(self, operation: OperationRecord) -> bytes:
-        """Return the encoded offer for the source.
+        """Return the encoded offer, which tells the source where and how to send the VM.
 
         Each preparation is offered only once, because data from an earlier attempt would remain
         visible in the disks.
 
         :raises BlixardError: UNAVAILABLE if this node must prepare again.
         """
-        berth, self._layout = self._layout, None
-        if berth is None:
+        layout, self._layout = self._layout, None
+        if layout is None:
             why = f"node {operation.target} must prepare for the migration again"
             raise BlixardError(Code.UNAVAILABLE, why, retry_after=1.0)
-        sockets = socket_paths(
-            berth.name, operation.id
-        )  # AppArmor matches them by the domain's name
+        # The paths contain the domain's name, because AppArmor grants QEMU access by that name.
+        sockets = socket_paths(layout.name, operation.id)
         tunnel = await self._ports.tunnels.admit(operation.source, operation.id, sockets)
-        return encode_offer(TargetOffer(berth=berth, sockets=sockets, tunnel=tunnel))
+        return encode_offer(TargetOffer(berth=layout, sockets=sockets, tunnel=tunnel))
 
     async def report_arrival(self, operation: OperationRecord) -> None:
         """Report that the guest has fully arrived, if its run permit does not follow promptly."""
@@ -111,11 +113,11 @@ class MigrationTarget:
 
     async def resume(self, operation: OperationRecord, vm: VmRecord) -> None:
         """Let the guest run here, now that this node owns the VM, and complete the migration."""
-        begun = time.monotonic()
+        started_at = time.monotonic()
         self._ports.permits.grant(vm.uuid, vm.permit_epoch)
         if should_run_on_target(operation, vm):
             await self._ports.vms.backend.start(vm.uuid)
-        downtime_ms = operation.progress.downtime_ms + round((time.monotonic() - begun) * 1000)
+        downtime_ms = operation.progress.downtime_ms + round((time.monotonic() - started_at) * 1000)
         self._ports.permits.remove_migration_ticket(vm.uuid, operation.id)
         remove_stale_sockets(operation)
         total = operation.progress.bytes_total
@@ -164,7 +166,10 @@ async def advance_migration(
     arrived: bool | None = None,
     sending: bool = False,
 ) -> bool:
-    """Propose a migration's progress. Return False if refused, usually because it is stale."""
+    """Propose a migration's progress.
+
+    Return False if the command is refused, which usually means that `operation` is stale.
+    """
     body = AdvanceOperation(
         id=operation.id,
         seen=operation.state,

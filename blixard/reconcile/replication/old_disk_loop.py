@@ -1,7 +1,10 @@
 """Cleans up on a node whose VMs failed over to other nodes while it was unreachable.
 
 The loop stops a guest that still runs under the old run permit and reports the split brain. It then
-sets the disks aside and reports them. Old disks are removed only at an operator's request.
+moves the VM's disks to a separate directory ("sets them aside") and reports them. These old disks
+are removed only at an operator's request.
+
+A run permit is the fencing token (node and epoch) that allows one node to run a VM.
 """
 
 from __future__ import annotations
@@ -47,7 +50,7 @@ class OldDiskLoop:
         self._found_running: set[str] = set()
 
     def start(self) -> None:
-        """Start the loop. The backend must be open."""
+        """Start the loop. The hypervisor backend must be open."""
         self._watch_task = spawn(self._watch_state(), name="old disks", on_failure=self._on_failure)
 
     async def close(self) -> None:
@@ -93,15 +96,16 @@ class OldDiskLoop:
     async def _set_aside(self, old_disk: OldDiskRecord) -> None:
         """Stop the guest and set its disks aside.
 
-        Only the newest state is used, because the VM may have returned to this node meanwhile.
+        The node first catches up with the log, because the VM may have returned to this node
+        meanwhile.
         """
         ports = self._ports
         await ports.read_index()
         if not self._is_awaited(old_disk):
             return
-        await self._destroy_guest(
-            old_disk
-        )  # Before locking: a migration may hold the lock for long.
+        # Stop the guest before taking the lock too, because a migration may hold the lock for a
+        # long time.
+        await self._destroy_guest(old_disk)
         async with ports.vm_locks.lock(old_disk.vm):
             await self._destroy_guest(old_disk)
             work = partial(
@@ -116,29 +120,31 @@ class OldDiskLoop:
         )
 
     def _is_awaited(self, old_disk: OldDiskRecord) -> bool:
-        now = self._pending_record(old_disk.id)
-        return now is not None and now.awaited
+        current = self._pending_record(old_disk.id)
+        return current is not None and current.awaited
 
     async def _destroy_guest(self, old_disk: OldDiskRecord) -> None:
         self._ports.permits.revoke(old_disk.vm)
-        seen = await self._ports.backend.observe(old_disk.vm)
-        if seen is not None and not is_off(seen):
+        observed = await self._ports.backend.observe(old_disk.vm)
+        if observed is not None and not is_off(observed):
             _log.error(
                 "split brain: a VM that failed over to another node was still running here, "
                 "powering it off",
                 vm=old_disk.name,
             )
-            if seen.state is DomainState.RUNNING:  # a paused guest has not diverged
+            # A paused guest has written nothing since the failover.
+            if observed.state is DomainState.RUNNING:
                 self._found_running.add(old_disk.id)
-                # First, because the running guest is the only evidence that outlasts a crash of
-                # this daemon. If the report fails here, it is repeated once the guest is off.
+                # Report before stopping the guest. If blixardd crashed after the stop, no evidence
+                # of the split brain would remain. If the report fails here, it is repeated once the
+                # guest is off.
                 with suppress(TimeoutError, BlixardError):
                     async with asyncio.timeout(REPORT_SECONDS):
                         await self._report_split_brain(old_disk.id)
             await self._ports.backend.destroy(old_disk.vm)
 
     async def _report_split_brain(self, key: str) -> None:
-        """Report a guest that was found running, unless the state has that already."""
+        """Report a guest that was found running, unless the split brain is already recorded."""
         state = self._ports.state()
         old = state.old_disks.get(key)
         unreported = old is not None and old.split_brain_at_ms is UNSET

@@ -19,9 +19,7 @@ RETRY_SECONDS = (0.5, 2.0, 5.0, 15.0, 60.0)
 
 
 def is_replication_paused(state: ClusterState, vm: VmRecord) -> bool:
-    """Return whether replication pauses: the disks are being created, replaced, moved or
-    deleted.
-    """
+    """Return whether replication pauses while the disks are created, replaced, moved or deleted."""
     return (
         vm.deleting
         or vm.report.state is VmState.CREATING
@@ -33,19 +31,24 @@ def is_replication_paused(state: ClusterState, vm: VmRecord) -> bool:
 
 def should_stop_before_host(state: ClusterState, vm: VmRecord) -> bool:
     """Return whether the daemon stops the guest before a host shutdown, to send its last writes."""
-    has_copy = any(replica.is_whole for replica in vm.kept_standbys)
-    return has_copy and not vm.rest and not is_replication_paused(state, vm)
+    has_replica = any(replica.is_whole for replica in vm.kept_standbys)
+    return has_replica and not vm.rest and not is_replication_paused(state, vm)
 
 
 def is_current(vm: VmRecord, replica: StandbyRecord) -> bool:
-    """Return whether a replica is up to date and will stay so until the VM is changed or
-    started.
+    """Return whether a replica is up to date, and stays so until the VM is changed or started.
+
+    `vm.rest` identifies the period for which the guest has been off, and is '' while it is on.
     """
     return bool(replica.at_rest) and replica.at_rest == vm.rest
 
 
 def is_update_suspended(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -> bool:
-    """Return whether a replica is not updated for now: it is current, must not be, or cannot be."""
+    """Return whether updates of a replica are suspended.
+
+    They are if the replica is current, if the VM's disks are damaged and would overwrite it, or if
+    the replica node still lacks the base image.
+    """
     return is_current(vm, replica) or bool(known_damage(vm)) or lacks_image(state, vm, replica.node)
 
 
@@ -73,9 +76,7 @@ def update_trigger(vm: VmRecord) -> tuple[object, ...]:
 
 
 def is_report_urgent(reported: Sequence[StandbyRecord], current: Sequence[StandbyRecord]) -> bool:
-    """Return whether the replicas changed in more than their age or error, so a report is
-    urgent.
-    """
+    """Return whether the replicas changed in more than age or error, and need a report at once."""
 
     def significant_fields(replica: StandbyRecord) -> tuple[object, ...]:
         return replica.node, replica.is_whole, replica.epoch, replica.at_rest, replica.volumes

@@ -1,4 +1,7 @@
-"""The dependencies that the daemon passes to the replication loops."""
+"""The dependencies that the daemon passes to the replication loops.
+
+A scrub reads a whole replica and compares each block with its checksum.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,11 @@ from blixard.reconcile.ports import ReconcilePorts
 ConnectionHandler = Callable[[socket.socket], None]
 """Takes over a connection from a VM's node."""
 AdmitCallback = Callable[[str, str, int], Awaitable[ConnectionHandler]]
-"""Authorizes a transfer, given the sender's name, VM UUID and permit epoch. Raises BlixardError."""
+"""Authorizes a transfer, or raises BlixardError.
+
+The arguments are the sender's name, the VM's UUID, and the epoch of the sender's run permit (the
+fencing token that allows one node to run the VM).
+"""
 
 
 class ReplicationTransport(Protocol):

@@ -1,4 +1,7 @@
-"""Replicates one VM of this node, with a separate task for each replica node."""
+"""Replicates one VM of this node, with a separate task for each replica node.
+
+A checkpoint is a point in time of a VM's disks, from which a dirty bitmap tracks changes.
+"""
 
 from __future__ import annotations
 
@@ -40,7 +43,10 @@ A transfer that yields to other work on the disks resumes promptly, so a conflic
 the transfer makes no progress.
 """
 _EARLY_RETRIES_MAX = 4
-"""The limit on early retries for a missing volume. Some guests get one only at their next start."""
+"""The maximum number of early retries when a checkpoint lacks a newly attached volume.
+
+Retrying forever would be useless, because some guests get the volume only at their next start.
+"""
 _PROGRESS_BYTES = 1 << 20
 _ERROR_LENGTH = 300
 
@@ -119,16 +125,16 @@ class Replicator:
         while True:
             self._wakeup.clear()  # Cleared before the work, so that no wake-up is lost.
             try:
-                wake = await self._reconcile()
+                wake_at = await self._reconcile()
                 failures = 0
             except BlixardError as error:
                 _log.warning(
                     "failed to reconcile the replicas of a VM", uuid=self._uuid, error=str(error)
                 )
                 failures += 1
-                wake = self._now() + plan.retry_seconds(failures)
+                wake_at = self._now() + plan.retry_seconds(failures)
             with suppress(TimeoutError):
-                async with asyncio.timeout_at(None if wake == math.inf else wake):
+                async with asyncio.timeout_at(None if wake_at == math.inf else wake_at):
                     await self._wakeup.wait()
 
     async def _reconcile(self) -> float:
@@ -149,64 +155,71 @@ class Replicator:
             self._ports.vms.state(), vm, size_bytes=size, now_ms=self._ports.now_ms()
         )
         if known_damage(vm) and vm.spec.protect.copies:
-            # No other node could get a replica now, so even a damaged one is worth keeping.
+            # The VM's disks are damaged, so no other node could get a replica now. Keep the current
+            # replica nodes, even those whose replica is damaged.
             nodes = tuple(kept.node for kept in vm.kept_standbys if kept.node != vm.node)
         await self._drop_replica_nodes(self._replica_states.keys() - nodes)
         for node in nodes:
             self._replica_states.setdefault(node, _ReplicaState())
-        wake = self._start_due_updates(vm)
+        wake_at = self._start_due_updates(vm)
         if not nodes:
-            await self._end_chains(vm, nodes)  # First: the report ends this protector.
-        wake = min(
-            wake, await self._report(vm, [self._latest_record(vm, node, size) for node in nodes])
+            # End the chains first. Once the report lists no replica, this replicator may be closed.
+            await self._end_chains(vm, nodes)
+        wake_at = min(
+            wake_at, await self._report(vm, [self._latest_record(vm, node, size) for node in nodes])
         )
         await self._end_chains(vm, nodes)
-        return wake
+        return wake_at
 
     def _latest_record(self, vm: VmRecord, node: str, size_bytes: int = 0) -> StandbyRecord:
-        news = self._replica_states[node].latest_record
-        return news or vm.standby_on(node) or StandbyRecord(node=node, size_bytes=size_bytes)
+        unreported = self._replica_states[node].latest_record
+        return unreported or vm.standby_on(node) or StandbyRecord(node=node, size_bytes=size_bytes)
 
     def _start_due_updates(self, vm: VmRecord) -> float:
         """Start the replica updates that are due, and return the loop time when the next is due."""
-        now, wake, every = self._now(), math.inf, vm.spec.protect.every_seconds
-        if every != self._interval_seconds:
-            self._tick, self._interval_seconds = now, every
-        elif now >= self._tick + every:
+        now, wake_at, interval = self._now(), math.inf, vm.spec.protect.every_seconds
+        if interval != self._interval_seconds:
+            self._tick, self._interval_seconds = now, interval
+        elif now >= self._tick + interval:
             # Keep a fixed rhythm, unless a complete interval was missed.
-            self._tick = self._tick + every if now < self._tick + 2 * every else now
-        for node, holder in self._replica_states.items():
+            self._tick = self._tick + interval if now < self._tick + 2 * interval else now
+        for node, replica_state in self._replica_states.items():
             if vm.standby_on(node) is None:
-                continue  # The node refuses transfers until the state lists its replica.
+                continue  # The replica node refuses transfers until the state lists its replica.
             replica = self._latest_record(vm, node)
             if plan.is_update_suspended(self._ports.vms.state(), vm, replica):
-                holder.served_request = self._flush_requests
+                replica_state.served_request = self._flush_requests
                 continue
             if unreachable_since(self._ports.vms.state(), node):
-                holder.served_request = (
-                    self._flush_requests
-                )  # A stop does not wait for an unreachable node.
-            wake = min(wake, self._tick + every)
-            if holder.task is not None:
+                # Count the flush as served, so that a stop does not wait for an unreachable node.
+                replica_state.served_request = self._flush_requests
+            wake_at = min(wake_at, self._tick + interval)
+            if replica_state.task is not None:
                 continue
-            occasion = (
-                *(plan.update_trigger(vm) if vm.settled else holder.trigger[:-1]),
+            trigger = (
+                *(plan.update_trigger(vm) if vm.settled else replica_state.trigger[:-1]),
                 self._flush_requests,
             )
-            lost = not replica.is_whole and not holder.failures
-            if occasion != holder.trigger:
-                holder.early_retries = 0
-            if lost or holder.is_due(now, self._tick, occasion):
-                holder.tick, holder.trigger, holder.retry_at = self._tick, occasion, math.inf
-                work = self._update_replica(vm, holder, replica, self._flush_requests)
-                holder.task = spawn(work, name=f"replica on {node}", on_failure=self._on_failure)
-            wake = min(wake, holder.retry_at)
-        return wake
+            needs_full_transfer = not replica.is_whole and not replica_state.failures
+            if trigger != replica_state.trigger:
+                replica_state.early_retries = 0
+            if needs_full_transfer or replica_state.is_due(now, self._tick, trigger):
+                replica_state.tick, replica_state.trigger, replica_state.retry_at = (
+                    self._tick,
+                    trigger,
+                    math.inf,
+                )
+                work = self._update_replica(vm, replica_state, replica, self._flush_requests)
+                replica_state.task = spawn(
+                    work, name=f"replica on {node}", on_failure=self._on_failure
+                )
+            wake_at = min(wake_at, replica_state.retry_at)
+        return wake_at
 
     async def _update_replica(
         self, vm: VmRecord, replica_state: _ReplicaState, replica: StandbyRecord, flush_request: int
     ) -> None:
-        ports, wire = self._ports, None
+        ports, replication_connection = self._ports, None
 
         def on_replica_status(point: ReplicaCheckpoint | None, size_bytes: int) -> None:
             nonlocal replica
@@ -214,22 +227,22 @@ class Replicator:
 
         try:
             async with self._slots(replica):
-                seen = await ports.vms.backend.observe(vm.uuid) if vm.rest else None
+                observed = await ports.vms.backend.observe(vm.uuid) if vm.rest else None
                 async with ports.transport.connect(
                     replica.node, vm.uuid, vm.permit_epoch
                 ) as connection:
-                    wire = ReplicationConnection(connection, replica.node)
-                    note = await send(
-                        wire,
+                    replication_connection = ReplicationConnection(connection, replica.node)
+                    freeze_problem = await send(
+                        replication_connection,
                         ports.vms.backend,
                         vm,
                         now_ms=ports.now_ms,
                         on_replica_state=on_replica_status,
                     )
-            has_all = replica.volumes == plan.replicated_volumes(ports.vms.state(), vm)
-            rests = has_all and seen is not None and is_off(seen)
-            replica = replace(replica, error=note, at_rest=vm.rest if rests else "")
-            if not has_all and replica_state.early_retries < _EARLY_RETRIES_MAX:
+            has_all_volumes = replica.volumes == plan.replicated_volumes(ports.vms.state(), vm)
+            is_at_rest = has_all_volumes and observed is not None and is_off(observed)
+            replica = replace(replica, error=freeze_problem, at_rest=vm.rest if is_at_rest else "")
+            if not has_all_volumes and replica_state.early_retries < _EARLY_RETRIES_MAX:
                 replica_state.early_retries += 1
                 replica_state.retry_at = self._now() + plan.retry_seconds(
                     replica_state.early_retries
@@ -240,11 +253,15 @@ class Replicator:
             )
         except BlixardError as error:
             replica_state.failures += 1
-            gave_way = error.code is Code.CONFLICT
-            if gave_way and wire is not None and wire.sent_bytes >= _PROGRESS_BYTES:
+            was_preempted = error.code is Code.CONFLICT
+            if (
+                was_preempted
+                and replication_connection is not None
+                and replication_connection.sent_bytes >= _PROGRESS_BYTES
+            ):
                 replica_state.failures = 1
             replica_state.retry_at = self._now() + plan.retry_seconds(replica_state.failures)
-            if not gave_way or replica_state.failures >= _REPORT_AFTER_CONFLICTS:
+            if not was_preempted or replica_state.failures >= _REPORT_AFTER_CONFLICTS:
                 why = plan.replica_error_after(replica, error.message)[:_ERROR_LENGTH]
                 if why != replica.error:
                     _log.warning(
@@ -259,7 +276,10 @@ class Replicator:
             replica_state.task = None
             self.wake()
         replica_state.latest_record = replica
-        ports.on_sent(0 if wire is None else wire.sent_bytes, not replica_state.failures)
+        ports.on_sent(
+            0 if replication_connection is None else replication_connection.sent_bytes,
+            not replica_state.failures,
+        )
 
     async def _report(self, vm: VmRecord, replicas: list[StandbyRecord]) -> float:
         """Report the replicas' status if a report is due, and return when the next is due."""
@@ -268,25 +288,27 @@ class Replicator:
             default=self._flush_requests,
         )
         if set(replicas) != set(vm.kept_standbys):
-            is_last = any(asked <= served for asked, _ in self._flush_waiters)
-            if not is_last and not plan.is_report_urgent(vm.kept_standbys, replicas):
-                every = vm.spec.protect.every_seconds
+            completes_flush = any(
+                request_number <= served for request_number, _ in self._flush_waiters
+            )
+            if not completes_flush and not plan.is_report_urgent(vm.kept_standbys, replicas):
+                interval = vm.spec.protect.every_seconds
                 if self._reported_tick == self._tick:
-                    return self._tick + every
-                gathered = self._tick + min(every / 2, REPORT_BATCH_SECONDS)
-                if self._now() < gathered and any(
+                    return self._tick + interval
+                batch_deadline = self._tick + min(interval / 2, REPORT_BATCH_SECONDS)
+                if self._now() < batch_deadline and any(
                     target.task for target in self._replica_states.values()
                 ):
-                    return gathered
+                    return batch_deadline
             try:
                 await self._propose(vm, replicas)
             finally:
                 self._release_flush_waiters(served)
             if any(replica.is_whole or replica.error for replica in replicas):
                 self._reported_tick = self._tick
-        for holder in self._replica_states.values():
-            if holder.latest_record in replicas:
-                holder.latest_record = None
+        for replica_state in self._replica_states.values():
+            if replica_state.latest_record in replicas:
+                replica_state.latest_record = None
         self._release_flush_waiters(served)
         return math.inf
 
@@ -303,8 +325,8 @@ class Replicator:
             raise BlixardError(outcome.code, outcome.message)
 
     def _release_flush_waiters(self, served: int) -> None:
-        for asked, done in self._flush_waiters:
-            if asked <= served:
+        for request_number, done in self._flush_waiters:
+            if request_number <= served:
                 done.set()
         self._flush_waiters = [waiter for waiter in self._flush_waiters if not waiter[1].is_set()]
 
@@ -317,7 +339,9 @@ class Replicator:
         await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _end_chains(self, vm: VmRecord, nodes: tuple[str, ...]) -> None:
-        """End the checkpoint chains of former replica nodes. Each costs the guest a dirty
+        """Delete the checkpoint chains of nodes that no longer store a replica.
+
+        Each replica node has its own chain of checkpoints, and each chain costs the guest a dirty
         bitmap.
         """
         backend, wanted = self._ports.vms.backend, set(map(chain_for, nodes))

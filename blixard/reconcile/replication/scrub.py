@@ -2,6 +2,8 @@
 
 A replica is locked for one slice at a time, so replication continues during a long scrub. The
 replicas that are due take turns, so a large replica does not delay the others.
+
+A scrub reads a whole replica and compares each block with its checksum.
 """
 
 from __future__ import annotations
@@ -23,9 +25,7 @@ SLICE_BYTES = 64 << 20
 BUSY_RETRY_SECONDS = 2.0
 """The retry interval while a transfer is using the replica."""
 RETRY_SECONDS = 600.0
-"""The retry interval after a check that could not run, and the interval for finding new
-replicas.
-"""
+"""The retry interval after a check that could not run. New replicas are also found this often."""
 
 _log = structlog.get_logger(__name__)
 
@@ -38,14 +38,15 @@ def next_scrub_at(health: ReplicaHealth, now: float, interval_seconds: float) ->
 
 
 class ReplicaScrubber:
-    """Runs until it is cancelled. The store marks and announces the damage that is found."""
+    """Runs until cancelled. `ReplicaStore` records and reports any damage that is found."""
 
     def __init__(self, ports: ReplicationPorts) -> None:
         self._ports = ports
         self._store = ports.vms.replicas
         self._wakeup = asyncio.Event()
         self._unchecked: set[str] = set()
-        # Both on the monotonic clock. Only the first is cut short by a transfer.
+        # Both hold times on the monotonic clock, by VM UUID. A transfer clears `_idle_until`, but
+        # not `_postponed`, which is the backoff after an error.
         self._idle_until: dict[str, float] = {}
         self._postponed: dict[str, float] = {}
 
@@ -55,8 +56,8 @@ class ReplicaScrubber:
         self._wakeup.set()
 
     async def run(self) -> None:
-        """Check the files of all replicas without pauses, then scrub those that are due."""
-        with suppress(BlixardError):  # the first round logs it
+        """Check the files of all replicas without a rate limit, then scrub those that are due."""
+        with suppress(BlixardError):  # `_run_round` gets the same error and logs it.
             self._unchecked = await self._store.uuids()
         while True:
             self._wakeup.clear()
@@ -70,7 +71,7 @@ class ReplicaScrubber:
                     await self._wakeup.wait()
 
     async def _run_round(self) -> float:
-        """Give each replica one turn; returns the seconds until the next round."""
+        """Do one unit of work for each replica, and return the seconds until the next round."""
         uuids = await self._store.uuids()
         self._unchecked &= uuids
         for times in (self._idle_until, self._postponed):
@@ -94,7 +95,8 @@ class ReplicaScrubber:
             _log.error("failed to verify replica", uuid=uuid, error=str(error))
             self._postponed[uuid] = time.monotonic() + RETRY_SECONDS
             return RETRY_SECONDS
-        if uuid in self._idle_until:  # else a transfer has ended meanwhile
+        # The entry is missing if a transfer ended meanwhile and called `wake`.
+        if uuid in self._idle_until:
             self._idle_until[uuid] = time.monotonic() + wait
         return wait
 

@@ -26,12 +26,16 @@ _log = structlog.get_logger(__name__)
 LAST_CHANGES_SECONDS = 20.0
 """How long the stop of a guest or of the daemon waits for the last changes to be replicated."""
 GUEST_SHUTDOWN_SECONDS = 30.0
-"""How long guests get to shut down before their host does. systemd allows the daemon 90 s."""
+"""How long guests get to shut down before their host does.
+
+The value must leave time to send the last changes, because systemd kills blixardd after 90 s.
+"""
 RESYNC_SECONDS = 60.0
-"""How often replica nodes are re-evaluated. No event announces that an outage has become long."""
+"""How often replica nodes are chosen again, to replace a node that has long been unreachable."""
 UPDATE_CONCURRENCY = 4
-"""The limit on concurrent updates per replica node. Initial transfers have a separate, equal
-limit.
+"""The limit on concurrent updates for each replica node.
+
+Initial transfers have a separate limit of the same size.
 """
 
 
@@ -51,17 +55,17 @@ class ReplicationSourceLoop:
         ports.vms.before_stop_hooks.append(self.send_last_changes)
 
     def start(self) -> None:
-        """Start the loop. The backend must be open."""
+        """Start the loop. The hypervisor backend must be open."""
         checks = check_suspects(self._ports.vms)
         for work in (self._watch_state(), self._resync_periodically(), checks):
             self._tasks.append(spawn(work, name="protect", on_failure=self._on_failure))
 
     async def send_last_changes(self, uuid: str) -> None:
         """Update a VM's replicas now, if it has any. Waits at most LAST_CHANGES_SECONDS."""
-        if (protector := self._replicators.get(uuid)) is not None:
+        if (replicator := self._replicators.get(uuid)) is not None:
             with suppress(TimeoutError):
                 async with asyncio.timeout(LAST_CHANGES_SECONDS):
-                    await protector.send_last_changes()
+                    await replicator.send_last_changes()
                     return
             _log.warning("timed out sending the last changes to all replicas", uuid=uuid)
 
@@ -75,21 +79,26 @@ class ReplicationSourceLoop:
         }
 
     async def shut_guests_down(self) -> None:
-        """Shut down replicated guests before the host, while the daemon can still send their
-        writes.
+        """Shut down replicated guests before the host, while blixardd can still send their writes.
 
-        `close` sends those last writes. No other task may still consume the hypervisor's events.
+        `close` sends those last writes. This method reads the hypervisor's events, so all other
+        readers must have stopped.
         """
-        await self._send_all_last_changes()  # The replica nodes may be shutting down too.
-        bells = {uuid: asyncio.Event() for uuid in self.guests_to_shut_down()}
-        ringing = spawn(self._wake_on_events(bells), name="protect", on_failure=self._on_failure)
+        # Send now as well, because the replica nodes may be shutting down too.
+        await self._send_all_last_changes()
+        wakeups = {uuid: asyncio.Event() for uuid in self.guests_to_shut_down()}
+        event_task = spawn(
+            self._wake_on_events(wakeups), name="protect", on_failure=self._on_failure
+        )
         try:
-            # Independently, so that a guest that hangs or fails does not cost others their last
-            # writes.
-            await asyncio.gather(*(self._shut_down(uuid, bell) for uuid, bell in bells.items()))
+            # Shut the guests down concurrently, so that one that hangs or fails does not keep the
+            # last writes of the others from being sent.
+            await asyncio.gather(
+                *(self._shut_down(uuid, wakeup) for uuid, wakeup in wakeups.items())
+            )
         finally:
-            ringing.cancel()
-            await asyncio.gather(ringing, return_exceptions=True)
+            event_task.cancel()
+            await asyncio.gather(event_task, return_exceptions=True)
 
     async def close(self) -> None:
         """Send the last changes, because the host may be shutting down, and stop the loop."""
@@ -99,7 +108,7 @@ class ReplicationSourceLoop:
             for task in self._tasks:
                 task.cancel()
             await asyncio.gather(*self._tasks, return_exceptions=True)
-            await asyncio.gather(*(protector.close() for protector in self._replicators.values()))
+            await asyncio.gather(*(replicator.close() for replicator in self._replicators.values()))
             self._replicators.clear()
 
     async def _send_all_last_changes(self) -> None:
@@ -108,16 +117,16 @@ class ReplicationSourceLoop:
     async def _wake_on_events(self, wakeups: Mapping[str, asyncio.Event]) -> None:
         with suppress(BlixardError):  # Without events, each guest gets its full timeout.
             async for _ in self._ports.vms.backend.events():
-                for bell in wakeups.values():
-                    bell.set()
+                for wakeup in wakeups.values():
+                    wakeup.set()
 
     async def _shut_down(self, uuid: str, wakeup: asyncio.Event) -> None:
         backend = self._ports.vms.backend
         try:
             async with asyncio.timeout(GUEST_SHUTDOWN_SECONDS):
-                seen = await backend.observe(uuid)
+                observed = await backend.observe(uuid)
                 # A paused guest writes nothing, and would have to resume to see the power button.
-                if seen is None or seen.state is not DomainState.RUNNING:
+                if observed is None or observed.state is not DomainState.RUNNING:
                     return
                 await backend.shutdown(uuid)
                 while await self._is_on(uuid):
@@ -132,8 +141,8 @@ class ReplicationSourceLoop:
             )
 
     async def _is_on(self, uuid: str) -> bool:
-        seen = await self._ports.vms.backend.observe(uuid)
-        return seen is not None and not is_off(seen)
+        observed = await self._ports.vms.backend.observe(uuid)
+        return observed is not None and not is_off(observed)
 
     def _slot_for(self, replica: StandbyRecord) -> asyncio.Semaphore:
         return self._slots[replica.node, replica.is_whole]
@@ -141,14 +150,14 @@ class ReplicationSourceLoop:
     async def _watch_state(self) -> None:
         ports = self._ports.vms
         replicated = LocalVms(ports.node, lambda vm: bool(vm.spec.protect.copies or vm.standbys))
-        around: tuple[object, ...] = ()
+        tables: tuple[object, ...] = ()
         async for _ in ports.watch():
             state = ports.state()
-            # The maps are persistent, so the same object means no change.
-            before, around = around, (state.nodes, state.images)
-            if any(map(is_not, before, around)):
-                for protector in self._replicators.values():
-                    protector.wake()
+            # The maps are immutable, so the same object means no change.
+            previous_tables, tables = tables, (state.nodes, state.images)
+            if any(map(is_not, previous_tables, tables)):
+                for replicator in self._replicators.values():
+                    replicator.wake()
             changes = replicated.refresh(state)
             for uuid, old, new in changes:
                 if old is None:
@@ -164,5 +173,5 @@ class ReplicationSourceLoop:
     async def _resync_periodically(self) -> None:
         while True:
             await asyncio.sleep(RESYNC_SECONDS)
-            for protector in self._replicators.values():
-                protector.wake()
+            for replicator in self._replicators.values():
+                replicator.wake()

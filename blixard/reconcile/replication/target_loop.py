@@ -1,4 +1,7 @@
-"""The target's side of replication: receives VM replicas and removes obsolete replicas."""
+"""The target's side of replication: receives VM replicas and removes obsolete replicas.
+
+A run permit is the fencing token (node and epoch) that allows one node to run a VM.
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,10 @@ from blixard.replication.receiving import receive
 _log = structlog.get_logger(__name__)
 
 RESYNC_SECONDS = 600.0
-"""How often to check that the replicas still exist. Nothing else reads a stopped VM's replica."""
+"""How often to check that the replicas still exist.
+
+The replica of a stopped VM gets no updates, so its loss would otherwise go unnoticed.
+"""
 RETRY_SECONDS = 5.0
 CATCH_UP_SECONDS = 5.0
 
@@ -44,7 +50,7 @@ class ReplicationTargetLoop:
         self._closed = False
 
     def start(self) -> None:
-        """Start the loop. The backend must be open."""
+        """Start the loop. The hypervisor backend must be open."""
         self._transport.serve(self._admit)
         self._ports.replicas.on_damage = self._on_damage
         for work in (self._watch_state(), self._run(), self._scrubber.run()):
@@ -53,8 +59,8 @@ class ReplicationTargetLoop:
     async def close(self) -> None:
         """Stop the loop. Partly received checkpoints are saved if that takes only a few seconds."""
         self._closed = True
-        for wire in self._transfers.values():
-            wire.shut_down()
+        for replication_connection in self._transfers.values():
+            replication_connection.shut_down()
         if self._transfers:
             await asyncio.wait(self._transfers, timeout=RETRY_SECONDS)
         tasks = [*self._tasks, *self._transfers]
@@ -98,7 +104,8 @@ class ReplicationTargetLoop:
             return
 
         async def check_permit() -> None:
-            with suppress(BlixardError):  # Without quorum, the permit cannot move either.
+            # Without quorum, use the local state: the permit cannot move to another node either.
+            with suppress(BlixardError):
                 await self._catch_up()
             self._check_permit(peer, uuid, epoch)
 
@@ -109,17 +116,20 @@ class ReplicationTargetLoop:
             if not self._is_assigned(uuid):
                 self._wakeup.set()
 
-        wire = ReplicationConnection(connection, peer)
-        work = receive(wire, self._ports.replicas, uuid, epoch, check_permit=check_permit)
+        replication_connection = ReplicationConnection(connection, peer)
+        work = receive(
+            replication_connection, self._ports.replicas, uuid, epoch, check_permit=check_permit
+        )
         task = spawn(work, name=f"replica of {uuid}", on_failure=self._on_failure)
-        self._transfers[task] = wire
+        self._transfers[task] = replication_connection
         task.add_done_callback(on_done)
 
     async def _watch_state(self) -> None:
         ports = self._ports
 
         def watched() -> tuple[object, ...]:
-            # A late report of the VM's node can list a damaged replica as complete again.
+            # A late report from the VM's node can list a damaged replica as complete again. While
+            # such a replica is listed, watch all VMs so that the loss is reported again.
             state = ports.state()
             listed = any(self._is_recorded_complete(uuid) for uuid in ports.replicas.damaged)
             return state.replicas_by_node.get(ports.node), state.vms if listed else None
@@ -149,11 +159,11 @@ class ReplicationTargetLoop:
 
     async def _remove_obsolete_replicas(self) -> None:
         store = self._ports.replicas
-        others = [uuid for uuid in await store.uuids() if not self._is_assigned(uuid)]
-        if others:
-            # Never remove a replica based on a state that is still replaying.
+        unassigned = [uuid for uuid in await store.uuids() if not self._is_assigned(uuid)]
+        if unassigned:
+            # A state that is still replaying the log may not list a needed replica yet.
             await self._catch_up()
-        for uuid in others:
+        for uuid in unassigned:
             if not self._is_assigned(uuid):
                 _log.info("removing obsolete replica", uuid=uuid)
                 await store.remove(uuid, unless=partial(self._is_assigned, uuid))
@@ -165,7 +175,7 @@ class ReplicationTargetLoop:
             if (replica := vm.standby_on(node)) is None or not replica.is_whole:
                 continue
             if vm.node == node and uuid not in self._ports.replicas.damaged:
-                continue  # the replica is becoming the VM's disks
+                continue  # A failover is promoting the replica to the VM's disks.
             try:
                 why = (
                     ""

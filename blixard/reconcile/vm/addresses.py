@@ -3,6 +3,8 @@
 Most interfaces get their address when they are created. This module covers the rest: addresses that
 a guest leased before the cluster managed addresses, and VMs that came from a node with another
 subnet.
+
+`nat` is the built-in network on which each node connects its guests through NAT.
 """
 
 from __future__ import annotations
@@ -31,18 +33,18 @@ def plan_addresses(
     if state.level < ADDRESSES_LEVEL or node is None or not node.nat_subnet or record.deleting:
         return None
     leased = None if observed is None or is_off(observed) else observed.leased
-    taken = assigned_addresses(record.spec.nics)
-    found: dict[str, str] = {}
+    used = assigned_addresses(record.spec.nics)
+    assigned: dict[str, str] = {}
     for nic in record.spec.nics:
         if nic.network != NAT_NETWORK or (nic.address and is_guests(node.nat_subnet, nic.address)):
             continue
-        address = _choose_address(state, node, record, nic, leased, taken)
+        address = _choose_address(state, node, record, nic, leased, used)
         if address:
-            found[nic.mac] = address
-            taken |= {address}
-    if not found:
+            assigned[nic.mac] = address
+            used |= {address}
+    if not assigned:
         return None
-    return GiveAddresses(uuid=record.uuid, expect_revision=record.revision, addresses=found)
+    return GiveAddresses(uuid=record.uuid, expect_revision=record.revision, addresses=assigned)
 
 
 def _choose_address(
@@ -57,7 +59,7 @@ def _choose_address(
 
     :param leased: the guest's DHCP leases by MAC address; None while the guest is off.
     """
-    unmanaged = nic.address is UNSET  # Predates cluster-managed addresses.
+    unmanaged = nic.address is UNSET  # The interface is from before the cluster managed addresses.
     if unmanaged and leased is not None:
         lease = leased.get(nic.mac, "")
         if not lease:
@@ -66,7 +68,8 @@ def _choose_address(
             state, lease, record.uuid, node.name
         ):
             return lease
-        # Two guests with the same DHCP client identifier leased the same address.
+        # The lease is unusable. For example, two guests with the same DHCP client identifier leased
+        # the same address.
     return (
         pick_free_address(
             state, node, record.uuid, nic.mac, used_addresses, allow_used_elsewhere=unmanaged

@@ -32,8 +32,9 @@ async def clone_disks(
 
     The copy ends early if the clone is deleted or `is_closing` returns True.
 
-    :raises BlixardError: FAILED_PRECONDITION if the source is gone, or is running or has snapshots
-        for a plain copy; otherwise as `Backend.copy_disk`.
+    :raises BlixardError: FAILED_PRECONDITION if the source is gone, or if it is running or has
+        snapshots although the clone is a plain copy of the disk file. Errors of the hypervisor's
+        copy are passed on.
     """
     assert isinstance(record.clone_of, str)
     source = ports.state().vms.get(record.clone_of)
@@ -43,24 +44,25 @@ async def clone_disks(
             f"the source VM of the clone (UUID {record.clone_of}) was deleted before its disk was "
             f"copied: delete {record.name} too",
         )
-    # A failed clone no longer restricts its source, and may be retried later. So check again.
-    how = record.cloning
+    # Check the source again. A failed clone no longer restricts its source, so the source may have
+    # changed before a retry.
+    cloning = record.cloning
     if (
         reason := snapshots_blocker(source)
-        if how is UNSET
-        else cloning_blocker(ports.state(), source, how)
+        if cloning is UNSET
+        else cloning_blocker(ports.state(), source, cloning)
     ):
         raise BlixardError(Code.FAILED_PRECONDITION, reason)
-    original = None if how is UNSET else _clone_source(ports, source, how)
+    clone_source = None if cloning is UNSET else _clone_source(ports, source, cloning)
     progress = _CloneProgress(ports, record, source.name, report, is_closing)
     async with ports.images.hold(record.image_sha256) as image:
-        wanted = build_domain(record, ports.files(record.uuid), image, user_data="")
-        if original is None:
-            complete = await ports.backend.copy_disk(wanted, source.uuid, progress.on_progress)
+        domain = build_domain(record, ports.files(record.uuid), image, user_data="")
+        if clone_source is None:
+            complete = await ports.backend.copy_disk(domain, source.uuid, progress.on_progress)
         else:
-            complete = await ports.backend.clone_disks(wanted, original, progress.on_progress)
+            complete = await ports.backend.clone_disks(domain, clone_source, progress.on_progress)
     if complete:
-        await in_thread(lambda: nvram_tpm.copy_variables(ports.files(source.uuid), wanted))
+        await in_thread(lambda: nvram_tpm.copy_variables(ports.files(source.uuid), domain))
         await ports.propose(CloneMade(uuid=record.uuid))
 
 
@@ -70,8 +72,12 @@ def _clone_source(ports: ReconcilePorts, source: VmRecord, cloning: Cloning) -> 
     def volume_path(name: str) -> str:
         return ports.volumes.disk(state.volumes[name], read_only=True).path
 
-    room, rules = state.rooms.get(ports.node), state.placement_rules
-    spare_mib = room.disk_mib * rules.free_disk_per_mille // 1000 if room and rules.enforced else 0
+    disk_space, rules = state.rooms.get(ports.node), state.placement_rules
+    spare_mib = (
+        disk_space.disk_mib * rules.free_disk_per_mille // 1000
+        if disk_space and rules.enforced
+        else 0
+    )
     return CloneSource(
         uuid=source.uuid,
         snapshot=cloning.snapshot,
@@ -99,13 +105,13 @@ class _CloneProgress:
         self._last_report_at = time.monotonic()
 
     async def on_progress(self, bytes_done: int, bytes_total: int) -> bool:
-        """Return whether the copy should continue. See `ProgressCallback`."""
-        now = self._ports.state().vms.get(self._record.uuid)
-        if self._is_closing() or now is None or now.deleting:
+        """Report the progress periodically, and return whether the copy should continue."""
+        record = self._ports.state().vms.get(self._record.uuid)
+        if self._is_closing() or record is None or record.deleting:
             return False
         if time.monotonic() - self._last_report_at >= PROGRESS_SECONDS:
             percent = 100 * bytes_done // max(bytes_total, 1)
             message = f"copying the disk of {self._source}: {percent} %"
-            await self._report(now, replace(now.report, message=message))
+            await self._report(record, replace(record.report, message=message))
             self._last_report_at = time.monotonic()
         return True

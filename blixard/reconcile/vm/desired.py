@@ -1,4 +1,4 @@
-"""Builds a VM's desired domain, and holds the images that it needs while the domain is in use."""
+"""Builds a VM's desired domain, and protects its images from removal while it is in use."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """Checks the disks of this node's VMs after a failure and before a start, and reports damage.
 
-While damage is recorded, the VM is not replicated, so the last good replica is preserved. Only a
-start clears the report: a write to a truncated file can extend it and hide the damage from a later
-check, so a check that passes is not enough without an operator's request.
+While damage is recorded, the VM is not replicated, so the last good replica is preserved. Only the
+check before a requested start clears the report. A background check that passes is not enough,
+because a write to a truncated file can extend the file and hide the damage.
 """
 
 from __future__ import annotations
@@ -47,17 +47,17 @@ async def find_damage(
 
     :raises BlixardError: if a check could not run.
     """
-    found = []
+    damage = []
     for volume, path in list(files):
         if problem := await backend.check_disk(str(path), uuid=uuid):
-            found.append(DiskDamageRecord(volume=volume, problem=problem))
-    return tuple(found)
+            damage.append(DiskDamageRecord(volume=volume, problem=problem))
+    return tuple(damage)
 
 
 async def report_damage(
     ports: ReconcilePorts, vm: VmRecord, disks: tuple[DiskDamageRecord, ...]
 ) -> None:
-    """Report the damage, unless it is already recorded or the feature level cannot record it."""
+    """Report the damage, unless it is already recorded or some node is too old to record it."""
     if disks == (vm.disk_damage or ()):
         return
     if disks:

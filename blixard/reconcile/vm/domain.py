@@ -35,7 +35,8 @@ def build_domain(
 ) -> Domain:
     """Return the domain for a VM with the given `files`, based on the stored image `image`.
 
-    :param user_data: in plaintext, because the guest reads the seed and has no key.
+    :param user_data: in plaintext, because the guest reads it from the cloud-init seed image and
+        has no key to decrypt it.
     """
     spec = record.spec
     return Domain(

@@ -25,14 +25,16 @@ def substitute_name(record: VmRecord) -> str:
 async def available_name(backend: Backend, record: VmRecord) -> str:
     """Return the VM's name, or the substitute while another VM's domain has that name."""
     domains = await backend.observe_all()
-    taken = any(seen.name == record.name and seen.uuid != record.uuid for seen in domains)
-    return substitute_name(record) if taken else record.name
+    is_taken = any(domain.name == record.name and domain.uuid != record.uuid for domain in domains)
+    return substitute_name(record) if is_taken else record.name
 
 
 async def with_available_name(
     backend: Backend, record: VmRecord, action: Callable[[str], Awaitable[None]]
 ) -> None:
-    """Define or rename the VM's domain. Other domains are listed only after a name conflict.
+    """Call `action`, which defines or renames the domain, with a name that is available.
+
+    The VM's own name is tried first. Other domains are listed only after a name conflict.
 
     :raises BlixardError: ALREADY_EXISTS if a domain that Blixard does not manage has the name.
     """

@@ -27,9 +27,7 @@ class ImageProgressReporter:
         self._last_report_at = float("-inf")
 
     async def __call__(self, transfer: Transfer) -> None:
-        """Handle a progress update. Implements
-        `blixard.reconcile.images.replicas.TransferCallback`.
-        """
+        """Report the transfer's progress, unless the last report was too recent."""
         if time.monotonic() - self._last_report_at < PROGRESS_SECONDS:
             return
         self._last_report_at = time.monotonic()
@@ -47,6 +45,8 @@ def describe_transfer(image: str, transfer: Transfer) -> str:
     senders = " and ".join(
         peer.node for peer in transfer.sources if peer.bytes and not peer.problem
     )
-    left = "" if transfer.eta_seconds is None else f", {transfer.eta_seconds} s remaining"
+    remaining = "" if transfer.eta_seconds is None else f", {transfer.eta_seconds} s remaining"
     source = f" from {senders}" if senders else ""
-    return f"fetching image {image}{source}: {format_bytes(transfer.done_bytes)} of {size}{left}"
+    return (
+        f"fetching image {image}{source}: {format_bytes(transfer.done_bytes)} of {size}{remaining}"
+    )

@@ -45,7 +45,7 @@ class ReconcileLoop:
         self.on_change: Callable[[str], None] = lambda uuid: None
 
     def start(self) -> None:
-        """Start the loop. The backend must be open."""
+        """Start the loop. The hypervisor backend must be open."""
         for work in (self._watch_state(), self._watch_events(), self._resync_periodically()):
             self._tasks.append(spawn(work, name="reconcile", on_failure=self._on_failure))
 
@@ -59,7 +59,7 @@ class ReconcileLoop:
 
     async def _watch_state(self) -> None:
         local_vms = LocalVms(self._ports.node)
-        all_kept = False
+        permits_in_sync = False
         subnet = subnet_of(self._ports.state(), self._ports.node)
         async for _ in self._ports.watch():
             changes = local_vms.refresh(self._ports.state())
@@ -68,14 +68,15 @@ class ReconcileLoop:
                 sync_permits(
                     self._ports.permits,
                     local_vms.vms,
-                    updated if all_kept else local_vms.vms.values(),
+                    updated if permits_in_sync else local_vms.vms.values(),
                 )
-                all_kept = True
+                permits_in_sync = True
             except BlixardError as error:
-                all_kept = False
+                permits_in_sync = False
                 _log.error("failed to update run permits", error=str(error))
             for uuid, old, new in changes:
-                # A report does not change the revision: the VM's own worker has just made it.
+                # Wake only for a new revision. A status report leaves the revision unchanged, and
+                # needs no wake-up because the VM's own worker has just made it.
                 if new is not None and (old is None or old.revision != new.revision):
                     self._wake_or_create_worker(uuid)
             for uuid, _old, new in changes:
@@ -127,10 +128,10 @@ class ReconcileLoop:
     async def _log_orphaned_domains(self) -> None:
         known = self._ports.state().vms
         try:
-            seen = await self._ports.backend.observe_all()
+            domains = await self._ports.backend.observe_all()
         except BlixardError as error:
             _log.warning("failed to check for orphaned domains", error=str(error))
             return
-        for stray in seen:
-            if stray.uuid not in known:
-                _log.warning("ignoring a Blixard domain that has no VM record", uuid=stray.uuid)
+        for domain in domains:
+            if domain.uuid not in known:
+                _log.warning("ignoring a Blixard domain that has no VM record", uuid=domain.uuid)

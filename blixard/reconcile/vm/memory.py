@@ -9,8 +9,8 @@ from blixard.model.record import VmRecord
 def memory_mismatch_message(record: VmRecord, observed: Observation) -> str:
     """Return a status message if the guest's memory has not reached the requested size, or ''.
 
-    The guest is not expected to exceed the maximum that it was started with. The need for a restart
-    is reported elsewhere.
+    The requested size is capped at the maximum that the guest was started with. A larger size needs
+    a restart, which the VM's `reboot_required` shows.
     """
     wanted = min(record.spec.memory_mib, observed.max_memory_mib or 0)
     if (

@@ -1,4 +1,7 @@
-"""Keeps a node's run permit files in line with the state. A node starts only VMs it owns."""
+"""Keeps a node's run permit files in line with the state. A node starts only VMs it owns.
+
+A run permit is the fencing token (node and epoch) that allows one node to run a VM.
+"""
 
 from __future__ import annotations
 

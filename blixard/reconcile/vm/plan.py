@@ -1,7 +1,9 @@
-"""`plan_step(record, seen)`: the next step that brings one VM to its desired state. Pure.
+"""Plans the next step that brings one VM to its desired state. Pure. Start with `plan_step`.
 
 The worker executes one step and then observes again. A step that is interrupted at any point, by a
 crash or from outside, is therefore simply planned again.
+
+A VM's power generation is a counter that increases with each power request.
 """
 
 from __future__ import annotations
@@ -89,8 +91,8 @@ def plan_step(
     if record.deleting:
         if observed is None or observed.state in _OFF or record.stop_force:
             return PlannedStep(step=Step.REMOVE)
-        gentle = _plan_stop(record, stopping, now)
-        return PlannedStep(step=Step.REMOVE) if gentle.step is Step.DESTROY else gentle
+        graceful = _plan_stop(record, stopping, now)
+        return PlannedStep(step=Step.REMOVE) if graceful.step is Step.DESTROY else graceful
     if record.clone_of is not UNSET:
         return PlannedStep(step=Step.CLONE)
     if observed is None:
@@ -98,7 +100,9 @@ def plan_step(
     planned = _plan_power(record, observed, stopping, now)
     if observed.revision != record.config_revision and not _is_stopping(record, planned):
         return PlannedStep(step=Step.DEFINE)
-    # A saved guest continues with the definition that was saved with it.
+    # A domain that was defined for another accelerator (KVM or emulation) is redefined before it
+    # starts. A saved guest is exempt, because it resumes with the definition that was saved with
+    # it.
     if (
         planned.step is Step.START
         and observed.other_accelerator
@@ -195,7 +199,11 @@ def _plan_power(
 def _plan_restart(
     record: VmRecord, observed: Observation, stopping: GracefulStop | None, now: float
 ) -> PlannedStep:
-    """Stop, report the stop, then start. After a crash, the report identifies the new boot."""
+    """Plan a restart: stop the guest, report the stop, and then start the guest.
+
+    A restart takes two power generations, and the report of the stop completes the first. After a
+    crash, that report shows whether a running guest is the old boot or the new boot.
+    """
     if record.report.power_generation == record.power_generation - 1:
         return _plan_start(observed, stopping, now)
     if observed.state in _OFF:
@@ -218,11 +226,11 @@ def _plan_start(observed: Observation, stopping: GracefulStop | None, now: float
 
 def after_button_press(record: VmRecord, stopping: GracefulStop | None, now: float) -> GracefulStop:
     """Return the state of the graceful stop after a SHUTDOWN step at time `now`."""
-    order = stop_request_key(record)
-    if stopping is not None and stopping.request_key == order:
+    request_key = stop_request_key(record)
+    if stopping is not None and stopping.request_key == request_key:
         return replace(stopping, pressed_at=now)
     return GracefulStop(
-        request_key=order, pressed_at=now, deadline=now + record.stop_timeout_seconds
+        request_key=request_key, pressed_at=now, deadline=now + record.stop_timeout_seconds
     )
 
 
@@ -240,13 +248,15 @@ def _plan_stop(record: VmRecord, stopping: GracefulStop | None, now: float) -> P
     if stopping is None or stopping.request_key != stop_request_key(record):
         wake_seconds = min(float(record.stop_timeout_seconds), ACPI_REPEAT_SECONDS)
         return PlannedStep(step=Step.SHUTDOWN, wake_seconds=wake_seconds)
-    left = stopping.deadline - now
-    if left <= 0:
+    until_deadline = stopping.deadline - now
+    if until_deadline <= 0:
         return PlannedStep(step=Step.DESTROY)
-    again = stopping.pressed_at + ACPI_REPEAT_SECONDS - now
-    if again <= 0:
-        return PlannedStep(step=Step.SHUTDOWN, wake_seconds=min(left, ACPI_REPEAT_SECONDS))
-    return PlannedStep(step=Step.WAIT, wake_seconds=min(left, again))
+    until_next_press = stopping.pressed_at + ACPI_REPEAT_SECONDS - now
+    if until_next_press <= 0:
+        return PlannedStep(
+            step=Step.SHUTDOWN, wake_seconds=min(until_deadline, ACPI_REPEAT_SECONDS)
+        )
+    return PlannedStep(step=Step.WAIT, wake_seconds=min(until_deadline, until_next_press))
 
 
 def observation_report(record: VmRecord, observed: Observation, *, done: bool) -> VmReport:
@@ -294,8 +304,8 @@ def has_power_mismatch(record: VmRecord, observed: Observation) -> bool:
         return True
     if observed.state is not DomainState.RUNNING:
         return record.power is Power.STOPPED and observed.state not in _OFF
-    turned = record.action in {PowerAction.RESTART, PowerAction.RESET}
-    return turned or record.power is not Power.RUNNING
+    is_reboot = record.action in {PowerAction.RESTART, PowerAction.RESET}
+    return is_reboot or record.power is not Power.RUNNING
 
 
 def boot_report(record: VmRecord, observed: Observation, console_offset: int) -> VmReport:

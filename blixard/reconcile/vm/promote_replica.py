@@ -14,7 +14,10 @@ from blixard.state.tables.operations import leftover_operation
 
 
 def has_old_files(state: ClusterState, uuid: str, node: str) -> bool:
-    """Return whether older files of the VM still occupy its paths. Other loops clear them."""
+    """Return whether files from an earlier stay of the VM on this node still occupy its paths.
+
+    The loops for migrations and for old disks remove those files or move them away.
+    """
     vm = state.vms.get(uuid)
     if vm is None or vm.node != node:
         return False
@@ -37,13 +40,13 @@ async def promote_to_disks(ports: ReconcilePorts, record: VmRecord) -> None:
 
     Promotion is attempted even for a VM that is being deleted, because its volumes outlive it.
 
-    :raises BlixardError: as `ReplicaStore.promote`.
+    :raises BlixardError: if the replica is incomplete or damaged, or the disk is full.
     """
     assert record.recovery, "a failover is in progress"
-    known, copy_at_ms = ports.state().volumes, record.recovery.copy_at_ms
+    all_volumes, copy_at_ms = ports.state().volumes, record.recovery.copy_at_ms
     try:
         async with ports.images.hold(record.image_sha256):
-            volumes = [known[disk.volume].uuid for disk in record.spec.disks]
+            volumes = [all_volumes[disk.volume].uuid for disk in record.spec.disks]
             copy_at_ms = (await ports.replicas.promote(record, volumes)).taken_at_ms
     except BlixardError as error:
         if not record.deleting:

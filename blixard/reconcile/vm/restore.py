@@ -20,9 +20,9 @@ async def install_restored_files(ports: ReconcilePorts, record: VmRecord) -> Non
 
     :raises BlixardError: FAILED_PRECONDITION if the staged files are gone. The old files then stay.
     """
-    how, files = record.restoring, ports.files(record.uuid)
-    assert how is not UNSET
-    staging = Staging(files.directory.parent, how.id)
+    restoring, files = record.restoring, ports.files(record.uuid)
+    assert restoring is not UNSET
+    staging = Staging(files.directory.parent, restoring.id)
     with file_errors("cannot move the restored files into place"):
         if await in_thread(staging.is_awaiting_handover):
             await ports.backend.undefine(record.uuid, str(files.directory))
@@ -34,6 +34,6 @@ async def install_restored_files(ports: ReconcilePorts, record: VmRecord) -> Non
             f"the restored files in {staging.files.directory} are missing: delete {record.name}, "
             "and restore it again",
         )
-    for uuid in how.volumes:
+    for uuid in restoring.volumes:
         await ports.volumes.discard(uuid)
     await ports.propose(VmRestored(uuid=record.uuid))

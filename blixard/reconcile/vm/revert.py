@@ -1,9 +1,11 @@
 """Reverts a VM to a snapshot exactly once, using two power generations.
 
-First the worker marks the domain with the request's generation and reports that. The revert then
-replaces the definition, which removes the mark. After a crash, if the first generation is reported,
-the mark shows whether the revert has happened. The revert is therefore never repeated, which would
-discard the guest's work since.
+First the worker marks the domain with the request's generation, and reports the first generation as
+done. The revert then replaces the domain's definition, which removes the mark. After a crash, if
+the first generation is reported, a missing mark shows that the revert has happened. The revert is
+therefore never repeated. A repeat would discard the guest's work since the first revert.
+
+A VM's power generation is a counter that increases with each power request.
 """
 
 from __future__ import annotations
@@ -23,17 +25,17 @@ def plan_revert(record: VmRecord, observed: Observation | None) -> PlannedStep |
     If the snapshot has no memory, the guest is off after the revert. Normal planning then applies
     the current definition and disk size, and starts the guest.
     """
-    order = record.reverting_to
-    if order is None or observed is None or record.deleting:
+    revert = record.reverting_to
+    if revert is None or observed is None or record.deleting:
         return None
-    bears_note = observed.reverting == record.power_generation
+    is_marked = observed.reverting == record.power_generation
     if record.report.power_generation < record.power_generation - 1:
-        if not bears_note and not observed.revision:
+        if not is_marked and not observed.revision:
             return None  # The domain was undefined externally, so it cannot be marked yet.
-        return PlannedStep(step=Step.REPORT_REVERT if bears_note else Step.MARK_REVERT)
-    if bears_note:
+        return PlannedStep(step=Step.REPORT_REVERT if is_marked else Step.MARK_REVERT)
+    if is_marked:
         return PlannedStep(step=Step.REVERT)
-    if not order.memory:
+    if not revert.memory:
         return None
     if record.power is Power.STOPPED and not is_off(observed):
         return PlannedStep(step=Step.DESTROY)
@@ -64,24 +66,28 @@ async def execute_revert_step(
 
 
 def marked_report(record: VmRecord, observed: Observation, console_offset: int) -> VmReport:
-    """Return the report for a marked domain. The new boot's console output begins at the offset."""
-    first = replace(
+    """Return the report for a marked domain.
+
+    :param console_offset: where the output after the revert begins in the console log.
+    """
+    report = replace(
         observation_report(record, observed, done=False),
         power_generation=record.power_generation - 1,
         console_offset=console_offset,
     )
-    return replace(first, message=f"reverting to snapshot {_snapshot_name(record)}")
+    return replace(report, message=f"reverting to snapshot {_snapshot_name(record)}")
 
 
 def reverted_report(record: VmRecord, observed: Observation) -> VmReport:
-    """Return the report for a guest whose memory was restored, with the snapshot's boot
-    revision.
+    """Return the report for a guest whose memory was restored from a snapshot.
+
+    The guest again runs the configuration that it had booted with when the snapshot was taken.
     """
-    order = record.reverting_to
-    done = observation_report(record, observed, done=True)
-    if order is None or is_off(observed):
-        return done
-    return replace(done, boot_revision=order.boot_revision)
+    revert = record.reverting_to
+    report = observation_report(record, observed, done=True)
+    if revert is None or is_off(observed):
+        return report
+    return replace(report, boot_revision=revert.boot_revision)
 
 
 def revert_failed_report(record: VmRecord, message: str) -> VmReport:

@@ -54,11 +54,13 @@ def next_task(
     record: VmRecord, observed: Observation, observed_snapshots: Iterable[ObservedSnapshot]
 ) -> SnapshotTask | None:
     """Return the next task for a VM's snapshots, or None if there is nothing to do now."""
-    found = {existing.name: existing for existing in observed_snapshots}
+    by_name = {existing.name: existing for existing in observed_snapshots}
     for snapshot in record.kept_snapshots:
-        work = _next_action(record, observed, snapshot, snapshot.name in found)
-        if work is not None:
-            return SnapshotTask(action=work, snapshot=snapshot, observed=found.get(snapshot.name))
+        action = _next_action(record, observed, snapshot, snapshot.name in by_name)
+        if action is not None:
+            return SnapshotTask(
+                action=action, snapshot=snapshot, observed=by_name.get(snapshot.name)
+            )
     return None
 
 
@@ -112,8 +114,13 @@ class SnapshotReconciler:
         :raises BlixardError: for transient errors. Other errors are stored in the snapshot's
             record.
         """
-        first = {Step.DEFINE, Step.REMOVE}
-        if not record.kept_snapshots or record.deleting or observation is None or step in first:
+        urgent_steps = {Step.DEFINE, Step.REMOVE}
+        if (
+            not record.kept_snapshots
+            or record.deleting
+            or observation is None
+            or step in urgent_steps
+        ):
             return False
         observed = await self._ports.backend.snapshots(self._uuid)
         task = next_task(record, observation, observed)
@@ -164,16 +171,17 @@ class SnapshotReconciler:
 
     async def record_revert_failure(self, record: VmRecord, error: BlixardError) -> None:
         """Store the reason for a failed revert in the snapshot's record."""
-        order = record.reverting_to
+        revert = record.reverting_to
         for snapshot in record.kept_snapshots:
-            if order is not None and snapshot.name == order.snapshot:
+            if revert is not None and snapshot.name == revert.snapshot:
                 await self._report(snapshot, _with_error(snapshot, snapshot.state, error))
 
     async def _report(
         self, old: SnapshotRecord, new: SnapshotRecord, *, gone: bool = False
     ) -> None:
-        """Propose the result. A refusal means that a newer request exists, which is handled
-        next.
+        """Propose the result.
+
+        A refusal means that a newer request exists. The worker handles that request next.
         """
         body = ReportVmSnapshot(uuid=self._uuid, seen=old.state, snapshot=new, gone=gone)
         outcome = await self._ports.propose(body)

@@ -39,8 +39,9 @@ _OFF = {DomainState.STOPPED, DomainState.FAILED}
 def _is_stop_requested(record: VmRecord) -> bool:
     """Return whether a guest is off because a stop was requested.
 
-    If a guest is stopped while a restarted libvirtd is still reconnecting to its guests, libvirtd
-    reports that the guest's process died. A guest that is already off cannot fail.
+    In that case a FAILED domain is reported as STOPPED. If a guest is stopped while a restarted
+    libvirtd is still reconnecting to its guests, libvirtd wrongly reports that the guest's process
+    died.
     """
     if record.settled:
         return record.report.state is VmState.STOPPED
@@ -50,6 +51,6 @@ def _is_stop_requested(record: VmRecord) -> bool:
 def _with_drift_note(reason: str, observed: Observation) -> str:
     if not observed.changed:
         return reason
-    words = ", ".join(_DRIFT_LABELS.get(word, word) for word in observed.changed)
-    note = f"the domain definition was changed outside Blixard ({words})"
+    labels = ", ".join(_DRIFT_LABELS.get(part, part) for part in observed.changed)
+    note = f"the domain definition was changed outside Blixard ({labels})"
     return f"{reason}; {note}" if reason else note

@@ -132,24 +132,24 @@ class VmWorker:
         await cancel_and_wait(self._task)
 
     async def _run(self) -> None:
-        wake, revision = NextRound(), 0
+        next_round, revision = NextRound(), 0
         while True:
-            await self._sleep(wake, revision)
+            await self._sleep(next_round, revision)
             await wait_for_old_files(self._ports, self._uuid)
             async with self._ports.vm_locks.lock(self._uuid):
                 if has_old_files(self._ports.state(), self._uuid, self._ports.node):
-                    wake = NextRound(0.0)
+                    next_round = NextRound(0.0)
                     continue
                 record = self._ports.state().vms.get(self._uuid)
                 if record is None or record.moving is not UNSET or record.node != self._ports.node:
-                    wake = NextRound()
+                    next_round = NextRound()
                     continue
                 revision = record.revision
                 try:
-                    wake = await self._run_round(record)
+                    next_round = await self._run_round(record)
                     self._failures = 0
                 except BlixardError as error:
-                    wake = await self._handle_failure(record, error)
+                    next_round = await self._handle_failure(record, error)
 
     async def _sleep(self, next_round: NextRound, revision: int) -> None:
         try:
@@ -169,44 +169,48 @@ class VmWorker:
     async def _run_round(self, record: VmRecord) -> NextRound:
         """Observe the domain once and execute at most one step."""
         self._has_no_domain = False  # Unknown if the observation fails.
-        seen = await self._ports.backend.observe(self._uuid)
-        self._has_no_domain = seen is None
-        if seen is None or is_off(seen):
+        observed = await self._ports.backend.observe(self._uuid)
+        self._has_no_domain = observed is None
+        if observed is None or is_off(observed):
             self._stopping = None
         if self._failed_revision == record.revision and not record.deleting:
-            await self._report_after_failure(record, seen)
+            await self._report_after_failure(record, observed)
             return NextRound()
-        planned = plan_revert(record, seen)
-        planned = planned or plan_step(record, seen, self._stopping, time.monotonic())
-        if seen is not None and planned.step is Step.START and self._uuid in self._ports.held_back:
+        planned = plan_revert(record, observed)
+        planned = planned or plan_step(record, observed, self._stopping, time.monotonic())
+        if (
+            observed is not None
+            and planned.step is Step.START
+            and self._uuid in self._ports.held_back
+        ):
             await self._report(
                 record,
                 replace(
-                    observation_report(record, seen, done=False), message=AUTOSTART_WAIT_MESSAGE
+                    observation_report(record, observed, done=False), message=AUTOSTART_WAIT_MESSAGE
                 ),
             )
             return NextRound()
-        if await self._snapshots.run_next_task(record, seen, planned.step):
+        if await self._snapshots.run_next_task(record, observed, planned.step):
             return NextRound(0.0)
         if planned.step in _STEPS_ASSIGNING_ADDRESSES and await self._assign_addresses(
-            record, seen
+            record, observed
         ):
             return NextRound(0.0)
-        if is_reverted(record, seen):
+        if is_reverted(record, observed):
             await self._grow_volumes(record)
-        if seen is not None and planned.step in {Step.NOTHING, Step.WAIT}:
+        if observed is not None and planned.step in {Step.NOTHING, Step.WAIT}:
             self._last_step = None
-            new = observation_report(record, seen, done=planned.step is Step.NOTHING)
-            if not is_off(seen) and (remark := self._ports.status_notes.get(self._uuid)):
-                new = replace(new, message="; ".join(filter(None, (new.message, remark))))
-            if new.state is VmState.STOPPED and _was_on(record) and not record.stop_force:
-                for finish in self._ports.before_stop_hooks:
-                    await finish(self._uuid)
-            await self._report(record, new)
+            report = observation_report(record, observed, done=planned.step is Step.NOTHING)
+            if not is_off(observed) and (note := self._ports.status_notes.get(self._uuid)):
+                report = replace(report, message="; ".join(filter(None, (report.message, note))))
+            if report.state is VmState.STOPPED and _was_on(record) and not record.stop_force:
+                for hook in self._ports.before_stop_hooks:
+                    await hook(self._uuid)
+            await self._report(record, report)
             due = planned.step is Step.NOTHING and is_due_when_settled(record)
             return NextRound(0.0) if due else NextRound(planned.wake_seconds)
         _log.info("vm step", vm=record.name, uuid=self._uuid, step=planned.step.value)
-        await self._check_and_execute(planned.step, record, seen)
+        await self._check_and_execute(planned.step, record, observed)
         return self._next_round_after(planned)
 
     async def _assign_addresses(self, record: VmRecord, observed: Observation | None) -> bool:
@@ -214,11 +218,11 @@ class VmWorker:
 
         A later round updates the definition. Without quorum, the VM continues unchanged.
         """
-        given = plan_addresses(self._ports.state(), record, observed)
-        if given is None:
+        command = plan_addresses(self._ports.state(), record, observed)
+        if command is None:
             return False
         try:
-            return (await self._ports.propose(given)).code is None
+            return (await self._ports.propose(command)).code is None
         except BlixardError as error:
             if error.code not in _TRANSIENT_CODES:
                 raise
@@ -228,9 +232,8 @@ class VmWorker:
     async def _check_and_execute(
         self, step: Step, record: VmRecord, observed: Observation | None
     ) -> None:
-        if (
-            step in _STEPS_NEEDING_IMAGE
-        ):  # Before taking a slot, because fetching an image can take long.
+        # Done before taking a concurrency slot, because fetching an image can take a long time.
+        if step in _STEPS_NEEDING_IMAGE:
             await check_root_disk_exists(self._ports, record)
             if step is not Step.DEFINE and observed is not None and is_off(observed):
                 await check_before_start(self._ports, record)
@@ -265,8 +268,8 @@ class VmWorker:
         elif step is Step.GROW_DISK:
             await backend.grow_disk(self._uuid, record.disk_bytes)
         elif step is Step.UPDATE:
-            async with self._desired_domain(record) as wanted:
-                await backend.update(wanted)
+            async with self._desired_domain(record) as domain:
+                await backend.update(domain)
         elif step is Step.RELEASE:
             revision = record.config_revision
             await self._ports.propose(ReleaseVolumes(uuid=self._uuid, config_revision=revision))
@@ -282,13 +285,13 @@ class VmWorker:
             await backend.destroy(self._uuid)
         elif step in {Step.PAUSE, Step.RESUME}:
             await self._pause_or_resume(step, record)
-        elif observed is not None and (order := record.reverting_to) is not None:
+        elif observed is not None and (revert := record.reverting_to) is not None:
             if step is Step.REPORT_REVERT:
                 await self._report(record, marked_report(record, observed, await self._mark_boot()))
             elif step is Step.REPORT_REVERTED:
                 await self._report(record, reverted_report(record, observed))
             else:
-                await execute_revert_step(step, backend, record, order)
+                await execute_revert_step(step, backend, record, revert)
 
     def _next_round_after(self, planned: PlannedStep) -> NextRound:
         """Return when to run again after a step: at once, or with backoff if the step repeats."""
@@ -307,22 +310,22 @@ class VmWorker:
         """Yield the VM's desired domain, and hold its images meanwhile."""
         disks = await self._prepare_disks(record)
         progress = partial(ImageProgressReporter, record, report=self._report)
-        async with desired_domain(self._ports, record, disks, progress) as found:
-            yield found
+        async with desired_domain(self._ports, record, disks, progress) as domain:
+            yield domain
 
     async def _prepare_disks(self, record: VmRecord) -> tuple[Disk, ...]:
         """Return the VM's volumes as disks, creating the files of new volumes.
 
         :raises BlixardError: naming the volume that cannot be used.
         """
-        found = []
+        disks = []
         for disk in record.spec.disks:
             volume = self._ports.state().volumes.get(disk.volume)
             if volume is None:  # The record is stale.
                 raise BlixardError(Code.CONFLICT, f"volume {disk.volume} no longer exists")
             await self._ports.volumes.ensure_exists(volume)
-            found.append(self._ports.volumes.disk(volume, read_only=disk.read_only))
-        return tuple(found)
+            disks.append(self._ports.volumes.disk(volume, read_only=disk.read_only))
+        return tuple(disks)
 
     async def _grow_volumes(self, record: VmRecord) -> None:
         """Grow volumes back to their recorded size, after a revert undid a later resize."""
@@ -332,15 +335,16 @@ class VmWorker:
                 await self._ports.volumes.grow(volume, lambda: self._uuid)
 
     async def _define(self, record: VmRecord, observed: Observation | None) -> None:
-        async with self._desired_domain(record) as wanted:
-            # `virsh undefine --remove-all-storage` removes the disk a moment after
-            # `check_root_disk_exists`.
-            overlay = replace(wanted.overlay, must_exist=record.has_copy)
+        async with self._desired_domain(record) as domain:
+            # Require the disk again here. `virsh undefine --remove-all-storage` can remove it just
+            # after `check_root_disk_exists` has passed, and a new, empty disk would then be
+            # replicated over the good replica.
+            overlay = replace(domain.overlay, must_exist=record.has_copy)
             backend = self._ports.backend
             await with_available_name(
                 backend,
                 record,
-                lambda name: backend.define(replace(wanted, name=name, overlay=overlay)),
+                lambda name: backend.define(replace(domain, name=name, overlay=overlay)),
             )
         if observed is None and record.settled and record.report.state is VmState.FAILED:
             await self._report(record, defined_report(record))
@@ -360,31 +364,35 @@ class VmWorker:
                 await self._ports.backend.rename(self._uuid, record.name)
         offset = await self._mark_boot()
         await self._ports.backend.start(self._uuid)
-        now = await self._ports.backend.observe(self._uuid)
-        if now is None:
+        after = await self._ports.backend.observe(self._uuid)
+        if after is None:
             return
         if observed is None or is_off(observed):
-            await self._report(record, boot_report(record, now, offset))
+            await self._report(record, boot_report(record, after, offset))
         else:
-            await self._report(record, observation_report(record, now, done=True))
+            await self._report(record, observation_report(record, after, done=True))
 
     async def _pause_or_resume(self, step: Step, record: VmRecord) -> None:
-        """Pause or resume only once, whatever is observed: a guest on a full disk pauses again."""
+        """Pause or resume the guest, and report the request as done whatever is observed.
+
+        A guest on a full disk pauses again at once, and would otherwise be resumed forever.
+        """
         backend = self._ports.backend
         await (backend.pause if step is Step.PAUSE else backend.resume)(self._uuid)
-        now = await backend.observe(self._uuid)
-        if now is not None:
-            await self._report(record, observation_report(record, now, done=True))
+        after = await backend.observe(self._uuid)
+        if after is not None:
+            await self._report(record, observation_report(record, after, done=True))
 
     async def _reset(self, record: VmRecord) -> None:
-        """Reset the guest. A crash before the report repeats this, as QEMU records no past
-        reset.
+        """Reset the guest.
+
+        After a crash before the report, the reset is repeated, because QEMU keeps no record of it.
         """
         offset = await self._mark_boot()
         await self._ports.backend.reset(self._uuid)
-        now = await self._ports.backend.observe(self._uuid)
-        if now is not None:
-            await self._report(record, reset_report(record, now, offset))
+        after = await self._ports.backend.observe(self._uuid)
+        if after is not None:
+            await self._report(record, reset_report(record, after, offset))
 
     async def _mark_boot(self) -> int:
         return await asyncio.to_thread(mark_boot, self._files.console_log)
@@ -394,11 +402,17 @@ class VmWorker:
         await self._snapshots.fail_pending(record, observed)
         if observed is None:
             return
-        new = observation_report(record, observed, done=False)
-        undone = observed.revision != record.config_revision or is_update_due(record, observed)
-        if has_power_mismatch(record, observed) or is_disk_too_small(record, observed) or undone:
-            new = replace(new, message=record.report.message)  # Keep the reason for the failure.
-        await self._report(record, new)
+        report = observation_report(record, observed, done=False)
+        is_outdated = observed.revision != record.config_revision or is_update_due(record, observed)
+        if (
+            has_power_mismatch(record, observed)
+            or is_disk_too_small(record, observed)
+            or is_outdated
+        ):
+            report = replace(
+                report, message=record.report.message
+            )  # Keep the reason for the failure.
+        await self._report(record, report)
 
     async def _report(self, record: VmRecord, new_report: VmReport) -> None:
         """Propose a report if it differs from the last report.
@@ -408,9 +422,8 @@ class VmWorker:
         if self._has_no_domain:
             new_report = without_domain(new_report)
         if self._ports.state().level < SAVED_LEVEL:
-            new_report = replace(
-                new_report, saved=UNSET
-            )  # A node with an older version would drop this field.
+            # A node with an older version would drop this field, so the states would diverge.
+            new_report = replace(new_report, saved=UNSET)
         if self._ports.state().level < PLATFORM_LEVEL:
             new_report = replace(new_report, machine=UNSET, platform=UNSET)
         if new_report == record.report:
@@ -435,23 +448,24 @@ class VmWorker:
         except BlixardError as report_error:
             # Do not give up until the failure can be reported, or no user would see it.
             return await self._schedule_retry(record, report_error)
-        again = self._failed_revision == record.revision
+        failed_before = self._failed_revision == record.revision
         self._failed_revision = record.revision
         # One more observation reports what the failed step left behind.
-        return NextRound() if again else NextRound(0.0)
+        return NextRound() if failed_before else NextRound(0.0)
 
     async def _schedule_retry(self, record: VmRecord, error: BlixardError) -> NextRound:
         wait = _retry_delay(self._failures)
-        wake = NextRound(wait, is_backoff=True)
+        next_round = NextRound(wait, is_backoff=True)
         self._failures += 1
         _log.warning("vm step failed, retrying", vm=record.name, error=str(error), wait=wait)
         if record.settled and record.report.state is VmState.FAILED and not record.deleting:
-            return wake  # Keep the original failure's message, which matters more than this error.
+            # Keep the original failure's message, which matters more than this error.
+            return next_round
         try:
             await self._report(record, replace(record.report, message=str(error)))
         except BlixardError as report_error:
             _log.warning("failed to report VM status", vm=record.name, error=str(report_error))
-        return wake
+        return next_round
 
 
 def _was_on(record: VmRecord) -> bool:

@@ -37,7 +37,7 @@ class VolumeLoop:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Start the loop. The backend must be open."""
+        """Start the loop. The hypervisor backend must be open."""
         self._task = spawn(self._watch_state(), name="volumes", on_failure=self._on_failure)
 
     async def close(self) -> None:
@@ -47,16 +47,16 @@ class VolumeLoop:
         self._workers.clear()
 
     async def _watch_state(self) -> None:
-        known: dict[str, int] = {}
+        revisions: dict[str, int] = {}
         async for _ in self._ports.watch(lambda: (self._ports.state().volumes,)):
             volumes = self._ports.state().volumes
             local = {v.uuid: v for v in volumes.values() if v.node == self._ports.node}
             for uuid, volume in local.items():
-                if known.get(uuid) != volume.revision:
+                if revisions.get(uuid) != volume.revision:
                     self._wake_worker(volume)
-            for uuid in known.keys() - local.keys():
+            for uuid in revisions.keys() - local.keys():
                 await self._workers.pop(uuid).close()
-            known = {uuid: volume.revision for uuid, volume in local.items()}
+            revisions = {uuid: volume.revision for uuid, volume in local.items()}
 
     def _wake_worker(self, volume: VolumeRecord) -> None:
         worker = self._workers.get(volume.uuid)
@@ -129,8 +129,8 @@ class _VolumeWorker:
             await self._propose(ReportVolume(name=volume.name, uuid=volume.uuid, report=report))
 
     def _attached_vm(self) -> str:
-        holder = self._ports.state().vm_by_volume(self._name)
-        return "" if holder is None else holder.uuid
+        vm = self._ports.state().vm_by_volume(self._name)
+        return "" if vm is None else vm.uuid
 
     async def _report_error(self, volume: VolumeRecord, error: BlixardError) -> None:
         """Report an error in the volume's status. The work is retried in any case."""

@@ -19,7 +19,7 @@ IDS_SHOWN = 5
 def choose_for_replacement(
     backups: Sequence[VmBackup], cluster_id: str, source: VmRecord | None, target: VmRecord | None
 ) -> VmBackup | None:
-    """The backup that may overwrite an existing VM; None if the caller has to choose.
+    """Return the backup that may overwrite an existing VM, or None if the caller has to choose.
 
     :param source: the VM that has the requested name now.
     :param target: the VM to overwrite. It differs from `source` if the caller named both.
@@ -38,7 +38,7 @@ def choose_for_replacement(
 def choose_for_copy(
     backups: Sequence[VmBackup], cluster_id: str, source: VmRecord | None
 ) -> VmBackup | None:
-    """The backup for a restore that overwrites nothing.
+    """Return the backup for a restore that overwrites nothing.
 
     Backups of `source` and of this cluster are preferred. Others are accepted, because that is how
     a VM comes back on a new cluster.

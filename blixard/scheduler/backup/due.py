@@ -2,6 +2,8 @@
 
 A backup is due at the first scheduled time after the VM's last backup. One backup covers all missed
 times: a node that was off for a week takes a single backup.
+
+A run is the record of a schedule's latest backup attempt for one VM.
 """
 
 from __future__ import annotations
@@ -49,17 +51,20 @@ def next_scheduled_ms(schedule: ScheduleRecord, after_ms: int, zone: tzinfo) -> 
     if every_ms := spec.every_seconds * 1000:
         return schedule.since_ms + ((after_ms - schedule.since_ms) // every_ms + 1) * every_ms
     today = datetime.fromtimestamp(after_ms // 1000, zone).date()
-    turns: list[int] = []
-    # Start at yesterday, whose skipped time may be delayed into today. Continue for one day past
-    # the first match, because the next day's time may come before a delayed time.
+    times_ms: list[int] = []
+    # Start at yesterday, because daylight saving time may delay one of its times into today.
+    # Continue for one day after the first match, because a time of the next day may come before
+    # such a delayed time.
     for day in (today + timedelta(days) for days in range(-1, 9)):
-        was_found = bool(turns)
+        was_found = bool(times_ms)
         if not spec.weekdays or WEEKDAYS[day.weekday()] in spec.weekdays:
             moments = (datetime.combine(day, time.fromisoformat(at), zone) for at in spec.at)
-            turns += (ms for moment in moments if (ms := int(moment.timestamp()) * 1000) > after_ms)
+            times_ms += (
+                ms for moment in moments if (ms := int(moment.timestamp()) * 1000) > after_ms
+            )
         if was_found:
             break
-    return min(turns)
+    return min(times_ms)
 
 
 def next_due_ms(
@@ -86,10 +91,14 @@ def next_due_ms(
 def next_retry_ms(
     schedule: ScheduleRecord, run: RunRecord | None, now_ms: int, zone: tzinfo
 ) -> int:
-    """Return when to retry a failure, at the next scheduled time at the latest; 0 for no wait."""
+    """Return when to retry a failed backup, or 0 if there is no need to wait.
+
+    The retry is no later than the next scheduled time.
+    """
     if run is None or not run.failures or _is_in_future(run.ended_ms, now_ms):
         return 0
-    if run.ended_ms < schedule.since_ms <= now_ms:  # the schedule was edited, perhaps fixed
+    # The schedule was edited after the failure, which may have fixed the cause.
+    if run.ended_ms < schedule.since_ms <= now_ms:
         return 0
     seconds = RETRY_SECONDS[min(run.failures, len(RETRY_SECONDS)) - 1]
     return min(run.ended_ms + seconds * 1000, next_scheduled_ms(schedule, run.ended_ms, zone))
@@ -102,19 +111,19 @@ def next_backups_on(
 
     Omits running backups, paused schedules, and VMs that are migrating or being created.
     """
-    found = []
+    due = []
     vms = [vm for vm in state.vms_on(node) if _can_back_up(vm)]
     for schedule in state.schedules.values():
         zone = zones(schedule.spec.time_zone)
         for vm in () if schedule.spec.paused else filter(schedule.covers, vms):
             run = last_run(state, schedule.name, vm.uuid)
             if run is None or run.ended_ms:
-                owed = next_due_ms(schedule, vm, run, now_ms, zone)
-                start = max(owed, next_retry_ms(schedule, run, now_ms, zone))
-                found.append(
-                    DueBackup(owed, start, schedule, vm, 1 if run is None else run.number + 1)
+                due_ms = next_due_ms(schedule, vm, run, now_ms, zone)
+                start = max(due_ms, next_retry_ms(schedule, run, now_ms, zone))
+                due.append(
+                    DueBackup(due_ms, start, schedule, vm, 1 if run is None else run.number + 1)
                 )
-    return sorted(found, key=lambda turn: (turn.due_ms, turn.vm.name, turn.schedule.name))
+    return sorted(due, key=lambda backup: (backup.due_ms, backup.vm.name, backup.schedule.name))
 
 
 def schedule_statuses(
@@ -131,9 +140,9 @@ def _vm_status(
     state: ClusterState, schedule: ScheduleRecord, vm: VmRecord, now_ms: int, zone: tzinfo
 ) -> ScheduledVm:
     run, paused = last_run(state, schedule.name, vm.uuid), schedule.spec.paused
-    owed = 0 if paused else next_due_ms(schedule, vm, run, now_ms, zone)
-    late, away = 0 < owed <= now_ms, unreachable_reason(state, vm.node)
-    if run is not None and not run.ended_ms and run.node == vm.node and not away:
+    due_ms = 0 if paused else next_due_ms(schedule, vm, run, now_ms, zone)
+    late, unreachable = 0 < due_ms <= now_ms, unreachable_reason(state, vm.node)
+    if run is not None and not run.ended_ms and run.node == vm.node and not unreachable:
         run_state = RunState.RUNNING
     elif paused:
         run_state = RunState.PAUSED
@@ -147,14 +156,14 @@ def _vm_status(
         node=vm.node,
         state=run_state,
         overdue=late
-        and now_ms >= min(owed + OVERDUE_AFTER_MS, next_scheduled_ms(schedule, owed, zone)),
-        due_at_ms=owed,
+        and now_ms >= min(due_ms + OVERDUE_AFTER_MS, next_scheduled_ms(schedule, due_ms, zone)),
+        due_at_ms=due_ms,
         backup="" if run is None else run.backup,
         backup_at_ms=0 if run is None else run.backup_ms,
         tried_at_ms=0 if run is None else run.began_ms,
-        retry_at_ms=retry and max(retry, owed),
+        retry_at_ms=retry and max(retry, due_ms),
         failures=0 if run is None else run.failures,
-        message=(late and away) or ("" if run is None else run.message),
+        message=(late and unreachable) or ("" if run is None else run.message),
     )
 
 

@@ -1,9 +1,9 @@
 """Computes the IDs of scheduled backups, and decides which backups a schedule owns. Pure.
 
-A manifest records only the schedule's name, and a name can be reused. Version 0.10.0 rejects a
-manifest with an unknown field, and may share the store. So the schedule's UUID goes into the ID of
-the backup instead: the last six hex digits are a hash of that UUID, the VM's UUID and the rest of
-the ID.
+A backup's manifest records only the schedule's name, and a name can be reused. The schedule's UUID
+cannot be added to the manifest, because version 0.10.0 may share the store and rejects unknown
+fields. The UUID therefore goes into the backup's ID: the last six hex digits are a hash of the
+schedule's UUID, the VM's UUID and the rest of the ID.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ def scheduled_backup_id(cluster_id: str, schedule: ScheduleRecord, run: RunRecor
     if schedule.uuid is UNSET:
         return backup_id(run.began_ms, f"{cluster_id} {run.schedule} {run.uuid} {run.number}")
     time, _, digits = backup_id(run.began_ms, f"{schedule.uuid} {run.uuid}").rpartition("-")
-    # Counted and not hashed, so that two attempts within one second never get the same ID.
+    # The attempt number is added instead of hashed, so that two attempts within one second never
+    # get the same ID.
     prefix = f"{time}-{(int(digits, 16) + run.number) % 256:02x}"
     return prefix + _tag(schedule.uuid, run.uuid, prefix)
 

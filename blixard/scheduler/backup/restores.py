@@ -75,12 +75,12 @@ def adapt_spec(
                 )
                 image = None
             spec = replace(spec, **{drive: "" if image is None else image.key})
-    own = set() if replaced_vm is None else {disk.volume for disk in replaced_vm.spec.disks}
+    own_volumes = set() if replaced_vm is None else {disk.volume for disk in replaced_vm.spec.disks}
     disks: list[DiskSpec] = []
     for disk in backup_spec.disks:
         others = {other.volume for other in (*backup_spec.disks, *disks) if other is not disk}
         volume = _free_volume_name(
-            disk.volume, backup_spec.name, name, (used_volume_names - own) | others, others
+            disk.volume, backup_spec.name, name, (used_volume_names - own_volumes) | others, others
         )
         disks.append(replace(disk, volume=volume))
         if volume != disk.volume:
@@ -90,7 +90,7 @@ def adapt_spec(
             )
     warnings += [
         f"volume {volume} is not in the backup: the volume is detached and left unchanged"
-        for volume in sorted(own - {disk.volume for disk in disks})
+        for volume in sorted(own_volumes - {disk.volume for disk in disks})
     ]
     return AdaptedSpec(replace(spec, disks=tuple(disks)), tuple(warnings))
 
@@ -109,14 +109,14 @@ def check_takeover(
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="on_node")
     for replica in () if by_id or vm.deleting else newest_replicas(state, vm):
         if replica.taken_at_ms > backup_at_ms:
-            silent = (
+            condition = (
                 " once that node is reachable" if unreachable_reason(state, replica.node) else ""
             )
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"node {replica.node} has a replica of VM {vm.name} that is newer than the "
                 "backup, and a restore would discard it: use 'blixard vm recover "
-                f"{vm.name}'{silent}, or give the backup's ID to restore anyway",
+                f"{vm.name}'{condition}, or give the backup's ID to restore anyway",
                 field="backup",
             )
 
@@ -158,8 +158,10 @@ def _free_volume_name(
     used_names: set[str] | frozenset[str],
     sibling_volumes: set[str],
 ) -> str:
-    """Return the volume's name if free, else a name whose serial differs from those
-    `sibling_volumes`.
+    """Return the volume's name if it is free, or else a new name.
+
+    A guest identifies a disk by a serial number that is derived from the name, so the new name must
+    give a serial that none of `sibling_volumes` has.
     """
     if volume not in used_names:
         return volume

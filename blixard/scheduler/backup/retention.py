@@ -41,19 +41,21 @@ def select_retained(
         return {backup.id: ("all are kept",) for backup in newest_first}
     future = [backup for backup in newest_first if backup.at_ms > now_ms + CLOCKS_DIFFER_MS]
     past = newest_first[len(future) :]
-    whole = [backup for backup in past if backup.is_intact]
-    found: dict[str, tuple[str, ...]] = {backup.id: ("dated in the future",) for backup in future}
-    found |= {backup.id: ("last",) for backup in whole[: keep.last]}
+    intact = [backup for backup in past if backup.is_intact]
+    retained: dict[str, tuple[str, ...]] = {
+        backup.id: ("dated in the future",) for backup in future
+    }
+    retained |= {backup.id: ("last",) for backup in intact[: keep.last]}
     for rule, period_of in _PERIODS.items():
         newest: dict[Hashable, BackupSummary] = {}
-        for backup in whole:
+        for backup in intact:
             day = datetime.fromtimestamp(backup.at_ms // 1000, zone).date()
             newest.setdefault(period_of(day), backup)
         for backup in list(newest.values())[: getattr(keep, rule)]:
-            found[backup.id] = (*found.get(backup.id, ()), rule)
+            retained[backup.id] = (*retained.get(backup.id, ()), rule)
     # A damaged backup may be partly recoverable, so keep it within the retained time span.
-    oldest_ms = min((backup.at_ms for backup in whole if backup.id in found), default=0)
-    return found | {
+    oldest_ms = min((backup.at_ms for backup in intact if backup.id in retained), default=0)
+    return retained | {
         backup.id: ("damaged",)
         for backup in past
         if not backup.is_intact and backup.at_ms > oldest_ms

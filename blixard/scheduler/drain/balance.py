@@ -1,4 +1,8 @@
-"""Selects the migrations that even out memory load, using as few as possible. Pure."""
+"""Selects the migrations that even out memory load, using as few as possible. Pure.
+
+A VM's home is the node that the VM returns to after a drain. A VM is settled when its node has
+reported that the newest power request is done.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,10 @@ from blixard.state.placement.capacity import node_capacity
 from blixard.state.tables import vms as vm_table
 
 BALANCED_SPREAD_PERCENT = 20
-"""Nodes whose memory use differs by less are balanced enough: a migration also copies disks."""
+"""Nodes whose memory use differs by less count as balanced.
+
+The threshold is high because a migration is expensive: it also copies the VM's disks.
+"""
 TARGET_CANDIDATES = 3
 """Number of least loaded nodes that are considered as targets for each VM."""
 MIGRATIONS_MAX = 100
@@ -49,7 +56,8 @@ class _NodeLoad(NamedTuple):
 class _Candidate(NamedTuple):
     """A candidate migration. `percent` is the higher memory use of its two nodes afterwards.
 
-    Sorts best first: by keeping the VM's replicas, `percent`, the target's load, then disk size.
+    Candidates sort best first. A migration that keeps the VM's replicas wins. Ties are broken by
+    `percent`, then by the target's load, then by disk size.
     """
 
     drops_replica: bool
@@ -74,13 +82,13 @@ def select_rebalance_steps(
     :param excluded_nodes: by VM UUID, the nodes that policies forbid to the caller.
     :param unmovable_vms: UUIDs of VMs that cannot be live-migrated.
     """
-    moves = islice(
+    migrations = islice(
         _select_migrations(state, excluded_nodes or {}, set(unmovable_vms)),
         min(max_migrations or MIGRATIONS_MAX, MIGRATIONS_MAX),
     )
     return [
         StepRecord(vm=vm.uuid, name=vm.name, way=PlannedWay.LIVE, target=target, reason=why)
-        for vm, target, why in moves
+        for vm, target, why in migrations
     ]
 
 
@@ -91,8 +99,8 @@ def _select_migrations(
     state: ClusterState, excluded_nodes: Mapping[str, Collection[str]], excluded_vms: set[str]
 ) -> Iterator[_Migration]:
     """Yield each VM, its target and the reason, assuming that earlier migrations are done."""
-    ruled = (vm for vm in state.visible_vms() if vm.spec.placement != _UNCONSTRAINED)
-    for vm in sorted(ruled, key=lambda vm: vm.name):
+    constrained = (vm for vm in state.visible_vms() if vm.spec.placement != _UNCONSTRAINED)
+    for vm in sorted(constrained, key=lambda vm: vm.name):
         if not _can_migrate(state, vm, excluded_vms) or not (why := placement_violation(state, vm)):
             continue
         chosen = choose_target(
@@ -141,7 +149,7 @@ def _best_migration(
     excluded_vms: Collection[str],
 ) -> tuple[VmRecord, _NodeLoad] | None:
     """Return the best migration off `fullest` that has no objection, or None."""
-    gains = []
+    candidates = []
     for vm in state.vms_on(fullest.name):
         if not _can_migrate(state, vm, excluded_vms):
             continue
@@ -150,14 +158,14 @@ def _best_migration(
             after = max(fullest.percent_after_adding(-mib), target.percent_after_adding(mib))
             if after < fullest.percent and target.name not in excluded_nodes.get(vm.uuid, ()):
                 drops_replica = has_replica_on(vm, target.name)
-                gains.append(_Candidate(drops_replica, after, target, vm.disk_bytes, vm.uuid))
-    for gain in sorted(gains):
-        vm = state.vms[gain.uuid]
+                candidates.append(_Candidate(drops_replica, after, target, vm.disk_bytes, vm.uuid))
+    for candidate in sorted(candidates):
+        vm = state.vms[candidate.uuid]
         soft_rules = soft_affinity_counts(state, vm)
-        if soft_rules.get(gain.target.name, 0) > soft_rules.get(fullest.name, 0):
+        if soft_rules.get(candidate.target.name, 0) > soft_rules.get(fullest.name, 0):
             continue
-        if not any(migration_objections(state, vm, gain.target.name, MigrationWay.LIVE)):
-            return vm, gain.target
+        if not any(migration_objections(state, vm, candidate.target.name, MigrationWay.LIVE)):
+            return vm, candidate.target
     return None
 
 
@@ -179,5 +187,5 @@ def _is_eligible_node(state: ClusterState, node: str) -> bool:
 
 def _node_load(state: ClusterState, name: str) -> _NodeLoad:
     usage = node_capacity(state, name)
-    most = usage.most_memory_mib or 1
-    return _NodeLoad(100 * usage.memory_mib / most, name, most)
+    capacity_mib = usage.most_memory_mib or 1
+    return _NodeLoad(100 * usage.memory_mib / capacity_mib, name, capacity_mib)

@@ -32,7 +32,7 @@ def plan_rebalance(
                 "before rebalancing"
             )
             raise BlixardError(Code.FAILED_PRECONDITION, why)
-    stuck = {uuid for uuid, measured in options.measurements.items() if measured.live_blocker}
+    unmovable = {uuid for uuid, measured in options.measurements.items() if measured.live_blocker}
     steps = [
         replace(
             step,
@@ -43,7 +43,7 @@ def plan_rebalance(
             state,
             max_migrations=max_migrations,
             excluded_nodes=options.excluded_nodes,
-            unmovable_vms=stuck,
+            unmovable_vms=unmovable,
         )
     ]
     if not steps:

@@ -1,4 +1,7 @@
-"""Provides the multi-VM planning shared by drain, return and rebalance. Pure."""
+"""Provides the planning that drains, moves back after a drain, and rebalancing share. Pure.
+
+A VM's home is the node that the VM returns to after a drain.
+"""
 
 from __future__ import annotations
 
@@ -88,28 +91,33 @@ def hardest_first_key(vm: VmRecord) -> tuple[int, bool, str]:
 def plan_migration_step(
     state: ClusterState, vm: VmRecord, target: str, options: BatchOptions
 ) -> tuple[StepRecord, ClusterState]:
-    """Return a VM's migration step and the resulting state. :raises BlixardError: if refused."""
+    """Return a VM's migration step and the resulting state.
+
+    :raises BlixardError: if refused.
+    """
     measured = options.measurements.get(vm.uuid, VmMeasurement())
-    barred = _excluded_nodes(state, vm, options, measured.bytes)
-    if target in barred:
-        why = f"VM {vm.name} cannot migrate to node {target}: {barred[target]}"
+    excluded = _excluded_nodes(state, vm, options, measured.bytes)
+    if target in excluded:
+        why = f"VM {vm.name} cannot migrate to node {target}: {excluded[target]}"
         raise BlixardError(Code.FAILED_PRECONDITION, why)
-    move = MigrationRequest(
+    request = MigrationRequest(
         vm=vm.name,
         target=target,
         force=options.force,
-        excluded_nodes=barred,
-        # With a fixed target, affinity to the plan's other VMs must not hold this VM back: VMs
-        # that belong together leave one at a time.
+        excluded_nodes=excluded,
+        # With a fixed target, ignore affinity to the plan's other VMs. VMs that belong together
+        # migrate one at a time, so otherwise the first could never leave.
         parent_operation=PLANNED_OPERATION_ID if target else "",
     )
-    migration = plan_migration(state, move).operation
+    migration = plan_migration(state, request).operation
     if migration.way is MigrationWay.LIVE and measured.live_blocker:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"VM {vm.name} cannot be live-migrated: {measured.live_blocker}",
         )
-    others = () if target or not options.explain else _rejection_notes(state, vm, migration, barred)
+    others = (
+        () if target or not options.explain else _rejection_notes(state, vm, migration, excluded)
+    )
     step = StepRecord(
         vm=vm.uuid,
         name=vm.name,
@@ -129,16 +137,16 @@ def _excluded_nodes(
 
     The cluster state contains neither of these inputs.
     """
-    found = dict.fromkeys(options.excluded_nodes.get(vm.uuid, ()), FORBIDDEN_BY_POLICY)
+    excluded = dict.fromkeys(options.excluded_nodes.get(vm.uuid, ()), FORBIDDEN_BY_POLICY)
     per_mille = state.placement_rules.free_disk_per_mille
-    for node, room in state.rooms.items() if disk_bytes else ():
-        free_mib = max(0, room.free_mib - room.disk_mib * per_mille // 1000)
+    for node, disk_space in state.rooms.items() if disk_bytes else ():
+        free_mib = max(0, disk_space.free_mib - disk_space.disk_mib * per_mille // 1000)
         if free_mib * MIB < disk_bytes:
-            found[node] = (
+            excluded[node] = (
                 f"the node has {format_mib(free_mib)} of disk space available, and the VM needs "
                 f"{format_bytes(disk_bytes)}"
             )
-    return found
+    return excluded
 
 
 def migration_bytes(vm: VmRecord, options: BatchOptions) -> int | UnsetType:

@@ -1,4 +1,7 @@
-"""Plans the migrations that drain a node. Pure."""
+"""Plans the migrations that drain a node. Pure.
+
+A VM's home is the node that the VM returns to after a drain.
+"""
 
 from __future__ import annotations
 
@@ -30,21 +33,23 @@ from blixard.state.placement.cordons import is_on
 
 
 def vms_to_drain(state: ClusterState, node: str, *, all_vms: bool = False) -> list[VmRecord]:
-    """Return the VMs that a drain migrates, in settled form, including incoming VMs.
+    """Return the VMs that a drain migrates, including VMs that are migrating to the node.
+
+    Each record shows the VM as it will be once its pending changes are done.
 
     The largest VMs come first because they are hardest to place; among equals, VMs without a home
     node come first.
 
     :param all_vms: include VMs that are off.
     """
-    coming = [
+    incoming = [
         state.vms[migration.vm]
         for migration in state.operations.values()
         if not migration.ended and migration.target == node and migration.vm in state.vms
     ]
-    found = {vm.uuid: vm for vm in (*state.vms_on(node), *coming) if not vm.deleting}
-    gone = (as_settled(vm) for vm in found.values() if all_vms or is_on(vm))
-    return sorted(gone, key=hardest_first_key)
+    by_uuid = {vm.uuid: vm for vm in (*state.vms_on(node), *incoming) if not vm.deleting}
+    leaving = (as_settled(vm) for vm in by_uuid.values() if all_vms or is_on(vm))
+    return sorted(leaving, key=hardest_first_key)
 
 
 def plan_drain(
@@ -65,36 +70,38 @@ def plan_drain(
         why = f"{why}: VMs cannot migrate from an unreachable node"
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
     vms = vms_to_drain(state, node, all_vms=all_vms)
-    remains = (
+    node_warnings = (
         *_stopped_vm_warnings(state, node, all_vms),
         *replica_warnings.cordon_warnings(state, node),
     )
     if not vms:
         cordoned = node in state.cordons
-        return BatchPlan(None if cordoned else c.CordonNode(node=node, reason=reason), remains)
-    now, steps, stuck = with_planned_migrations(state, vms, drained_node=node), [], []
+        return BatchPlan(
+            None if cordoned else c.CordonNode(node=node, reason=reason), node_warnings
+        )
+    planned_state, steps, blockers = with_planned_migrations(state, vms, drained_node=node), [], []
     for vm in vms:
-        now = with_vm_on(now, vm, node)
+        planned_state = with_vm_on(planned_state, vm, node)
         try:
-            step, now = plan_migration_step(now, vm, "", options)
+            step, planned_state = plan_migration_step(planned_state, vm, "", options)
         except BlixardError as error:
-            stuck.append(_message_with_vm_name(vm, error))
+            blockers.append(_message_with_vm_name(vm, error))
             step = unmovable_step(vm, unmovable, error.message)
         steps.append(step)
-    if stuck and unmovable is Unmovable.REFUSE:
-        raise _drain_error(node, stuck)
+    if blockers and unmovable is Unmovable.REFUSE:
+        raise _drain_error(node, blockers)
     drain = build_operation(OperationKind.DRAIN_NODE, steps, options, unmovable)
     notes = (
-        *remains,
+        *node_warnings,
         *replica_warnings.plan_warnings(state, steps),
-        *_spare_capacity_warnings(now, node),
+        *_spare_capacity_warnings(planned_state, node),
     )
     drain = replace(drain, source=node, message=reason, notes=notes)
     return BatchPlan(c.BeginPlan(operation=drain), notes)
 
 
 def _message_with_vm_name(vm: VmRecord, error: BlixardError) -> str:
-    """Return the error message with the VM's name, which a reason common to all nodes lacks."""
+    """Return the error's message, with the VM's name added if the message lacks it."""
     has_name = f"VM {vm.name} " in f"{error.message} "
     return error.message if has_name else f"VM {vm.name}: {error.message}"
 
@@ -123,7 +130,7 @@ def _spare_capacity_warnings(after: ClusterState, node: str) -> Iterator[str]:
     """
     others = [name for name in after.nodes if name != node and name not in after.cordons]
     if len(others) < 2:
-        return  # obvious with a single remaining node
+        return  # With at most one node left, the lack of spare capacity is obvious.
     loads = {name: node_capacity(after, name) for name in others}
     free = {name: max(0, usage.most_memory_mib - usage.memory_mib) for name, usage in loads.items()}
     fullest = max(others, key=lambda name: (loads[name].memory_mib + free[name], name))

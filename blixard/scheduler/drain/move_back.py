@@ -1,4 +1,7 @@
-"""Plans the migrations that bring VMs back to a node after a drain. Pure."""
+"""Plans the migrations that bring VMs back to a node after a drain. Pure.
+
+A VM's home is the node that the VM returns to after a drain.
+"""
 
 from __future__ import annotations
 
@@ -27,8 +30,11 @@ from blixard.state.placement.cordons import cordon_message, lift_cordon
 
 
 def vms_to_return(state: ClusterState, node: str, which: Returning) -> list[VmRecord]:
-    """Return the VMs to migrate back, in settled form; VMs with this home node come first."""
-    found = {vm.uuid: vm for vm in state.vms.values() if vm.home == node}
+    """Return the VMs to migrate back, first those whose home is `node`.
+
+    Each record shows the VM as it will be once its pending changes are done.
+    """
+    by_uuid = {vm.uuid: vm for vm in state.vms.values() if vm.home == node}
     if which is Returning.ALL:
         drains = (
             drain
@@ -39,8 +45,8 @@ def vms_to_return(state: ClusterState, node: str, which: Returning) -> list[VmRe
         for step in () if last is None or last.plan is UNSET else last.plan.steps:
             vm = state.vms.get(step.vm)
             if step.state is StepState.DONE and vm is not None and vm.home is UNSET:
-                found[vm.uuid] = vm
-    away = (as_settled(vm) for vm in found.values() if vm.node != node and not vm.deleting)
+                by_uuid[vm.uuid] = vm
+    away = (as_settled(vm) for vm in by_uuid.values() if vm.node != node and not vm.deleting)
     return sorted(away, key=lambda vm: (vm.home is UNSET, *hardest_first_key(vm)))
 
 
@@ -67,18 +73,18 @@ def plan_return(
     if why := unreachable_reason(state, node):
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
     vms = vms_to_return(state, node, selection)
-    now, steps, stay = with_planned_migrations(state, vms), [], []
+    planned_state, steps, stay_notes = with_planned_migrations(state, vms), [], []
     for vm in vms:
-        now = with_vm_on(now, vm, vm.node)
+        planned_state = with_vm_on(planned_state, vm, vm.node)
         try:
-            step, now = plan_migration_step(now, vm, node, options)
+            step, planned_state = plan_migration_step(planned_state, vm, node, options)
         except BlixardError as error:
-            stay.append(f"VM {vm.name} stays on node {vm.node}: {error.message}")
+            stay_notes.append(f"VM {vm.name} stays on node {vm.node}: {error.message}")
             step = unmovable_step(vm, Unmovable.LEAVE, error.message)
         steps.append(step)
     if all(step.way is PlannedWay.LEAVE for step in steps):
-        return BatchPlan(c.UncordonNode(node=node) if uncordons else None, tuple(stay))
+        return BatchPlan(c.UncordonNode(node=node) if uncordons else None, tuple(stay_notes))
     planned = build_operation(OperationKind.RETURN_VMS, steps, options)
-    notes = (*stay, *replica_warnings.plan_warnings(state, steps))
+    notes = (*stay_notes, *replica_warnings.plan_warnings(state, steps))
     planned = replace(planned, target=node, notes=notes)
     return BatchPlan(c.BeginPlan(operation=planned, uncordon=uncordons), notes)

@@ -15,13 +15,14 @@ _FIXED_IN_VERSION = 9
 def lost_writes_warning(node: NodeRecord) -> str:
     """Return a warning if live migration from this node can corrupt a guest, else ''.
 
-    After a lost write, the guest kernel may find the wrong stack and halt.
+    Older QEMU versions can miss some of an emulated guest's writes to memory. The guest then
+    resumes on the target with stale memory, such as an outdated kernel stack, and may halt.
     """
-    found = _QEMU.search(node.hypervisor)
-    if node.accelerator != EMULATOR or found is None or int(found[1]) >= _FIXED_IN_VERSION:
+    version = _QEMU.search(node.hypervisor)
+    if node.accelerator != EMULATOR or version is None or int(version[1]) >= _FIXED_IN_VERSION:
         return ""
     return (
-        f"node {node.name} has no KVM, and QEMU {found[1]} can lose an emulated guest's writes "
+        f"node {node.name} has no KVM, and QEMU {version[1]} can lose an emulated guest's writes "
         "during live migration, which crashes the guest: migrate the VM offline, or upgrade to "
         "QEMU 9"
     )

@@ -39,16 +39,16 @@ def estimate_migration(
 ) -> MigrationEstimate:
     """Estimate from the latest completed migration, preferably between the same two nodes."""
     limit = operation.mib_per_second * MIB
-    ends = {operation.source, operation.target}
+    endpoints = {operation.source, operation.target}
     earlier = sorted(
         filter(_has_usable_rate, state.operations.values()),
-        key=lambda old: ({old.source, old.target} == ends, old.since_ms),
+        key=lambda old: ({old.source, old.target} == endpoints, old.since_ms),
         reverse=True,
     )
     if not earlier:
         return MigrationEstimate(limit, -(-total_bytes // limit) if limit else 0)
-    seen = earlier[0].progress.bytes_per_second
-    rate = min(seen, limit or seen)
+    measured_rate = earlier[0].progress.bytes_per_second
+    rate = min(measured_rate, limit or measured_rate)
     overhead = median_low(map(_overhead_seconds, earlier[:SAMPLES]))
     return MigrationEstimate(rate, ceil(total_bytes / rate + overhead))
 
@@ -56,8 +56,9 @@ def estimate_migration(
 def _overhead_seconds(migration: OperationRecord) -> float:
     """Return the time that a completed migration spent outside copying, as in starting QEMU.
 
-    Time in the queue and failed attempts do not predict the next migration. Records from before
-    INTEGRITY_LEVEL include them, so the result is also capped.
+    Time in the queue and in failed attempts is excluded, because it does not predict the next
+    migration. Records from older versions lack `sent_at_ms` and include that time, so the result is
+    also capped.
     """
     took = (migration.since_ms - (migration.sent_at_ms or migration.created_at_ms)) / 1000
     copying = migration.progress.bytes_total / migration.progress.bytes_per_second

@@ -52,12 +52,14 @@ def check_networks(
         its networks when it boots.
     """
     nics = record.spec.nics
-    found = (
+    candidates = (
         _network_refusal(name, source, target)
         for name in dict.fromkeys(nic.network for nic in nics)
     )
     refusals = tuple(
-        refusal for refusal in found if refusal is not None and (is_running or not refusal.forcible)
+        refusal
+        for refusal in candidates
+        if refusal is not None and (is_running or not refusal.forcible)
     )
     notes = (
         *(_dropped_connection_notes(nics) if is_running else ()),
@@ -87,15 +89,16 @@ def _network_refusal(name: str, source: NodeRecord, target: NodeRecord) -> Netwo
         return None
     if source.mtus is UNSET or target.mtus is UNSET or name not in source.mtus:
         return None  # nodes of older versions do not report MTUs
-    here, there = source.mtus[name], target.mtus.get(name)
-    if there is None:
+    source_mtu, target_mtu = source.mtus[name], target.mtus.get(name)
+    if target_mtu is None:
         message = (
             f"the bridge of network {name} did not exist when blixardd started on node "
             f"{target.name}: create the bridge, and restart blixardd on that node"
         )
-    elif there < here:
+    elif target_mtu < source_mtu:
         message = (
-            f"network {name} has an MTU of {there} on node {target.name} and {here} on node "
+            f"network {name} has an MTU of {target_mtu} on node {target.name} and {source_mtu} on "
+            "node "
             f"{source.name}: the guest's larger packets would be dropped"
         )
     else:

@@ -48,8 +48,8 @@ class MigrationRequest:
 
     An empty `target` selects the best node that is not in `excluded_nodes`. `live` requires that
     the guest keeps running; `offline` shuts a running guest down for the migration. `force`
-    overrides soft objections. `parent_operation` is the ID of the multi-VM operation that the
-    migration belongs to.
+    overrides soft objections: reasons against a target that do not make the migration impossible.
+    `parent_operation` is the ID of the multi-VM operation that the migration belongs to.
     """
 
     vm: str
@@ -70,11 +70,12 @@ def plan_migration(state: ClusterState, request: MigrationRequest) -> c.BeginMig
     vm = state.vm(request.vm)
     if vm is None:
         raise BlixardError(Code.NOT_FOUND, f"there is no VM {request.vm}", field="vm_name")
-    if reason := level_blocker(state, c.MOVING_LEVEL):  # first: old nodes omit facts used below
+    # Checked first, because nodes with older versions do not report the facts used below.
+    if reason := level_blocker(state, c.MOVING_LEVEL):
         raise BlixardError(Code.FAILED_PRECONDITION, reason)
     way = _migration_mode(vm, request)
-    going = pending_batch_vms(state, request.parent_operation)
-    target, overridden = _resolve_target(state, vm, request, way, going)
+    migrating_vms = pending_batch_vms(state, request.parent_operation)
+    target, overridden = _resolve_target(state, vm, request, way, migrating_vms)
     operation = OperationRecord(
         id="",
         kind=OperationKind.MIGRATE_VM,
@@ -105,7 +106,10 @@ def _side_effect_notes(
 
 
 def _migration_mode(vm: VmRecord, request: MigrationRequest) -> MigrationWay:
-    """Return the kind of migration. :raises BlixardError: if the VM's state does not allow it."""
+    """Return the kind of migration.
+
+    :raises BlixardError: if the VM's state does not allow it.
+    """
     if not vm.settled:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -172,14 +176,17 @@ def _resolve_target(
     mode: MigrationWay,
     migrating_vms: Collection[str],
 ) -> tuple[str, tuple[str, ...]]:
-    """Return the target and the overridden objections. :raises BlixardError: if there is none."""
+    """Return the target and the overridden objections.
+
+    :raises BlixardError: if there is none.
+    """
     if request.target:
         if request.target not in state.nodes:
             known = ", ".join(sorted(state.nodes))
             why = f"there is no node {request.target} (nodes: {known})"
             raise BlixardError(Code.NOT_FOUND, why, field="target_node_id")
-        against = migration_objections(state, vm, request.target, mode, migrating_vms)
-        return request.target, _override_objections(vm, against, force=request.force)
+        objections = migration_objections(state, vm, request.target, mode, migrating_vms)
+        return request.target, _override_objections(vm, objections, force=request.force)
     chosen = choose_target(
         state,
         vm,
@@ -198,14 +205,17 @@ def _resolve_target(
 def _override_objections(
     vm: VmRecord, raised: Iterable[Objection], *, force: bool
 ) -> tuple[str, ...]:
-    """Return notes on overridden objections. :raises BlixardError: for any other objection."""
+    """Return notes on overridden objections.
+
+    :raises BlixardError: for any other objection.
+    """
     overridden = []
     for objection in raised:
         if objection.is_hard or not force:
-            insist = "" if objection.is_hard else "; force overrides that"
+            force_hint = "" if objection.is_hard else "; force overrides that"
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
-                f"{objection.reason}{insist}",
+                f"{objection.reason}{force_hint}",
                 field=objection.field,
                 reason=busy_reason(vm) or _error_reason(objection),
             )
@@ -230,9 +240,9 @@ def migration_objections(
 
     :param migrating_vms: UUIDs of VMs that migrate with this VM and so do not tie it to a node.
     """
-    where = "target_node_id"
+    field = "target_node_id"
     if reason := migration_blocker(state, vm, target):
-        yield Objection(reason, "vm_name" if target != vm.node else where)
+        yield Objection(reason, "vm_name" if target != vm.node else field)
         return
     if reason := unreachable_reason(state, vm.node):
         yield Objection(reason, "vm_name")
@@ -240,10 +250,10 @@ def migration_objections(
         yield Objection(
             f"VM {vm.name} has a damaged disk, and the migration would drop its intact replica on "
             f"node {target}: run blixard vm recover {vm.name}",
-            where,
+            field,
         )
     general = [
-        objection._replace(field=where)
+        objection._replace(field=field)
         for objection in placement.placement_objections(state, vm, target, migrating_vms)
     ]
     yield from (objection for objection in general if objection.is_hard)
@@ -253,25 +263,25 @@ def migration_objections(
     else:
         why = start_blocker(vm, target_node, state.platforms)
     if why:
-        yield Objection(why, where)
+        yield Objection(why, field)
     for refusal in _network_verdict(state, vm, target, mode).refusals:
-        yield Objection(refusal.message, where, is_hard=not refusal.forcible)
+        yield Objection(refusal.message, field, is_hard=not refusal.forcible)
     try:
         for _, sha256 in vm.images:
             image = state.image_by_content(sha256)
             if image is not None:
-                check_image_available(state, image, target, where)
+                check_image_available(state, image, target, field)
     except BlixardError as error:
-        yield Objection(error.message, where)
+        yield Objection(error.message, field)
     needed = taken(vm).memory_mib
     if vm.spec.most_memory_mib > target_node.memory_mib or needed > target_node.memory_mib:
         yield Objection(
             f"VM {vm.name} needs {max(needed, vm.spec.most_memory_mib)} MiB of memory, and node "
             f"{target} has {target_node.memory_mib} MiB",
-            where,
+            field,
         )
     if reason := clock_skew_error(state, target):
-        yield Objection(reason, where, is_hard=False)
+        yield Objection(reason, field, is_hard=False)
     yield from (objection for objection in general if not objection.is_hard)
 
 

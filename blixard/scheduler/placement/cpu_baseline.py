@@ -11,8 +11,9 @@ from blixard.model.host_cpu import HostCpu
 from blixard.model.platform import GuestCpu
 
 _REMOVED_BY_UPDATES = frozenset({"hle", "rtm", "tsx-ctrl", "taa-no", "mpx"})
-"""Features that updates have removed from hosts: TSX by microcode, MPX by Linux 5.6. A guest
-started with such a feature could not migrate to a host that is already updated.
+"""Features that updates have removed from hosts: TSX by microcode, MPX by Linux 5.6.
+
+A guest started with such a feature could not migrate to a host that is already updated.
 """
 
 _NESTED_VIRTUALIZATION = frozenset(
@@ -24,19 +25,22 @@ _NESTED_VIRTUALIZATION = frozenset(
         *("x2avic", "vnmi", "svme-addr-chk"),
     }
 )
-"""Live migration can crash a guest that runs a hypervisor of its own, and libvirt does not check
-that the target has the same virtualization features."""
+"""Features for nested virtualization.
+
+Live migration can crash a guest that runs a hypervisor of its own, and libvirt does not check that
+the target has the same virtualization features.
+"""
 
 EXCLUDED_FEATURES = _REMOVED_BY_UPDATES | _NESTED_VIRTUALIZATION
-"""Features that a new platform does not have, even if all hosts do."""
+"""Features that a new CPU baseline omits, even if all hosts have them."""
 
 _MACHINE = re.compile(r"pc-q35-([0-9]+)\.([0-9]+)")
 
 
 def machine_version(machine: str) -> tuple[int, int]:
     """Return the version of an upstream q35 machine type; (0, 0) for any other machine type."""
-    found = _MACHINE.fullmatch(machine)
-    return (0, 0) if found is None else (int(found[1]), int(found[2]))
+    match = _MACHINE.fullmatch(machine)
+    return (0, 0) if match is None else (int(match[1]), int(match[2]))
 
 
 def common_machine(hosts: Iterable[Iterable[str]]) -> str:
@@ -56,15 +60,15 @@ def common_cpu(accelerator: str, hosts: Sequence[HostCpu]) -> GuestCpu | None:
     common = frozenset(hosts[0].features).intersection(*(host.features for host in hosts))
     common -= EXCLUDED_FEATURES
     known = frozenset(hosts[0].models).intersection(*(host.models for host in hosts))
-    described = [
+    candidates = [
         _guest_cpu_for([host for host in hosts if host.model == model], common)
         for model in {host.model for host in hosts} & known
     ]
-    if not described:
+    if not candidates:
         return None
-    fewest = min(described, key=lambda cpu: (len(cpu.added) + len(cpu.missing), cpu.model))
+    closest = min(candidates, key=lambda cpu: (len(cpu.added) + len(cpu.missing), cpu.model))
     return replace(
-        fewest,
+        closest,
         accelerator=accelerator,
         features=tuple(sorted(common)),
         address_bits=min(host.address_bits for host in hosts),

@@ -28,11 +28,11 @@ FORBIDDEN_BY_POLICY = "a policy forbids the VM on this node"
 REFUSALS_SHOWN = 10
 """Number of nodes with reasons in an error message. A dry run lists more."""
 NODES_EXPLAINED_MAX = 100
-"""Maximum number of nodes to explain: nobody reads more, and other requests have to wait."""
+"""Maximum number of nodes to explain. Each one takes time during which other requests wait."""
 
 
 class Objection(NamedTuple):
-    """A reason not to place a VM on a node. Force overrides it unless it is `is_hard`.
+    """A reason not to place a VM on a node. Force overrides it unless `is_hard` is set.
 
     `field` is the request field that the objection concerns.
     """
@@ -52,9 +52,10 @@ CAPACITY_FIELD = "spec.memory_mib"
 class NodeChoice(Generic[T]):
     """The result of `choose_node`.
 
-    `node` is the best node that can take the VM, and `result` is the result of `judge` for it; ''
-    and None if no node can. `alternatives` are further suitable nodes, best first, and `refusals`
-    has the error of each unsuitable node. Both cover only the nodes that were evaluated.
+    `node` is the best node that can take the VM, and `result` is the result of `check_node` for
+    that node. They are '' and None if no node can take the VM. `alternatives` are further suitable
+    nodes, best first, and `refusals` has the error of each unsuitable node. Both cover only the
+    nodes that were evaluated.
     """
 
     node: str = ""
@@ -95,7 +96,7 @@ def choose_node(
                     else FORBIDDEN_BY_POLICY
                 )
                 raise BlixardError(Code.PERMISSION_DENIED, why, field="on_node")
-            found = check_node(node)
+            result = check_node(node)
         except BlixardError as error:
             if error.code is Code.INVALID_ARGUMENT:
                 raise
@@ -104,7 +105,7 @@ def choose_node(
         if best.node:
             others.append(node)
         else:
-            best = NodeChoice(node, found, refusals, others)
+            best = NodeChoice(node, result, refusals, others)
         if not explain or len(refusals) + len(others) >= NODES_EXPLAINED_MAX:
             break
     return best
@@ -114,10 +115,10 @@ def node_verdicts(
     state: ClusterState, vm: VmRecord, choice: NodeChoice[T]
 ) -> tuple[NodeVerdict, ...]:
     """Return a verdict per node: first the chosen node, then suitable, then refused nodes."""
-    found = [NodeVerdict(node=choice.node, verdict=Verdict.CHOSEN)]
-    found += [NodeVerdict(node=node) for node in choice.alternatives]
+    suitable = [NodeVerdict(node=choice.node, verdict=Verdict.CHOSEN)]
+    suitable += [NodeVerdict(node=node) for node in choice.alternatives]
     return (
-        *(replace(verdict, reason=describe_rank(state, vm, verdict.node)) for verdict in found),
+        *(replace(verdict, reason=describe_rank(state, vm, verdict.node)) for verdict in suitable),
         *(
             NodeVerdict(node=node, verdict=Verdict.REFUSED, reason=error.message)
             for node, error in choice.refusals.items()
@@ -130,7 +131,7 @@ def placement_objections(
 ) -> Iterator[Objection]:
     """Yield the objections to a node that apply to both new and migrating VMs.
 
-    Insufficient capacity is grave only if the operator has configured capacity limits.
+    Insufficient capacity is a hard objection only if the operator has configured capacity limits.
     """
     for why in (cordon_message(state, node), unreachable_reason(state, node)):
         if why:
@@ -153,14 +154,14 @@ def check_new_vm(
     :raises BlixardError: if the node cannot take the VM.
     """
     warnings = []
-    for reason, about, grave in placement_objections(state, vm, node):
-        if about == CAPACITY_FIELD:
-            if grave:
+    for reason, request_field, is_hard in placement_objections(state, vm, node):
+        if request_field == CAPACITY_FIELD:
+            if is_hard:
                 raise BlixardError(
-                    Code.RESOURCE_EXHAUSTED, reason, field=about, reason=Reason.NODE_FULL
+                    Code.RESOURCE_EXHAUSTED, reason, field=request_field, reason=Reason.NODE_FULL
                 )
-        elif grave or not clone:
-            raise BlixardError(Code.FAILED_PRECONDITION, reason, field=about)
+        elif is_hard or not clone:
+            raise BlixardError(Code.FAILED_PRECONDITION, reason, field=request_field)
         else:
             warnings.append(f"{reason}: {NOT_MIGRATED_NOTE}")
     return tuple(warnings)

@@ -1,4 +1,7 @@
-"""Selects a VM's platform (CPU baseline) and checks migration compatibility of nodes. Pure."""
+"""Selects a VM's platform (CPU baseline) and checks migration compatibility of nodes. Pure.
+
+A platform is a numbered CPU baseline: the machine type and CPU that guests get on every node.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +44,8 @@ def newest_common_platform(state: ClusterState) -> Platform | None:
         number=1 if current is None else current.number + 1,
         machine=machine,
         cpus=tuple(cpu for cpu in cpus if cpu is not None),
-        # A ROM's size differs between distributions, and live migration needs the same size.
+        # New platforms have no network boot ROM, because the ROM's size differs between
+        # distributions and live migration needs the same size on both hosts.
         nic_boot_rom=NO_BOOT_ROM if state.level >= INTEGRITY_LEVEL else UNSET,
     )
 
@@ -50,10 +54,10 @@ def no_platform_reason(state: ClusterState) -> str:
     """Return the reason why `newest_common_platform` finds no platform."""
     if reason := level_blocker(state, PLATFORM_LEVEL):
         return reason
-    if silent := unreported_nodes(state.nodes.values()):
+    if unreported := unreported_nodes(state.nodes.values()):
         return (
             "machine types and CPU features have not been reported yet by "
-            f"{', '.join(sorted(silent))}"
+            f"{', '.join(sorted(unreported))}"
         )
     return "the nodes have no machine type or CPU model in common"
 
@@ -72,7 +76,7 @@ def is_same_hardware(platform: Platform, other: Platform) -> bool:
 
 
 def cpu_kind(node: NodeRecord) -> tuple[str, str]:
-    """Return the kind of CPU that guests have on a node, as in `GuestCpu.kind`."""
+    """Return the kind of CPU that guests have on a node: (accelerator, CPU vendor)."""
     return node.accelerator, node.cpu.vendor if node.cpu else ""
 
 
@@ -119,10 +123,10 @@ def platform_for_new_vm(
     joined later. There the VM gets the host's own CPU, as all VMs did before platforms existed.
     """
     current = state.platform
-    wanted = newest_common_platform(state) if current is None else current
-    if wanted is None or platform_blocker(wanted, node):
+    platform = newest_common_platform(state) if current is None else current
+    if platform is None or platform_blocker(platform, node):
         return UNSET, None
-    return wanted.number, wanted if current is None else None
+    return platform.number, platform if current is None else None
 
 
 def requested_platform(
@@ -188,8 +192,8 @@ def live_migration_blocker(
     The message starts with the field: ``machine``, ``cpu`` or ``accelerator``. The QEMU version is
     irrelevant, because a versioned machine type is identical in every QEMU that has it.
     """
-    if silent := unreported_nodes((source, target)):
-        return f"cpu: node {silent[0]} has not reported its machine types and CPU features yet"
+    if unreported := unreported_nodes((source, target)):
+        return f"cpu: node {unreported[0]} has not reported its machine types and CPU features yet"
     if why := start_blocker(record, target, platforms):
         return why
     if source.accelerator != target.accelerator:
@@ -241,10 +245,10 @@ def _cpu_blocker(
             f"cpu: the CPU vendor is {source.cpu.vendor} on {source.name} and {target.cpu.vendor} "
             f"on {target.name}: use --offline"
         )
-    lacks = _cpu_mismatch(cpu, target.cpu)
+    mismatch = _cpu_mismatch(cpu, target.cpu)
     return (
-        f"cpu: {target.name} cannot run {record.name}, because {lacks}: use --offline"
-        if lacks
+        f"cpu: {target.name} cannot run {record.name}, because {mismatch}: use --offline"
+        if mismatch
         else ""
     )
 

@@ -42,9 +42,10 @@ def removal_warnings(state: ClusterState, node: str) -> Iterator[str]:
     if last := vms_with_last_replica_on(state, node):
         yield f"node {node} may have had the only remaining data of {format_vm_names(last)}"
     vms = [vm for vm in vms_replicated_on(state, node) if vm.name not in last]
-    if bare := [vm.name for vm in vms if _is_only_replica(vm, node)]:
+    if unreplicated := [vm.name for vm in vms if _is_only_replica(vm, node)]:
         yield (
-            f"no replica of {format_vm_names(bare)} remains until the disks have been replicated "
+            f"no replica of {format_vm_names(unreplicated)} remains until the disks have been "
+            "replicated "
             "to another node"
         )
     if others := [vm.name for vm in vms if not _is_only_replica(vm, node)]:
@@ -65,7 +66,7 @@ def migration_warnings(vm: VmRecord, target: str) -> Iterator[str]:
 
 
 def plan_warnings(state: ClusterState, steps: Iterable[StepRecord]) -> Iterator[str]:
-    """Like `migration_warnings`, with one warning for all steps of a plan."""
+    """Yield one warning for all steps whose migration target stores a replica of the step's VM."""
     if names := [step.name for step in steps if has_replica_on(state.vms[step.vm], step.target)]:
         yield (
             f"the migration target of {format_vm_names(names)} stores the VM's replica. The "

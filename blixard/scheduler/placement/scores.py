@@ -29,8 +29,9 @@ RESIDENT_VM_COST = 10
 """Cost of each resident VM under the spread strategy."""
 
 _REPLICA_DROP_COST = 5_000
-"""Cost of dropping a replica by migrating to its node. Outweighs memory, but not
-`_SOFT_AFFINITY_COST`.
+"""Cost of migrating to a node that stores the VM's replica, which drops that replica.
+
+This outweighs all memory costs, but not `_SOFT_AFFINITY_COST`.
 """
 _SOFT_AFFINITY_COST = 10_000
 """Cost of violating a soft affinity rule. Outweighs all memory costs."""
@@ -42,8 +43,7 @@ _UNCONSTRAINED = PlacementSpec()
 
 
 class _NodeTable(NamedTuple):
-    """Per-node data, sorted by name as in
-    :class:`blixard.state.indexes.node_usage.MemoryUsageIndex`.
+    """Per-node data, sorted by node name like the state's `memory_usage` index.
 
     `limit_percent` is the allowed memory use in percent of `memory_mib`. `unreachable` has the
     indexes of the unreachable nodes.
@@ -73,12 +73,14 @@ class _NodeTableCache:
 def _build_node_table(state: ClusterState) -> _NodeTable:
     nodes = sorted(state.nodes.values(), key=lambda node: node.name)
     memory = tuple(node.memory_mib or 1 for node in nodes)
-    most = (capacity.guest_limits(state.placement_rules, node).memory_mib for node in nodes)
+    limit = (capacity.guest_limits(state.placement_rules, node).memory_mib for node in nodes)
     return _NodeTable(
         names=tuple(node.name for node in nodes),
         memory_mib=memory,
-        limit_percent=tuple(100 * mib // of for mib, of in zip(most, memory, strict=True)),
-        unreachable=tuple(place for place, node in enumerate(nodes) if node.silent_since_ms),
+        limit_percent=tuple(
+            100 * mib // total_mib for mib, total_mib in zip(limit, memory, strict=True)
+        ),
+        unreachable=tuple(position for position, node in enumerate(nodes) if node.silent_since_ms),
     )
 
 
@@ -96,57 +98,59 @@ def rank_nodes(
 
     See :func:`blixard.scheduler.placement.filters.choose_node`.
     """
-    nodes, places = _node_table_cache.nodes(state), state.memory_usage.positions
-    weights = _node_scores(state, vm, nodes, migrating_vms)
-    if vm.node in places:
-        weights[places[vm.node]] = _NOT_A_CANDIDATE
-    least = min(weights, default=_NOT_A_CANDIDATE)
+    nodes, positions = _node_table_cache.nodes(state), state.memory_usage.positions
+    scores = _node_scores(state, vm, nodes, migrating_vms)
+    if vm.node in positions:
+        scores[positions[vm.node]] = _NOT_A_CANDIDATE
+    least = min(scores, default=_NOT_A_CANDIDATE)
     if least == _NOT_A_CANDIDATE:
         return
-    first = places.get(preferred_node, -1)
-    if first < 0 or weights[first] > least:
-        first = weights.index(least)
+    first = positions.get(preferred_node, -1)
+    if first < 0 or scores[first] > least:
+        first = scores.index(least)
     yield nodes.names[first]  # most callers need only the best node, so sort the rest lazily
-    weights[first] = _NOT_A_CANDIDATE
-    order = sorted(range(len(weights)), key=weights.__getitem__)
-    yield from (nodes.names[place] for place in order if weights[place] != _NOT_A_CANDIDATE)
+    scores[first] = _NOT_A_CANDIDATE
+    order = sorted(range(len(scores)), key=scores.__getitem__)
+    yield from (nodes.names[position] for position in order if scores[position] != _NOT_A_CANDIDATE)
 
 
 def _node_scores(
     state: ClusterState, vm: VmRecord, nodes: _NodeTable, migrating_vms: Collection[str]
 ) -> list[int]:
     """Return the score of each node; the lowest is the best."""
-    company = affinity.accompanying_vms(state, vm, migrating_vms)
-    needed = 100 * sum(taken_of_host(member).memory_mib for member in (vm, *company))
+    companions = affinity.accompanying_vms(state, vm, migrating_vms)
+    needed = 100 * sum(taken_of_host(member).memory_mib for member in (vm, *companions))
     # Each node's memory use in percent if all its VMs were on.
-    weights = [
+    scores = [
         percent + needed // mib
         for percent, mib in zip(state.memory_usage.percent, nodes.memory_mib, strict=True)
     ]
-    last_resorts = list(_last_resort_nodes(state, vm, nodes, weights)) if vm.has_copy else ()
+    last_resorts = list(_last_resort_nodes(state, vm, nodes, scores)) if vm.has_copy else ()
     strategy = state.placement_rules.strategy
     if strategy is not Strategy.MOST_FREE:
-        left = [most - full for most, full in zip(nodes.limit_percent, weights, strict=True)]
+        free_percent = [
+            limit - used for limit, used in zip(nodes.limit_percent, scores, strict=True)
+        ]
         if strategy is Strategy.SPREAD:
             vms = map(len, map(state.vms_by_node.get, nodes.names, repeat(())))
-            weights = [count * RESIDENT_VM_COST for count in vms]
+            scores = [count * RESIDENT_VM_COST for count in vms]
         else:
-            weights = list(left)
-        for place, percent in enumerate(left):
+            scores = list(free_percent)
+        for position, percent in enumerate(free_percent):
             if percent < 0:
-                weights[place] = _HARD_CONSTRAINT_COST - percent
-    places = state.memory_usage.positions
-    for name, more in (
+                scores[position] = _HARD_CONSTRAINT_COST - percent
+    positions = state.memory_usage.positions
+    for name, cost in (
         *_image_locality_costs(state, vm),
         *_constraint_costs(state, vm, nodes, migrating_vms),
     ):
-        if name in places:
-            weights[places[name]] += more
-    for place in last_resorts:
-        weights[place] += _REPLICA_DROP_COST
-    for place in nodes.unreachable:
-        weights[place] += _HARD_CONSTRAINT_COST
-    return weights
+        if name in positions:
+            scores[positions[name]] += cost
+    for position in last_resorts:
+        scores[position] += _REPLICA_DROP_COST
+    for position in nodes.unreachable:
+        scores[position] += _HARD_CONSTRAINT_COST
+    return scores
 
 
 def _last_resort_nodes(
@@ -154,14 +158,15 @@ def _last_resort_nodes(
 ) -> Iterator[int]:
     """Yield the indexes of nodes that store a replica of the VM or lack capacity for the VM.
 
-    Both get the same cost, or a forced migration would overload a node to spare a replica.
+    Both kinds of node get the same cost. Otherwise a forced migration would overload a full node
+    just to keep a replica.
 
     :param percents: each node's memory use with this VM, if all its VMs were on.
     """
-    for place, name in enumerate(nodes.names):
-        may_be_full = percents[place] >= nodes.limit_percent[place]
+    for position, name in enumerate(nodes.names):
+        may_be_full = percents[position] >= nodes.limit_percent[position]
         if has_replica_on(vm, name) or (may_be_full and capacity.capacity_blocker(state, name, vm)):
-            yield place
+            yield position
 
 
 def _image_locality_costs(state: ClusterState, vm: VmRecord) -> Iterator[tuple[str, int]]:
@@ -177,15 +182,17 @@ def _constraint_costs(
 ) -> Iterator[tuple[str, int]]:
     """Yield the costs from volumes, cordons, affinity rules and labels."""
     if not vm.node:  # volumes follow a migrating VM, but pin a new VM to their node
-        found = (state.volumes.get(disk.volume) for disk in vm.spec.disks)
-        yield from ((volume.node, -_HARD_CONSTRAINT_COST) for volume in found if volume is not None)
+        volumes = (state.volumes.get(disk.volume) for disk in vm.spec.disks)
+        yield from (
+            (volume.node, -_HARD_CONSTRAINT_COST) for volume in volumes if volume is not None
+        )
     yield from zip(state.cordons, repeat(_HARD_CONSTRAINT_COST))
     if vm.spec.placement == _UNCONSTRAINED:
         return
     for node, count in soft_affinity_counts(state, vm, migrating_vms).items():
         yield node, _SOFT_AFFINITY_COST * count
-    off, only = affinity.allowed_nodes(state, vm, migrating_vms)
-    yield from zip(off, repeat(_HARD_CONSTRAINT_COST))
+    excluded, only = affinity.allowed_nodes(state, vm, migrating_vms)
+    yield from zip(excluded, repeat(_HARD_CONSTRAINT_COST))
     if only is not None:
         yield from ((name, _HARD_CONSTRAINT_COST) for name in nodes.names if name not in only)
     if labels := vm.spec.placement.node_labels.items():
@@ -197,12 +204,12 @@ def soft_affinity_counts(
     state: ClusterState, vm: VmRecord, migrating_vms: Collection[str] = ()
 ) -> Mapping[str, int]:
     """Return, per node, the number of soft anti-affinity groups minus soft affinity groups."""
-    found: Counter[str] = Counter()
-    for tie in affinity.group_constraints(state, vm, "prefer_apart"):
-        found.update(tie.others.keys())
-    for tie in affinity.group_constraints(state, vm, "prefer_together", migrating_vms):
-        found.subtract(tie.others.keys())
-    return found
+    counts: Counter[str] = Counter()
+    for constraint in affinity.group_constraints(state, vm, "prefer_apart"):
+        counts.update(constraint.others.keys())
+    for constraint in affinity.group_constraints(state, vm, "prefer_together", migrating_vms):
+        counts.subtract(constraint.others.keys())
+    return counts
 
 
 def describe_rank(state: ClusterState, vm: VmRecord, node: str) -> str:

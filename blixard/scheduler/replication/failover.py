@@ -66,39 +66,46 @@ def plan_failover(
     if stays_off is None:
         stays_off = has_shut_itself_down(state, vm)
     stays_off = stays_off and state.level >= INTEGRITY_LEVEL
-    copies = _candidate_replicas(state, vm, node, host_is_off=host_is_off)
+    replicas = _candidate_replicas(state, vm, node, host_is_off=host_is_off)
     candidates = []
-    for copy in (replica for replica in copies if replica.taken_at_ms == copies[0].taken_at_ms):
-        new = record_after_failover(state, vm, copy, power_after_failover(vm, stays_off=stays_off))
-        candidates.append((copy, new, list(_objections(state, vm, new))))
+    for candidate_replica in (
+        replica for replica in replicas if replica.taken_at_ms == replicas[0].taken_at_ms
+    ):
+        new = record_after_failover(
+            state, vm, candidate_replica, power_after_failover(vm, stays_off=stays_off)
+        )
+        candidates.append((candidate_replica, new, list(_objections(state, vm, new))))
     refusals = []
-    # Among replicas of the same age, force overrides an objection only if each node has one.
-    for copy, new, against in sorted(candidates, key=lambda candidate: bool(candidate[2])):
+    # Among replicas of the same age, try those without objections first. Force then overrides an
+    # objection only if every such node has one.
+    for candidate_replica, new, objections in sorted(
+        candidates, key=lambda candidate: bool(candidate[2])
+    ):
         if refused := next(
-            (objection for objection in against if objection.is_hard or not force), None
+            (objection for objection in objections if objection.is_hard or not force), None
         ):
             refusals.append(refused.reason + ("" if refused.is_hard else "; force overrides that"))
             continue
         body = RecoverVm(
             uuid=vm.uuid,
             expect_revision=vm.revision,
-            node=copy.node,
+            node=candidate_replica.node,
             host_is_off=host_is_off,
-            forced=bool(against),
+            forced=bool(objections),
             stays_off=stays_off or UNSET,
         )
-        overridden = (f"overridden: {objection.reason}" for objection in against)
-        notes = (*_failover_notes(state, vm, new, copy), *overridden)
-        current = bool(copy.at_rest) and copy.at_rest == vm.rest
+        overridden = (f"overridden: {objection.reason}" for objection in objections)
+        notes = (*_failover_notes(state, vm, new, candidate_replica), *overridden)
+        current = bool(candidate_replica.at_rest) and candidate_replica.at_rest == vm.rest
         if current and host_is_off:
             notes = (*notes, _STOPPED_GUEST_NOTE.format(node=vm.node))
         off_since = current and not host_is_off
         return FailoverPlan(body, replace(failover_summary(new), notes=notes, off_since=off_since))
-    older = ", ".join(replica.node for replica in copies[len(refusals) :])
+    older = ", ".join(replica.node for replica in replicas[len(refusals) :])
     why = "; ".join(refusals) + (
         f". Other replicas, which you can select by node name, are on {older}" if older else ""
     )
-    forceable = any(not any(o.is_hard for o in against) for _, _, against in candidates)
+    forceable = any(not any(o.is_hard for o in objections) for _, _, objections in candidates)
     raise BlixardError(
         Code.FAILED_PRECONDITION,
         why,
@@ -123,21 +130,24 @@ def failover_summary(vm: VmRecord) -> VmRecovery:
 def _candidate_replicas(
     state: ClusterState, vm: VmRecord, node: str, *, host_is_off: bool
 ) -> list[StandbyRecord]:
-    """Return the candidate replicas, best first. :raises BlixardError: if there are none."""
-    whole = newest_replicas(state, vm)
+    """Return the candidate replicas, best first.
+
+    :raises BlixardError: if there are none.
+    """
+    complete = newest_replicas(state, vm)
     if node and node not in state.nodes:
         why = f"there is no node {node} (nodes: {', '.join(sorted(state.nodes))})"
         raise BlixardError(Code.NOT_FOUND, why, field="node")
-    if not whole:
-        fenced = " --host-is-off" if host_is_off else ""
+    if not complete:
+        flag = " --host-is-off" if host_is_off else ""
         why = (
             f"VM {vm.name} has no complete replica on another node. If the VM has a backup, "
-            f"restore it: blixard vm backup restore {vm.name} --replace{fenced}"
+            f"restore it: blixard vm backup restore {vm.name} --replace{flag}"
         )
         raise BlixardError(Code.FAILED_PRECONDITION, why, field="name")
-    if found := [replica for replica in whole if node in {"", replica.node}]:
-        return found
-    where = ", ".join(replica.node for replica in whole)
+    if matching := [replica for replica in complete if node in {"", replica.node}]:
+        return matching
+    where = ", ".join(replica.node for replica in complete)
     why = f"node {node} has no complete replica of VM {vm.name}: choose from {where}"
     raise BlixardError(Code.FAILED_PRECONDITION, why, field="node")
 
@@ -170,8 +180,10 @@ def _failover_notes(
     """Yield notes on the differences and losses that the VM has on its new node."""
     for other in newest_replicas(state, vm):
         if other.taken_at_ms > replica.taken_at_ms:
-            silent = ", which is unreachable" if unreachable_reason(state, other.node) else ""
-            yield f"a newer replica is on {other.node}{silent}"
+            unreachable_note = (
+                ", which is unreachable" if unreachable_reason(state, other.node) else ""
+            )
+            yield f"a newer replica is on {other.node}{unreachable_note}"
     for disk in vm.spec.disks:
         if disk not in new_vm.spec.disks:
             yield (
@@ -181,16 +193,19 @@ def _failover_notes(
     if vm.kept_snapshots:
         names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
         yield f"replicas do not include snapshots: the VM loses {names}"
-    for was, now in ((vm.spec.cdrom, new_vm.spec.cdrom), (vm.spec.drivers, new_vm.spec.drivers)):
-        if was != now:
-            yield f"no other node has the CD-ROM image {was}: the disc is ejected"
+    for old_disc, new_disc in (
+        (vm.spec.cdrom, new_vm.spec.cdrom),
+        (vm.spec.drivers, new_vm.spec.drivers),
+    ):
+        if old_disc != new_disc:
+            yield f"no other node has the CD-ROM image {old_disc}: the disc is ejected"
     if vm.moving:
         yield f"the VM's migration ends (operation {vm.moving})"
-    taken = conflicting_addresses(state, new_vm, new_vm.node)
+    conflicts = conflicting_addresses(state, new_vm, new_vm.node)
     yield from check_networks(
         new_vm,
         state.nodes[vm.node],
         state.nodes[new_vm.node],
-        used_addresses=taken,
+        used_addresses=conflicts,
         is_running=False,
     ).notes

@@ -57,11 +57,11 @@ def choose_replica_nodes(
     chosen = _unchanged_replica_nodes(state, vm, now_ms) or _best_replica_nodes(
         state, vm, size_bytes, now_ms
     )
-    whole = [
+    complete = [
         replica.node for replica in vm.kept_standbys if replica.is_whole and replica.node != vm.node
     ]
-    lacking = wanted - sum(node in whole for node in chosen)
-    return (*chosen, *[node for node in whole if node not in chosen][:lacking])
+    lacking = wanted - sum(node in complete for node in chosen)
+    return (*chosen, *[node for node in complete if node not in chosen][:lacking])
 
 
 def replica_placement_warning(state: ClusterState, vm: VmRecord) -> str:
@@ -74,33 +74,35 @@ def replica_placement_warning(state: ClusterState, vm: VmRecord) -> str:
             return ""  # the VM's node is about to choose a replica node
         more = "no other node" if not nodes else "no additional node"
         return f"{more} can store a replica" + (f": {'; '.join(reasons)}" if reasons else "")
-    here = _failure_domain(state, vm.node)
-    near = [node for node in nodes if _failure_domain(state, node) == here]
-    if not near:
+    vm_domain = _failure_domain(state, vm.node)
+    same_domain = [node for node in nodes if _failure_domain(state, node) == vm_domain]
+    if not same_domain:
         return ""
-    if not any(here) and _has_one_zone(state):
+    if not any(vm_domain) and _has_one_zone(state):
         return "the nodes have no zone labels, so the replicas may fail together with the VM"
-    return f"{', '.join(near)} is in the same zone as {vm.node}, so one outage can affect both"
+    return (
+        f"{', '.join(same_domain)} is in the same zone as {vm.node}, so one outage can affect both"
+    )
 
 
 def _rejection_reasons(state: ClusterState, vm: VmRecord, nodes: Iterator[str]) -> list[str] | None:
     """Return why the first few `nodes` cannot store a replica; None if one of them can."""
-    found = []
+    reasons = []
     for node, _ in zip(nodes, range(_REASONS_SHOWN), strict=False):
         size = max((replica.size_bytes for replica in vm.kept_standbys), default=0)
         if not (why := _replica_node_blocker(state, vm, node, size, state.clock_ms)):
             return None
-        found.append(why)
-    return found
+        reasons.append(why)
+    return reasons
 
 
 def _unchanged_replica_nodes(state: ClusterState, vm: VmRecord, now_ms: int) -> list[str]:
     """Return the current replica nodes if no other node needs to be considered, else []."""
     nodes = [replica.node for replica in vm.kept_standbys]
-    places = {_failure_domain(state, node) for node in (vm.node, *nodes)}
+    domains = {_failure_domain(state, node) for node in (vm.node, *nodes)}
     if len(nodes) != vm.spec.protect.copies:
         return []
-    if len(places) <= len(nodes) and not _has_one_zone(state):
+    if len(domains) <= len(nodes) and not _has_one_zone(state):
         return []
     return [] if any(_replica_node_blocker(state, vm, node, 0, now_ms) for node in nodes) else nodes
 
@@ -110,7 +112,7 @@ def _best_replica_nodes(
 ) -> list[str]:
     if not vm.spec.protect.copies:
         return []
-    here, ranks = _failure_domain(state, vm.node), {}
+    vm_domain, ranks = _failure_domain(state, vm.node), {}
     for node in state.nodes:
         replica = vm.standby_on(node)
         unfit = node == vm.node or bool(_replica_node_blocker(state, vm, node, size_bytes, now_ms))
@@ -118,7 +120,7 @@ def _best_replica_nodes(
             continue
         ranks[node] = _Rank(
             unsuitable=unfit,
-            in_vm_zone=_failure_domain(state, node) == here,
+            in_vm_zone=_failure_domain(state, node) == vm_domain,
             in_replica_zone=False,
             incomplete=replica is None or not replica.is_whole,
             new=replica is None,
@@ -131,10 +133,10 @@ def _best_replica_nodes(
     chosen: list[str] = []
     while ranks and len(chosen) < vm.spec.protect.copies:
         chosen.append(min(ranks, key=ranks.__getitem__))
-        taken = _failure_domain(state, chosen[-1])
+        chosen_domain = _failure_domain(state, chosen[-1])
         ranks = {
             node: rank._replace(in_replica_zone=True)
-            if _failure_domain(state, node) == taken
+            if _failure_domain(state, node) == chosen_domain
             else rank
             for node, rank in ranks.items()
             if node != chosen[-1]
@@ -152,7 +154,8 @@ def _replica_node_blocker(
     if why := _start_blocker(state, vm, node):
         return why
     if replica is not None and not replica.error.startswith(FULL):
-        return ""  # a nearly full disk is acceptable while changes still arrive
+        # Keep an existing replica on a nearly full disk, as long as its updates still fit.
+        return ""
     needed = replica.size_bytes if replica else size_bytes
     return _replica_disk_blocker(state, node, needed) or capacity.disk_space_blocker(
         state, node, vm, extra_bytes=needed
@@ -161,10 +164,10 @@ def _replica_node_blocker(
 
 def _replica_disk_blocker(state: ClusterState, node: str, needed_bytes: int) -> str:
     """Return why a replica does not fit, if the node has a separate file system for replicas."""
-    room = state.rooms.get(node)
-    if room is None or room.replica_disk is UNSET:
+    disk_space = state.rooms.get(node)
+    if disk_space is None or disk_space.replica_disk is UNSET:
         return ""
-    size_mib, free_mib = room.replica_disk
+    size_mib, free_mib = disk_space.replica_disk
     free_mib = max(free_mib - size_mib * state.placement_rules.free_disk_per_mille // 1000, 0)
     if needed_bytes < free_mib * MIB:
         return ""

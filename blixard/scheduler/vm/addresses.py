@@ -1,4 +1,7 @@
-"""Assigns IP addresses to interfaces on the nat network. Pure."""
+"""Assigns IP addresses to interfaces on the nat network. Pure.
+
+`nat` is the built-in network on which each node connects its guests through NAT.
+"""
 
 from __future__ import annotations
 
@@ -29,24 +32,24 @@ def assign_addresses(
     :param record: the existing VM, or None for a new VM.
     :raises BlixardError: if an interface cannot have the requested address.
     """
-    uuid, have = ("", ()) if record is None else (record.uuid, record.spec.nics)
-    had = {nic.mac: nic.address for nic in have if nic.network == NAT_NETWORK}
+    uuid, current_nics = ("", ()) if record is None else (record.uuid, record.spec.nics)
+    current_addresses = {nic.mac: nic.address for nic in current_nics if nic.network == NAT_NETWORK}
     given = {nic.address for nic in nics if nic.address}
-    taken = given | set(had.values())
-    found = []
-    for place, nic in enumerate(nics):
+    used = given | set(current_addresses.values())
+    assigned = []
+    for position, nic in enumerate(nics):
         address = nic.address or UNSET
         if address is not UNSET:
-            if address not in had.values():
-                _check_address(state, node, uuid, address, f"spec.nics[{place}].address")
+            if address not in current_addresses.values():
+                _check_address(state, node, uuid, address, f"spec.nics[{position}].address")
         elif nic.network == NAT_NETWORK:
-            if nic.mac in had and had[nic.mac] not in given:
-                address = had[nic.mac]
+            if nic.mac in current_addresses and current_addresses[nic.mac] not in given:
+                address = current_addresses[nic.mac]
             else:
-                address = pick_free_address(state, node, uuid, nic.mac, taken)
-            taken |= {address}
-        found.append(replace(nic, address=address))
-    return tuple(found)
+                address = pick_free_address(state, node, uuid, nic.mac, used)
+            used |= {address}
+        assigned.append(replace(nic, address=address))
+    return tuple(assigned)
 
 
 def pick_free_address(
@@ -70,21 +73,24 @@ def pick_free_address(
     if state.level < ADDRESSES_LEVEL or not node.nat_subnet:
         return UNSET
     used_addresses = used_addresses | _leased_addresses(state, node.name, uuid)
-    spare: str | UnsetType = UNSET
+    fallback: str | UnsetType = UNSET
     for address in in_turn(node.nat_subnet, mac):
         if address in used_addresses:
             continue
         if not any(other_vms_with_address(state, address, uuid)):
             return address
-        if spare is UNSET and is_free_on(state, address, uuid, node.name):
+        if fallback is UNSET and is_free_on(state, address, uuid, node.name):
             if allow_used_elsewhere:
                 return address
-            spare = address
-    return spare
+            fallback = address
+    return fallback
 
 
 def _leased_addresses(state: ClusterState, node: str, uuid: str) -> set[str]:
-    """Return the addresses that the node's DHCP server chose for other guests, which keep them."""
+    """Return the addresses that the node's DHCP server chose for other guests.
+
+    Those guests keep their leases, so the addresses are not free although no spec lists them.
+    """
     return {
         address
         for vm in ClusterState.vms_on(state, node)

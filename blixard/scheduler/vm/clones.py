@@ -37,19 +37,18 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="clone_of")
     hardware.check_clone(source, desired.given)
     inherits = "user_data" not in desired.given
-    filled = replace(
+    complete_request = replace(
         desired,
         spec=replace(_inherit_spec(source, desired), disks=disks),
         given=frozenset(field.name for field in FIELDS),
         user_data=source.user_data_fingerprint if inherits else desired.user_data,
         tenant=desired.tenant or source.owner,
     )
-    outline = new_vm.draft_record(state, filled)
-    made = new_vm.plan_create(
-        state, filled, outline, source.node
-    )  # disks are copied on the same node
-    assert isinstance(made.body, c.CreateVm)
-    vm = made.body.vm
+    draft = new_vm.draft_record(state, complete_request)
+    # The clone is created on its source's node, because the disks are copied locally.
+    creation = new_vm.plan_create(state, complete_request, draft, source.node)
+    assert isinstance(creation.body, c.CreateVm)
+    vm = creation.body.vm
     text = vm.spec.network_config
     if "network_config" not in desired.given:
         text = nics.replace_macs(text, source.spec.nics, vm.spec.nics)
@@ -61,18 +60,19 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
         clone_of=source.uuid,
         cloning=cloning,
         platform=source.platform or vm.platform,
-        # Encrypted for the source VM only: the proposer re-encrypts it for the clone.
+        # The user-data is encrypted for the source VM only. The node that proposes the command
+        # encrypts it again for the clone.
         sealed_user_data=source.sealed_user_data if inherits else UNSET,
     )
     return VmPlan(
-        body=replace(made.body, vm=vm),
-        after=DeclaredVm(vm.spec, vm.power, filled.user_data),
+        body=replace(creation.body, vm=vm),
+        after=DeclaredVm(vm.spec, vm.power, complete_request.user_data),
         actions=(
             "clone",
             *(f"copy volume {old} to {new}" for new, old in copies.items()),
-            *made.actions[1:],
+            *creation.actions[1:],
         ),
-        warnings=(*made.warnings, *_crash_consistency_warnings(source, desired)),
+        warnings=(*creation.warnings, *_crash_consistency_warnings(source, desired)),
     )
 
 
@@ -87,14 +87,14 @@ def _plan_disk_copy(
             field="clone_of",
             reason=busy_reason(source),
         )
-    not_plain = plain_copy_blocker(source)
-    if not not_plain and not desired.from_snapshot:
+    plain_blocker = plain_copy_blocker(source)
+    if not plain_blocker and not desired.from_snapshot:
         return UNSET
-    if not_yet := level_blocker(state, c.CLONING_LEVEL):
+    if level_reason := level_blocker(state, c.CLONING_LEVEL):
         reason = (
-            f"{not_plain}; this limit applies because {not_yet}"
+            f"{plain_blocker}; this limit applies because {level_reason}"
             if not desired.from_snapshot
-            else not_yet
+            else level_reason
         )
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="clone_of")
     if desired.from_snapshot and find_snapshot(source, desired.from_snapshot) is None:
@@ -108,9 +108,13 @@ def _plan_disk_copy(
 
 
 def cloned_volume_name(volume: str, source: str, clone: str) -> str:
-    """Return the name of a volume's copy: ``data-web2``, or ``web2-data`` for ``web1-data``.
+    """Return the name of a volume's copy.
 
-    Guests distinguish volumes by the start of their names, so no prefix is added.
+    For example, when `web1` is cloned as `web2`, `data` becomes `data-web2` and `web1-data` becomes
+    `web2-data`.
+
+    The clone's name is not added as a prefix, because a guest sees only the start of a volume's
+    name (as the disk's serial number), and the volumes would look alike.
     """
     if f"{volume}-".startswith(f"{source}-"):
         return clone + volume.removeprefix(source)
@@ -133,21 +137,21 @@ def _clone_disks(
     else:
         disks = tuple(replace(disk, volume=name) for name, disk in originals.items())
         _check_volume_names(state, source, disks)
-    found, copies = [], {}
-    for place, disk in enumerate(disks):
+    clone_disks, copies = [], {}
+    for position, disk in enumerate(disks):
         original = originals.get(disk.volume)
         if original is None or disk.volume in state.volumes:
-            found.append(disk)
+            clone_disks.append(disk)
             continue
         if 0 < disk.size_mib < original.size_mib:
             raise invalid(
-                f"spec.disks[{place}].size_mib",
+                f"spec.disks[{position}].size_mib",
                 f"{disk.size_mib} MiB is smaller than volume {original.volume} "
                 f"({original.size_mib} MiB): a cloned volume cannot be smaller than its source",
             )
-        found.append(replace(disk, size_mib=disk.size_mib or original.size_mib))
+        clone_disks.append(replace(disk, size_mib=disk.size_mib or original.size_mib))
         copies[disk.volume] = original.volume
-    return tuple(found), copies
+    return tuple(clone_disks), copies
 
 
 def _check_volume_names(state: ClusterState, source: VmRecord, disks: tuple[DiskSpec, ...]) -> None:
@@ -214,8 +218,8 @@ def _cdrom_reference(source: VmRecord) -> str:
 
 def _check_image(source: VmRecord, desired: DesiredVm) -> None:
     wanted = desired.spec.image
-    have = {source.spec.image, source.image, source.image.partition(":")[0]}
-    if "image" in desired.given and wanted not in {*have, f"sha256:{source.image_sha256}"}:
+    known_names = {source.spec.image, source.image, source.image.partition(":")[0]}
+    if "image" in desired.given and wanted not in {*known_names, f"sha256:{source.image_sha256}"}:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"a clone cannot have a different image: it copies the disk of {source.name}, which "

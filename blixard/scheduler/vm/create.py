@@ -59,29 +59,34 @@ def draft_record(state: ClusterState, desired: DesiredVm) -> VmRecord:
 
 
 def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_name: str) -> VmPlan:
-    """Plan a new VM on the given node. :raises BlixardError: if the node cannot take it."""
+    """Plan a new VM on the given node.
+
+    :raises BlixardError: if the node cannot take it.
+    """
     warnings = placement.check_new_vm(state, draft, node_name, clone=bool(desired.clone_of))
     image = state.images[draft.image]
     check_image_available(state, image, node_name, "spec.image")
-    tied = resolve_media(state, draft.spec, None, node=node_name, tenant=desired.tenant)
-    spec = tied.spec
+    media = resolve_media(state, draft.spec, None, node=node_name, tenant=desired.tenant)
+    spec = media.spec
     node = state.nodes[node_name]
     spec_checks.check_memory_fits(node, spec)
     nics.check_nics(state, node, None, spec.nics)
     spec = replace(spec, nics=addresses.assign_addresses(state, node, None, spec.nics))
-    number, first = platform.platform_for_new_vm(state, node)
+    platform_number, first_platform = platform.platform_for_new_vm(state, node)
     record = replace(
         draft,
         spec=spec,
         node=node_name,
-        cdrom_sha256=tied.cdrom_sha256 or UNSET,
-        drivers_sha256=tied.drivers_sha256,
-        platform=number,
+        cdrom_sha256=media.cdrom_sha256 or UNSET,
+        drivers_sha256=media.drivers_sha256,
+        platform=platform_number,
         home=_home_node(state, desired),
-        tenant=UNSET,  # the proposer sets the tenant
+        tenant=UNSET,  # The node that proposes the command sets the tenant.
     )
     body = c.CreateVm(
-        vm=record, volumes=tied.new_volumes, platform=UNSET if first is None else first
+        vm=record,
+        volumes=media.new_volumes,
+        platform=UNSET if first_platform is None else first_platform,
     )
     return VmPlan(
         body=body,

@@ -51,8 +51,8 @@ def resolve_media(
     """
     if record is not None:
         _check_replica_kept(record, spec)
-    holders = state.vms_by_volume() if spec.disks else {}
-    disks, fresh = [], []
+    attached_vms = state.vms_by_volume() if spec.disks else {}
+    disks, created = [], []
     for position, disk in enumerate(spec.disks):
         field = f"spec.disks[{position}]"
         volume = state.volumes.get(disk.volume)
@@ -64,19 +64,21 @@ def resolve_media(
                     field=f"{field}.volume",
                 )
             volume = _new_volume(disk.volume, disk.size_mib, node)
-            fresh.append(volume)
+            created.append(volume)
         else:
-            holder = holders.get(disk.volume)
-            _check_attachable(volume, None if holder is record else holder, node, f"{field}.volume")
+            attached_vm = attached_vms.get(disk.volume)
+            _check_attachable(
+                volume, None if attached_vm is record else attached_vm, node, f"{field}.volume"
+            )
         disks.append(_with_volume_size(disk, volume, f"{field}.size_mib"))
     spec = replace(spec, disks=tuple(disks))
     spec, cdrom = _resolve_disc(state, spec, record, node, tenant, "cdrom")
     spec, drivers = _resolve_disc(state, spec, record, node, tenant, "drivers")
-    return ResolvedMedia(spec, tuple(fresh), cdrom_sha256=cdrom, drivers_sha256=drivers or UNSET)
+    return ResolvedMedia(spec, tuple(created), cdrom_sha256=cdrom, drivers_sha256=drivers or UNSET)
 
 
 def _new_volume(name: str, size_mib: int, node: str) -> VolumeRecord:
-    """Return the record of a volume to create. The proposer generates the UUID."""
+    """Return the record of a volume to create. The proposing node generates its UUID."""
     return VolumeRecord(name=name, uuid="", node=node, size_mib=size_mib)
 
 
@@ -86,10 +88,10 @@ def is_same_disc(record: VmRecord, reference: str, drive: str = "cdrom") -> bool
     if not content or not reference:
         return not reference and not disc
     name, version, sha256 = validate.image_reference(reference, f"spec.{drive}")
-    have, _, have_version = disc.partition(":")
+    current_name, _, current_version = disc.partition(":")
     if sha256:
         return sha256 == content
-    return name == have and version in {"", have_version}
+    return name == current_name and version in {"", current_version}
 
 
 def _image_in_drive(record: VmRecord, drive: str) -> tuple[str, str]:
@@ -115,8 +117,8 @@ def plan_volume(
     if volume is None:
         if not size_mib:
             raise invalid("size_mib", f"missing: required because volume {name} does not exist yet")
-        fresh = _new_volume(name, size_mib, node)
-        return VolumePlan(c.CreateVolume(volume=fresh), None, fresh, ("create",))
+        created = _new_volume(name, size_mib, node)
+        return VolumePlan(c.CreateVolume(volume=created), None, created, ("create",))
     _check_not_deleting(volume, "name")
     if size_mib in {0, volume.size_mib}:
         return VolumePlan(None, volume, volume)
@@ -133,7 +135,10 @@ def _plan_volume_deletion(volume: VolumeRecord | None) -> VolumePlan:
 
 
 def _check_replica_kept(record: VmRecord, spec: VmSpec) -> None:
-    """Refuse to detach a damaged volume: the next replica would lack its only good copy."""
+    """Refuse to detach a damaged volume from a replicated VM.
+
+    The next update would remove the volume from the replica, which has its only good copy.
+    """
     if not (record.has_copy and spec.protect.copies):
         return
     attached = {"", *(disk.volume for disk in spec.disks)}
@@ -233,10 +238,12 @@ def fetch_blocker(state: ClusterState, image: ImageRecord, node: str) -> str:
 
 
 def check_image_available(state: ClusterState, image: ImageRecord, node: str, field: str) -> None:
-    """Check that a node has or can fetch an image. :raises BlixardError: FAILED_PRECONDITION."""
-    if node in image.sources or node in source_nodes_of_record(
-        state, image
-    ):  # the first is cheaper
+    """Check that a node has or can fetch an image.
+
+    :raises BlixardError: FAILED_PRECONDITION.
+    """
+    # The first test is a fast path for the second.
+    if node in image.sources or node in source_nodes_of_record(state, image):
         return
     if not (reason := fetch_blocker(state, image, node)):
         return
@@ -283,21 +290,21 @@ def find_image(state: ClusterState, reference: str, field: str, tenant: str) -> 
     owners = (tenant, SHARED) if tenant else ()
     name, version, sha256 = validate.image_reference(reference, field)
     if sha256:
-        found = state.image_by_content(sha256)
+        resolved = state.image_by_content(sha256)
     elif version:
-        found = state.images.get(f"{name}:{version}")
+        resolved = state.images.get(f"{name}:{version}")
     else:
-        found = state.newest_image(name, owners)
-        if found is None and (other := state.newest_image(name)) is not None:
+        resolved = state.newest_image(name, owners)
+        if resolved is None and (other := state.newest_image(name)) is not None:
             raise BlixardError(
                 Code.NOT_FOUND,
                 f"tenant {tenant} has no image {name}, and no shared image has that name: to use "
                 f"the image of tenant {other.owner}, specify {other.key}",
                 field=field,
             )
-    if found is None:
+    if resolved is None:
         known = ", ".join(image.key for image in state.images_sorted()[:5]) or "none yet"
         raise BlixardError(
             Code.NOT_FOUND, f"there is no image {reference} (images: {known})", field=field
         )
-    return found
+    return resolved

@@ -41,15 +41,18 @@ def apply_preset(spec: VmSpec, given: frozenset[str]) -> VmSpec:
 
 
 def check_devices(spec: VmSpec) -> None:
-    """Check that the devices are compatible. :raises BlixardError: INVALID_ARGUMENT."""
+    """Check that the devices are compatible.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
     if spec.secure_boot and spec.firmware is not Firmware.UEFI:
         raise invalid(
             "spec.secure_boot", "requires UEFI: set firmware to uefi, or turn secure_boot off"
         )
-    for place, disk in enumerate(spec.disks):
+    for position, disk in enumerate(spec.disks):
         if disk.read_only and spec.disk_bus is DiskBus.SATA:
             raise invalid(
-                f"spec.disks[{place}].read_only",
+                f"spec.disks[{position}].read_only",
                 "a SATA disk cannot be read-only: omit read_only, or set disk_bus to scsi or "
                 "virtio",
             )
@@ -61,21 +64,21 @@ def check_change(record: VmRecord, spec: VmSpec, *, keeps_running: bool) -> None
     :param keeps_running: whether the guest is on and stays on.
     :raises BlixardError: FAILED_PRECONDITION.
     """
-    had = record.spec
-    if had.tpm and not spec.tpm:
+    old_spec = record.spec
+    if old_spec.tpm and not spec.tpm:
         raise _precondition_error(
             "tpm",
             f"the keys in the TPM of {record.name} would be lost: to get a VM without a TPM, "
             "clone this VM with tpm off",
         )
-    if spec.tpm and not had.tpm and record.kept_snapshots:
+    if spec.tpm and not old_spec.tpm and record.kept_snapshots:
         raise _precondition_error(
             "tpm",
             f"VM {record.name} has snapshots, which would contain no TPM state: delete the "
             "snapshots first",
         )
-    plugged = {disk.volume for disk in had.disks} != {disk.volume for disk in spec.disks}
-    if plugged and keeps_running and had.disk_bus is spec.disk_bus is DiskBus.SATA:
+    disks_changed = {disk.volume for disk in old_spec.disks} != {disk.volume for disk in spec.disks}
+    if disks_changed and keeps_running and old_spec.disk_bus is spec.disk_bus is DiskBus.SATA:
         raise _precondition_error(
             "disks",
             "SATA disks cannot be attached or detached while the guest is running: stop "

@@ -35,13 +35,13 @@ def assign_macs(
     """
     taken = {nic.mac for nic in requested} | {nic.mac for nic in current}
     given = {nic.mac for nic in requested}
-    drawn = _free_macs(state, name, taken)
-    found = []
-    for place, nic in enumerate(requested):
-        kept = current[place].mac if place < len(current) else ""
-        mac = nic.mac or (kept if kept not in given else "") or next(drawn)
-        found.append(replace(nic, mac=mac, forwards=completed(nic.forwards or ()) or UNSET))
-    return tuple(found)
+    free_macs = _free_macs(state, name, taken)
+    assigned = []
+    for position, nic in enumerate(requested):
+        kept = current[position].mac if position < len(current) else ""
+        mac = nic.mac or (kept if kept not in given else "") or next(free_macs)
+        assigned.append(replace(nic, mac=mac, forwards=completed(nic.forwards or ()) or UNSET))
+    return tuple(assigned)
 
 
 def fresh_nics(old_nics: Sequence[NicSpec]) -> tuple[NicSpec, ...]:
@@ -75,17 +75,17 @@ def check_nics(
     :param record: the existing VM, or None for a new VM.
     :raises BlixardError: NOT_FOUND for a network, ALREADY_EXISTS for a MAC; the field is named.
     """
-    have = () if record is None else record.spec.nics
-    _check_forwards(state, have, nics)
-    for place, nic in enumerate(nics):
-        if nic in have:
+    current = () if record is None else record.spec.nics
+    _check_forwards(state, current, nics)
+    for position, nic in enumerate(nics):
+        if nic in current:
             continue
         if nic.network not in node.all_networks:
             raise BlixardError(
                 Code.NOT_FOUND,
                 f"there is no network {validate.shown(nic.network)} on node {node.name} "
                 f"(networks: {', '.join(node.all_networks)})",
-                field=f"spec.nics[{place}].network",
+                field=f"spec.nics[{position}].network",
             )
         other = state.vm_by_mac(nic.mac)
         if other is not None and (record is None or other.uuid != record.uuid):
@@ -93,7 +93,7 @@ def check_nics(
             raise BlixardError(
                 Code.ALREADY_EXISTS,
                 f"{nic.mac} is {whose}: omit the MAC address to have a free one assigned",
-                field=f"spec.nics[{place}].mac",
+                field=f"spec.nics[{position}].mac",
             )
 
 
@@ -102,14 +102,15 @@ def _check_forwards(
 ) -> None:
     if forwards.forwarded_ports(nics) and (reason := level_blocker(state, FORWARDS_LEVEL)):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.nics")
-    if (found := forwards.find_port_conflict(state, current, nics)) is None:
+    if (conflict := forwards.find_port_conflict(state, current, nics)) is None:
         return
-    port, other = found
-    place = next(at for at, nic in enumerate(nics) if port in forwards.forwarded_ports([nic]))
-    whom = f"VM {other.name}" if state.vm(other.name) else "another VM"  # not another tenant's name
+    port, other = conflict
+    position = next(at for at, nic in enumerate(nics) if port in forwards.forwarded_ports([nic]))
+    # `state.vm` returns None for another tenant's VM, whose name must not be revealed.
+    owner = f"VM {other.name}" if state.vm(other.name) else "another VM"
     raise BlixardError(
         Code.ALREADY_EXISTS,
-        f"port {port} is already forwarded to {whom}, and forwarded ports are unique across the "
+        f"port {port} is already forwarded to {owner}, and forwarded ports are unique across the "
         "cluster: choose another port",
-        field=f"spec.nics[{place}].forwards",
+        field=f"spec.nics[{position}].forwards",
     )

@@ -21,7 +21,7 @@ _FIELD_LEVELS = {
     "protect": PROTECT_LEVEL,
     **dict.fromkeys(quiesce.FIELDS, c.INTEGRITY_LEVEL),
 }
-"""Fields that members from before a feature level cannot read."""
+"""The feature level (version of the log's commands) that nodes need to read each spec field."""
 
 
 def check_memory_fits(node: NodeRecord, spec: VmSpec) -> None:
@@ -46,9 +46,9 @@ def check_feature_level(state: ClusterState, spec: VmSpec) -> None:
 def check_limits(spec: VmSpec, given: frozenset[str]) -> None:
     """Check vCPUs and memory against their maximums; the error names the field that was given."""
     for name, limit_name in (("vcpus", "max_vcpus"), ("memory_mib", "max_memory_mib")):
-        have, limit = getattr(spec, name), getattr(spec, limit_name)
-        if not limit or have <= limit:
+        value, limit = getattr(spec, name), getattr(spec, limit_name)
+        if not limit or value <= limit:
             continue
         if limit_name in given:
-            raise invalid(f"spec.{limit_name}", f"{limit} is less than {name} ({have})")
-        raise invalid(f"spec.{name}", f"{have} exceeds {limit_name} ({limit}): raise both")
+            raise invalid(f"spec.{limit_name}", f"{limit} is less than {name} ({value})")
+        raise invalid(f"spec.{name}", f"{value} exceeds {limit_name} ({limit}): raise both")

@@ -35,17 +35,17 @@ def describe_transfer(
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="new_tenant")
     held = {disk.volume for disk in record.spec.disks}
     held |= set(() if record.detaching is UNSET else record.detaching)
-    left = tuple(sorted(held - {disk.volume for disk in new_media.spec.disks}))
+    detaching = tuple(sorted(held - {disk.volume for disk in new_media.spec.disks}))
     disc = new_media.cdrom_sha256 or UNSET
-    vm = replace(record, spec=new_media.spec, cdrom_sha256=disc, detaching=left or UNSET)
+    vm = replace(record, spec=new_media.spec, cdrom_sha256=disc, detaching=detaching or UNSET)
     vm = replace(vm, drivers_sha256=new_media.drivers_sha256)
     if reason := tenant_transfer.transfer_blocker(state, vm):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="new_tenant")
-    things = [f"volume {disk.volume}" for disk in new_media.spec.disks]
-    things += [f"image {image.key}" for image in tenant_transfer.transferred_images(state, vm)]
-    along = f" with {', '.join(things)}" if things else ""
+    resources = [f"volume {disk.volume}" for disk in new_media.spec.disks]
+    resources += [f"image {image.key}" for image in tenant_transfer.transferred_images(state, vm)]
+    suffix = f" with {', '.join(resources)}" if resources else ""
     return TenantTransfer(
-        (f"move to tenant {tenant}{along}",),
+        (f"move to tenant {tenant}{suffix}",),
         tuple(
             f"image {image.key} stays with tenant {image.owner}, whose other VMs need it: until "
             f"the image is shared, tenant {tenant} cannot see it and cannot clone VM {record.name}"

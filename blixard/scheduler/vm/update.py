@@ -1,6 +1,8 @@
 """Plans changes to an existing VM: spec, power state, tenant and deletion. Pure.
 
 The entry point is :func:`blixard.scheduler.plan.plan_vm`.
+
+A platform is a numbered CPU baseline: the machine type and CPU that guests get on every node.
 """
 
 from __future__ import annotations
@@ -41,8 +43,8 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     - `clone_of`: the name of the VM to clone, if this VM does not exist yet.
     - `from_snapshot`: the snapshot of `clone_of` whose disks the clone gets.
     - `new_name`: the name to rename the VM to.
-    - `preferred_node`: the node that wins a tie for a new VM. `on_node`: the node that a new VM
-      must be on.
+    - `preferred_node`: the node that wins a tie for a new VM.
+    - `on_node`: the node that a new VM must be on.
     - `home`: the node that the VM returns to; '' keeps the current home, '*' removes it.
     - `user_data`: the fingerprint of the spec's user-data.
     - `tenant`: the tenant of a new VM; for a clone, '' means the source's tenant.
@@ -141,8 +143,8 @@ def given_fields(spec: VmSpec, mask: tuple[str, ...]) -> frozenset[str]:
 
 def plan_delete(record: VmRecord | None, desired: DesiredVm) -> VmPlan:
     """Plan the deletion of a VM. Nothing to do if the VM is gone or already being deleted."""
-    hurry = record is not None and desired.force and not record.stop_force
-    if record is None or (record.deleting and not hurry):
+    escalates = record is not None and desired.force and not record.stop_force
+    if record is None or (record.deleting and not escalates):
         return VmPlan(body=None)
     body = c.DeleteVm(
         uuid=record.uuid,
@@ -156,12 +158,15 @@ def plan_delete(record: VmRecord | None, desired: DesiredVm) -> VmPlan:
 
 def name_in_use_error(vm: VmRecord, field: str) -> BlixardError:
     """Return the error for a name that this VM already has."""
-    being = "is being deleted" if vm.deleting else "already exists"
-    return BlixardError(Code.ALREADY_EXISTS, f"VM {vm.name} {being}", field=field)
+    status = "is being deleted" if vm.deleting else "already exists"
+    return BlixardError(Code.ALREADY_EXISTS, f"VM {vm.name} {status}", field=field)
 
 
 def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> VmPlan:
-    """Plan new fields and power state for an existing VM. :raises BlixardError: if refused."""
+    """Plan new fields and power state for an existing VM.
+
+    :raises BlixardError: if refused.
+    """
     if record.deleting:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -172,15 +177,18 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     merged = _merge_spec(state, record, desired)
     owner = record.owner
     new_owner = desired.new_tenant if desired.new_tenant != owner else ""
-    tied = resolve_media(state, merged, record, node=record.node, tenant=new_owner or owner)
-    spec = tied.spec
+    media = resolve_media(state, merged, record, node=record.node, tenant=new_owner or owner)
+    spec = media.spec
     changed = [] if spec == record.spec else differing(record.spec, spec)
-    other_data = "user_data" in desired.given and desired.user_data != record.user_data_fingerprint
-    if other_data:
+    user_data_changed = (
+        "user_data" in desired.given and desired.user_data != record.user_data_fingerprint
+    )
+    if user_data_changed:
         if reason := level_blocker(state, c.USER_DATA_LEVEL):
             raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.user_data")
         changed.append(BY_NAME["user_data"])
-        spec = replace(spec, user_data=desired.spec.user_data)  # the proposer encrypts it
+        # Encrypted when the command is proposed.
+        spec = replace(spec, user_data=desired.spec.user_data)
     for field in changed:
         if change_of(field, record.spec, spec) is Change.NEVER:
             raise BlixardError(
@@ -203,55 +211,57 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         hardware.check_devices(spec)
     spec_checks.check_memory_fits(state.nodes[record.node], spec)
     nics.check_nics(state, state.nodes[record.node], record, spec.nics)
-    order = _power_change(record, desired)
-    if order is not None and record.reverting_to is not None:
+    power_change = _power_change(record, desired)
+    if power_change is not None and record.reverting_to is not None:
         raise revert_pending_error(record, record.reverting_to.snapshot)
-    seen = effective_power(record)
-    was = record.power if order is _STOP and _is_unexpectedly_off(record) else seen
-    before = DeclaredVm(record.spec, was, record.user_data_fingerprint)
+    current_power = effective_power(record)
+    power_before = (
+        record.power if power_change is _STOP and _is_unexpectedly_off(record) else current_power
+    )
+    before = DeclaredVm(record.spec, power_before, record.user_data_fingerprint)
     on = record.report.boot_revision != 0
-    hardware.check_change(record, spec, keeps_running=on and order not in {_STOP, _RESTART})
-    other_platform = platform.requested_platform(state, record, desired.platform)
+    hardware.check_change(record, spec, keeps_running=on and power_change not in {_STOP, _RESTART})
+    new_platform = platform.requested_platform(state, record, desired.platform)
     home = _new_home_node(state, record, desired)
-    as_it_was = other_platform is home is msgspec.UNSET
-    if not changed and order is None and not new_owner and as_it_was:
+    same_platform_and_home = new_platform is home is msgspec.UNSET
+    if not changed and power_change is None and not new_owner and same_platform_and_home:
         reboot_required = on and record.reboot_required
         return VmPlan(body=None, before=before, after=before, reboot_required=reboot_required)
     actions = [_UPDATE_ACTIONS.get(field.name, f"update {field.name}") for field in changed]
-    rebuilt = any(change_of(field, record.spec, spec) is Change.REBOOT for field in changed)
-    if other_platform is not msgspec.UNSET:
+    needs_reboot = any(change_of(field, record.spec, spec) is Change.REBOOT for field in changed)
+    if new_platform is not msgspec.UNSET:
         actions.append("update platform")
-        rebuilt = True
+        needs_reboot = True
     if home is not msgspec.UNSET:
         actions.append("update home")
         before = before._replace(home=record.home or ANY_NODE)
-    if order is not None:
-        actions.append(order.verb)
-    gives = _NO_TRANSFER
+    if power_change is not None:
+        actions.append(power_change.verb)
+    transfer = _NO_TRANSFER
     if new_owner:
-        gives = describe_transfer(state, record, tied, new_owner)
-        actions += gives.actions
+        transfer = describe_transfer(state, record, media, new_owner)
+        actions += transfer.actions
         before = before._replace(tenant=record.owner)
-    rebooted = order is _STOP or order is _RESTART
+    rebooted = power_change is _STOP or power_change is _RESTART
     body = c.ChangeVm(
         uuid=record.uuid,
         expect_revision=record.revision,
         spec=spec,
-        power=None if order is None else order.power,
+        power=None if power_change is None else power_change.power,
         stop_force=desired.force,
         stop_timeout_seconds=desired.stop_timeout_seconds,
-        action=None if order is None else order.action,
+        action=None if power_change is None else power_change.action,
         disk_bytes=spec.disk_mib * MIB if spec.disk_mib != record.spec.disk_mib else 0,
-        volumes=tied.new_volumes,
-        cdrom_sha256=tied.cdrom_sha256,
-        drivers_sha256=tied.drivers_sha256,
-        user_data=None if other_data else msgspec.UNSET,
-        platform=other_platform,
+        volumes=media.new_volumes,
+        cdrom_sha256=media.cdrom_sha256,
+        drivers_sha256=media.drivers_sha256,
+        user_data=None if user_data_changed else msgspec.UNSET,
+        platform=new_platform,
         tenant=new_owner or msgspec.UNSET,
         home=home,
     )
-    power = seen if order is None else order.power
-    fingerprint = desired.user_data if other_data else record.user_data_fingerprint
+    power = current_power if power_change is None else power_change.power
+    fingerprint = desired.user_data if user_data_changed else record.user_data_fingerprint
     return VmPlan(
         body=body,
         before=before,
@@ -259,8 +269,8 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
             spec, power, fingerprint, new_owner, "" if home is msgspec.UNSET else desired.home
         ),
         actions=tuple(actions),
-        reboot_required=on and not rebooted and (rebuilt or record.reboot_required),
-        warnings=(*gives.warnings, *_placement_warnings(state, record, spec)),
+        reboot_required=on and not rebooted and (needs_reboot or record.reboot_required),
+        warnings=(*transfer.warnings, *_placement_warnings(state, record, spec)),
     )
 
 
@@ -293,9 +303,9 @@ def _merge_spec(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     if "protect" in values:
         values["protect"] = desired.spec.protect.complete()
     for name, value in list(values.items()):
-        have = getattr(record.spec, name)
-        if value == have or _is_equivalent(record, name, value):
-            values[name] = have
+        current = getattr(record.spec, name)
+        if value == current or _is_equivalent(record, name, value):
+            values[name] = current
         elif BY_NAME[name].default is not None and not value:
             values[name] = BY_NAME[name].default
     if "nics" in values:
@@ -310,8 +320,8 @@ def _is_equivalent(record: VmRecord, name: str, value: object) -> bool:
         wanted, version, sha256 = validate.image_reference(str(value))
         if sha256:
             return sha256 == record.image_sha256
-        have, _, have_version = record.image.partition(":")
-        return wanted == have and version in {"", have_version}
+        current, _, current_version = record.image.partition(":")
+        return wanted == current and version in {"", current_version}
     if name in {"disk_mib", "hostname"}:
         return not value
     if name in {"cdrom", "drivers"}:
@@ -336,34 +346,40 @@ def _power_change(record: VmRecord, desired: DesiredVm) -> _PowerChange | None:
 
     :raises BlixardError: FAILED_PRECONDITION if the action needs a guest that is on.
     """
-    seen = effective_power(record)
+    current_power = effective_power(record)
     if desired.action is PowerAction.RESET:
         return _reset_change(record)
     if desired.action is PowerAction.RESUME:
-        if seen is Power.STOPPED:
+        if current_power is Power.STOPPED:
             raise _not_running_error(record, "resumed")
-        return _RESUME if seen is Power.PAUSED else None
+        return _RESUME if current_power is Power.PAUSED else None
     if desired.state is DesiredState.PAUSED:
-        if seen is Power.PAUSED:
+        if current_power is Power.PAUSED:
             return None
         if record.state is not VmState.RUNNING:
             raise _not_running_error(record, "paused")
         return _PAUSE
     if desired.state is DesiredState.STARTED:
-        return {Power.STOPPED: _START, Power.PAUSED: _CONTINUE}.get(seen)
+        return {Power.STOPPED: _START, Power.PAUSED: _CONTINUE}.get(current_power)
     if desired.state is DesiredState.STOPPED:
-        hurry = record.state is VmState.STOPPING and desired.force and not record.stop_force
-        unsure = record.state is VmState.UNKNOWN
+        escalates = record.state is VmState.STOPPING and desired.force and not record.stop_force
+        is_unknown = record.state is VmState.UNKNOWN
         return (
             _STOP
-            if hurry or unsure or _is_unexpectedly_off(record) or seen is not Power.STOPPED
+            if escalates
+            or is_unknown
+            or _is_unexpectedly_off(record)
+            or current_power is not Power.STOPPED
             else None
         )
     return _RESTART if desired.state is DesiredState.RESTARTED else None
 
 
 def _is_unexpectedly_off(record: VmRecord) -> bool:
-    """Return whether a guest is off although its desired state is on. A stop is then recorded."""
+    """Return whether a guest is off although its desired state is on.
+
+    A stop request for such a VM still needs a command, to change the desired state.
+    """
     return record.state is VmState.STOPPED and record.power is not Power.STOPPED
 
 

@@ -2,6 +2,9 @@
 
 The same check runs before a command is proposed and when it is applied. A tenant above a limit
 keeps its resources, and may change them as long as the usage does not grow.
+
+A feature level is a version of the log's commands and rules. A level becomes active once every node
+supports it.
 """
 
 from __future__ import annotations
@@ -80,7 +83,10 @@ def limits(state: ClusterState, tenant: str, level: int) -> Amounts:
 
 
 def backup_limits(state: ClusterState, tenant: str) -> BackupAmounts:
-    """As `limits`, for backups. The node that takes a backup enforces these, from the store."""
+    """Return a tenant's backup limits, from its own quota or the default quota.
+
+    The node that takes a backup enforces these limits, by counting the backups in the store.
+    """
     quota = _effective_quota(state, tenant, state.level)
     return BackupAmounts() if quota is None else quota.backup_limits or BackupAmounts()
 
@@ -94,16 +100,18 @@ def _effective_quota(state: ClusterState, tenant: str, level: int) -> QuotaRecor
 
 def tenant_usage(state: ClusterState, tenant: str, level: int) -> Amounts:
     """Return a tenant's usage, counted by the rules of the given feature level."""
-    own = stored(tenant)
-    vms = [vm for vm in state.vms.values() if vm.tenant == own]
+    stored_tenant = stored(tenant)
+    vms = [vm for vm in state.vms.values() if vm.tenant == stored_tenant]
     sizes = [_vm_resources(vm, level) for vm in vms]
-    volumes = sum(volume.size_mib for volume in state.volumes.values() if volume.tenant == own)
+    volumes = sum(
+        volume.size_mib for volume in state.volumes.values() if volume.tenant == stored_tenant
+    )
     return Amounts(
         vms=len(vms),
         vcpus=sum(size.vcpus for size in sizes),
         memory_mib=sum(size.memory_mib for size in sizes),
         disk_mib=volumes + sum(_ceil_mib(vm.disk_bytes) + _replica_mib(state, vm) for vm in vms),
-        images=sum(1 for image in state.images.values() if image.tenant == own),
+        images=sum(1 for image in state.images.values() if image.tenant == stored_tenant),
     )
 
 
@@ -115,14 +123,14 @@ def check(state: ClusterState, body: c.Body, level: int) -> None:
     """
     if not state.quotas:
         return
-    tenant, asked = added_usage(state, body, level)
-    most = limits(state, tenant, level)
-    if _ZERO_USAGE in {most, asked}:
+    tenant, added = added_usage(state, body, level)
+    tenant_limits = limits(state, tenant, level)
+    if _ZERO_USAGE in {tenant_limits, added}:
         return
-    have = tenant_usage(state, tenant, level)
+    used = tenant_usage(state, tenant, level)
     for name in Amounts.__struct_fields__:
-        more, limit = getattr(asked, name), getattr(most, name)
-        if limit and more > 0 and getattr(have, name) + more > limit:
+        more, limit = getattr(added, name), getattr(tenant_limits, name)
+        if limit and more > 0 and getattr(used, name) + more > limit:
             field = _REQUEST_FIELDS[name]
             if isinstance(body, c.CreateVolume | c.ChangeVolume):
                 field = "size_mib"
@@ -134,7 +142,7 @@ def check(state: ClusterState, body: c.Body, level: int) -> None:
                 field = "spec.protect"
             raise Refused(
                 Code.RESOURCE_EXHAUSTED,
-                f"quota {name} of tenant {tenant} is {limit}: {getattr(have, name)} used, {more} "
+                f"quota {name} of tenant {tenant} is {limit}: {getattr(used, name)} used, {more} "
                 "more requested",
                 field=field,
             )
@@ -142,9 +150,9 @@ def check(state: ClusterState, body: c.Body, level: int) -> None:
 
 def added_usage(state: ClusterState, body: c.Body, level: int) -> tuple[str, Amounts]:
     """Return the tenant that a command charges, and the usage that the command adds."""
-    tenant, asked = _added_usage_without_replicas(state, body, level)
+    tenant, added = _added_usage_without_replicas(state, body, level)
     more = _added_replica_mib(state, body)
-    return tenant, replace(asked, disk_mib=asked.disk_mib + more) if more else asked
+    return tenant, replace(added, disk_mib=added.disk_mib + more) if more else added
 
 
 def _replica_mib(state: ClusterState, vm: VmRecord) -> int:
@@ -161,15 +169,17 @@ def _added_replica_mib(state: ClusterState, body: c.Body) -> int:
         case c.CreateVm():
             return _replica_mib(state, body.vm)
         case c.ImportVm():
-            was = restores.replaced_vm(state, body)
-            return _replica_mib(state, body.vm) - (0 if was is None else _replica_mib(state, was))
+            replaced = restores.replaced_vm(state, body)
+            return _replica_mib(state, body.vm) - (
+                0 if replaced is None else _replica_mib(state, replaced)
+            )
         case c.ChangeVm() if (vm := state.vms.get(body.uuid)) is not None:
-            then = replace(vm, spec=body.spec, disk_bytes=max(body.disk_bytes, vm.disk_bytes))
-            had = _replica_mib(state, vm) if body.tenant in {UNSET, vm.owner} else 0
-            return _replica_mib(state, then) - had
+            changed = replace(vm, spec=body.spec, disk_bytes=max(body.disk_bytes, vm.disk_bytes))
+            old_mib = _replica_mib(state, vm) if body.tenant in {UNSET, vm.owner} else 0
+            return _replica_mib(state, changed) - old_mib
         case c.ChangeVolume() if (volume := state.volumes.get(body.name)) is not None:
-            holder = state.vm_by_volume(body.name)
-            copies = 0 if holder is None else holder.spec.protect.copies
+            attached_vm = state.vm_by_volume(body.name)
+            copies = 0 if attached_vm is None else attached_vm.spec.protect.copies
             return copies * (body.size_mib - volume.size_mib)
         case _:
             return 0
@@ -183,26 +193,30 @@ def _added_usage_without_replicas(
             return body.vm.owner, _new_vm_usage(state, body.vm, body.volumes)
         case c.ImportVm():
             images = 0 if body.image.key in state.images else 1
-            asked = replace(_new_vm_usage(state, body.vm, body.volumes), images=images)
-            was = restores.replaced_vm(state, body)
-            return body.vm.owner, asked if was is None else _restore_usage(
-                state, was, body, images, level
+            added = replace(_new_vm_usage(state, body.vm, body.volumes), images=images)
+            replaced = restores.replaced_vm(state, body)
+            return body.vm.owner, added if replaced is None else _restore_usage(
+                state, replaced, body, images, level
             )
         case c.ChangeVm() if body.uuid in state.vms and body.tenant is not UNSET:
             return body.tenant, _transfer_usage(state, state.vms[body.uuid], body, level)
         case c.ChangeVm() if (vm := state.vms.get(body.uuid)) is not None:
             disk = max(0, _ceil_mib(body.disk_bytes) - _ceil_mib(vm.disk_bytes))
-            now, then = _vm_resources(vm, level), _vm_resources(replace(vm, spec=body.spec), level)
+            old_size, new_size = (
+                _vm_resources(vm, level),
+                _vm_resources(replace(vm, spec=body.spec), level),
+            )
             return vm.owner, Amounts(
-                vcpus=then.vcpus - now.vcpus,
-                memory_mib=then.memory_mib - now.memory_mib,
+                vcpus=new_size.vcpus - old_size.vcpus,
+                memory_mib=new_size.memory_mib - old_size.memory_mib,
                 disk_mib=disk + _added_volume_mib(state, body.spec.disks, body.volumes),
             )
         case c.RevertVm() if level >= c.TAKEN_LEVEL and body.uuid in state.vms:
             vm = state.vms[body.uuid]
-            now, then = taken(vm), taken(vm, revert_to=body.snapshot)
+            old_size, new_size = taken(vm), taken(vm, revert_to=body.snapshot)
             return vm.owner, Amounts(
-                vcpus=then.vcpus - now.vcpus, memory_mib=then.memory_mib - now.memory_mib
+                vcpus=new_size.vcpus - old_size.vcpus,
+                memory_mib=new_size.memory_mib - old_size.memory_mib,
             )
         case c.CreateVolume():
             return body.volume.owner, Amounts(disk_mib=body.volume.size_mib)
@@ -238,17 +252,17 @@ def _restore_usage(
     state: ClusterState, old: VmRecord, body: c.ImportVm, images: int, level: int
 ) -> Amounts:
     """Return the usage that a restored VM adds, compared with the VM that it replaces."""
-    new, had = body.vm, _vm_resources(old, level)
+    new, old_size = body.vm, _vm_resources(old, level)
     existing = (state.volumes.get(volume.name) for volume in body.volumes)
-    going = sum(volume.size_mib for volume in existing if volume is not None) + _ceil_mib(
+    freed_mib = sum(volume.size_mib for volume in existing if volume is not None) + _ceil_mib(
         old.disk_bytes
     )
     return Amounts(
-        vcpus=new.spec.vcpus - had.vcpus,
-        memory_mib=new.spec.memory_mib - had.memory_mib,
+        vcpus=new.spec.vcpus - old_size.vcpus,
+        memory_mib=new.spec.memory_mib - old_size.memory_mib,
         disk_mib=_ceil_mib(new.disk_bytes)
         + sum(volume.size_mib for volume in body.volumes)
-        - going,
+        - freed_mib,
         images=images,
     )
 
@@ -263,8 +277,8 @@ def _transfer_usage(state: ClusterState, vm: VmRecord, body: c.ChangeVm, level: 
     sizes = {volume.name: volume.size_mib for volume in body.volumes}
     for disk in body.spec.disks:
         existing = state.volumes.get(disk.volume)
-        had = sizes.get(disk.volume, 0) if existing is None else existing.size_mib
-        sizes[disk.volume] = max(disk.size_mib, had)
+        current_mib = sizes.get(disk.volume, 0) if existing is None else existing.size_mib
+        sizes[disk.volume] = max(disk.size_mib, current_mib)
     return Amounts(
         vms=1,
         vcpus=size.vcpus,

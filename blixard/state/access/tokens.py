@@ -13,7 +13,11 @@ from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
 ENDED_RETENTION_MS = 30 * 24 * 3600 * 1000
-"""How long an expired or revoked token stays listed. Much longer than any request result."""
+"""How long an expired or revoked token stays listed.
+
+This is much longer than results of requests are stored, so a stored result never refers to a token
+that is gone.
+"""
 
 
 def create(
@@ -34,8 +38,9 @@ def create(
 
 
 def check_name(tokens: Iterable[TokenRecord], name: str, now_ms: int) -> None:
-    """Refuse the name of a valid token: policies, rate limits and audit identify callers by
-    name.
+    """Refuse a name that a valid token already has.
+
+    Names must be unique, because policies, rate limits and the audit log identify callers by name.
     """
     for other in tokens:
         if (
@@ -55,12 +60,14 @@ def _prune_ended(state: ClusterState, existing: Iterable[TokenRecord], now_ms: i
     """Return the state without the tokens that expired or were revoked long ago.
 
     :param existing: all tokens in the state.
-    :param now_ms: the proposer's time. The state's clock can stay ahead after following a wrong
-        clock, and would make valid tokens look expired.
+    :param now_ms: the time on the node that proposed the command. The state's clock is not used,
+        because it can stay ahead after following a wrong clock, and valid tokens would then look
+        expired.
     """
     tokens = state.tokens
     for token in existing:
-        if token.revoked and not token.expires_at_ms:  # Revoked at an older level, time unknown.
+        # An older version revoked the token without recording the time, so count from now.
+        if token.revoked and not token.expires_at_ms:
             tokens = tokens.insert(token.id, replace(token, expires_at_ms=now_ms))
         elif 0 < token.expires_at_ms <= now_ms - ENDED_RETENTION_MS:
             tokens = tokens.remove(token.id)

@@ -34,12 +34,12 @@ def import_vm(
 
 def audit_fields(before: ClusterState, command: c.Command, body: c.ImportVm) -> tuple[str, ...]:
     """Return the audit fields: created or replaced and, for a restored VM, the backup."""
-    how = body.vm.restoring
-    if how is UNSET:
+    restoring = body.vm.restoring
+    if restoring is UNSET:
         return audit_descriptions.creation_fields(before, command, body)
     source = (
-        f"store={how.store}",
-        f"backup={how.backup}",
+        f"store={restoring.store}",
+        f"backup={restoring.backup}",
         *restores.fencing_audit_fields(before, body),
     )
-    return ("replaced" if how.revision else "created", *source)
+    return ("replaced" if restoring.revision else "created", *source)

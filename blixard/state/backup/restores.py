@@ -1,4 +1,7 @@
-"""Rules for restoring VMs from backups, and the audit descriptions of backup actions."""
+"""Rules for restoring VMs from backups, and the audit descriptions of backup actions.
+
+An old disk is the set of files that a VM left on its previous node in a failover.
+"""
 
 from __future__ import annotations
 
@@ -45,8 +48,8 @@ def replace_reason(vm: VmRecord) -> str:
 def takeover_blocker(state: ClusterState, vm: VmRecord, node: str) -> str:
     """Return why a VM whose host is off cannot be restored on `node`, or '' if it can.
 
-    The VM's state, snapshots and a pending deletion do not matter: its host cannot change them any
-    more, and keeps the disks as old disks.
+    The VM's state, its snapshots and a pending deletion do not matter. The host that is off cannot
+    change them any more, and its files are kept as an old disk.
     """
     if not unreachable_reason(state, vm.node):
         return f"node {vm.node} is reachable, so its host is not off"
@@ -67,17 +70,17 @@ def takeover_blocker(state: ClusterState, vm: VmRecord, node: str) -> str:
 
 def replaced_vm(state: ClusterState, body: c.ImportVm) -> VmRecord | None:
     """Return the VM that the restored VM replaces, if any."""
-    how = body.vm.restoring
-    return state.vms.get(body.vm.uuid) if how is not UNSET and how.revision else None
+    restoring = body.vm.restoring
+    return state.vms.get(body.vm.uuid) if restoring is not UNSET and restoring.revision else None
 
 
 def without_vm(state: ClusterState, vm: VmRecord, volumes: tuple[str, ...]) -> ClusterState:
     """Return the state without the VM and without its volumes that have these UUIDs."""
-    kept = state.volumes
+    remaining = state.volumes
     for disk in vm.spec.disks:
-        if kept[disk.volume].uuid in volumes:
-            kept = kept.remove(disk.volume)
-    return replace(vm_table.remove(state, vm), volumes=kept)
+        if remaining[disk.volume].uuid in volumes:
+            remaining = remaining.remove(disk.volume)
+    return replace(vm_table.remove(state, vm), volumes=remaining)
 
 
 def remove_replaced_vm(state: ClusterState, body: c.ImportVm) -> ClusterState:
@@ -85,23 +88,26 @@ def remove_replaced_vm(state: ClusterState, body: c.ImportVm) -> ClusterState:
 
     :raises Refused: if the old VM changed meanwhile or cannot be replaced.
     """
-    how = body.vm.restoring
-    if how is UNSET or not how.revision:
+    restoring = body.vm.restoring
+    if restoring is UNSET or not restoring.revision:
         return state
     old = replaced_vm(state, body)
-    if how.host_is_off is True:
-        return _fence_and_remove(state, old, body, how)
-    if old is None or (old.revision, old.node) != (how.revision, body.vm.node):
+    if restoring.host_is_off is True:
+        return _fence_and_remove(state, old, body, restoring)
+    if old is None or (old.revision, old.node) != (restoring.revision, body.vm.node):
         raise Refused(Code.CONFLICT, f"VM {body.vm.name} was changed concurrently")
     if reason := replace_blocker(state, old):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="replace", reason=replace_reason(old))
-    return without_vm(state, old, how.volumes)
+    return without_vm(state, old, restoring.volumes)
 
 
 def _fence_and_remove(
     state: ClusterState, old: VmRecord | None, body: c.ImportVm, restoring: Restoring
 ) -> ClusterState:
-    """As `remove_replaced_vm`, for a VM on another node: that node is fenced as in a failover."""
+    """Remove the VM being replaced from its node, whose host is off.
+
+    That node is fenced as in a failover: when it returns, it must stop the guest.
+    """
     if old is None or old.revision != restoring.revision or old.node == body.vm.node:
         raise Refused(Code.CONFLICT, f"VM {body.vm.name} was changed concurrently")
     if reason := takeover_blocker(state, old, body.vm.node):
@@ -113,14 +119,17 @@ def _fence_and_remove(
 
 def fencing_audit_fields(before: ClusterState, body: c.ImportVm) -> tuple[str, ...]:
     """Return the audit fields: the host that was confirmed to be off, and the VM's new node."""
-    how, old = body.vm.restoring, replaced_vm(before, body)
-    if how is UNSET or how.host_is_off is not True or old is None:
+    restoring, old = body.vm.restoring, replaced_vm(before, body)
+    if restoring is UNSET or restoring.host_is_off is not True or old is None:
         return ()
     return (f"host_is_off={old.node}", f"to={body.vm.node}")
 
 
 def inherit_revisions(state: ClusterState, old: VmRecord) -> ClusterState:
-    """Return the state in which the restored VM continues the revisions and epoch of `old`.
+    """Return the state in which the restored VM continues the counters of `old`.
+
+    The counters are the revisions, the power generation and the epoch of the run permit (the
+    fencing token that allows one node to run the VM).
 
     Replicas are not carried over. They may be based on another image, so they are created again.
     """

@@ -1,4 +1,7 @@
-"""Rules for backup schedules and their runs, and their audit descriptions."""
+"""Rules for backup schedules and their runs, and their audit descriptions.
+
+A run is the record of a schedule's latest backup attempt for one VM.
+"""
 
 from __future__ import annotations
 
@@ -44,14 +47,17 @@ def covered_vms(state: ClusterState, schedule: ScheduleRecord) -> list[VmRecord]
 
 def index_runs(runs: Iterable[RunRecord]) -> HashTrieMap[str, tuple[RunRecord, ...]]:
     """Build the table of runs, keyed by VM UUID and keeping the given order."""
-    found: dict[str, tuple[RunRecord, ...]] = {}
+    by_vm: dict[str, tuple[RunRecord, ...]] = {}
     for run in runs:
-        found[run.uuid] = (*found.get(run.uuid, ()), run)
-    return HashTrieMap(found)
+        by_vm[run.uuid] = (*by_vm.get(run.uuid, ()), run)
+    return HashTrieMap(by_vm)
 
 
 def put(state: ClusterState, command: c.Command, body: PutSchedule) -> RuleResult:
-    """Store a schedule. Drop the runs of VMs it no longer covers, or all if its store changed."""
+    """Store a schedule, and drop the runs of VMs that it no longer covers.
+
+    If the schedule's store changed, all of its runs are dropped.
+    """
     name, old = body.spec.name, state.schedules.get(body.spec.name)
     _check_revision(old, body.expect_revision)
     others = [other for other in state.schedules.values() if other.name != name]
@@ -125,12 +131,16 @@ def put_audit_fields(
 ) -> tuple[str, ...]:
     """Return the audit fields: the schedule's settings that changed."""
     old = before.schedules.get(body.spec.name)
-    had, has = (
+    old_values, new_values = (
         _audit_values(BackupScheduleSpec() if old is None else old.spec),
         _audit_values(body.spec),
     )
-    differ = (f"{name}={has[name]}" for name in has if name != "name" and has[name] != had[name])
-    return (*(("created",) if old is None else ()), *differ)
+    changed = (
+        f"{name}={new_values[name]}"
+        for name in new_values
+        if name != "name" and new_values[name] != old_values[name]
+    )
+    return (*(("created",) if old is None else ()), *changed)
 
 
 def end_run_audit_fields(before: ClusterState, command: c.Command, body: EndRun) -> tuple[str, ...]:
@@ -168,8 +178,9 @@ def _without_runs(
 ) -> ClusterState:
     table = state.runs
     for uuid, runs in state.runs.items():
-        left = tuple(run for run in runs if run.schedule != schedule)
-        vm = state.vms.get(uuid)  # the removal of a node leaves the runs of its VMs behind
-        if len(left) < len(runs) and (vm is None or not keep(vm)):
-            table = table.insert(uuid, left) if left else table.remove(uuid)
+        remaining = tuple(run for run in runs if run.schedule != schedule)
+        # The VM may be gone: removing a node leaves the runs of its VMs behind.
+        vm = state.vms.get(uuid)
+        if len(remaining) < len(runs) and (vm is None or not keep(vm)):
+            table = table.insert(uuid, remaining) if remaining else table.remove(uuid)
     return replace(state, runs=table)

@@ -1,4 +1,7 @@
-"""Rules for adding and deleting image records, and for reports of damaged image replicas."""
+"""Rules for adding and deleting image records, and for reports of damaged image replicas.
+
+The proposer is the node that submitted a command to the log.
+"""
 
 from __future__ import annotations
 
@@ -45,7 +48,9 @@ def put(state: ClusterState, command: c.Command, body: c.PutImage) -> tuple[Clus
             _check_name_unused(state, image)
         created_at_ms = _creation_time_ms(state, command, image.name)
         image = replace(image, created_at_ms=created_at_ms, tenant=stored(image.owner))
-        image = replace(image, witnesses=UNSET)  # A node cannot vouch for other nodes.
+        # Ignore the witnesses (nodes that confirmed the manifest of chunk hashes) in the command,
+        # because a node cannot vouch for other nodes.
+        image = replace(image, witnesses=UNSET)
     elif body.owner is not UNSET and body.owner != old.owner:
         raise Refused(
             Code.ALREADY_EXISTS,
@@ -85,16 +90,18 @@ def _creation_time_ms(state: ClusterState, command: c.Command, name: str) -> int
 
 
 def drop(state: ClusterState, command: c.Command, body: c.DropImage) -> tuple[ClusterState, str]:
-    """Remove an image record, unless a VM refers to its name or needs its otherwise unnamed
-    content.
+    """Remove an image record.
+
+    The removal is refused if a VM refers to the image's name, or if a VM needs the content and no
+    other record has the same content.
     """
     key = f"{body.name}:{body.version}"
     image = state.images.get(key)
     if image is None:
         raise Refused(Code.NOT_FOUND, f"there is no image {key}", field="name")
-    names = [other for other in state.images.values() if other.sha256 == image.sha256]
+    same_content = [other for other in state.images.values() if other.sha256 == image.sha256]
     users = state.vms_using_image(image.sha256)
-    if len(names) > 1:  # The content stays, so only VMs that use this name matter.
+    if len(same_content) > 1:  # The content stays, so only VMs that use this name matter.
         named = command.level >= c.IMAGE_NAMES_LEVEL
         users = [vm for vm in users if named and (key, image.sha256) in vm.images]
     if users:
@@ -110,13 +117,17 @@ def drop(state: ClusterState, command: c.Command, body: c.DropImage) -> tuple[Cl
             raise Refused(
                 Code.FAILED_PRECONDITION, f"the content of image {key} is in use", field="name"
             )
-        held = [
+        snapshot_names = [
             f"{vm.name}/{snapshot.name}"
             for vm in known
             for snapshot in vm.kept_snapshots
             if snapshot.disc_sha256 == image.sha256 or image.sha256 in (snapshot.drivers or ())
         ]
-        snapshots = f" and delete the snapshots with it ({', '.join(held[:5])})" if held else ""
+        snapshots = (
+            f" and delete the snapshots with it ({', '.join(snapshot_names[:5])})"
+            if snapshot_names
+            else ""
+        )
         raise Refused(
             Code.FAILED_PRECONDITION,
             f"image {key} is in use by {count} VM(s): {listed}; "

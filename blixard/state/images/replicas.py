@@ -53,7 +53,7 @@ def image_users_on(state: ClusterState, node: str) -> dict[str, VmRecord]:
 
     The node's own VMs come before the VMs that only have a replica on the node.
     """
-    found: dict[str, VmRecord] = {}
+    users: dict[str, VmRecord] = {}
     vms = sorted(
         (state.vms[uuid] for uuid in state.vms_by_node.get(node, ())), key=lambda vm: vm.name
     )
@@ -62,14 +62,12 @@ def image_users_on(state: ClusterState, node: str) -> dict[str, VmRecord]:
     )
     for vm in vms:
         for _, sha256 in vm.images:
-            found.setdefault(sha256, vm)
-    return found
+            users.setdefault(sha256, vm)
+    return users
 
 
 def is_used_on(state: ClusterState, node: str, sha256: str) -> bool:
-    """Return whether `image_users_on` would include the content. Stops at the first VM that needs
-    it.
-    """
+    """Return whether a VM or a VM's replica on the node needs the image content."""
     uuids = chain(state.vms_by_node.get(node, ()), state.replicas_by_node.get(node, ()))
     return any(needed == sha256 for uuid in uuids for _, needed in state.vms[uuid].images)
 
@@ -87,18 +85,23 @@ def set_placement(state: ClusterState, command: c.Command, body: c.PlaceImage) -
 
 
 def add_replica(state: ClusterState, command: c.Command, body: c.HoldImage) -> RuleResult:
-    """Record a node's complete replica under every name of the content, and end its prefetch."""
+    """Record a node's complete replica under every name of the content.
+
+    A request to prefetch the image to that node is fulfilled, and is removed.
+    """
     images = state.images
     for old in _require_records(state, body.sha256):
-        left = tuple(holder for holder in old.placed.prefetch if holder != body.node)
-        placing = replace(old.placed, prefetch=left)
-        held = replace(
+        prefetch = tuple(
+            replica_node for replica_node in old.placed.prefetch if replica_node != body.node
+        )
+        placing = replace(old.placed, prefetch=prefetch)
+        updated = replace(
             without_replica(old, body.node),
             holders=tuple(sorted({*old.holders, body.node})),
             manifest=(body.manifest or UNSET) if old.manifest is UNSET else old.manifest,
             placing=UNSET if placing == Placing() else placing,
         )
-        images = images.insert(old.key, with_witness(held, command, body.manifest))
+        images = images.insert(old.key, with_witness(updated, command, body.manifest))
     return replace(state, images=images), body.sha256
 
 
@@ -128,21 +131,27 @@ def drop_blocker(state: ClusterState, sha256: str, node: str, confirmed: Iterabl
         # A caller who may change the image must not learn of other tenants' VMs on the same
         # content.
         visible = any(image.owner in {vm.owner, SHARED} for image in records)
-        which = f"VM {vm.name}" if visible else "another tenant's VM"
-        which = which if vm.node == node else f"the disk replica of {which}"
-        return f"{which} on {node} needs image {name}"
-    here = state.nodes.get(node)
+        user = f"VM {vm.name}" if visible else "another tenant's VM"
+        user = user if vm.node == node else f"the disk replica of {user}"
+        return f"{user} on {node} needs image {name}"
+    node_record = state.nodes.get(node)
     for image in records:
-        if here is not None and (by := matching_selector(image.placed.pins, here)):
-            return f"image {image.key} is pinned on {by}: unpin it first"
-    left = {holder for image in records for holder in image.sources} & {*confirmed} - {node}
+        if node_record is not None and (
+            selector := matching_selector(image.placed.pins, node_record)
+        ):
+            return f"image {image.key} is pinned on {selector}: unpin it first"
+    other_replicas = {replica_node for image in records for replica_node in image.sources} & {
+        *confirmed
+    } - {node}
     # A replica that other nodes cannot fetch does not count.
-    left = {
-        holder for holder in left if holder not in state.nodes or state.nodes[holder].shares_images
+    other_replicas = {
+        replica_node
+        for replica_node in other_replicas
+        if replica_node not in state.nodes or state.nodes[replica_node].shares_images
     }
     wanted = max(1, desired_replica_count(state, records))
-    if len(left) < wanted:
-        others = ", ".join(sorted(left)) or "none"
+    if len(other_replicas) < wanted:
+        others = ", ".join(sorted(other_replicas)) or "none"
         return (
             f"image {name} needs {wanted} complete replicas besides the one on {node}; reachable "
             f"nodes that share a replica: {others}"
@@ -166,6 +175,7 @@ def without_replica(image: ImageRecord, node: str) -> ImageRecord:
     """Return the record without the node's replica and without its damage mark."""
     return replace(
         image,
-        holders=tuple(holder for holder in image.holders if holder != node),
-        damaged=tuple(holder for holder in image.damaged_on if holder != node) or UNSET,
+        holders=tuple(replica_node for replica_node in image.holders if replica_node != node),
+        damaged=tuple(replica_node for replica_node in image.damaged_on if replica_node != node)
+        or UNSET,
     )

@@ -29,5 +29,5 @@ def replica_nodes_of(state: ClusterState, sha256: str) -> frozenset[str]:
 
 
 def source_nodes_of_record(state: ClusterState, image: ImageRecord) -> frozenset[str]:
-    """As `source_nodes_of`, for a record that need not be in the state yet."""
+    """Return the nodes with an undamaged replica of `image`, which need not be in the state yet."""
     return source_nodes([image, *records_with_sha256(state, image.sha256)])

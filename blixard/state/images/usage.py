@@ -24,15 +24,17 @@ def record_launches(state: ClusterState, body: c.Body) -> ClusterState:
     if isinstance(body, c.ChangeVm) and body.power is Power.RUNNING:
         return _record_launch(state, state.vms[body.uuid])
     if isinstance(body, c.DropImage) and state.newest_image(body.name) is None:
-        left = {key: launch for key, launch in state.launches.items() if launch.image != body.name}
-        return replace(state, launches=HashTrieMap(left))
+        remaining = {
+            key: launch for key, launch in state.launches.items() if launch.image != body.name
+        }
+        return replace(state, launches=HashTrieMap(remaining))
     return state
 
 
 def _record_launch(state: ClusterState, vm: VmRecord) -> ClusterState:
-    name, now = vm.image.partition(":")[0], state.clock_ms
+    name, now_ms = vm.image.partition(":")[0], state.clock_ms
     old = state.launches.get(f"{name}@{vm.node}")
-    recent = old is not None and now - old.last_ms < LAUNCHES_FORGOTTEN_MS
+    recent = old is not None and now_ms - old.last_ms < LAUNCHES_FORGOTTEN_MS
     count = old.count + 1 if old is not None and recent else 1
-    new = LaunchRecord(image=name, node=vm.node, count=count, last_ms=now)
+    new = LaunchRecord(image=name, node=vm.node, count=count, last_ms=now_ms)
     return replace(state, launches=state.launches.insert(new.key, new))

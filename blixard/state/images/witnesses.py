@@ -1,8 +1,11 @@
-"""Records which nodes have confirmed that a manifest matches an image's SHA-256 (decision 66).
+"""Records the witnesses of an image: the nodes that confirmed its manifest (decision 66).
+
+A manifest lists the hashes of an image's chunks. A witness confirms that the manifest describes the
+file with the image's SHA-256.
 
 A node keeps a manifest only if it has hashed the complete file itself, or if the manifest was
-already confirmed. Two nodes that report the same manifest therefore confirm it even if one of them
-lies.
+already confirmed. If two nodes report the same manifest, the manifest is therefore correct even if
+one of the two lies.
 """
 
 from __future__ import annotations
@@ -29,7 +32,7 @@ def with_witness(image: ImageRecord, command: c.Command, manifest: object) -> Im
 
 def is_confirmed(records: Iterable[ImageRecord], manifest: str) -> bool:
     """Return whether enough nodes have reported the manifest, under any name of the content."""
-    named = {
+    witnesses = {
         node for image in records if image.manifest == manifest for node in image.witnesses or ()
     }
-    return len(named) >= WITNESSES_REQUIRED
+    return len(witnesses) >= WITNESSES_REQUIRED

@@ -17,10 +17,10 @@ AddressIndex: TypeAlias = "HashTrieMap[str, tuple[str, ...]]"
 
 def build_index(vms: Iterable[VmRecord]) -> AddressIndex:
     """Build the index for the given VMs."""
-    found: AddressIndex = HashTrieMap()
+    index: AddressIndex = HashTrieMap()
     for vm in vms:
-        found = update_index(found, vm.uuid, (), vm.spec.nics)
-    return found
+        index = update_index(index, vm.uuid, (), vm.spec.nics)
+    return index
 
 
 def update_index(

@@ -1,4 +1,7 @@
-"""Index of each placement group's VMs by node, so that placement need not scan all VMs."""
+"""Index of each placement group's VMs by node, so that placement need not scan all VMs.
+
+A placement group is a named set of VMs with an affinity or anti-affinity rule.
+"""
 
 from __future__ import annotations
 
@@ -57,19 +60,19 @@ def update_index(
     groups: GroupIndex, old: VmRecord | None, new: VmRecord | None, operations: Operations
 ) -> GroupIndex:
     """Return the index after a VM's record changes from `old` to `new`. None means no record."""
-    was, now = _memberships(old, operations), _memberships(new, operations)
-    if was == now:
+    old_memberships, new_memberships = _memberships(old, operations), _memberships(new, operations)
+    if old_memberships == new_memberships:
         return groups
     uuid = new.uuid if new else old.uuid if old else ""
-    for group, node in was - now:
+    for group, node in old_memberships - new_memberships:
         members = groups[group]
-        left = members[node].remove(uuid)
-        members = members.insert(node, left) if left else members.remove(node)
+        remaining = members[node].remove(uuid)
+        members = members.insert(node, remaining) if remaining else members.remove(node)
         groups = groups.insert(group, members) if members else groups.remove(group)
-    for group, node in now - was:
+    for group, node in new_memberships - old_memberships:
         members = groups.get(group, HashTrieMap())
-        here: HashTrieSet[str] = members.get(node, HashTrieSet())
-        groups = groups.insert(group, members.insert(node, here.insert(uuid)))
+        uuids: HashTrieSet[str] = members.get(node, HashTrieSet())
+        groups = groups.insert(group, members.insert(node, uuids.insert(uuid)))
     return groups
 
 

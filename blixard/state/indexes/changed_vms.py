@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 WRITES_TRACKED = 32
-"""The number of writes tracked. A watcher further behind does one full scan for all of them."""
+"""The number of writes tracked. A watcher that is further behind must scan the whole table."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -20,9 +20,7 @@ class VmWrites:
     uuids: tuple[str, ...] = field(default=(), compare=False, repr=False)
 
     def with_write(self, old: object, new: object, uuid: str) -> VmWrites:
-        """Return the history with one more write: table `new` differs from `old` only in that
-        VM.
-        """
+        """Return the history with one more write, of VM `uuid`, from table `old` to `new`."""
         if not self.tables or self.tables[-1] is not old:
             return VmWrites((old, new), (uuid,))
         return VmWrites(

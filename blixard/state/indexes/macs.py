@@ -32,13 +32,13 @@ def update_index(
     macs: MacIndex, uuid: str, old: Iterable[NicSpec], new: Iterable[NicSpec]
 ) -> MacIndex:
     """Return the index after a VM's interfaces change from `old` to `new`."""
-    return update_keys(macs, uuid, {nic.mac for nic in old}, {nic.mac for nic in new})
+    return update_keys(macs, uuid, {mac.mac for mac in old}, {mac.mac for mac in new})
 
 
 def check_unique(macs: MacIndex, uuid: str, old: Iterable[NicSpec], new: Iterable[NicSpec]) -> None:
     """Refuse a new MAC address that another VM was given meanwhile."""
-    for nic in sorted({nic.mac for nic in new} - {nic.mac for nic in old}):
-        if set(macs.get(nic, ())) - {uuid}:
+    for mac in sorted({mac.mac for mac in new} - {mac.mac for mac in old}):
+        if set(macs.get(mac, ())) - {uuid}:
             raise Refused(
-                Code.CONFLICT, f"{nic} was assigned to another VM concurrently", field="spec.nics"
+                Code.CONFLICT, f"{mac} was assigned to another VM concurrently", field="spec.nics"
             )

@@ -1,7 +1,7 @@
 """Index of the CPUs and memory that guests use on each node, to avoid summing over all VMs.
 
-A running guest counts once on each of these: its current node, its migration target, and the home
-node that it will return to.
+A running guest counts once on each of these: its current node, its migration target, and its home
+node (to which it returns after a drain).
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ def is_on(vm: VmRecord, operations: Operations) -> bool:
         if not vm.settled or vm.report.state is _S.CREATING:
             return True
         migration = None if vm.moving is UNSET else operations.get(vm.moving)
-        # Off only while it migrates.
+        # A migration with restart turns the guest off only for the transfer.
         return migration is not None and migration.way is MigrationWay.RESTART
     return False
 
@@ -72,21 +72,19 @@ def loads_of_vm(vm: VmRecord, operations: Operations) -> dict[str, Load]:
         return {vm.node: _local_load(vm, on=is_on(vm, operations))}  # The common case.
     migration = None if vm.moving is UNSET else operations.get(vm.moving)
     nodes = {vm.node} if migration is None else {vm.node, migration.target}
-    waits = () if migration is None or migration.target == vm.node else (migration.target,)
+    awaiting_files = () if migration is None or migration.target == vm.node else (migration.target,)
     if vm.report.state is _S.CREATING:
-        waits = (*waits, vm.node)
+        awaiting_files = (*awaiting_files, vm.node)
     if not is_on(vm, operations):
-        found = {**dict.fromkeys(waits, ZERO_LOAD), vm.node: _local_load(vm, on=False)}
+        loads = {**dict.fromkeys(awaiting_files, ZERO_LOAD), vm.node: _local_load(vm, on=False)}
     else:
-        takes = _local_load(vm, on=True)
-        found = dict.fromkeys(nodes, takes)
+        load = _local_load(vm, on=True)
+        loads = dict.fromkeys(nodes, load)
         if vm.home is not UNSET and vm.home not in nodes:
-            found[vm.home] = takes._replace(
-                reserved_mib=takes.memory_mib, reserved_vcpus=takes.vcpus
-            )
-    for node in waits:
-        found[node] = found[node]._replace(incoming=HashTrieSet([vm.uuid]))
-    return found
+            loads[vm.home] = load._replace(reserved_mib=load.memory_mib, reserved_vcpus=load.vcpus)
+    for node in awaiting_files:
+        loads[node] = loads[node]._replace(incoming=HashTrieSet([vm.uuid]))
+    return loads
 
 
 def is_unchanged(old: VmRecord, new: VmRecord) -> bool:
@@ -123,28 +121,26 @@ def _sum(loads: list[Load]) -> Load:
 
 
 def update_index(loads: LoadIndex, old: dict[str, Load], new: dict[str, Load]) -> LoadIndex:
-    """Return the index after a VM's load, as returned by `loads_of_vm`, changes from `old` to
-    `new`.
-    """
+    """Return the index after a VM's load (see `loads_of_vm`) changes from `old` to `new`."""
     if old == new:
         return loads
     for node in old | new:
-        less, more = old.get(node, ZERO_LOAD), new.get(node, ZERO_LOAD)
-        if less == more:
+        removed, added = old.get(node, ZERO_LOAD), new.get(node, ZERO_LOAD)
+        if removed == added:
             continue
-        have = loads.get(node, ZERO_LOAD)
-        awaited = have.incoming
-        if less.incoming != more.incoming:  # Each set has at most this one VM.
-            awaited = awaited.update(more.incoming)
-            for uuid in less.incoming.difference(more.incoming):
-                awaited = awaited.remove(uuid)
+        current = loads.get(node, ZERO_LOAD)
+        incoming = current.incoming
+        if removed.incoming != added.incoming:  # Each set has at most this one VM.
+            incoming = incoming.update(added.incoming)
+            for uuid in removed.incoming.difference(added.incoming):
+                incoming = incoming.remove(uuid)
         sums = Load(
-            memory_mib=have.memory_mib - less.memory_mib + more.memory_mib,
-            vcpus=have.vcpus - less.vcpus + more.vcpus,
-            reserved_mib=have.reserved_mib - less.reserved_mib + more.reserved_mib,
-            reserved_vcpus=have.reserved_vcpus - less.reserved_vcpus + more.reserved_vcpus,
-            stopped_mib=have.stopped_mib - less.stopped_mib + more.stopped_mib,
-            incoming=awaited,
+            memory_mib=current.memory_mib - removed.memory_mib + added.memory_mib,
+            vcpus=current.vcpus - removed.vcpus + added.vcpus,
+            reserved_mib=current.reserved_mib - removed.reserved_mib + added.reserved_mib,
+            reserved_vcpus=current.reserved_vcpus - removed.reserved_vcpus + added.reserved_vcpus,
+            stopped_mib=current.stopped_mib - removed.stopped_mib + added.stopped_mib,
+            incoming=incoming,
         )
         loads = loads.discard(node) if sums == ZERO_LOAD else loads.insert(node, sums)
     return loads

@@ -35,26 +35,26 @@ def build_index(nodes: Nodes, loads: LoadIndex) -> MemoryUsageIndex:
     """Build the index for the given nodes."""
     names = sorted(nodes)
     percent = bytes(_percent(nodes[name], loads.get(name, ZERO_LOAD)) for name in names)
-    return MemoryUsageIndex({name: place for place, name in enumerate(names)}, percent)
+    return MemoryUsageIndex({name: position for position, name in enumerate(names)}, percent)
 
 
 def update_index(
     usage: MemoryUsageIndex, nodes: Nodes, loads: LoadIndex, changed_nodes: Iterable[str]
 ) -> MemoryUsageIndex:
-    """Return the index after the loads of the `changed_nodes` nodes have changed."""
+    """Return the index after the loads of `changed_nodes` have changed."""
     changed = {}
     for name in changed_nodes:
-        place = usage.positions.get(name)
-        if place is not None:
+        position = usage.positions.get(name)
+        if position is not None:
             percent = _percent(nodes[name], loads.get(name, ZERO_LOAD))
-            if percent != usage.percent[place]:
-                changed[place] = percent
+            if percent != usage.percent[position]:
+                changed[position] = percent
     if not changed:
         return usage
-    now = bytearray(usage.percent)
-    for place, percent in changed.items():
-        now[place] = percent
-    return usage._replace(percent=bytes(now))
+    updated = bytearray(usage.percent)
+    for position, percent in changed.items():
+        updated[position] = percent
+    return usage._replace(percent=bytes(updated))
 
 
 def _percent(node: NodeRecord, load: Load) -> int:

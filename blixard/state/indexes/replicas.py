@@ -27,11 +27,11 @@ def update_index(
     by_node: ReplicasByNode, uuid: str, old: VmRecord | None, new: VmRecord | None
 ) -> ReplicasByNode:
     """Return the index after a VM changes; the same object if its replica nodes are unchanged."""
-    had, has = _replica_nodes(old), _replica_nodes(new)
-    for node in had - has:
-        left = by_node[node].remove(uuid)
-        by_node = by_node.insert(node, left) if left else by_node.remove(node)
-    for node in has - had:
+    old_nodes, new_nodes = _replica_nodes(old), _replica_nodes(new)
+    for node in old_nodes - new_nodes:
+        remaining = by_node[node].remove(uuid)
+        by_node = by_node.insert(node, remaining) if remaining else by_node.remove(node)
+    for node in new_nodes - old_nodes:
         by_node = by_node.insert(node, by_node.get(node, HashTrieSet()).insert(uuid))
     return by_node
 

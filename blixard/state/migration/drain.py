@@ -145,22 +145,22 @@ def with_step_running(state: ClusterState, migration: OperationRecord) -> Cluste
         raise Refused(Code.CONFLICT, f"operation {migration.part_of} no longer starts migrations")
     steps = operation.plan.steps
     running = sum(step.state is StepState.RUNNING for step in steps)
-    turn = (
-        place
-        for place, step in enumerate(steps)
+    candidates = (
+        index
+        for index, step in enumerate(steps)
         if step.vm == migration.vm and step.moves and step.state is StepState.WAITING
     )
-    place = next(turn, None)
-    if place is None or running >= operation.plan.at_once:
+    index = next(candidates, None)
+    if index is None or running >= operation.plan.at_once:
         raise Refused(Code.CONFLICT, f"VM {migration.name} is not next in operation {operation.id}")
     step = replace(
-        steps[place],
+        steps[index],
         state=StepState.RUNNING,
         way=PlannedWay(migration.way.value),
         target=migration.target,
         operation=migration.id,
     )
-    return put(state, _with_steps(state, operation, _S.TRANSFERRING, {place: step}))
+    return put(state, _with_steps(state, operation, _S.TRANSFERRING, {index: step}))
 
 
 def advance(state: ClusterState, command: c.Command, body: c.AdvancePlan) -> RuleResult:
@@ -178,8 +178,8 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvancePlan) -> Rul
     if body.state not in ACTIVE_STATES | ENDED:
         raise Refused(Code.INVALID_ARGUMENT, f"operation {old.id} cannot enter state {body.state}")
     new = replace(_with_steps(state, old, body.state, body.steps), message=body.message)
-    for place, step in body.steps.items():
-        before = old.plan.steps[place] if place < len(old.plan.steps) else None
+    for index, step in body.steps.items():
+        before = old.plan.steps[index] if index < len(old.plan.steps) else None
         if step.state is StepState.RUNNING and (before is None or before.state is not step.state):
             state = _apply_power_step(state, step, body.stop_timeout_seconds)
     if body.state is _S.COMPLETED and new.kind is OperationKind.DRAIN_NODE:
@@ -220,18 +220,22 @@ def remaining_vms(state: ClusterState, operation: OperationRecord) -> list[VmRec
     on_node = [
         vm for vm in cordons.possibly_running_vms(state, operation.source) if vm.uuid not in stay
     ]
-    moves = [move for move in state.operations_sorted() if not move.ended]
-    coming = [state.vms.get(move.vm) for move in moves if move.target == operation.source]
-    return on_node + [vm for vm in coming if vm is not None]
+    migrations = [migration for migration in state.operations_sorted() if not migration.ended]
+    incoming = [
+        state.vms.get(migration.vm)
+        for migration in migrations
+        if migration.target == operation.source
+    ]
+    return on_node + [vm for vm in incoming if vm is not None]
 
 
 def cancel_batch(state: ClusterState, operation: OperationRecord) -> ClusterState:
     """Return the state in which no more steps begin and running migrations are cancelled."""
     steps = () if operation.plan is UNSET else operation.plan.steps
     for step in steps:
-        move = state.operations.get(step.operation or "")
-        if move is not None and not move.ended and move.state is not _S.COMPLETING:
-            state = put(state, replace(move, cancel=True))
+        migration = state.operations.get(step.operation or "")
+        if migration is not None and not migration.ended and migration.state is not _S.COMPLETING:
+            state = put(state, replace(migration, cancel=True))
     return put(state, replace(operation, cancel=True, turn=operation.turns + 1))
 
 
@@ -255,8 +259,8 @@ def without_node(state: ClusterState, node: str) -> ClusterState:
     if operation is None or node not in {operation.source, operation.target}:
         return state
     message = stored_message(state.level, f"{node} was removed from the cluster")
-    over = replace(operation, state=_S.FAILED, since_ms=state.clock_ms, message=message)
-    return put(cancel_batch(state, operation), replace(over, turn=operation.turns + 1))
+    failed = replace(operation, state=_S.FAILED, since_ms=state.clock_ms, message=message)
+    return put(cancel_batch(state, operation), replace(failed, turn=operation.turns + 1))
 
 
 def _undo_drain(state: ClusterState, operation: OperationRecord) -> ClusterState:
@@ -270,8 +274,10 @@ def _undo_drain(state: ClusterState, operation: OperationRecord) -> ClusterState
     if cordon.operation == operation.id:
         return cordons.lift_cordon(state, operation.source)
     steps = () if operation.plan is UNSET else operation.plan.steps
-    off = {step.vm for step in steps if step.way is PlannedWay.SHUT_DOWN}
-    return cordons.restart_stopped_vms(state, operation.source, off & set(cordon.stopped or ()))
+    shut_down = {step.vm for step in steps if step.way is PlannedWay.SHUT_DOWN}
+    return cordons.restart_stopped_vms(
+        state, operation.source, shut_down & set(cordon.stopped or ())
+    )
 
 
 def _with_steps(
@@ -282,16 +288,17 @@ def _with_steps(
 ) -> OperationRecord:
     """Return the operation with the `changed` steps, keyed by position, replaced or appended.
 
-    The turn increases, which makes decisions based on the previous steps stale.
+    The operation's `turn` counter increases, which makes decisions based on the previous steps
+    stale.
 
     :raises Refused: INVALID_ARGUMENT for a position that is out of range.
     """
     assert operation.plan is not UNSET
     steps = list(operation.plan.steps)
-    for place, step in sorted(changed.items()):
-        if not 0 <= place <= len(steps):
-            raise Refused(Code.INVALID_ARGUMENT, f"operation {operation.id} has no step {place}")
-        steps[place : place + 1] = [step]
+    for index, step in sorted(changed.items()):
+        if not 0 <= index <= len(steps):
+            raise Refused(Code.INVALID_ARGUMENT, f"operation {operation.id} has no step {index}")
+        steps[index : index + 1] = [step]
     return replace(
         operation,
         state=new_state,

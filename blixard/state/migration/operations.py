@@ -4,6 +4,8 @@ A VM belongs to one node. A migration changes that node only in `_transfer_to_ta
 source reports that the guest has left, or an operator confirms that the source's host is off. Files
 that an operation left on a node must be removed before the VM may migrate there again. The only
 other way to change a VM's node is in `blixard.state.failover`.
+
+A run permit is the fencing token (node and epoch) that allows one node to run a VM.
 """
 
 from __future__ import annotations
@@ -41,8 +43,9 @@ _S = OperationState
 _IN_FLIGHT_STATES = frozenset({_S.TRANSFERRING, _S.SWITCHING})
 """States that share one `turn`, the counter that detects stale commands.
 
-The report that the guest is paused for switchover is only informational, and must not make another
-command stale: the guest stays paused until the report that it has left is applied.
+The step to SWITCHING only reports that the guest is paused, and must not make another command
+stale. Otherwise the report that the guest has left could be refused, and the guest would stay
+paused for longer.
 """
 
 _SOURCE, _TARGET = "source", "target"
@@ -79,8 +82,8 @@ def begin(state: ClusterState, command: c.Command, body: c.BeginMigration) -> Ru
             Code.FAILED_PRECONDITION, reason, field="name", reason=permits.busy_reason(vm)
         )
     if body.forced is not True:
-        going = affinity.pending_batch_vms(state, new.part_of)
-        affinity.check(state, command, vm, new.target, going)
+        pending_vms = affinity.pending_batch_vms(state, new.part_of)
+        affinity.check(state, command, vm, new.target, pending_vms)
     new = replace(
         new,
         state=_S.PREPARING,
@@ -131,9 +134,9 @@ def check_participant_proposer(
     :raises Refused: PERMISSION_DENIED if the node may not propose this transition.
     """
     operation = _require_migration(state, body.id)
-    part = {operation.source: _SOURCE, operation.target: _TARGET}.get(command.proposer, "")
-    steps = _TRANSITIONS.get((body.seen, body.state), frozenset())
-    if not part or (body.seen is not body.state and part not in steps):
+    side = {operation.source: _SOURCE, operation.target: _TARGET}.get(command.proposer, "")
+    allowed_sides = _TRANSITIONS.get((body.seen, body.state), frozenset())
+    if not side or (body.seen is not body.state and side not in allowed_sides):
         raise Refused(
             Code.PERMISSION_DENIED,
             f"{command.proposer} cannot advance operation {operation.id} from {body.seen} to "
@@ -168,8 +171,8 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
     if new.state is not old.state and not {new.state, old.state} <= _IN_FLIGHT_STATES:
         new = replace(new, turn=old.turns + 1)
     if body.state is _S.PREPARING and old.state is not _S.PREPARING:
-        tried = 0 if old.attempts is UNSET else old.attempts
-        new = replace(new, attempts=tried + 1, arrived=UNSET, sending=UNSET)
+        attempts = 0 if old.attempts is UNSET else old.attempts
+        new = replace(new, attempts=attempts + 1, arrived=UNSET, sending=UNSET)
     if body.state is _S.COMPLETING:
         return (
             _transfer_to_target(state, new)
@@ -194,13 +197,12 @@ def cancel(state: ClusterState, command: c.Command, body: c.CancelOperation) -> 
         return drain_rules.cancel_batch(state, operation), operation.id
     operation = _require_migration(state, body.id)
     if operation.ended or operation.state is _S.COMPLETING:
-        where = (
+        node = (
             operation.source if operation.state in {_S.FAILED, _S.CANCELLED} else operation.target
         )
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"operation {operation.id} is {operation.state}: VM {operation.name} is on node "
-            f"{where}",
+            f"operation {operation.id} is {operation.state}: VM {operation.name} is on node {node}",
             field="id",
         )
     return put(state, replace(operation, cancel=True)), operation.id
@@ -209,8 +211,9 @@ def cancel(state: ClusterState, command: c.Command, body: c.CancelOperation) -> 
 def expire(state: ClusterState, command: c.Command, body: c.ExpireOperation) -> RuleResult:
     """End a migration that has missed a deadline, or mark it as overdue if that is not safe.
 
-    The target removes its copy when a migration ends, and once the source has begun to send, that
-    copy may be the only one. The source aborts an overdue migration and then ends it.
+    The target removes its copy of the VM when a migration fails. Once the source has begun to send,
+    that copy may be the only one, so the migration is only marked. The source then aborts the
+    overdue migration and ends it.
     """
     old = _require_migration(state, body.id)
     if old.ended or old.state is not body.seen or old.turns != body.turn:
@@ -344,7 +347,10 @@ def _transfer_to_target(state: ClusterState, operation: OperationRecord) -> Rule
 
 
 def _end_operation(state: ClusterState, operation: OperationRecord) -> ClusterState:
-    """Return the state with the operation ended, its VM released and nodes with leftovers noted."""
+    """Return the state with the operation ended and its VM no longer marked as migrating.
+
+    Each participant that does not own the VM is recorded as having files to remove.
+    """
     vm = state.vms.get(operation.vm)
     left = [node for node in (operation.source, operation.target) if vm is None or node != vm.node]
     left_on = tuple(node for node in left if node in state.nodes)
@@ -359,15 +365,15 @@ def _require_migration(state: ClusterState, operation_id: str) -> OperationRecor
 
     :raises Refused: if no operation has that ID, or the operation is a batch.
     """
-    found = state.operations.get(operation_id)
-    if found is None:
+    operation = state.operations.get(operation_id)
+    if operation is None:
         raise Refused(
             Code.NOT_FOUND,
             f"there is no operation {operation_id}",
             field="id",
             reason=Reason.OPERATION_NOT_FOUND,
         )
-    if found.plan is not UNSET:
+    if operation.plan is not UNSET:
         why = f"operation {operation_id} is a batch operation: specify the migration of a single VM"
         raise Refused(Code.FAILED_PRECONDITION, why, field="id")
-    return found
+    return operation

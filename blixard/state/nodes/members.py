@@ -2,6 +2,8 @@
 
 The state holds the desired membership. The leader then changes the Raft configuration to match, one
 change at a time, so that each step survives a change of leader.
+
+Agent nodes copy the log without being Raft members.
 """
 
 from __future__ import annotations
@@ -94,10 +96,11 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveMember) -> Rul
             f"{body.name} is a voter: demote it to a learner before removing it",
             field="name",
         )
-    if not body.data_lost and (kept := removal.describe_data_loss(state, body.name)):
+    if not body.data_lost and (data_loss := removal.describe_data_loss(state, body.name)):
         raise Refused(
             Code.FAILED_PRECONDITION,
-            f"only {body.name} has {kept}: delete them first, or confirm that the data is lost",
+            f"only {body.name} has {data_loss}: delete them first, or confirm that the data is "
+            "lost",
             field="data_lost",
             reason=Reason.NODE_HAS_VMS if state.vms_by_node.get(body.name) else "",
         )

@@ -1,4 +1,7 @@
-"""The data lost when a node is removed: VMs, volumes, images and replicas that only it has."""
+"""The data lost when a node is removed: VMs, volumes, images and replicas that only it has.
+
+A VM's home is the node that the VM returns to after a drain.
+"""
 
 from __future__ import annotations
 
@@ -32,23 +35,30 @@ def describe_data_loss(
         last_replicas = (
             vms_with_last_replica_on(state, node) if state.level >= INTEGRITY_LEVEL else {}
         )
-    saved = failover.fail_over_removed_node(state, node)
-    stay = [vm.name for vm in state.vms_sorted() if vm.node == node != saved.vms[vm.uuid].node]
+    after_failover = failover.fail_over_removed_node(state, node)
+    surviving_vms = [
+        vm.name for vm in state.vms_sorted() if vm.node == node != after_failover.vms[vm.uuid].node
+    ]
     kinds = {
-        "VMs": [vm.name for vm in saved.vms_sorted() if vm.node == node],
-        "volumes": [volume.name for volume in saved.volumes_sorted() if volume.node == node],
+        "VMs": [vm.name for vm in after_failover.vms_sorted() if vm.node == node],
+        "volumes": [
+            volume.name for volume in after_failover.volumes_sorted() if volume.node == node
+        ],
         "images": [image.key for image in state.images_sorted() if image.holders == (node,)],
     }
-    found = [f"the {kind} {_join_truncated(names)}" for kind, names in kinds.items() if names]
-    if stay:
-        found.append(
-            f"the data that the VMs {_join_truncated(stay)} wrote since their last replication "
+    descriptions = [
+        f"the {kind} {_join_truncated(names)}" for kind, names in kinds.items() if names
+    ]
+    if surviving_vms:
+        descriptions.append(
+            f"the data that the VMs {_join_truncated(surviving_vms)} wrote since their last "
+            "replication "
             "(these VMs would fail over to their replicas and stay stopped)"
         )
     if last_replicas:
         names = [f"VM {name} ({reason})" for name, reason in sorted(last_replicas.items())]
-        found.append(f"what may be the last copy of {_join_truncated(names)}")
-    return "; ".join(found)
+        descriptions.append(f"what may be the last copy of {_join_truncated(names)}")
+    return "; ".join(descriptions)
 
 
 def _join_truncated(names: list[str]) -> str:
@@ -68,9 +78,9 @@ def without_node(state: ClusterState, node: str) -> ClusterState:
     for vm in [vm for vm in state.vms.values() if vm.home == node]:
         state = vm_table.put(state, replace(vm, home=UNSET, revision=vm.revision + 1))
     state = replica_rules.without_replica_node(state, node)
-    started = {key: launch for key, launch in state.launches.items() if launch.node != node}
-    if len(started) != len(state.launches):
-        state = replace(state, launches=HashTrieMap(started))
+    launches = {key: launch for key, launch in state.launches.items() if launch.node != node}
+    if len(launches) != len(state.launches):
+        state = replace(state, launches=HashTrieMap(launches))
     volumes = {name: volume for name, volume in state.volumes.items() if volume.node != node}
     images = {
         key: without_replica(image, node)

@@ -38,6 +38,6 @@ def extract_snapshot(content: bytes) -> bytes:
 def unpack(content: bytes) -> ClusterState:
     """Return the state in a backup file.
 
-    :raises ValueError: as `extract_snapshot`, and for a backup made by a newer version.
+    :raises ValueError: if the file is not a state backup, is damaged, or is from a newer version.
     """
     return codec.decode(extract_snapshot(content))

@@ -1,4 +1,9 @@
-"""Affinity and anti-affinity rules: the nodes that a VM's placement groups allow."""
+"""Affinity and anti-affinity rules: the nodes that a VM's placement groups allow.
+
+A placement group is a named set of VMs that must, or should, run together or apart.
+
+A VM's home is the node that the VM returns to after a drain.
+"""
 
 from __future__ import annotations
 
@@ -28,8 +33,9 @@ class GroupConstraint(NamedTuple):
 
 
 class AllowedNodes(NamedTuple):
-    """The nodes allowed for a VM: none in `excluded` and, unless `only` is None, only those in
-    `only`.
+    """The nodes allowed for a VM.
+
+    A node is allowed if it is not in `excluded`, and is in `only` unless `only` is None.
     """
 
     excluded: frozenset[str]
@@ -50,8 +56,10 @@ def group_constraints(
         group = Group(rule, vm.owner, name)
         others = {}
         for node, uuids in state.groups.get(group, _NO_MEMBERS).items():
-            if found := [uuid for uuid in uuids if uuid != vm.uuid and uuid not in migrating_vms]:
-                others[node] = found
+            if other_uuids := [
+                uuid for uuid in uuids if uuid != vm.uuid and uuid not in migrating_vms
+            ]:
+                others[node] = other_uuids
         yield GroupConstraint(group, others)
 
 
@@ -75,19 +83,21 @@ def allowed_nodes(
     """Return the nodes that the VM's placement groups allow."""
     if vm.spec.placement == _UNCONSTRAINED:
         return _ANY_NODE
-    off: set[str] = set()
+    excluded: set[str] = set()
     for name in vm.spec.placement.apart:
         group = Group("apart", vm.owner, name)
-        # The group may span many nodes. Only on the VM's own node can the VM be the sole member, so
-        # only that node needs a closer check.
-        found = set(state.groups.get(group, _NO_MEMBERS))
-        off |= {
-            node for node in found if node != vm.node or _other_members_on(state, vm, group, node)
+        # The VM itself must not exclude a node. It can be the group's only member just on its own
+        # node, so the members are listed only for that node.
+        group_nodes = set(state.groups.get(group, _NO_MEMBERS))
+        excluded |= {
+            node
+            for node in group_nodes
+            if node != vm.node or _other_members_on(state, vm, group, node)
         }
     only: frozenset[str] | None = None
-    for tie in _affinity_constraints(state, vm, migrating_vms):
-        only = frozenset(tie.others) if only is None else only & tie.others.keys()
-    return AllowedNodes(frozenset(off), only)
+    for constraint in _affinity_constraints(state, vm, migrating_vms):
+        only = frozenset(constraint.others) if only is None else only & constraint.others.keys()
+    return AllowedNodes(frozenset(excluded), only)
 
 
 def _other_members_on(state: ClusterState, vm: VmRecord, group: Group, node: str) -> list[str]:
@@ -104,26 +114,28 @@ def _affinity_constraints(
     If the VM's own node is cordoned, group members on that node are ignored: they must leave too,
     and will follow this VM.
     """
-    left = vm.node if vm.node in state.cordons else ""
-    for tie in group_constraints(state, vm, "together", migrating_vms):
-        others = {node: uuids for node, uuids in tie.others.items() if node != left}
-        found = [state.vms.get(uuid) for uuids in others.values() for uuid in uuids]
-        homes = {member.home for member in found if member is not None and member.home is not UNSET}
+    cordoned_node = vm.node if vm.node in state.cordons else ""
+    for constraint in group_constraints(state, vm, "together", migrating_vms):
+        others = {node: uuids for node, uuids in constraint.others.items() if node != cordoned_node}
+        members = [state.vms.get(uuid) for uuids in others.values() for uuid in uuids]
+        homes = {
+            member.home for member in members if member is not None and member.home is not UNSET
+        }
         if others:
-            yield GroupConstraint(tie.group, dict.fromkeys(homes, ()) | others)
+            yield GroupConstraint(constraint.group, dict.fromkeys(homes, ()) | others)
 
 
 def accompanying_vms(
     state: ClusterState, vm: VmRecord, migrating_vms: Collection[str] = ()
 ) -> list[VmRecord]:
     """Return the VMs on the same node that will follow this VM to another node."""
-    emptied = vm.node in state.cordons
+    is_cordoned = vm.node in state.cordons
     neighbours = {
         uuid
-        for tie in group_constraints(state, vm, "together")
-        for uuid in tie.others.get(vm.node, ())
+        for constraint in group_constraints(state, vm, "together")
+        for uuid in constraint.others.get(vm.node, ())
     }
-    following = (state.vms.get(uuid) for uuid in neighbours if emptied or uuid in migrating_vms)
+    following = (state.vms.get(uuid) for uuid in neighbours if is_cordoned or uuid in migrating_vms)
     return [member for member in following if member is not None]
 
 
@@ -137,9 +149,9 @@ def affinity_blocker(
         group = Group("apart", vm.owner, name)
         if others := _other_members_on(state, vm, group, node):
             return _describe_anti_affinity(state, vm, GroupConstraint(group, {node: others}), node)
-    for tie in _affinity_constraints(state, vm, migrating_vms):
-        if node not in tie.others:
-            return _describe_affinity(state, vm, tie)
+    for constraint in _affinity_constraints(state, vm, migrating_vms):
+        if node not in constraint.others:
+            return _describe_affinity(state, vm, constraint)
     return ""
 
 
@@ -164,22 +176,24 @@ def no_allowed_node_reason(
     state: ClusterState, vm: VmRecord, migrating_vms: Collection[str] = ()
 ) -> str:
     """Return why the VM's groups exclude every node, or '' if some node is allowed."""
-    off, only = allowed_nodes(state, vm, migrating_vms)
-    left = frozenset(state.nodes) if only is None else only
-    if left - off or (only is None and not off):
+    excluded, only = allowed_nodes(state, vm, migrating_vms)
+    candidates = frozenset(state.nodes) if only is None else only
+    if candidates - excluded or (only is None and not excluded):
         return ""
     reasons = [
-        _describe_affinity(state, vm, tie)
-        for tie in _affinity_constraints(state, vm, migrating_vms)
+        _describe_affinity(state, vm, constraint)
+        for constraint in _affinity_constraints(state, vm, migrating_vms)
     ]
-    for node in sorted(left)[:NAMES_SHOWN]:
-        tie = next(
+    for node in sorted(candidates)[:NAMES_SHOWN]:
+        constraint = next(
             candidate
             for candidate in group_constraints(state, vm, "apart")
             if node in candidate.others
         )
-        reasons.append(_describe_anti_affinity(state, vm, tie, node))
-    more = f", and likewise for {len(left)} more nodes" if len(left) > NAMES_SHOWN else ""
+        reasons.append(_describe_anti_affinity(state, vm, constraint, node))
+    more = (
+        f", and likewise for {len(candidates)} more nodes" if len(candidates) > NAMES_SHOWN else ""
+    )
     remedy = "add a node, or make it prefer_apart" if only is None else "take it out of one of them"
     return f"{'; '.join(reasons)}{more}: {remedy}"
 
@@ -191,10 +205,10 @@ def _describe_anti_affinity(
 
 
 def _describe_affinity(state: ClusterState, vm: VmRecord, constraint: GroupConstraint) -> str:
-    places = [
+    descriptions = [
         _describe_node(state, constraint, node) for node in sorted(constraint.others)[:NAMES_SHOWN]
     ]
-    return f"{_describe_rule(vm, constraint)} on {', or '.join(places)}"
+    return f"{_describe_rule(vm, constraint)} on {', or '.join(descriptions)}"
 
 
 def _describe_rule(vm: VmRecord, constraint: GroupConstraint) -> str:
@@ -205,9 +219,10 @@ def _describe_node(state: ClusterState, constraint: GroupConstraint, node: str) 
     """Describe a node and the group's VMs on it, for an error message."""
     if not constraint.others[node]:
         return f"node {node}, which is their home"
-    # A VM may be placed but not committed yet: see blixard.services.base.pending_placements.
-    found = (state.vms.get(uuid) for uuid in constraint.others[node])
-    names = sorted("a new VM" if vm is None else vm.name for vm in found)
+    # A UUID may have no record yet: the scheduler also counts VMs whose creation is not committed
+    # (blixard.services.base.pending_placements).
+    members = (state.vms.get(uuid) for uuid in constraint.others[node])
+    names = sorted("a new VM" if vm is None else vm.name for vm in members)
     more = len(names) - NAMES_SHOWN
     named = ", ".join(names[:NAMES_SHOWN]) + (f" and {more} more" if more > 0 else "")
     return f"node {node}, which has {named}"

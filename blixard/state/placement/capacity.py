@@ -2,6 +2,8 @@
 
 A command's demand on a node is found by comparing the states before and after the command, so one
 rule covers every command that uses capacity.
+
+A scoped state is a view of the state that hides other tenants' resources.
 """
 
 from __future__ import annotations
@@ -33,16 +35,16 @@ def node_capacity(state: ClusterState, node: str) -> NodeLoad:
     """Return a node's usage and limits. Both are empty for a tenant-scoped state."""
     if isinstance(state, ScopedState):
         return NodeLoad()
-    record, room = state.nodes.get(node), state.rooms.get(node)
-    most = Taken(0, 0) if record is None else guest_limits(state.placement_rules, record)
-    has = state.loads.get(node, node_load.ZERO_LOAD)
+    record, disk_space = state.nodes.get(node), state.rooms.get(node)
+    limits = Taken(0, 0) if record is None else guest_limits(state.placement_rules, record)
+    load = state.loads.get(node, node_load.ZERO_LOAD)
     return NodeLoad(
-        memory_mib=has.memory_mib,
-        most_memory_mib=most.memory_mib,
-        vcpus=has.vcpus,
-        most_vcpus=most.vcpus,
-        disk_mib=0 if room is None else room.disk_mib,
-        free_disk_mib=0 if room is None else room.free_mib,
+        memory_mib=load.memory_mib,
+        most_memory_mib=limits.memory_mib,
+        vcpus=load.vcpus,
+        most_vcpus=limits.vcpus,
+        disk_mib=0 if disk_space is None else disk_space.disk_mib,
+        free_disk_mib=0 if disk_space is None else disk_space.free_mib,
     )
 
 
@@ -60,11 +62,9 @@ def capacity_blocker(
 
 
 def compute_blocker(state: ClusterState, node: str, vm: VmRecord) -> str:
-    """Like `capacity_blocker`, but check only memory and CPUs, for a VM whose files are on the
-    node.
-    """
-    found = _shortages(state, node, vm, on=None)
-    reason = next((reason for reason, kind in found if kind != "disk"), "")
+    """Return why `node` lacks memory or CPUs for a VM whose files it already has, or ''."""
+    candidates = _shortages(state, node, vm, on=None)
+    reason = next((reason for reason, kind in candidates if kind != "disk"), "")
     return redact_usage(reason) if isinstance(state, ScopedState) else reason
 
 
@@ -86,8 +86,8 @@ def check(before: ClusterState, after: ClusterState, body: c.Body) -> None:
     if not placed and after.loads is before.loads:
         return
     code = Code.CONFLICT if placed else Code.RESOURCE_EXHAUSTED
-    again = isinstance(body, c.ChangeVm) and body.again is True
-    if before.placement_rules.enforced and not again:
+    is_autostart = isinstance(body, c.ChangeVm) and body.again is True
+    if before.placement_rules.enforced and not is_autostart:
         for reason, kind in _exceeded_limits(before, after, body):
             raise Refused(code, reason, field=_request_field(body, kind), reason=Reason.NODE_FULL)
 
@@ -113,8 +113,8 @@ def initial_rules(state: ClusterState) -> PlacementRules:
             vcpus, memory_mib = sums.get(name, (0, 0))
             sums[name] = Taken(vcpus + size.vcpus, memory_mib + size.memory_mib)
     nodes = [(state.nodes[name], sizes) for name, sizes in sums.items() if name in state.nodes]
-    small = (node.memory_mib // 2 for node, _ in nodes)
-    rules = replace(rules, host_memory_mib=min([rules.host_memory_mib, *small]))
+    half_memory = (node.memory_mib // 2 for node, _ in nodes)
+    rules = replace(rules, host_memory_mib=min([rules.host_memory_mib, *half_memory]))
     memory, cpus = [rules.memory_per_mille], [rules.cpus_per_mille]
     for node, sizes in nodes:
         if node.memory_mib:
@@ -146,16 +146,17 @@ def _exceeded_limits(
     if vm is None:
         return
     node = body.operation.target if isinstance(body, c.BeginMigration) else vm.node
-    has = _vm_resources_on(before, old, node)
-    takes = _vm_resources_on(after, vm, node)
+    old_usage = _vm_resources_on(before, old, node)
+    new_usage = _vm_resources_on(after, vm, node)
     grown = {
-        "memory": takes.memory_mib > has.memory_mib,
-        "vcpus": takes.vcpus > has.vcpus,
+        "memory": new_usage.memory_mib > old_usage.memory_mib,
+        "vcpus": new_usage.vcpus > old_usage.vcpus,
         "disk": old is None or node != old.node,
     }
-    # A migration's operation has its transfer size.
-    known = replace(before, operations=after.operations)
-    for reason, kind in _shortages(known, node, vm, on=None):
+    # Use the operations from `after`, because a new migration's record has the size of its
+    # transfer.
+    with_operations = replace(before, operations=after.operations)
+    for reason, kind in _shortages(with_operations, node, vm, on=None):
         if grown[kind]:
             yield reason, kind
 
@@ -193,22 +194,24 @@ def _shortages(
     if old is not None:
         own = node_load.loads_of_vm(old, state.operations).get(node, node_load.ZERO_LOAD)
     if node_load.is_on(vm, state.operations) if on is None else on:
-        rules, has = state.placement_rules, state.loads.get(node, node_load.ZERO_LOAD)
-        # Of the VMs that return to this node, the first to arrive gets the capacity.
+        rules, load = state.placement_rules, state.loads.get(node, node_load.ZERO_LOAD)
+        # For a VM that returns to its home node, ignore the capacity that is reserved for other
+        # returning VMs, so that the first to arrive gets it.
         if vm.home == node:
-            has, own = _without_reservations(has), _without_reservations(own)
-        most, needs = guest_limits(rules, record), taken_of_host(vm)
-        taken = has.memory_mib - own.memory_mib
-        if taken + needs.memory_mib > most.memory_mib:
+            load, own = _without_reservations(load), _without_reservations(own)
+        limits, needs = guest_limits(rules, record), taken_of_host(vm)
+        in_use = load.memory_mib - own.memory_mib
+        if in_use + needs.memory_mib > limits.memory_mib:
             yield (
-                f"node {node} has a capacity of {most.memory_mib} MiB: {taken} are in use, VM "
+                f"node {node} has a capacity of {limits.memory_mib} MiB: {in_use} are in use, VM "
                 f"{vm.name} needs {needs.memory_mib}",
                 "memory",
             )
-        taken = has.vcpus - own.vcpus
-        if record.cpus and taken + needs.vcpus > most.vcpus:
+        in_use = load.vcpus - own.vcpus
+        if record.cpus and in_use + needs.vcpus > limits.vcpus:
             yield (
-                f"node {node} has a capacity of {most.vcpus} virtual CPUs: {taken} are in use, VM "
+                f"node {node} has a capacity of {limits.vcpus} virtual CPUs: {in_use} are in use, "
+                "VM "
                 f"{vm.name} needs {needs.vcpus}",
                 "vcpus",
             )
@@ -223,16 +226,17 @@ def disk_space_blocker(
 
     :param extra_bytes: bytes to be copied to the node, in addition to the images that it lacks.
     """
-    room = state.rooms.get(node)
-    if room is None:
+    disk_space = state.rooms.get(node)
+    if disk_space is None:
         return ""
-    spare = room.disk_mib * state.placement_rules.free_disk_per_mille // 1000
-    awaited, files = _disk_demand_mib(state, node, vm, extra_bytes)
-    free = max(room.free_mib - spare - awaited, 0)
-    if files <= free:
+    reserve_mib = disk_space.disk_mib * state.placement_rules.free_disk_per_mille // 1000
+    incoming_mib, needed_mib = _disk_demand_mib(state, node, vm, extra_bytes)
+    free = max(disk_space.free_mib - reserve_mib - incoming_mib, 0)
+    if needed_mib <= free:
         return ""
     return (
-        f"the disk of node {node} has {free} MiB available: the files of VM {vm.name} need {files}"
+        f"the disk of node {node} has {free} MiB available: the files of VM {vm.name} need "
+        f"{needed_mib}"
     )
 
 
@@ -260,11 +264,11 @@ def _disk_demand_mib(
     An image that several VMs wait for is counted once.
     """
     images: dict[str, int] = {}
-    moved = 0
+    transfer_bytes = 0
     for uuid in state.loads.get(node, node_load.ZERO_LOAD).incoming:
         if uuid != vm.uuid and (other := state.vms.get(uuid)) is not None:
             images |= _missing_images(state, node, other)
-            moved += _remaining_migration_bytes(state, node, other)
+            transfer_bytes += _remaining_migration_bytes(state, node, other)
     for uuid in state.replicas_by_node.get(node, ()):
         other = state.vms[uuid]
         if (
@@ -273,20 +277,20 @@ def _disk_demand_mib(
             and not replica.is_whole
         ):
             images |= _missing_images(state, node, other)
-            moved += replica.size_bytes
+            transfer_bytes += replica.size_bytes
     own = _missing_images(state, node, vm)
     more = sum(size for sha256, size in own.items() if sha256 not in images)
-    return _ceil_mib(sum(images.values()) + moved), _ceil_mib(
+    return _ceil_mib(sum(images.values()) + transfer_bytes), _ceil_mib(
         more + extra_bytes + _remaining_migration_bytes(state, node, vm)
     )
 
 
 def _missing_images(state: ClusterState, node: str, vm: VmRecord) -> dict[str, int]:
     """Return the size in bytes, by SHA-256, of each image that the VM needs and `node` lacks."""
-    found = ((sha256, state.images.get(key)) for key, sha256 in vm.images)
+    candidates = ((sha256, state.images.get(key)) for key, sha256 in vm.images)
     return {
         sha256: image.size_bytes
-        for sha256, image in found
+        for sha256, image in candidates
         if image is not None and node not in image.holders
     }
 

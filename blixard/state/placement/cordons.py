@@ -1,7 +1,8 @@
 """Rules for cordoned nodes, which accept no new VMs and start none.
 
 The rules apply to every caller and are checked before a guest is stopped. A running guest may still
-be restarted, reset or reverted, because refusing the second half would leave it off.
+be restarted, reset or reverted, because refusing the start that follows the stop would leave the
+guest off.
 """
 
 from __future__ import annotations
@@ -69,10 +70,10 @@ def cordon_blocker(state: ClusterState, body: c.Body | None) -> str:
 
 def cordon_message(state: ClusterState, node: str) -> str:
     """Return a message if the node is cordoned, or else ''."""
-    found = state.cordons.get(node)
-    if found is None:
+    record = state.cordons.get(node)
+    if record is None:
         return ""
-    because = f" ({found.reason})" if found.reason else ""
+    because = f" ({record.reason})" if record.reason else ""
     return (
         f"node {node} is cordoned{because}: no VM is placed or started there until you run "
         f"'blixard node uncordon {node}'"
@@ -101,8 +102,8 @@ def possibly_running_vms(state: ClusterState, node: str) -> list[VmRecord]:
     because a start followed at once by a stop may have left the guest running. A VM that is being
     deleted also counts.
     """
-    found = (vm for vm in state.vms_on(node) if _may_be_on(state, vm))
-    return sorted(found, key=lambda vm: vm.name)
+    vms = (vm for vm in state.vms_on(node) if _may_be_on(state, vm))
+    return sorted(vms, key=lambda vm: vm.name)
 
 
 def _may_be_on(state: ClusterState, vm: VmRecord) -> bool:

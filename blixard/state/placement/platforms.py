@@ -24,8 +24,9 @@ def put(state: ClusterState, command: c.Command, body: c.PutPlatform) -> tuple[C
 def ensure_for_new_vm(
     state: ClusterState, command: c.Command, first: Platform | UnsetType, number: int | UnsetType
 ) -> ClusterState:
-    """Add the first CPU baseline if the new VM brings one, and check that the VM's baseline
-    exists.
+    """Check that a new VM's CPU baseline exists, after adding `first` if it is given.
+
+    :param first: the cluster's first baseline, which is added together with a VM.
     """
     if first is not UNSET:
         state, _ = put(state, command, c.PutPlatform(platform=first))

@@ -1,4 +1,7 @@
-"""Finds the VMs that depend on the replicas that a node stores."""
+"""Finds the VMs that depend on the replicas that a node stores.
+
+An old disk is the set of files that a VM left on its previous node in a failover.
+"""
 
 from __future__ import annotations
 
@@ -13,14 +16,14 @@ from blixard.state.vm.disk_damage import describe_damage, known_damage
 def vms_replicated_on(state: ClusterState, node: str) -> list[VmRecord]:
     """Return the VMs of other nodes that have a complete replica on `node`, sorted by name."""
     vms = (state.vms[uuid] for uuid in state.replicas_by_node.get(node, ()))
-    found = (
+    replicated = (
         vm
         for vm in vms
-        # The lookup by name hides other tenants' VMs.
+        # In a tenant's view of the state, `state.vm` returns None for other tenants' VMs.
         if vm.node != node and not vm.deleting and state.vm(vm.name) is not None
         if (replica := vm.standby_on(node)) is not None and replica.is_whole
     )
-    return sorted(found, key=lambda vm: vm.name)
+    return sorted(replicated, key=lambda vm: vm.name)
 
 
 def has_equal_replica(state: ClusterState, vm: VmRecord, node: str) -> bool:
@@ -38,8 +41,8 @@ def has_equal_replica(state: ClusterState, vm: VmRecord, node: str) -> bool:
 
 def source_doubt_reason(state: ClusterState, vm: VmRecord) -> str:
     """Return why the disks on the VM's own node may be lost, or '' if nothing suggests it."""
-    if silent := unreachable_reason(state, vm.node):
-        return silent
+    if unreachable := unreachable_reason(state, vm.node):
+        return unreachable
     if damage := known_damage(vm):
         return f"on node {vm.node}, {describe_damage(damage)}"
     if vm.report.state is VmState.FAILED:
@@ -57,7 +60,7 @@ def vms_with_last_replica_on(state: ClusterState, node: str) -> dict[str, str]:
 
     Those disks are a replica, or the old disk of a failover that has not promoted its replica yet.
     """
-    found = {
+    reasons = {
         vm.name: reason
         for vm in vms_replicated_on(state, node)
         if not has_equal_replica(state, vm, node) and (reason := source_doubt_reason(state, vm))
@@ -67,5 +70,5 @@ def vms_with_last_replica_on(state: ClusterState, node: str) -> dict[str, str]:
         if vm is None or vm.node == node or old.node != node or old.deleting or vm.deleting:
             continue
         if vm.recovering:
-            found[vm.name] = source_doubt_reason(state, vm)
-    return found
+            reasons[vm.name] = source_doubt_reason(state, vm)
+    return reasons

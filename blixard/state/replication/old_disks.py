@@ -1,7 +1,8 @@
 """Rules for old disks: the files that a VM left on its previous node in a failover.
 
-Old disks are kept until an operator deletes them. Their records outlive the VM and the node's
-membership, because a host that joins again still has the files.
+The node moves those files out of the VM's paths ("sets them aside"). Old disks are kept until an
+operator deletes them. Their records outlive the VM and the node's membership, because a host that
+joins again still has the files.
 """
 
 from __future__ import annotations
@@ -125,12 +126,12 @@ def _without_record(state: ClusterState, old_disk: OldDiskRecord) -> ClusterStat
 
 
 def _require_old_disk(state: ClusterState, key: str) -> OldDiskRecord:
-    found = state.old_disks.get(key)
-    if found is None:
+    old_disk = state.old_disks.get(key)
+    if old_disk is None:
         raise Refused(
             Code.NOT_FOUND,
             f"there is no old disk {key}",
             field="id",
             reason=Reason.OLD_DISK_NOT_FOUND,
         )
-    return found
+    return old_disk

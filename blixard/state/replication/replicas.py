@@ -1,4 +1,7 @@
-"""Rules for VM replicas. Only the node with the VM's run permit reports where they are."""
+"""Rules for VM replicas. Only the node with the VM's run permit reports where they are.
+
+A run permit is the fencing token (node and epoch) that allows one node to run a VM.
+"""
 
 from __future__ import annotations
 
@@ -18,9 +21,7 @@ RuleResult = tuple[ClusterState, str]
 
 
 def report(state: ClusterState, command: c.Command, body: ReportStandbys) -> RuleResult:
-    """Record the replicas that the VM's node reports, if the report has the current permit
-    epoch.
-    """
+    """Record the replicas that the VM's node reports, if its run permit is still current."""
     vm = permits.require_vm(state, body.uuid)
     if body.epoch != vm.permit_epoch:
         raise Refused(Code.CONFLICT, f"the run permit of VM {vm.name} has changed")
@@ -42,8 +43,8 @@ def record_loss(state: ClusterState, command: c.Command, body: LoseStandby) -> R
             Code.CONFLICT, f"the replica of VM {vm.name} on {body.node} was changed concurrently"
         )
     lost = StandbyRecord(node=old.node, size_bytes=old.size_bytes, error=body.error)
-    standbys = tuple(lost if replica is old else replica for replica in vm.kept_standbys)
-    return vm_table.put(state, replace(vm, standbys=standbys)), vm.uuid
+    replicas = tuple(lost if replica is old else replica for replica in vm.kept_standbys)
+    return vm_table.put(state, replace(vm, standbys=replicas)), vm.uuid
 
 
 def check_proposer(state: ClusterState, command: c.Command, body: LoseStandby) -> None:
@@ -57,8 +58,8 @@ def check_proposer(state: ClusterState, command: c.Command, body: LoseStandby) -
 
 def without_replica(vm: VmRecord, node: str) -> VmRecord:
     """Return the VM's record without its replica on `node`."""
-    left = tuple(replica for replica in vm.kept_standbys if replica.node != node)
-    return replace(vm, standbys=left or UNSET)
+    remaining = tuple(replica for replica in vm.kept_standbys if replica.node != node)
+    return replace(vm, standbys=remaining or UNSET)
 
 
 def without_replica_node(state: ClusterState, node: str) -> ClusterState:

@@ -2,6 +2,8 @@
 
 The finding is part of the old disk's record, because that disk has the diverged writes. It is
 reported until an operator deletes the disk.
+
+An old disk is the set of files that a VM left on its previous node in a failover.
 """
 
 from __future__ import annotations
@@ -20,7 +22,7 @@ from blixard.state.replication.old_disks import disks_using_space
 def report(
     state: ClusterState, command: c.Command, body: ReportSplitBrain
 ) -> tuple[ClusterState, str]:
-    """Mark the old disk. The command's proposer check has established that it exists."""
+    """Mark the old disk as a split brain. The check of the proposer ensures that it exists."""
     old = state.old_disks[body.id]
     if old.split_brain_at_ms is UNSET:
         marked = replace(old, split_brain_at_ms=state.clock_ms)

@@ -20,17 +20,18 @@ def put(state: ClusterState, operation: OperationRecord) -> ClusterState:
 
 
 def add(state: ClusterState, new_operation: OperationRecord) -> ClusterState:
-    """Return the state with a new operation, after dropping the oldest finished ones beyond
-    KEPT.
+    """Return the state with a new operation added.
+
+    The oldest finished operations beyond `FINISHED_RETAINED` are dropped.
     """
     table = state.operations
-    awaited = set(_unrecorded_migrations(state))
-    over = [
+    unrecorded = set(_unrecorded_migrations(state))
+    finished = [
         operation
         for operation in state.operations_sorted()
-        if operation.ended and not operation.leftovers and operation.id not in awaited
+        if operation.ended and not operation.leftovers and operation.id not in unrecorded
     ]
-    for old in over[: max(0, len(over) - FINISHED_RETAINED + 1)]:
+    for old in finished[: max(0, len(finished) - FINISHED_RETAINED + 1)]:
         table = table.remove(old.id)
     return replace(state, operations=table.insert(new_operation.id, new_operation))
 
@@ -46,15 +47,15 @@ class _LeftoverCache:
 
     def for_state(self, state: ClusterState) -> dict[tuple[str, str], str]:
         """Return the operation IDs, keyed by (VM UUID, node)."""
-        table, found = self._cached
+        table, by_vm_and_node = self._cached
         if table is not state.operations:
-            found = {
+            by_vm_and_node = {
                 (operation.vm, node): operation.id
                 for operation in state.operations.values()
                 for node in operation.leftovers
             }
-            self._cached = state.operations, found
-        return found
+            self._cached = state.operations, by_vm_and_node
+        return by_vm_and_node
 
 
 _leftover_cache = _LeftoverCache()
@@ -66,7 +67,7 @@ def leftover_operation(state: ClusterState, vm: str, node: str) -> str:
 
 
 def _unrecorded_migrations(state: ClusterState) -> Iterator[str]:
-    """Yield the IDs of migrations whose result the leader has not yet recorded in their plan."""
+    """Yield the IDs of migrations whose result is not yet recorded in their batch operation."""
     for operation in state.operations.values():
         if operation.plan is not UNSET and not operation.ended:
             for step in operation.plan.steps:

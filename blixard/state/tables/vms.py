@@ -29,11 +29,11 @@ def put(state: ClusterState, vm: VmRecord) -> ClusterState:
         "groups": affinity_groups.update_index(state.groups, old, vm, state.operations),
     }
     if not node_load.is_unchanged(old, vm):
-        had, has = (
+        old_loads, new_loads = (
             node_load.loads_of_vm(old, state.operations),
             node_load.loads_of_vm(vm, state.operations),
         )
-        changed |= _load_fields(state, had, has)
+        changed |= _load_fields(state, old_loads, new_loads)
     if vm.name != old.name:
         changed["vm_names"] = state.vm_names.remove(old.name).insert(vm.name, vm.uuid)
     if vm.node != old.node:
@@ -47,34 +47,32 @@ def put(state: ClusterState, vm: VmRecord) -> ClusterState:
     if vm.clone_of is UNSET and old.clone_of is not UNSET:
         changed["clones"] = state.clones.discard(vm.uuid)
     if vm.spec.nics is not old.spec.nics:
-        was, now = old.spec.nics, vm.spec.nics
-        changed["macs"] = macs.update_index(state.macs, vm.uuid, was, now)
-        changed["addresses"] = address_index.update_index(state.addresses, vm.uuid, was, now)
+        old_nics, new_nics = old.spec.nics, vm.spec.nics
+        changed["macs"] = macs.update_index(state.macs, vm.uuid, old_nics, new_nics)
+        changed["addresses"] = address_index.update_index(
+            state.addresses, vm.uuid, old_nics, new_nics
+        )
     return replace(state, **changed)
 
 
 def with_loads(
     state: ClusterState, old_loads: dict[str, node_load.Load], new_loads: dict[str, node_load.Load]
 ) -> ClusterState:
-    """Return the state after a VM's load changes from `old_loads` to `new_loads` while its record
-    does not.
-    """
+    """Return the state after a VM's load changes although its record does not."""
     return replace(state, **_load_fields(state, old_loads, new_loads))
 
 
 def _load_fields(
     state: ClusterState, old_loads: dict[str, node_load.Load], new_loads: dict[str, node_load.Load]
 ) -> dict[str, object]:
-    """Return the state fields to replace when a VM's load changes from `old_loads` to
-    `new_loads`.
-    """
+    """Return the state fields to replace when a VM's load changes."""
     if old_loads == new_loads:
         return {}
-    now = node_load.update_index(state.loads, old_loads, new_loads)
+    loads = node_load.update_index(state.loads, old_loads, new_loads)
     touched = old_loads.keys() | new_loads.keys()
     return {
-        "loads": now,
-        "memory_usage": node_usage.update_index(state.memory_usage, state.nodes, now, touched),
+        "loads": loads,
+        "memory_usage": node_usage.update_index(state.memory_usage, state.nodes, loads, touched),
     }
 
 
@@ -118,7 +116,7 @@ def remove(state: ClusterState, vm: VmRecord) -> ClusterState:
 def with_all_vms(state: ClusterState, vms: Iterable[VmRecord]) -> ClusterState:
     """Return the state with exactly these VMs. The state must already contain their operations."""
     table = {vm.uuid: vm for vm in vms}
-    taken = node_load.build_index(table.values(), state.operations)
+    loads = node_load.build_index(table.values(), state.operations)
     return replace(
         state,
         vms=HashTrieMap(table),
@@ -130,8 +128,8 @@ def with_all_vms(state: ClusterState, vms: Iterable[VmRecord]) -> ClusterState:
         clones=HashTrieMap(
             {vm.uuid: vm.clone_of for vm in table.values() if vm.clone_of is not UNSET}
         ),
-        loads=taken,
-        memory_usage=node_usage.build_index(state.nodes, taken),
+        loads=loads,
+        memory_usage=node_usage.build_index(state.nodes, loads),
         groups=affinity_groups.build_index(table.values(), state.operations),
     )
 

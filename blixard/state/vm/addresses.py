@@ -1,8 +1,10 @@
 """Rules for assigning addresses on the `nat` network.
 
 An address belongs to one VM in the whole cluster, so the VM can keep the address on any node. Two
-VMs on different nodes share an address only if their nodes assigned it before ADDRESSES_LEVEL, or
-if the subnet had no free address left.
+VMs on different nodes share an address only if their nodes assigned it before the cluster managed
+addresses (feature level ADDRESSES_LEVEL), or if the subnet had no free address left.
+
+`nat` is the built-in network on which each node connects its guests through NAT.
 """
 
 from __future__ import annotations
@@ -27,8 +29,8 @@ from blixard.state.vm import permits
 def subnet_of(state: ClusterState, node: str) -> str:
     """Return the subnet of a node's `nat` network, or '' if the node has not reported it."""
     record = state.nodes.get(node)
-    found: str | UnsetType = UNSET if record is None else record.nat_subnet
-    return found or ""
+    subnet: str | UnsetType = UNSET if record is None else record.nat_subnet
+    return subnet or ""
 
 
 def other_vms_with_address(state: ClusterState, address: str, uuid: str) -> Iterator[VmRecord]:

@@ -1,8 +1,10 @@
 """Rules for clones: which VMs can be cloned, and the limits on the source during the copy.
 
 The limits are enforced here, not by the node that copies, so that they survive a crash during the
-copy. The source must stay on its node and keep its disks and snapshots. For a plain file copy the
-source must also stay off. If the clone has `cloning` set, the source's guest may run.
+copy. The source must stay on its node and keep its disks and snapshots. There are two kinds of
+clone. A plain clone copies the root disk's file, so its source must also stay off. A clone whose
+record has `cloning` set can include volumes or start from a snapshot, and its source's guest may
+run.
 """
 
 from __future__ import annotations
@@ -51,9 +53,9 @@ def cloning_blocker(state: ClusterState, source: VmRecord, cloning: Cloning) -> 
             )
     if cloning.snapshot and states.get(cloning.snapshot) is not SnapshotState.READY:
         return f"VM {source.name} has no snapshot {cloning.snapshot} that is ready"
-    has = {disk.volume for disk in source.spec.disks}
+    attached = {disk.volume for disk in source.spec.disks}
     for name in cloning.volumes.values():
-        if name not in has:
+        if name not in attached:
             return f"VM {source.name} no longer has volume {name}"
         if (volume := state.volumes[name]).state is not VolumeState.READY:
             return f"volume {name} of VM {source.name} is {volume.state}, not ready"
@@ -90,7 +92,7 @@ def saved_memory_blocker(vm: VmRecord) -> str:
 
 
 def plain_copy_blocker(source: VmRecord) -> str:
-    """Like `disk_in_use_blocker`, for a plain copy of the disk file."""
+    """Return why the root disk's file cannot be copied for a plain clone, or '' if it can."""
     return disk_in_use_blocker(source) or snapshots_blocker(source)
 
 
@@ -112,15 +114,18 @@ def pending_clones(state: ClusterState, source: VmRecord, *, plain: bool = False
 
     :param plain: include only clones that require the source's guest to be off.
     """
-    made_from = [state.vms[uuid] for uuid, other in state.clones.items() if other == source.uuid]
-    made_from = [vm for vm in made_from if not plain or vm.cloning is UNSET]
+    clones = [state.vms[uuid] for uuid, other in state.clones.items() if other == source.uuid]
+    clones = [vm for vm in clones if not plain or vm.cloning is UNSET]
     return sorted(
-        vm.name for vm in made_from if vm.report.state is VmState.CREATING and not vm.deleting
+        vm.name for vm in clones if vm.report.state is VmState.CREATING and not vm.deleting
     )
 
 
 def pending_clone_blocker(state: ClusterState, source: VmRecord, *, plain: bool = False) -> str:
-    """Return why a clone blocks growing or removing the VM (with `plain`: starting it), or ''."""
+    """Return why a pending clone blocks growing or removing the VM, or '' if none does.
+
+    :param plain: consider only plain clones, which also block starting the VM.
+    """
     names = pending_clones(state, source, plain=plain)
     if not names:
         return ""
@@ -131,9 +136,7 @@ def pending_clone_blocker(state: ClusterState, source: VmRecord, *, plain: bool 
 
 
 def change_blocker(state: ClusterState, vm: VmRecord, body: c.ChangeVm) -> str:
-    """Return why a change must wait for a clone's copy, from or to this VM, or '' if it need
-    not.
-    """
+    """Return why a change must wait for a disk copy from or to this VM, or '' if it need not."""
     if body.spec.disks != vm.spec.disks and vm.cloning is not UNSET and vm.cloning.volumes:
         return f"the volumes of VM {vm.name} are not copied yet: wait until they are, or delete it"
     if body.disk_bytes or (body.spec.disks != vm.spec.disks and is_being_read(state, vm)):
@@ -172,11 +175,11 @@ def check_source(state: ClusterState, clone: VmRecord) -> None:
     source = state.vms.get(clone.clone_of)
     if source is None:
         raise Refused(Code.CONFLICT, "the VM to clone was deleted concurrently", field="clone_of")
-    how = clone.cloning
+    cloning = clone.cloning
     if (
         reason := plain_copy_blocker(source)
-        if how is UNSET
-        else cloning_blocker(state, source, how)
+        if cloning is UNSET
+        else cloning_blocker(state, source, cloning)
     ):
         raise Refused(Code.CONFLICT, reason, field="clone_of")
     if source.node != clone.node:

@@ -1,4 +1,7 @@
-"""The rule for reports of damaged disks, and queries for the recorded damage."""
+"""The rule for reports of damaged disks, and queries for the recorded damage.
+
+A run permit is the fencing token (node and epoch) that allows one node to run a VM.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Rules for creating, changing and deleting VMs, and for the reports of their nodes."""
+"""Rules for creating, changing and deleting VMs, and for the reports of their nodes.
+
+The proposer is the node that submitted a command to the log. A VM's power generation is a counter
+that increases with each power request.
+"""
 
 from __future__ import annotations
 
@@ -28,15 +32,16 @@ RuleResult = tuple[ClusterState, str]
 
 
 def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> RuleResult:
-    """Create a VM. Its name and UUID must be free, its image must exist, and it must fit its
-    node.
+    """Create a VM.
+
+    Its name and UUID must be free, its image must exist, and it must fit on its node.
     """
     vm = body.vm
     if (other := state.vm(vm.name)) is not None:
-        being = "is being deleted" if other.deleting else "exists"
+        status = "is being deleted" if other.deleting else "exists"
         raise Refused(
             Code.ALREADY_EXISTS,
-            f"VM {vm.name} {being} already",
+            f"VM {vm.name} {status} already",
             field="spec.name",
             reason=Reason.NAME_IN_USE,
             key=vm.name,
@@ -78,9 +83,7 @@ def _check_fits(state: ClusterState, node_name: str, spec: VmSpec) -> None:
 
 
 def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleResult:
-    """Change a VM's spec or power state, if the VM has not changed since the proposer's
-    decision.
-    """
+    """Change a VM's spec or power state, unless the VM changed since the proposer's decision."""
     vm = _require_undeleted_vm(state, body.uuid)
     if vm.revision != body.expect_revision:
         raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
@@ -100,12 +103,12 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
             "cannot shrink",
             field="spec.disk_mib",
         )
-    other_nics = body.spec.nics != vm.spec.nics
-    if other_nics and command.level >= macs.UNIQUE_LEVEL:
+    nics_changed = body.spec.nics != vm.spec.nics
+    if nics_changed and command.level >= macs.UNIQUE_LEVEL:
         macs.check_unique(state.macs, vm.uuid, vm.spec.nics, body.spec.nics)
-    if other_nics and command.level >= c.ADDRESSES_LEVEL:
+    if nics_changed and command.level >= c.ADDRESSES_LEVEL:
         addresses.check(state, replace(vm, spec=body.spec), vm.spec.nics)
-    if other_nics:
+    if nics_changed:
         forwards.check(state, vm.spec.nics, body.spec.nics)
     if reason := volume_change_blocker(vm, body.spec):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="spec.disks")
@@ -119,8 +122,8 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
         cdrom_sha256=_cdrom_sha256(vm, body),
         drivers_sha256=body.drivers_after(vm),
     )
-    other_disc = (body.spec.cdrom, body.spec.drivers) != (vm.spec.cdrom, vm.spec.drivers)
-    if other_disc and command.level >= c.IMAGE_NAMES_LEVEL:
+    disc_changed = (body.spec.cdrom, body.spec.drivers) != (vm.spec.cdrom, vm.spec.drivers)
+    if disc_changed and command.level >= c.IMAGE_NAMES_LEVEL:
         images.check_image_references(state, vm, changed)
     if body.user_data is not UNSET:
         changed = replace(changed, sealed_user_data=_new_user_data(vm, command, body.user_data))
@@ -133,9 +136,9 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
     if command.level >= c.TAKEN_LEVEL and not vm.settled and vm.power is not Power.STOPPED:
         # The node may be starting the guest with the old spec and not have reported it yet. Assume
         # the old size until the next report.
-        has = taken(vm)
-        if has != taken(changed):
-            presumed = replace(vm.report, vcpus=has.vcpus, memory_mib=has.memory_mib)
+        old_size = taken(vm)
+        if old_size != taken(changed):
+            presumed = replace(vm.report, vcpus=old_size.vcpus, memory_mib=old_size.memory_mib)
             changed = replace(changed, report=presumed)
     state, changed = attach_volumes(state, vm, changed, body.volumes)
     if body.power is not None:
@@ -174,14 +177,12 @@ def _cdrom_sha256(vm: VmRecord, body: c.ChangeVm) -> str | UnsetType:
 
 
 def _with_new_name(state: ClusterState, vm: VmRecord, name: str) -> VmRecord:
-    """Return the VM under a new, unused name. Nothing changes in the guest, including its host
-    name.
-    """
+    """Return the VM under a new, unused name. The guest and its host name do not change."""
     if (other := state.vm(name)) is not None:
-        being = "is being deleted" if other.deleting else "exists"
+        status = "is being deleted" if other.deleting else "exists"
         raise Refused(
             Code.ALREADY_EXISTS,
-            f"VM {name} {being} already",
+            f"VM {name} {status} already",
             field="new_name",
             reason=Reason.NAME_IN_USE,
             key=name,

@@ -1,4 +1,7 @@
-"""Shared checks for VM rules: which node may act on a VM, and whether the VM is busy."""
+"""Shared checks for VM rules: which node may act on a VM, and whether the VM is busy.
+
+The proposer is the node that submitted a command to the log.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +55,7 @@ def busy_message(state: ClusterState, vm: VmRecord) -> str:
 
 
 def busy_reason(vm: VmRecord) -> str:
-    """Return the error reason that belongs to the message of `busy_message`, or ''."""
+    """Return the machine-readable error reason that accompanies `busy_message`, or ''."""
     return "" if vm.moving is UNSET else Reason.VM_MIGRATING
 
 

@@ -24,7 +24,11 @@ from blixard.state.vm.clones import (
 RuleResult = tuple[ClusterState, str]
 
 REVERT_GENERATIONS = 2
-"""A revert takes two power generations: one to note it on the domain, one to perform it."""
+"""A revert advances the VM's counter of power requests (its power generation) by two.
+
+The first generation marks the domain, and the second performs the revert. After a crash, the node
+can then tell whether the revert has happened.
+"""
 
 
 def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) -> RuleResult:
@@ -109,7 +113,7 @@ def revert(state: ClusterState, command: c.Command, body: c.RevertVm) -> RuleRes
             f"snapshot {old.name} is {old.state}, not ready",
             field="snapshot",
         )
-    ordered = replace(
+    reverting = replace(
         _with_snapshot(vm, replace(old, code=None, message="")),
         power=body.power,
         power_generation=vm.power_generation + REVERT_GENERATIONS,
@@ -119,7 +123,7 @@ def revert(state: ClusterState, command: c.Command, body: c.RevertVm) -> RuleRes
         revert=RevertOrder(snapshot=old.name, memory=old.memory, boot_revision=old.boot_revision),
         revision=vm.revision + 1,
     )
-    return _put(state, ordered)
+    return _put(state, reverting)
 
 
 def report(state: ClusterState, command: c.Command, body: c.ReportVmSnapshot) -> RuleResult:
@@ -131,8 +135,8 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVmSnapshot) ->
     if not body.gone:
         new = body.snapshot
         if command.level >= c.TAKEN_LEVEL and new.memory and old.state is SnapshotState.CREATING:
-            has = taken(vm)
-            new = replace(new, vcpus=has.vcpus, memory_mib=has.memory_mib)
+            size = taken(vm)
+            new = replace(new, vcpus=size.vcpus, memory_mib=size.memory_mib)
         return _put(state, _with_snapshot(vm, new))
     left = tuple(snapshot for snapshot in vm.kept_snapshots if snapshot.name != old.name)
     return _put(state, replace(vm, snapshots=left or UNSET))
@@ -163,10 +167,10 @@ def find_snapshot(vm: VmRecord, name: str) -> SnapshotRecord | None:
 
 
 def _require_snapshot(vm: VmRecord, name: str) -> SnapshotRecord:
-    found = find_snapshot(vm, name)
-    if found is None:
+    snapshot = find_snapshot(vm, name)
+    if snapshot is None:
         raise Refused(Code.NOT_FOUND, f"VM {vm.name} has no snapshot {name}", field="snapshot")
-    return found
+    return snapshot
 
 
 def _require_vm_at_revision(state: ClusterState, uuid: str, revision: int) -> VmRecord:

@@ -29,11 +29,11 @@ def transferred_images(state: ClusterState, vm: VmRecord) -> tuple[ImageRecord, 
 
 def images_left_behind(state: ClusterState, vm: VmRecord, tenant: str) -> tuple[ImageRecord, ...]:
     """Return the VM's images that the new tenant will not be able to see, sorted by name."""
-    going = {image.key for image in transferred_images(state, vm)}
+    transferred = {image.key for image in transferred_images(state, vm)}
     return tuple(
         image
         for image in _vm_images(state, vm)
-        if image.key not in going and image.owner not in {SHARED, tenant}
+        if image.key not in transferred and image.owner not in {SHARED, tenant}
     )
 
 
@@ -72,5 +72,5 @@ def transfer(state: ClusterState, vm: VmRecord, tenant: str) -> tuple[ClusterSta
 
 def _vm_images(state: ClusterState, vm: VmRecord) -> list[ImageRecord]:
     needed = dict(vm.images)
-    found = (state.images.get(name) for name in sorted(needed))
-    return [image for image in found if image is not None and image.sha256 == needed[image.key]]
+    images = (state.images.get(name) for name in sorted(needed))
+    return [image for image in images if image is not None and image.sha256 == needed[image.key]]

@@ -1,4 +1,7 @@
-"""Rules for volumes, and for attaching volumes and CD-ROM images to VMs."""
+"""Rules for volumes, and for attaching volumes and CD-ROM images to VMs.
+
+The proposer is the node that submitted a command to the log.
+"""
 
 from __future__ import annotations
 
@@ -52,8 +55,8 @@ def delete(state: ClusterState, command: c.Command, body: c.DeleteVolume) -> Rul
             else f"the guest of VM {vm.name} has not released volume {volume.name} yet",
             field="name",
         )
-    gone = replace(volume, deleting=True, revision=volume.revision + 1)
-    return _put(state, gone), volume.name
+    deleted = replace(volume, deleting=True, revision=volume.revision + 1)
+    return _put(state, deleted), volume.name
 
 
 def check_proposer(
@@ -105,9 +108,9 @@ def attach_volumes(
         return state, new
     for volume in new_volumes:
         state = _insert(state, replace(volume, tenant=new.tenant), "spec.disks")
-    holders = state.vms_by_volume()  # Called only once, because it scans all VMs.
+    attached_vms = state.vms_by_volume()  # Called only once, because it scans all VMs.
     for disk in new.spec.disks:
-        volume = _require_attachable(state, disk.volume, new, holders.get(disk.volume))
+        volume = _require_attachable(state, disk.volume, new, attached_vms.get(disk.volume))
         if disk.size_mib < volume.size_mib:
             raise Refused(Code.CONFLICT, f"volume {volume.name} was resized concurrently")
         if disk.size_mib > volume.size_mib:
@@ -168,10 +171,10 @@ def _with_size(volume: VolumeRecord, size_mib: int) -> VolumeRecord:
 
 def _insert(state: ClusterState, volume: VolumeRecord, field: str) -> ClusterState:
     if (other := state.volumes.get(volume.name)) is not None:
-        being = "is being deleted" if other.deleting else "exists already"
+        status = "is being deleted" if other.deleting else "exists already"
         raise Refused(
             Code.ALREADY_EXISTS,
-            f"volume {volume.name} {being}",
+            f"volume {volume.name} {status}",
             field=field,
             reason=Reason.NAME_IN_USE,
             key=volume.name,
