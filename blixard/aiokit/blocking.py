@@ -14,7 +14,7 @@ async def in_thread(call: Callable[[], T], *, undo: Callable[[T], object] | None
 
     Unlike with `asyncio.to_thread`, a cancelled caller receives CancelledError only after the call
     has finished. A thread cannot be stopped, and cleanup code must not close a file descriptor that
-    the thread still uses. Therefore pass only short calls.
+    the thread still uses. Because cancellation waits for the call, pass only short calls.
 
     :param undo: called, also in a thread, with a result that a cancelled caller never received.
     """
@@ -31,6 +31,6 @@ async def in_thread(call: Callable[[], T], *, undo: Callable[[T], object] | None
     failure = future.exception()
     if failure is None and undo is not None:
         result = future.result()
-        undoing = undo
-        await in_thread(lambda: undoing(result))
+        undo_call = undo
+        await in_thread(lambda: undo_call(result))
     raise cancelled from failure

@@ -26,11 +26,11 @@ class Wakeup:
             waiter.set_result(None)
 
     def clear(self) -> None:
-        """Reset the bell, so that `wait` blocks again."""
+        """Clear the signal, so that `wait` blocks again."""
         self._is_set = False
 
     async def wait(self) -> None:
-        """Wait until the bell has been rung since it was last cleared."""
+        """Wait until `wake` has been called since the last `clear`."""
         if not self._is_set:
             self._waiter = self._loop.create_future()
             await self._waiter

@@ -61,27 +61,27 @@ class Watermark:
     def watch(self, watched: WatchedValues | None = None) -> AsyncIterator[int]:
         """Yield the current value, then the latest value after each increase, until closed.
 
-        If `watched` is given, yield only when its result has changed too. Calling `watched` is
-        cheaper than waking a task.
+        If `watched` is given, yield only when its result has changed too. This filter saves time,
+        because calling `watched` is cheaper than waking a task that has nothing to do.
         """
         return self._watch_all() if watched is None else self._watch_values(watched)
 
     async def _watch_all(self) -> AsyncIterator[int]:
-        seen = self._value
-        yield seen
-        while await self.wait_for(seen + 1):
-            seen = self._value
-            yield seen
+        last_value = self._value
+        yield last_value
+        while await self.wait_for(last_value + 1):
+            last_value = self._value
+            yield last_value
 
     async def _watch_values(self, watched: WatchedValues) -> AsyncIterator[int]:
         while True:
-            value, seen = self._value, watched()
+            value, last_values = self._value, watched()
             yield value
-            while self._value == value or _are_identical(seen, watched()):
+            while self._value == value or _are_identical(last_values, watched()):
                 if self._closed:
                     return
                 woken: asyncio.Future[None] = asyncio.get_running_loop().create_future()
-                self._watchers[woken] = watched, seen
+                self._watchers[woken] = watched, last_values
                 try:
                     await woken
                 finally:
@@ -91,8 +91,8 @@ class Watermark:
         changed, self._changed = self._changed, None
         if changed is not None:
             changed.set()
-        for woken, (minded, seen) in self._watchers.items():
-            if (self._closed or not _are_identical(seen, minded())) and not woken.done():
+        for woken, (watched, last_values) in self._watchers.items():
+            if (self._closed or not _are_identical(last_values, watched())) and not woken.done():
                 woken.set_result(None)
 
 

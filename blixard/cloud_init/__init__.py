@@ -1,4 +1,4 @@
-"""Generates cloud-init's user-data and network-config, and checks them for mistakes. Pure.
+"""Generates cloud-init's user-data and network-config, and checks them for mistakes. No I/O.
 
 cloud-init ignores input that it does not understand, so mistakes would otherwise appear only at the
 guest's first boot. Start with `blixard.cloud_init.user_data` (checks) and

@@ -46,17 +46,17 @@ def problems(text: str) -> tuple[str, ...]:
         return ()
     text = with_line_feeds(unmarked(text))
     try:
-        top = parse_root(text)
+        root = parse_root(text)
     except InvalidYaml as error:
         return _ifupdown_problems(text) or (f"{error}; cloud-init ignores this configuration",)
-    if top is None:
+    if root is None:
         return ()
-    odd = (
-        *yaml_lint.lookalikes(top),
-        *_spelling_problems(top),
-        *yaml_lint.duplicate_keys(top, _KEYS),
+    lint_problems = (
+        *yaml_lint.lookalikes(root),
+        *_spelling_problems(root),
+        *yaml_lint.duplicate_keys(root, _KEYS),
     )
-    return yaml_lint.limit_problems((*_structure_problems(text, top), *odd))
+    return yaml_lint.limit_problems((*_structure_problems(text, root), *lint_problems))
 
 
 def _structure_problems(text: str, top: yaml.Node) -> tuple[str, ...]:
@@ -92,10 +92,10 @@ def _spelling_problems(top: yaml.Node) -> Iterator[str]:
 
 
 def _ifupdown_problems(text: str) -> tuple[str, ...]:
-    found = _IFUPDOWN_STANZA.search(text)
-    if found is None:
+    match = _IFUPDOWN_STANZA.search(text)
+    if match is None:
         return ()
-    number = text.count("\n", 0, found.start()) + 1
+    number = text.count("\n", 0, match.start()) + 1
     return (f"line {number}: this is the format of /etc/network/interfaces; {_EXPECTED_FORMAT}",)
 
 
@@ -103,20 +103,22 @@ def _is_scalar(node: yaml.Node | None, text: str) -> bool:
     return isinstance(node, yaml.ScalarNode) and node.value == text
 
 
-@lru_cache(maxsize=4096)  # every new VM is compared with the configs of all VMs
+@lru_cache(maxsize=4096)  # each new VM's addresses are compared with those of all other VMs
 def static_addresses(text: str) -> frozenset[str]:
     """Return the static IP addresses that a network-config assigns."""
     try:
-        top = parse_root(text)
+        root = parse_root(text)
     except InvalidYaml:
         return frozenset()
-    config = value(top, "network") or top
-    given = (
+    config = value(root, "network") or root
+    address_nodes = (
         _address_nodes_v1(config)
         if _is_scalar(value(config, "version"), "1")
         else _address_nodes_v2(config)
     )
-    return frozenset(address for node in distinct(given) if (address := _parse_address(node)))
+    return frozenset(
+        address for node in distinct(address_nodes) if (address := _parse_address(node))
+    )
 
 
 def _address_nodes_v1(config: yaml.Node | None) -> Iterator[yaml.Node | None]:
@@ -138,18 +140,18 @@ def _address_nodes_v2(config: yaml.Node | None) -> Iterator[yaml.Node | None]:
 
 def _parse_address(node: yaml.Node | None) -> str:
     try:
-        found = ip_interface(node.value if isinstance(node, yaml.ScalarNode) else "").ip
+        address = ip_interface(node.value if isinstance(node, yaml.ScalarNode) else "").ip
     except ValueError:
         return ""
-    return "" if found.is_loopback or found.is_link_local else str(found)
+    return "" if address.is_loopback or address.is_link_local else str(address)
 
 
 def with_macs(text: str, macs: Mapping[str, str]) -> str:
     """Return the text with each MAC in `macs` (lower case) replaced, and no other change."""
     if not text or not macs:
         return text
-    any_of = re.compile("|".join(map(re.escape, macs)), re.IGNORECASE)
-    return any_of.sub(lambda found: macs[found[0].lower()], text)
+    pattern = re.compile("|".join(map(re.escape, macs)), re.IGNORECASE)
+    return pattern.sub(lambda match: macs[match[0].lower()], text)
 
 
 def dhcp_config(macs: Sequence[str]) -> str:
@@ -159,13 +161,13 @@ def dhcp_config(macs: Sequence[str]) -> str:
     does not wait for the others, because their networks may have no DHCP server.
     """
     devices = {}
-    for at, mac in enumerate(macs):
+    for index, mac in enumerate(macs):
         device: dict[str, object] = {"match": {"macaddress": mac}, "dhcp4": True}
-        if at:
+        if index:
             device |= {
-                "dhcp4-overrides": {"route-metric": _ROUTE_METRIC * (at + 1)},
+                "dhcp4-overrides": {"route-metric": _ROUTE_METRIC * (index + 1)},
                 "optional": True,
             }
-        devices[f"card{at}"] = device
+        devices[f"card{index}"] = device
     text: str = yaml.safe_dump({"version": 2, "ethernets": devices}, sort_keys=False)
     return text

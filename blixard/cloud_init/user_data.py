@@ -94,23 +94,26 @@ def _mime_problems(text: str) -> Iterator[str]:
         parts = [part for part in message_from_string(text).walk() if not part.is_multipart()]
     except RecursionError:
         return
-    # The user wrote only one part.
-    joined = len(parts) == 2 and parts[1].get_filename() == PART_NAME
+    # If Blixard appended the second part, the user wrote only one, so messages omit part numbers.
+    has_generated_part = len(parts) == 2 and parts[1].get_filename() == PART_NAME
     texts = {}
     for number, part in enumerate(parts[:_PARTS_MAX], 1):
         data = part.get_payload(decode=True)
-        texts[number] = own = data.decode(errors="replace") if isinstance(data, bytes) else ""
-        if part.get_content_type() == "text/plain" or kind_of(own) == HEADER:
+        texts[number] = part_text = data.decode(errors="replace") if isinstance(data, bytes) else ""
+        if part.get_content_type() == "text/plain" or kind_of(part_text) == HEADER:
             yield from (
-                problem if joined else f"part {number}, {problem}"
-                for problem in _document_problems(own)
+                problem if has_generated_part else f"part {number}, {problem}"
+                for problem in _document_problems(part_text)
             )
-    if joined and kind_of(texts[1]) == HEADER:
+    if has_generated_part and kind_of(texts[1]) == HEADER:
         yield from _option_conflicts(texts[1], texts[2])
 
 
 def _is_costly_mime(text: str) -> bool:
-    """Return whether parsing is too slow: long headers, nesting and many parts are quadratic."""
+    """Return whether the MIME message would take too long to parse.
+
+    The parser needs quadratic time for long headers, deep nesting and many parts.
+    """
     headers = [header.lower() for header in _MIME_HEADER.findall(text)]
     containers = sum("multipart" in header or "message" in header for header in headers)
     return (
@@ -123,17 +126,17 @@ def _is_costly_mime(text: str) -> bool:
 def _option_conflicts(user_config: str, options: str) -> Iterator[str]:
     """Report settings in the user's cloud-config that defeat the generated keys or password."""
     try:
-        top, wanted = parse_root(with_line_feeds(user_config)), parse_root(options)
+        root, generated = parse_root(with_line_feeds(user_config)), parse_root(options)
     except InvalidYaml:
         return
-    if value(wanted, "password"):
-        changes = value(top, "chpasswd")
-        if other := value(top, "password") or value(changes, "users") or value(changes, "list"):
+    if value(generated, "password"):
+        chpasswd = value(root, "chpasswd")
+        if other := value(root, "password") or value(chpasswd, "users") or value(chpasswd, "list"):
             yield f"line {line(other)}: this sets passwords, so the password option is ignored"
-    users = value(top, "users")
-    if not isinstance(users, yaml.SequenceNode) or value(top, "user"):
+    users = value(root, "users")
+    if not isinstance(users, yaml.SequenceNode) or value(root, "user"):
         return
-    for_default = value(wanted, "password") or value(wanted, "ssh_authorized_keys")
+    for_default = value(generated, "password") or value(generated, "ssh_authorized_keys")
     if for_default and not any(user.value == "default" for user in items(users)):
         yield (
             f"line {line(users)}: the key and password options apply to the image's default user, "
@@ -142,29 +145,29 @@ def _option_conflicts(user_config: str, options: str) -> Iterator[str]:
 
 
 def _missing_header_problems(text: str) -> tuple[str, ...]:
-    meant = _HEADER_ATTEMPT.search(text)
-    found = meant or _DISTINCTIVE_KEY_LINE.search(text)
-    if found is None:
+    header_attempt = _HEADER_ATTEMPT.search(text)
+    match = header_attempt or _DISTINCTIVE_KEY_LINE.search(text)
+    if match is None:
         return ()
-    number = text.count("\n", 0, found.start()) + 1 if meant else 1
+    number = text.count("\n", 0, match.start()) + 1 if header_attempt else 1
     return (f"line {number}: cloud-init ignores this user-data unless its first line is {HEADER}",)
 
 
 def _yaml_problems(text: str, kind: str) -> tuple[str, ...]:
     try:
-        top = parse_root(text)
+        root = parse_root(text)
     except InvalidYaml as error:
         return (f"{error}; cloud-init ignores this user-data",)
-    wanted = yaml.SequenceNode if kind == ARCHIVE else yaml.MappingNode
-    odd = tuple(yaml_lint.lookalikes(top))
-    if top is not None and not isinstance(top, wanted):
+    expected_type = yaml.SequenceNode if kind == ARCHIVE else yaml.MappingNode
+    lookalikes = tuple(yaml_lint.lookalikes(root))
+    if root is not None and not isinstance(root, expected_type):
         what = "a list" if kind == ARCHIVE else "a mapping of keys to values"
         return (
-            f"line {line(top)}: {what} must follow {kind}; cloud-init ignores this user-data",
-            *odd,
+            f"line {line(root)}: {what} must follow {kind}; cloud-init ignores this user-data",
+            *lookalikes,
         )
     known = {*_TOP_LEVEL_KEYS, *chain(*_ITEM_KEYS.values())}
-    return (*odd, *_miscased_keys(top), *yaml_lint.duplicate_keys(top, known))
+    return (*lookalikes, *_miscased_keys(root), *yaml_lint.duplicate_keys(root, known))
 
 
 def _miscased_keys(top: yaml.Node | None) -> Iterator[str]:

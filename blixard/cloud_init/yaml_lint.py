@@ -24,12 +24,13 @@ def lookalikes(top: yaml.Node | None) -> Iterator[str]:
     for node in walk(top):
         if not isinstance(node, yaml.ScalarNode) or node.style in {"|", ">"}:
             continue
-        found = _LOOKALIKE.search(node.value)
-        odd = found and (found["first"] or found["second"] or found["last"])
+        match = _LOOKALIKE.search(node.value)
+        character = match and (match["first"] or match["second"] or match["last"])
         # Inside quotes, visible characters are assumed to be intentional.
-        if odd and (not node.style or odd in INVISIBLE):
+        if character and (not node.style or character in INVISIBLE):
             yield (
-                f"line {line(node)}: contains {lookalike(odd)}; YAML treats it as an ordinary "
+                f"line {line(node)}: contains {lookalike(character)}; YAML treats it as an "
+                "ordinary "
                 "character"
             )
 
@@ -59,17 +60,17 @@ def duplicate_keys(top: yaml.Node | None, known: Collection[str]) -> Iterator[st
 
 def walk(top: yaml.Node | None) -> Iterator[yaml.Node]:
     """Yield every node once, in document order."""
-    left, seen = [] if top is None else [top], set[int]()
-    while left:
-        node = left.pop()
-        if id(node) in seen:
+    pending, visited = [] if top is None else [top], set[int]()
+    while pending:
+        node = pending.pop()
+        if id(node) in visited:
             continue
-        seen.add(id(node))
+        visited.add(id(node))
         yield node
         if isinstance(node, yaml.MappingNode):
-            left += [child for pair in reversed(node.value) for child in reversed(pair)]
+            pending += [child for pair in reversed(node.value) for child in reversed(pair)]
         elif isinstance(node, yaml.SequenceNode):
-            left += reversed(node.value)
+            pending += reversed(node.value)
 
 
 def limit_problems(problems: Iterable[str]) -> tuple[str, ...]:

@@ -42,7 +42,10 @@ class InvalidYaml(Exception):
 
 
 def parse_root(text: str) -> yaml.Node | None:
-    """Return a document's root node; None if it is empty. :raises InvalidYaml: naming the line."""
+    """Return a document's root node; None if it is empty.
+
+    :raises InvalidYaml: naming the line.
+    """
     try:
         node: yaml.Node | None = yaml.compose(text, Loader=_Loader)
     except yaml.MarkedYAMLError as error:
@@ -65,10 +68,10 @@ def entries(node: yaml.Node | None) -> Iterator[tuple[yaml.Node, yaml.Node]]:
 
 def value(node: yaml.Node | None, name: str) -> yaml.Node | None:
     """Return a mapping's value for a key. The last duplicate wins, as in YAML parsers."""
-    found = None
+    result = None
     for key, child in entries(node):
-        found = child if key.value == name else found
-    return found
+        result = child if key.value == name else result
+    return result
 
 
 def items(node: yaml.Node | None) -> list[yaml.Node]:
@@ -77,7 +80,10 @@ def items(node: yaml.Node | None) -> list[yaml.Node]:
 
 
 def distinct(nodes: Iterable[N]) -> Iterator[N]:
-    """Yield each node once. Aliases repeat nodes, which would multiply nested loops' work."""
+    """Yield each node once.
+
+    YAML aliases can repeat a node many times, which would multiply the work of nested loops.
+    """
     return iter({id(node): node for node in nodes}.values())
 
 
@@ -87,46 +93,45 @@ def line(node: yaml.Node) -> int:
 
 
 def _check_values(top: yaml.Node | None) -> None:
-    """Raise InvalidYaml for well-formed YAML that cannot be loaded: custom tags and complex
-    keys.
-    """
-    left, seen = [top], set[int]()
-    while left:
-        node = left.pop()
-        if node is None or id(node) in seen:
+    """Raise InvalidYaml for custom tags and non-scalar keys, which parse but cannot be loaded."""
+    pending, visited = [top], set[int]()
+    while pending:
+        node = pending.pop()
+        if node is None or id(node) in visited:
             continue
-        seen.add(id(node))
+        visited.add(id(node))
         if node.tag.startswith("!"):
             raise InvalidYaml(line(node), "unsupported YAML tag (a word that starts with !)")
         if isinstance(node, yaml.MappingNode):
             for key, child in node.value:
                 if not isinstance(key, yaml.ScalarNode):
                     raise InvalidYaml(line(key), "a value with brackets must be quoted")
-                left += (key, child)
+                pending += (key, child)
         elif isinstance(node, yaml.SequenceNode):
-            left += node.value
+            pending += node.value
 
 
 def _explain_error(text: str, error: yaml.MarkedYAMLError) -> InvalidYaml:
     mark = error.problem_mark or error.context_mark
-    at = 0 if mark is None else mark.line
+    line_index = 0 if mark is None else mark.line
     lines = text.split("\n")
-    written = lines[min(at, len(lines) - 1)]
-    if "\t" in written[: len(written) - len(written.lstrip())]:
-        return InvalidYaml(at + 1, "a tab in the indentation: YAML requires spaces")
+    line_text = lines[min(line_index, len(lines) - 1)]
+    if "\t" in line_text[: len(line_text) - len(line_text.lstrip())]:
+        return InvalidYaml(line_index + 1, "a tab in the indentation: YAML requires spaces")
     # A lookalike character often causes a parser error only several lines later.
-    for number, earlier in enumerate(lines[: at + 1], 1):
-        if odd := _LOOKALIKE.match(earlier):
-            return InvalidYaml(number, f"contains {lookalike(odd[1])}")
+    for number, earlier in enumerate(lines[: line_index + 1], 1):
+        if match := _LOOKALIKE.match(earlier):
+            return InvalidYaml(number, f"contains {lookalike(match[1])}")
     problem = str(error.problem or "invalid YAML")
     if problem in _UNCLOSED_DELIMITERS and error.context_mark is not None:
-        began = error.context_mark.line + 1
+        opening_line = error.context_mark.line + 1
         return InvalidYaml(
-            at + 1, f"the {_UNCLOSED_DELIMITERS[problem]} opened on line {began} is not closed"
+            line_index + 1,
+            f"the {_UNCLOSED_DELIMITERS[problem]} opened on line {opening_line} is not closed",
         )
     if "nesting" in problem:
         problem = _TOO_DEEP
-    return InvalidYaml(at + 1, _ERROR_MESSAGES.get(problem, problem))
+    return InvalidYaml(line_index + 1, _ERROR_MESSAGES.get(problem, problem))
 
 
 def _offset(text: str, error: yaml.reader.ReaderError) -> int:

@@ -38,15 +38,16 @@ def find_conflicts(settings: Settings) -> Iterator[Conflict]:
         "transport.grpc.bind_address": grpc.bind_address,
         "p2p.bind_address": settings.p2p.bind_address,
     }
-    # Skip the default migration address: a configuration older than that setting may already use
-    # its port for another listener.
+    # The default migration address is not checked. A configuration written before that setting
+    # existed may use the same port for another listener, and must still load.
     if settings.migration.bind_address != Migration().bind_address:
         listeners["migration.bind_address"] = settings.migration.bind_address
-    for (key, address), (other, taken) in combinations(listeners.items(), 2):
-        if _is_same_listener(address, taken):
+    for (key, address), (other, other_address) in combinations(listeners.items(), 2):
+        if _is_same_listener(address, other_address):
             yield Conflict(
                 (key, other),
-                f"{format_value(address)} conflicts with {other} {format_value(taken)}: give them "
+                f"{format_value(address)} conflicts with {other} {format_value(other_address)}: "
+                "give them "
                 "different ports",
             )
     if settings.cluster.join and not settings.cluster.join_token_file:
@@ -66,11 +67,11 @@ def find_conflicts(settings: Settings) -> Iterator[Conflict]:
             ("transport.http.unix_socket", "transport.grpc.unix_socket", "node.run_dir"),
             f"transport.grpc.unix_socket is the same path, {format_value(grpc.unix_socket)}",
         )
-    for wire, path in (("grpc", grpc.unix_socket), ("http", http.unix_socket)):
+    for transport, path in (("grpc", grpc.unix_socket), ("http", http.unix_socket)):
         length = len(os.fsencode(path))
         if length > SOCKET_PATH_BYTES_MAX:
             yield Conflict(
-                (f"transport.{wire}.unix_socket", "node.run_dir"),
+                (f"transport.{transport}.unix_socket", "node.run_dir"),
                 f"the path {format_value(path)} is {length} bytes long; the limit for a socket "
                 f"path is {SOCKET_PATH_BYTES_MAX}",
             )
@@ -86,9 +87,9 @@ def _etcd_conflicts(settings: Settings) -> Iterator[Conflict]:
         )
     for first, second in (("cert_file", "key_file"), ("user", "password_file")):
         if bool(getattr(etcd, first)) != bool(getattr(etcd, second)):
-            set_, missing = (first, second) if getattr(etcd, first) else (second, first)
+            present, missing = (first, second) if getattr(etcd, first) else (second, first)
             yield Conflict(
-                (f"consensus.etcd.{set_}", f"consensus.etcd.{missing}"),
+                (f"consensus.etcd.{present}", f"consensus.etcd.{missing}"),
                 f"requires consensus.etcd.{missing}: set both, or neither",
             )
 

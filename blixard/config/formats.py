@@ -107,7 +107,8 @@ def _is_web_url(text: str) -> bool:
 def _is_etcd_url(text: str) -> bool:
     """Return whether the text is an etcd URL. Plain HTTP is allowed only for loopback hosts.
 
-    Write access to etcd amounts to administrator access to the cluster.
+    Other hosts require TLS, because write access to etcd amounts to administrator access to the
+    cluster.
     """
     try:
         parts = urlsplit(text)

@@ -97,13 +97,13 @@ def _build_key(path: tuple[str, ...], field: inspect.Field, meta: inspect.Metada
     }
     item = value.item_type if isinstance(value, inspect.VarTupleType) else value
     extra = meta.extra or {}
-    of_networks = isinstance(value, inspect.DictType) and isinstance(
+    is_networks = isinstance(value, inspect.DictType) and isinstance(
         value.value_type, inspect.StructType
     )
     default = field.default if field.default is not msgspec.NODEFAULT else field.default_factory()
     return Key(
         path=path,
-        kind=Kind.NETWORKS if of_networks else kinds.get(type(value), Kind.STRING),
+        kind=Kind.NETWORKS if is_networks else kinds.get(type(value), Kind.STRING),
         default=list(default) if isinstance(default, tuple) else default,
         description=(meta.extra_json_schema or {})["description"],
         unit=extra["unit"],
@@ -124,18 +124,18 @@ def validation_error(key: Key, value: object) -> str | None:
         return networks.validation_error(value)
     if _is_valid(key, value):
         return None
-    near = suggest(value, key.choices) if isinstance(value, str) else None
-    hint = f"; did you mean {format_value(near)}?" if near else ""
+    suggestion = suggest(value, key.choices) if isinstance(value, str) else None
+    hint = f"; did you mean {format_value(suggestion)}?" if suggestion else ""
     if isinstance(value, list):
-        near_items = [suggest(item, key.choices) for item in value if item not in key.choices]
-        named = [format_value(item) for item in near_items if item]
-        hint = f"; did you mean {', '.join(named)}?" if named else ""
+        item_suggestions = [suggest(item, key.choices) for item in value if item not in key.choices]
+        formatted = [format_value(item) for item in item_suggestions if item]
+        hint = f"; did you mean {', '.join(formatted)}?" if formatted else ""
     return f"expected {key.expected}, got {format_value(value)}{hint}"
 
 
 def _is_valid(key: Key, value: object) -> bool:
     if key.kind is Kind.INTEGER:
-        # bool is an int in Python, and not in TOML.
+        # Python's bool is a subclass of int, but a TOML boolean is not a valid integer.
         if not isinstance(value, int) or isinstance(value, bool):
             return False
         low = key.minimum if key.minimum is not None else value
@@ -161,8 +161,8 @@ def _is_valid_string(key: Key, value: object) -> bool:
 def parse_text(key: Key, text: str) -> object:
     """Parse an environment variable or a flag value. Lists and tables are comma separated.
 
-    Any other text is returned unchanged, for ``respelled`` to convert or ``validation_error`` to
-    report.
+    Any other text is returned unchanged, for `blixard.config.normalize.normalize_value` to convert
+    or ``validation_error`` to report.
     """
     if key.kind is Kind.LIST:
         return [part.strip() for part in text.split(",")] if text.strip() else []
@@ -188,14 +188,14 @@ def unknown_key_message(path: tuple[str, ...]) -> str:
         {key.path[len(parent)] for key in KEYS.values() if key.path[: len(parent)] == parent}
     )
     elsewhere = [key.name for key in KEYS.values() if key.path[-1] == last]
-    near = suggest(last.lower(), siblings) or (elsewhere[0] if len(elsewhere) == 1 else None)
-    if not (near or siblings):
+    suggestion = suggest(last.lower(), siblings) or (elsewhere[0] if len(elsewhere) == 1 else None)
+    if not (suggestion or siblings):
         return (
             f"unknown table {dotted_key(parent)}; {unknown_key_message(parent).partition('; ')[2]}"
         )
     return (
-        f"unknown key; did you mean {near}?"
-        if near
+        f"unknown key; did you mean {suggestion}?"
+        if suggestion
         else f"unknown key; known: {', '.join(siblings)}"
     )
 

@@ -1,4 +1,4 @@
-"""Reads each source of settings (file, environment, flags) into a layer."""
+"""Reads each source of settings (file, environment, flags) into a separate `Layer` of values."""
 
 from __future__ import annotations
 
@@ -68,18 +68,18 @@ class Layer:
         key = KEYS[name]
         try:
             value = normalize_value(key, value)
-            wrong = validation_error(key, value)
+            problem = validation_error(key, value)
         except SpellingError as error:
-            wrong = f"expected {key.expected}: {error}"
-        if wrong is None:
+            problem = f"expected {key.expected}: {error}"
+        if problem is None:
             self.values[name] = Setting(value, source)
         else:
             self.invalid_keys.add(name)
-            self.problems.append(f"{source}: {name}: {wrong}")
+            self.problems.append(f"{source}: {name}: {problem}")
 
 
 def from_file(path: Path) -> Layer:
-    """Read a TOML file. A file that cannot be read or parsed is the layer's only problem."""
+    """Read a TOML file. If reading or parsing fails, the layer holds only that error."""
     layer = Layer()
     try:
         text = with_line_feeds(read_text(path))
@@ -140,10 +140,10 @@ def _syntax_error_message(path: Path, text: str, message: str) -> str:
 def _syntax_hint(text: str, line: str, column: str) -> str:
     """Return a hint to append to a TOML syntax error, or '' if the line shows no known cause."""
     lines = text.split("\n")
-    written = lines[int(line) - 1] if int(line) <= len(lines) else ""
-    if odd := lookalike(written[int(column) - 1 : int(column)]):
-        return f"; this is {odd}"
-    if _UNQUOTED_VALUE.fullmatch(written):
+    line_text = lines[int(line) - 1] if int(line) <= len(lines) else ""
+    if description := lookalike(line_text[int(column) - 1 : int(column)]):
+        return f"; this is {description}"
+    if _UNQUOTED_VALUE.fullmatch(line_text):
         return (
             "; strings, sizes and durations must be quoted, and true and false must be in lower "
             "case"
@@ -171,16 +171,18 @@ def from_environment(env: Mapping[str, str]) -> Layer:
 
 
 def _warn_unknown(layer: Layer, variable: str) -> None:
-    # Other programs use the prefix too, so outside the known sections warn only on a near match.
+    # Other programs use the BLIXARD_ prefix too. A variable that does not start with a known
+    # section (such as BLIXARD_NODE_) therefore causes a warning only if it closely resembles a
+    # setting.
     in_known_section = variable.startswith(_SECTIONS)
-    near = suggest(variable, [*VARIABLES, *SHORT_VARIABLES], 0.6 if in_known_section else 0.9)
-    if in_known_section or near:
-        hint = f"; did you mean {near}?" if near else ""
+    suggestion = suggest(variable, [*VARIABLES, *SHORT_VARIABLES], 0.6 if in_known_section else 0.9)
+    if in_known_section or suggestion:
+        hint = f"; did you mean {suggestion}?" if suggestion else ""
         layer.warnings.append(f"environment {variable}: not a setting, ignored{hint}")
 
 
 def from_flags(flags: Mapping[str, str]) -> Layer:
-    """Read command-line flags, given as a mapping from ``dotted_key.key`` to text."""
+    """Read command-line flags, given as a mapping from a dotted key to text."""
     layer = Layer()
     for name, text in flags.items():
         if name in KEYS:

@@ -68,13 +68,15 @@ def load(
     for layer in layers:
         chosen |= layer.values
     problems = [text for layer in layers for text in layer.problems]
-    bad = {name for layer in layers for name in layer.invalid_keys}
+    invalid_keys = {name for layer in layers for name in layer.invalid_keys}
     settings = with_derived_defaults(_build_settings(chosen), host_name())
-    for clash in find_conflicts(settings):
+    for conflict in find_conflicts(settings):
         # An invalid value was replaced by its default, so a conflict involving it would mislead.
-        if bad.isdisjoint(clash.keys):
-            sources = [chosen[key].source for key in clash.keys if key in chosen]
-            problems.append(f"{(sources or ['defaults'])[0]}: {clash.keys[0]}: {clash.message}")
+        if invalid_keys.isdisjoint(conflict.keys):
+            sources = [chosen[key].source for key in conflict.keys if key in chosen]
+            problems.append(
+                f"{(sources or ['defaults'])[0]}: {conflict.keys[0]}: {conflict.message}"
+            )
     if problems:
         raise ConfigError(tuple(problems))
     warnings = [text for layer in layers for text in layer.warnings]

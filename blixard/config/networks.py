@@ -16,28 +16,28 @@ def validation_error(value: object) -> str | None:
     """Return an error message for the first invalid table, or None if all tables are valid."""
     if not isinstance(value, dict):
         return f"expected {EXPECTED}"
-    found = (_table_error(name, table) for name, table in value.items())
-    return next((text for text in found if text is not None), None)
+    errors = (_table_error(name, table) for name, table in value.items())
+    return next((text for text in errors if text is not None), None)
 
 
 def _table_error(name: str, table: object) -> str | None:
-    named = name if _BARE_KEY.fullmatch(name) else repr(name)
+    shown_name = name if _BARE_KEY.fullmatch(name) else repr(name)
     if name in BUILT_IN_NETWORKS:
-        return f"{named}: this name belongs to a built-in network; choose another name"
+        return f"{shown_name}: this name belongs to a built-in network; choose another name"
     if not is_network_name(name):
         return (
-            f"{named}: not a valid network name: 1 to 32 lower-case letters, digits and inner "
+            f"{shown_name}: not a valid network name: 1 to 32 lower-case letters, digits and inner "
             "hyphens"
         )
     if not isinstance(table, dict):
-        return f'{named}: expected a table with bridge = "br0"'
+        return f'{shown_name}: expected a table with bridge = "br0"'
     for key in table:
         if key != "bridge":
-            return f"{named}: unknown key {key!r}; known: bridge"
+            return f"{shown_name}: unknown key {key!r}; known: bridge"
     if not isinstance(bridge := table.get("bridge"), str):
-        return f'{named}: expected bridge = "br0", the name of a bridge on the host'
+        return f'{shown_name}: expected bridge = "br0", the name of a bridge on the host'
     if not FORMATS["interface"].accepts(bridge):
-        return f"{named}.bridge: expected {FORMATS['interface'].expected}, got {bridge!r}"
+        return f"{shown_name}.bridge: expected {FORMATS['interface'].expected}, got {bridge!r}"
     return None
 
 

@@ -52,8 +52,8 @@ def _normalize_string(key: Key, text: str) -> str:
         return text.strip().lower() if text.strip().lower() in key.choices else text
     if key.form.accepts(text):
         return text
-    other = _canonical_spelling(key, text)
-    return other if other and key.form.accepts(other) else text
+    canonical = _canonical_spelling(key, text)
+    return canonical if canonical and key.form.accepts(canonical) else text
 
 
 def _canonical_spelling(key: Key, text: str) -> str:

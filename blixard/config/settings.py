@@ -360,7 +360,7 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Vm(msgspec.Struct, frozen=True, kw_only=True):
-    """How this node runs VMs."""
+    """The hypervisor and network settings for this node's VMs."""
 
     backend: Annotated[
         Literal["libvirt", "fake"],
@@ -449,7 +449,7 @@ class Etcd(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Consensus(msgspec.Struct, frozen=True, kw_only=True):
-    """Replicated state."""
+    """The consensus engine that replicates the cluster state."""
 
     engine: Annotated[
         Literal["raft", "etcd", "single"],

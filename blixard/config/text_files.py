@@ -17,8 +17,8 @@ class TooLarge(ValueError):
     """The file is too large to be the expected text, for example a disk image passed by mistake."""
 
     def __init__(self, size: int | None) -> None:
-        has = "the input is" if size is None else f"{format_bytes(size)} is"
-        super().__init__(f"{has} too large for a text file: at most {BYTES_MAX >> 20} MiB")
+        subject = "the input is" if size is None else f"{format_bytes(size)} is"
+        super().__init__(f"{subject} too large for a text file: at most {BYTES_MAX >> 20} MiB")
 
 
 def read_text(path: Path) -> str:

@@ -40,11 +40,15 @@ def zone_name(text: str) -> str:
         raise SpellingError(
             "this node has no time zone data and supports only UTC: install tzdata on the node"
         )
-    places = [key for key in known if "/" in key]  # EST is no good guess for CEST
-    near = by_place or [known[key] for key in get_close_matches(given, places, n=1, cutoff=0.8)]
+    places = [
+        key for key in known if "/" in key
+    ]  # exclude abbreviations: never suggest EST for CEST
+    suggestions = by_place or [
+        known[key] for key in get_close_matches(given, places, n=1, cutoff=0.8)
+    ]
     raise SpellingError(
         f"{shown(text)} does not identify a time zone with its daylight saving rules: write it "
-        f"like {' or '.join(near) or 'Europe/Berlin, America/New_York or UTC'}"
+        f"like {' or '.join(suggestions) or 'Europe/Berlin, America/New_York or UTC'}"
     )
 
 
@@ -69,10 +73,11 @@ def zone_or_utc(name: str) -> tzinfo:
 
 @cache
 def _zone_names() -> dict[str, str]:
-    """Every name of the tz database, in lower case, with the name that is stored for it.
+    """Map each lower-case name in the tz database to the name that Blixard stores for it.
 
-    Debian 13 ships the files of old names such as US/Eastern in a separate package. They are stored
-    as the zone they link to, so that every node of the cluster can load the zone.
+    Debian 13 ships the files of old names, such as US/Eastern, in a separate package, which a node
+    may lack. An old name is therefore mapped to the zone that it links to, which every node can
+    load.
     """
     links, installed = _zone_aliases(), available_timezones() - {"localtime"}
     known = {name.lower(): name for name in installed}

@@ -1,8 +1,9 @@
-"""Reads VM descriptions from other hypervisors and converts them to a VM spec. Pure.
+"""Reads VM descriptions from other hypervisors and converts them to a VM spec. No I/O.
 
-In this package, a "machine" is a foreign VM. The supported formats are OVF (VMware, VirtualBox),
-Proxmox VE configurations and libvirt domain XML. Start with `blixard.foreign_vms.machine` (the data
-model) and `blixard.foreign_vms.detect` (the entry point).
+In this package, a "machine" is a VM of another hypervisor, and a "description" is the file that
+defines it. The supported formats are OVF (VMware, VirtualBox), Proxmox VE configurations and
+libvirt domain XML. Start with `blixard.foreign_vms.machine` (the data model) and
+`blixard.foreign_vms.detect` (the entry point).
 
 An import proceeds as follows:
 

@@ -1,4 +1,4 @@
-"""Converts a foreign VM to the closest VM spec, and reports the differences."""
+"""Converts another hypervisor's VM to the closest VM spec, and reports the differences."""
 
 from __future__ import annotations
 
@@ -31,7 +31,10 @@ _MODELS = {model.value: model for model in NicModel}
 
 
 def name_for(machine: Machine) -> str:
-    """Derive a valid VM name. :raises BlixardError: INVALID_ARGUMENT if nothing usable remains."""
+    """Derive a valid VM name.
+
+    :raises BlixardError: INVALID_ARGUMENT if nothing usable remains.
+    """
     letters = unicodedata.normalize("NFKD", machine.name[:1000].casefold())
     plain = "".join(char for char in letters if not unicodedata.combining(char))
     name = re.sub(r"[^a-z0-9]+", "-", plain).strip("-")[:_NAME_MAX].rstrip("-")
@@ -43,15 +46,17 @@ def name_for(machine: Machine) -> str:
 
 
 def spec_for(machine: Machine, name: str, used_names: Container[str]) -> VmSpec:
-    """Return the spec, without an image. Disks after the first become volumes of the stated size.
+    """Return the spec, without an image. Each disk but the boot disk becomes a volume.
 
-    :param used_names: MACs that other VMs have.
+    :param used_names: the MAC addresses that other VMs already use.
     """
-    # A VM's NIC cannot be unplugged, and connecting the card could put a standby machine on the
-    # network next to the active one. So an unplugged card is left out.
-    cards = [card for card in machine.cards if card.connected]
-    model = next((card.model for card in (*cards, *machine.cards)), NicModel.VIRTIO)
-    macs = [_mac(card) for card in cards]
+    # A disconnected NIC is left out, because Blixard has no link-down state for a NIC. Connecting
+    # the NIC instead could put a standby VM on the same network as the active VM.
+    connected_nics = [foreign_nic for foreign_nic in machine.cards if foreign_nic.connected]
+    model = next(
+        (foreign_nic.model for foreign_nic in (*connected_nics, *machine.cards)), NicModel.VIRTIO
+    )
+    macs = [_mac(foreign_nic) for foreign_nic in connected_nics]
     # Fall back to SATA and e1000, for which every OS has drivers.
     bus = _BUSES.get(machine.disks[0].bus, DiskBus.SATA)
     return VmSpec(
@@ -64,12 +69,12 @@ def spec_for(machine: Machine, name: str, used_names: Container[str]) -> VmSpec:
         labels=_labels(machine.tags),
         autostart=Autostart.ALWAYS if machine.autostart else Autostart.PREVIOUS,
         nics=tuple(
-            NicSpec(mac="" if mac in used_names or mac in macs[:place] else mac)
-            for place, mac in enumerate(macs)
+            NicSpec(mac="" if mac in used_names or mac in macs[:position] else mac)
+            for position, mac in enumerate(macs)
         ),
         disks=tuple(
-            _volume_spec(part, f"disk{place}-{name}", bus)
-            for place, part in enumerate(machine.disks[1:], 2)
+            _volume_spec(part, f"disk{position}-{name}", bus)
+            for position, part in enumerate(machine.disks[1:], 2)
         ),
         firmware=machine.firmware,
         graphics=Graphics.VNC if machine.screen else Graphics.NONE,
@@ -84,7 +89,10 @@ def spec_for(machine: Machine, name: str, used_names: Container[str]) -> VmSpec:
 
 
 def with_overrides(spec: VmSpec, overrides: Mapping[str, Any]) -> VmSpec:
-    """Return the spec with the caller's values. A given size also clears the imported maximum."""
+    """Return the spec with `overrides` applied.
+
+    Overriding `vcpus` or `memory_mib` also clears the imported maximum of that field.
+    """
     maximums = {f"max_{name}": 0 for name in ("vcpus", "memory_mib") if name in overrides}
     return replace(spec, **{**maximums, **overrides})
 
@@ -92,8 +100,10 @@ def with_overrides(spec: VmSpec, overrides: Mapping[str, Any]) -> VmSpec:
 def connected_networks(machine: Machine, networks: tuple[str, ...]) -> tuple[str, ...]:
     """Return the networks for `assign_networks`, omitting those given for unplugged NICs."""
     if len(networks) == len(machine.cards):
-        return tuple(compress(networks, (card.connected for card in machine.cards)))
-    all_unplugged = machine.cards and not any(card.connected for card in machine.cards)
+        return tuple(compress(networks, (foreign_nic.connected for foreign_nic in machine.cards)))
+    all_unplugged = machine.cards and not any(
+        foreign_nic.connected for foreign_nic in machine.cards
+    )
     return () if all_unplugged and len(networks) == 1 else networks
 
 
@@ -147,7 +157,7 @@ def _labels(tags: Sequence[str]) -> dict[str, str]:
 
 
 def _mac(nic: ForeignNic) -> str:
-    """Return the NIC's normalized MAC, or '' if the MAC is not valid here."""
+    """Return the NIC's normalized MAC, or '' if the MAC is not valid in Blixard."""
     mac = nic.mac.lower().replace("-", ":")
     if len(mac) == 12:  # VirtualBox writes no separators
         mac = ":".join(mac[start : start + 2] for start in range(0, 12, 2))
@@ -160,7 +170,8 @@ def _mac(nic: ForeignNic) -> str:
 
 def _volume_spec(part: MachineFile, name: str, bus: DiskBus) -> DiskSpec:
     return DiskSpec(
-        volume=name[:_NAME_MAX].rstrip("-"),  # number first: a guest sees only 20 characters
+        # `name` starts with the disk number, because a guest sees only its first 20 characters.
+        volume=name[:_NAME_MAX].rstrip("-"),
         size_mib=max(1, -(-part.size_bytes // MIB)),
         read_only=part.read_only and bus is not DiskBus.SATA,
     )
@@ -168,8 +179,8 @@ def _volume_spec(part: MachineFile, name: str, bus: DiskBus) -> DiskSpec:
 
 def _boot_differences(machine: Machine, spec: VmSpec, state: BootState) -> Iterator[str]:
     if machine.tpm and not (spec.tpm and state.tpm):
-        has = "the TPM is new and empty" if spec.tpm else "there is no TPM"
-        yield f"{has}: a guest with BitLocker will ask for its recovery key"
+        tpm_change = "the TPM is new and empty" if spec.tpm else "there is no TPM"
+        yield f"{tpm_change}: a guest with BitLocker will ask for its recovery key"
     elif machine.tpm:
         yield (
             "the TPM keeps its keys, but its boot measurements change: BitLocker may ask for "
@@ -203,26 +214,31 @@ def _disk_differences(machine: Machine, spec: VmSpec) -> Iterator[str]:
 
 def _nic_differences(machine: Machine, spec: VmSpec) -> Iterator[str]:
     nics = iter(spec.nics)
-    for place, card in enumerate(machine.cards, 1):
-        if not card.connected:
-            mac = f" with the MAC address {_mac(card)}" if _mac(card) else ""
+    for position, foreign_nic in enumerate(machine.cards, 1):
+        if not foreign_nic.connected:
+            mac = f" with the MAC address {_mac(foreign_nic)}" if _mac(foreign_nic) else ""
             yield (
-                f"interface {place} is not imported because it was disconnected (link down): it "
-                f"was on {card.network or 'user'}{mac}; to connect it, use blixard vm update --nic"
+                f"interface {position} is not imported because it was disconnected (link down): it "
+                f"was on {foreign_nic.network or 'user'}{mac}; to connect it, use blixard vm "
+                "update --nic"
             )
             continue
         nic = next(nics, None)
         if nic is None:
-            yield f"interface {place} is not imported"
+            yield f"interface {position} is not imported"
             continue
-        if card.network or nic.network != NicSpec().network:
+        if foreign_nic.network or nic.network != NicSpec().network:
             yield (
-                f"interface {place} is on network {nic.network}; it was on {card.network or 'user'}"
+                f"interface {position} is on network {nic.network}; it was on "
+                f"{foreign_nic.network or 'user'}"
             )
-        if card.model != spec.nic_model:
-            yield f"interface {place} has the model {spec.nic_model} instead of {card.model}"
-        if not nic.mac or nic.mac != _mac(card):
-            yield f"interface {place} has a new MAC address"
+        if foreign_nic.model != spec.nic_model:
+            yield (
+                f"interface {position} has the model {spec.nic_model} instead of "
+                f"{foreign_nic.model}"
+            )
+        if not nic.mac or nic.mac != _mac(foreign_nic):
+            yield f"interface {position} has a new MAC address"
 
 
 def _setting_differences(machine: Machine, spec: VmSpec) -> Iterator[str]:

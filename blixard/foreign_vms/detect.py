@@ -1,4 +1,4 @@
-"""Detects the format of a VM description and reads it. This is the package's entry point."""
+"""Detects the format of another hypervisor's VM description file, and reads the file."""
 
 from __future__ import annotations
 
@@ -52,14 +52,14 @@ def read(data: bytes, root_disk: str = "") -> Machine:
 
 
 def _with_root_disk(machine: Machine, name: str) -> Machine:
-    named = [disk for disk in machine.disks if disk.label == name]
-    named = named or [disk for disk in machine.disks if base_name(name) in disk.file_names]
-    if len(named) != 1:
+    matching = [disk for disk in machine.disks if disk.label == name]
+    matching = matching or [disk for disk in machine.disks if base_name(name) in disk.file_names]
+    if len(matching) != 1:
         labels = ", ".join(disk.label for disk in machine.disks)
-        matches = f"{len(named)} disks" if named else "no disk"
+        matches = f"{len(matching)} disks" if matching else "no disk"
         raise invalid("root_disk", f"'{sanitize(name)}' matches {matches}: give one of {labels}")
-    others = (disk for disk in machine.disks if disk is not named[0])
-    return replace(machine, disks=(named[0], *others), root_disk_guessed=False)
+    others = (disk for disk in machine.disks if disk is not matching[0])
+    return replace(machine, disks=(matching[0], *others), root_disk_guessed=False)
 
 
 def _detect_and_read(text: str) -> Machine:

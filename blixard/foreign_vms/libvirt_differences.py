@@ -26,7 +26,7 @@ _UNSUPPORTED_DEVICES = {
     "vsock": "the vsock device",
     "parallel": "the parallel port",
 }
-# Names and addresses that libvirt assigns; the guest's devices get new ones here.
+# Names and addresses that libvirt assigns; the guest's devices get new ones in Blixard.
 _GENERATED_ELEMENTS = {"address": ANYTHING, "alias": ANYTHING}
 _SUPPORTED_DEVICES = {
     "audio": "id type=none",
@@ -40,9 +40,10 @@ _SUPPORTED_DEVICES = {
     "tpm": "model",
     "video": "",
 }
-"""Devices that a VM has here too, with their recognized attributes."""
+"""Devices that a Blixard VM has too, with their recognized attributes."""
 
-# Each entry is imported, is the same in every VM here, or has its own sentence in `differences`.
+# These settings are not reported as unrecognized, because each is imported, is the same in every
+# Blixard VM, or is reported separately by `differences`.
 _DOMAIN = Vocabulary({
     "": "type id",
     **dict.fromkeys(("name", "title", "description", "metadata", "features", "devices"), ""),
@@ -118,8 +119,8 @@ def is_removable_drive(disk: Element) -> bool:
 
 def source_of(disk: Element) -> str:
     """Return the file, device or volume of a <disk> or <backingStore>; '' if it has none."""
-    named = (attribute(disk, "source", name) for name in ("file", "dev", "volume", "name"))
-    return next(filter(None, named), "")
+    sources = (attribute(disk, "source", name) for name in ("file", "dev", "volume", "name"))
+    return next(filter(None, sources), "")
 
 
 def differences(
@@ -147,8 +148,10 @@ def differences(
     for disk in disks:
         owner = f"disk {attribute(disk, 'target', 'dev')}"
         yield from settings_not_imported(_DISK.unrecognized(disk), owner)
-    for place, interface in enumerate(interfaces, 1):
-        yield from settings_not_imported(_INTERFACE.unrecognized(interface), f"interface {place}")
+    for position, interface in enumerate(interfaces, 1):
+        yield from settings_not_imported(
+            _INTERFACE.unrecognized(interface), f"interface {position}"
+        )
     yield from settings_not_imported(_DOMAIN.unrecognized(root))
 
 

@@ -67,7 +67,10 @@ def hard_disks(root: Element) -> list[Element]:
 
 
 def read(root: Element) -> Machine:
-    """Read a <domain> element. :raises BlixardError: INVALID_ARGUMENT."""
+    """Read a <domain> element.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
     if problem := platform_problem(root):
         raise description_error(problem)
     listed, interfaces = _disk_elements(root), root.findall("devices/interface")
@@ -76,19 +79,19 @@ def read(root: Element) -> Machine:
     disks = hard_disks(root)
     if all(map(_pci_address, interfaces)):
         interfaces.sort(key=_pci_address)
-    most_vcpus, most_mib = parse_number(root.findtext("vcpu", "1"), "<vcpu>"), memory_mib(root)
-    vcpus = parse_number(attribute(root, "vcpu", "current", str(most_vcpus)), "<vcpu current>")
+    max_vcpus, max_mib = parse_number(root.findtext("vcpu", "1"), "<vcpu>"), memory_mib(root)
+    vcpus = parse_number(attribute(root, "vcpu", "current", str(max_vcpus)), "<vcpu current>")
     mib = _mib(root, "currentMemory") if root.find("currentMemory") is not None else 0
     uefi = attribute(root, "os", "firmware") == "efi"
     uefi |= attribute(root, "os/loader", "type") == "pflash"
-    emulated = root.find("devices/tpm/backend[@type='emulator']") is not None
+    has_emulated_tpm = root.find("devices/tpm/backend[@type='emulator']") is not None
     return Machine(
         name=root.findtext("name", "").strip(),
         description=": ".join(filter(None, map(root.findtext, ("title", "description")))),
-        vcpus=min(vcpus, most_vcpus),
-        memory_mib=min(mib or most_mib, most_mib),
-        max_vcpus=most_vcpus if vcpus < most_vcpus else 0,
-        max_memory_mib=most_mib if 0 < mib < most_mib else 0,
+        vcpus=min(vcpus, max_vcpus),
+        memory_mib=min(mib or max_mib, max_mib),
+        max_vcpus=max_vcpus if vcpus < max_vcpus else 0,
+        max_memory_mib=max_mib if 0 < mib < max_mib else 0,
         os=_guest_os(attribute(root, "metadata/libosinfo/os", "id")),
         firmware=Firmware.UEFI if uefi else Firmware.BIOS,
         secure_boot=uefi and _has_secure_boot(root),
@@ -99,7 +102,7 @@ def read(root: Element) -> Machine:
         disks=tuple(_read_disk(root, disk, listed.index(disk)) for disk in disks),
         cards=tuple(map(_read_nic, interfaces)),
         variables=_nvram_file(root) if uefi else None,
-        tpm_state=MachineFile("tpm", TPM_STATE, "raw") if emulated else None,
+        tpm_state=MachineFile("tpm", TPM_STATE, "raw") if has_emulated_tpm else None,
         differences=limit_differences(differences(root, disks, interfaces)),
     )
 
@@ -148,7 +151,7 @@ def _has_tpm(root: Element) -> bool:
 def _guest_os(identifier: str) -> GuestOs:
     if identifier and "microsoft.com" not in identifier and "bsd" not in identifier:
         return GuestOs.LINUX
-    return next((kind for sign, kind in _OS_IDENTIFIERS if sign in identifier), GuestOs.OTHER)
+    return next((kind for marker, kind in _OS_IDENTIFIERS if marker in identifier), GuestOs.OTHER)
 
 
 def _has_secure_boot(root: Element) -> bool:

@@ -1,4 +1,8 @@
-"""Defines the hypervisor-independent model of a foreign VM, and helpers for its readers."""
+"""Defines the hypervisor-independent model of a foreign VM, and helpers for its readers.
+
+A foreign VM is a VM of another hypervisor. A reader parses the VM's description (an OVF file, a
+Proxmox configuration or libvirt domain XML) into a `Machine`.
+"""
 
 from __future__ import annotations
 
@@ -17,10 +21,10 @@ _QUOTED_LENGTH_MAX = 120
 class MachineFile(Value, frozen=True):
     """A file of a foreign VM: a disk, the firmware variables or the TPM state.
 
-    `label` is its name in the description, such as ``scsi0``. `file` is a path or a name; empty for
-    a disk that starts empty. `format` is ``raw``, ``qcow2``, another QEMU format, or empty if it
-    must be detected from the content. `size_bytes` is a disk's size, or 0 if not stated. `bus` is a
-    DiskBus value or the name of an unsupported bus.
+    `label` is its name in the description, such as ``scsi0``. `file` is a path or a file name, or
+    '' for a disk that starts empty. `format` is ``raw``, ``qcow2``, another QEMU format, or empty
+    if it must be detected from the content. `size_bytes` is a disk's size, or 0 if not stated.
+    `bus` is a DiskBus value or the name of an unsupported bus.
 
     `position` orders the disks in `Machine.parts`. `href` is an OVF's file reference before URL
     decoding. `backing_file` is the disk's backing file according to the description.
@@ -88,15 +92,15 @@ class Machine(Value, frozen=True):
 
     @property
     def parts(self) -> tuple[MachineFile, ...]:
-        """All parts that have a file: firmware variables, TPM state, then the disks.
+        """The VM's files: firmware variables, TPM state, then the disks.
 
-        Clients name the files of an upload by their index here, so the order must be the same in
-        every version. It follows `MachineFile.position`, not the order in which the guest gets its
-        disks.
+        Clients name the files of an upload by their index in this tuple, so the order must be the
+        same in every version. The order follows `MachineFile.position`, not the order in which the
+        guest gets its disks.
         """
         disks = sorted(self.disks, key=lambda disk: disk.position)
-        named = (self.variables, self.tpm_state, *disks)
-        return tuple(part for part in named if part is not None and part.file)
+        files = (self.variables, self.tpm_state, *disks)
+        return tuple(part for part in files if part is not None and part.file)
 
 
 def base_name(path: str) -> str:
@@ -105,39 +109,47 @@ def base_name(path: str) -> str:
 
 
 def check_counts(disks: int, nics: int) -> None:
-    """Check the device counts. Readers call this first, which bounds their work per device.
+    """Check the device counts.
+
+    Readers call this function before they process any device, so that a description with very many
+    devices cannot cause excessive work.
 
     :raises BlixardError: INVALID_ARGUMENT if there are more than a VM can have.
     """
-    for count, most, what in (
+    for count, maximum, noun in (
         (disks, BY_NAME["disks"].maximum + 1, "disks"),
         (nics, BY_NAME["nics"].maximum, "network interfaces"),
     ):
-        if count > most:
-            raise description_error(f"it has {count} {what}, but a VM can have at most {most}")
+        if count > maximum:
+            raise description_error(f"it has {count} {noun}, but a VM can have at most {maximum}")
 
 
 def limit_differences(differences: Iterable[str]) -> tuple[str, ...]:
     """Return the first `DIFFERENCES_MAX` distinct differences, and a count of the rest."""
     listed: dict[str, None] = {}
-    more = 0
+    omitted = 0
     for difference in differences:
         if len(listed) < DIFFERENCES_MAX:
             listed[difference] = None
         elif difference not in listed:
-            more += 1
-    return (*listed, f"{more} more differences are not listed") if more else tuple(listed)
+            omitted += 1
+    return (*listed, f"{omitted} more differences are not listed") if omitted else tuple(listed)
 
 
 def sanitize(text: str) -> str:
     """Make untrusted text safe to quote: one short line without control characters."""
-    start = text[: 4 * _QUOTED_LENGTH_MAX]  # many devices may refer to the same long text
+    start = text[
+        : 4 * _QUOTED_LENGTH_MAX
+    ]  # truncate first, because many devices may quote one long text
     line = " ".join("".join(char if char.isprintable() else " " for char in start).split())
     return line if len(line) <= _QUOTED_LENGTH_MAX else f"{line[:_QUOTED_LENGTH_MAX]}..."
 
 
 def parse_number(text: str, label: str) -> int:
-    """Parse a non-negative integer. :raises BlixardError: INVALID_ARGUMENT, naming `label`."""
+    """Parse a non-negative integer.
+
+    :raises BlixardError: INVALID_ARGUMENT, naming `label`.
+    """
     digits = text.strip()
     if not (digits.isascii() and digits.isdecimal() and len(digits) < 20):
         raise description_error(f"{label} is '{sanitize(text)}', but must be a whole number")

@@ -11,7 +11,11 @@ from blixard.foreign_vms.text import decode_text
 from blixard.model.errors import invalid
 
 COMMON_ALGORITHMS = ("sha1", "sha256", "sha512")
-"""The algorithms that OVF tools use. A file that precedes its manifest is hashed with all."""
+"""The algorithms that OVF tools use.
+
+A file that precedes the manifest in an archive is hashed with all of them, because the required
+algorithm is not known yet.
+"""
 
 BYTES_MAX = 4 << 20
 
@@ -46,7 +50,7 @@ class Digests:
 
 
 class Manifest:
-    """Checksums by file name. Directories in names are ignored, as they are for the files."""
+    """Checksums by file name. Files are matched by base name, so directories are ignored."""
 
     def __init__(self) -> None:
         self._sums: dict[str, set[tuple[str, str]]] = {}
@@ -54,29 +58,32 @@ class Manifest:
         self.present = False
 
     def add(self, data: bytes) -> None:
-        """Read a manifest file. :raises BlixardError: INVALID_ARGUMENT."""
+        """Read a manifest file.
+
+        :raises BlixardError: INVALID_ARGUMENT.
+        """
         if len(data) > BYTES_MAX:
             raise description_error(f"its .mf file has more than {BYTES_MAX} bytes")
         self.present = True
-        for place, written in enumerate(decode_text(data).splitlines(), 1):
-            line = written.strip()
+        for line_number, raw_line in enumerate(decode_text(data).splitlines(), 1):
+            line = raw_line.strip()
             if not line or line.startswith("#"):
                 continue
             self._lines += 1
             if self._lines > _LINES_MAX:
                 raise description_error(f"its .mf file has more than {_LINES_MAX} lines")
-            if found := _TAGGED_LINE.fullmatch(line):
-                algorithm = re.sub(r"2?-", "", found["kind"].lower())
-            elif (found := _SHA256SUM_LINE.fullmatch(line)) and len(
-                found["hex"]
+            if match := _TAGGED_LINE.fullmatch(line):
+                algorithm = re.sub(r"2?-", "", match["kind"].lower())
+            elif (match := _SHA256SUM_LINE.fullmatch(line)) and len(
+                match["hex"]
             ) in _ALGORITHM_BY_LENGTH:
-                algorithm = _ALGORITHM_BY_LENGTH[len(found["hex"])]
+                algorithm = _ALGORITHM_BY_LENGTH[len(match["hex"])]
             else:
                 raise description_error(
-                    f"line {place} of its .mf file is not in the format SHA256(FILE)= SUM"
+                    f"line {line_number} of its .mf file is not in the format SHA256(FILE)= SUM"
                 )
-            name = base_name(found["name"].strip())
-            self._sums.setdefault(name, set()).add((algorithm, found["hex"].lower()))
+            name = base_name(match["name"].strip())
+            self._sums.setdefault(name, set()).add((algorithm, match["hex"].lower()))
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -84,7 +91,7 @@ class Manifest:
         return tuple(self._sums)
 
     def description_names(self, name: str) -> tuple[str, ...]:
-        """Return the names under which the OVF is listed; users often rename the file."""
+        """Return the manifest's names for the OVF file `name`, which users often rename."""
         listed = [known for known in self._sums if known.lower().endswith(".ovf")]
         return tuple(listed) if len(listed) == 1 else (name,)
 
@@ -99,14 +106,14 @@ class Manifest:
         :raises BlixardError: INVALID_ARGUMENT.
         """
         for algorithm, expected in self._checksums_for(names):
-            found = digests.get(algorithm)
-            if not found:
+            actual = digests.get(algorithm)
+            if not actual:
                 raise invalid(
                     "",
                     f"{sanitize(file)}: its {algorithm.upper()} cannot be verified: put the .mf "
                     "file directly after the .ovf file in the archive",
                 )
-            if found != expected:
+            if actual != expected:
                 raise invalid(
                     "",
                     f"{sanitize(file)} is damaged: its {algorithm.upper()} does not match the .mf "

@@ -40,7 +40,7 @@ _UNITS |= {"kb": 1 << 10, "mb": 1 << 20, "gb": 1 << 30}
 _WINDOWS_PATTERNS = (
     (r"srv|server|windows ?20\d\d", GuestOs.WINDOWS_SERVER),
     (r"windows ?11", GuestOs.WINDOWS_11),
-    (r"windows ?(9_|9g|10)", GuestOs.WINDOWS_10),  # VMware calls it 9
+    (r"windows ?(9_|9g|10)", GuestOs.WINDOWS_10),  # VMware calls Windows 10 "windows9"
 )
 _LINUX = re.compile(r"linux|ubuntu|debian|rhel|red ?hat|centos|sles|suse|fedora|photon")
 _NO_ADDRESS = 1 << 32
@@ -48,12 +48,15 @@ _NO_ADDRESS = 1 << 32
 
 
 def read(root: Element) -> Machine:
-    """Read an <Envelope> element. :raises BlixardError: INVALID_ARGUMENT."""
-    old = is_version_0_9(root)
+    """Read an <Envelope> element.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
+    is_legacy = is_version_0_9(root)
     try:
         return _read_machine(Envelope(root))
     except BlixardError as error:
-        if not old:
+        if not is_legacy:
             raise
         remedy = "the file is OVF 0.9: export the VM again as OVF 1.0 or later"
         raise invalid(error.field, f"{error.message} ({remedy})") from error
@@ -61,18 +64,18 @@ def read(root: Element) -> Machine:
 
 def _read_machine(envelope: Envelope) -> Machine:
     system, config = envelope.system, envelope.config
-    disk_items, card_items = envelope.disk_items(), envelope.items_of_type(NIC)
-    check_counts(len(disk_items), len(card_items))
+    disk_items, nic_items = envelope.disk_items(), envelope.items_of_type(NIC)
+    check_counts(len(disk_items), len(nic_items))
     virtualbox = VirtualBoxSettings(system)
-    named = f"{_system_name(system)} {virtualbox.os_type.lower()}"
-    windows = re.search(r"\bwin", named) is not None
+    os_name = f"{_system_name(system)} {virtualbox.os_type.lower()}"
+    windows = re.search(r"\bwin", os_name) is not None
     uefi = config.get("firmware") == "efi" or virtualbox.uefi
     secure = {config.get("bootoptions.efisecurebootenabled"), config.get("uefi.secureboot.enabled")}
     tpm = any(map(is_tpm, envelope.items)) or config.get("vtpm.present") == "true"
     cpu, memory = _required_item(envelope, CPU, "CPUs"), _required_item(envelope, MEMORY, "memory")
     unit = _bytes_per_unit(text_at(memory, "AllocationUnits") or "MB")
     disks, guessed = _read_disks(envelope, disk_items)
-    card_items.sort(key=lambda item: _address(item, "AddressOnParent"))
+    nic_items.sort(key=lambda item: _address(item, "AddressOnParent"))
     return Machine(
         is_ovf=True,
         name=text_at(system, "Name") or system.get("id", ""),
@@ -80,7 +83,7 @@ def _read_machine(envelope: Envelope) -> Machine:
         vcpus=envelope.parse_quantity(text_at(cpu, "VirtualQuantity"), "the number of CPUs"),
         memory_mib=envelope.parse_quantity(text_at(memory, "VirtualQuantity"), "the memory") * unit
         >> 20,
-        os=_guest_os(named, windows=windows),
+        os=_guest_os(os_name, windows=windows),
         firmware=Firmware.UEFI if uefi else Firmware.BIOS,
         secure_boot=uefi and "true" in secure,
         tpm=tpm or virtualbox.has_tpm,
@@ -89,17 +92,17 @@ def _read_machine(envelope: Envelope) -> Machine:
         screen=True,
         disks=disks,
         root_disk_guessed=guessed,
-        cards=virtualbox.complete_nics([_read_nic(item) for item in card_items]),
+        cards=virtualbox.complete_nics([_read_nic(item) for item in nic_items]),
         differences=limit_differences(chain(differences(envelope), virtualbox.differences())),
     )
 
 
 def _required_item(envelope: Envelope, kind: str, label: str) -> Element:
-    """Return the last item of a type: a deployment option's item overrides the general item."""
-    found = envelope.items_of_type(kind)
-    if not found:
+    """Return the last item of a type, since a deployment option's item overrides earlier ones."""
+    matching = envelope.items_of_type(kind)
+    if not matching:
         raise description_error(f"its VirtualHardwareSection has no Item for the {label}")
-    return found[-1]
+    return matching[-1]
 
 
 def _bytes_per_unit(unit: str) -> int:
@@ -122,7 +125,8 @@ def _guest_os(system_name: str, *, windows: bool) -> GuestOs:
     if not windows:
         return GuestOs.LINUX if _LINUX.search(system_name) else GuestOs.OTHER
     return next(
-        (kind for sign, kind in _WINDOWS_PATTERNS if re.search(sign, system_name)), GuestOs.OTHER
+        (kind for marker, kind in _WINDOWS_PATTERNS if re.search(marker, system_name)),
+        GuestOs.OTHER,
     )
 
 
@@ -216,8 +220,8 @@ def _bus(controller: Element | None) -> str:
     if controller is None or resource_type(controller) == IDE:
         return "ide"
     kind = text_at(controller, "ResourceSubType").lower()
-    for sign, bus in (("ahci", "sata"), ("nvme", "nvme"), ("virtio", "scsi")):
-        if sign in kind:
+    for marker, bus in (("ahci", "sata"), ("nvme", "nvme"), ("virtio", "scsi")):
+        if marker in kind:
             return bus
     return "pvscsi" if kind == "virtualscsi" else sanitize(kind) or "lsilogic"
 

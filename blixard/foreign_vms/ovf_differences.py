@@ -37,7 +37,8 @@ _KNOWN_CONFIG_KEYS = frozenset({
 })  # fmt: skip
 _KNOWN_ITEM_CONFIG_KEYS = frozenset({"slotinfo.pcislotnumber", "connectable.startconnected"})
 
-# Each entry is imported, is only text for people, or has its own sentence in `differences`.
+# These settings are not reported as unrecognized, because each is imported, is only descriptive
+# text, or is reported separately by `differences`.
 _TEXT_SECTIONS = ("Info", "Name", "AnnotationSection", "EulaSection", "ProductSection")
 _ENVELOPE = Vocabulary({
     "": "version lang schemaLocation buildId",

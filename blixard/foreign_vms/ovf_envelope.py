@@ -1,4 +1,4 @@
-"""Indexes an OVF envelope with one virtual system, so that every reference is a lookup.
+"""Indexes an OVF envelope with one virtual system, so that references resolve without a search.
 
 Sources: DMTF DSP0243 (OVF), and CIM_ResourceAllocationSettingData for the types of resources.
 """
@@ -88,7 +88,7 @@ class Envelope:
     def _property_values(self) -> dict[str, str]:
         values = {}
         for section in self.root.iter("ProductSection"):
-            # Bounded, because they become part of every key of the section.
+            # Truncate the prefix and suffix, because they are copied into every key of the section.
             prefix, suffix = section.get("class", "")[:256], section.get("instance", "")[:256]
             for entry in section.iterfind("Property"):
                 chosen = filter(self._is_in_deployment_option, entry.iterfind("Value"))
@@ -99,7 +99,7 @@ class Envelope:
 
 
 def resource_type(item: Element) -> str:
-    """Return an item's CIM resource type; '' for an NVDIMM, which is no RAM or controller."""
+    """Return an item's CIM resource type; '' for an NVDIMM, which is not RAM or a controller."""
     kind = text_at(item, "ResourceType")
     nvdimm = kind != DISK and "nvdimm" in text_at(item, "ResourceSubType").lower()
     return "" if nvdimm else kind
@@ -124,7 +124,10 @@ def is_version_0_9(root: Element) -> bool:
 
 
 def _upgrade_0_9(root: Element) -> None:
-    """OVF 0.9 writes ``<Section xsi:type="ovf:DiskSection_Type">`` for ``<DiskSection>``."""
+    """Rename OVF 0.9 elements to their OVF 1.0 names, in place.
+
+    For example, OVF 0.9 writes ``<Section xsi:type="ovf:DiskSection_Type">`` for ``<DiskSection>``.
+    """
     for element in root.iter():
         if element.tag in {"Content", "Section"} and element.get("type", "").endswith("_Type"):
             element.tag = element.attrib.pop("type").rpartition(":")[2].removesuffix("_Type")[:256]

@@ -63,7 +63,7 @@ _RECOGNIZED_VALUES = {
     **dict.fromkeys(("acpi", "kvm", "tablet"), _TRUE_VALUES),
     **dict.fromkeys(("numa", "protection", "template"), _FALSE_VALUES),
 }  # fmt: skip
-"""Settings with the values that are imported, or that every VM has here."""
+"""Settings with the values that are imported, or that every Blixard VM has."""
 _VOLUME_OPTIONS = ("file", "volume", "format", "size")
 _DISK_OPTIONS = (*_VOLUME_OPTIONS, "media", "ro")
 _NIC_OPTIONS = ("model", "macaddr", "bridge", "tag", "firewall", "link_down")
@@ -79,25 +79,28 @@ _OPTIONS = {
 
 
 def read(text: str) -> Machine:
-    """Read a configuration. :raises BlixardError: INVALID_ARGUMENT."""
+    """Read a configuration.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
     settings, notes, sections = _parse_settings(text)
     _check_importable(settings)
-    disks, cards = _disk_keys(settings), _nic_keys(settings)
-    check_counts(len(disks), len(cards))
+    disks, nic_keys = _disk_keys(settings), _nic_keys(settings)
+    check_counts(len(disks), len(nic_keys))
     ostype = settings.get("ostype", "other")
     windows = ostype.startswith("w")
     local = _is_true(settings.get("localtime", "1" if windows else "0"))
     uefi = settings.get("bios") == "ovmf"
     variables = _parse_options(settings.get("efidisk0", ""), "file")
-    most = _number(settings, "cores") * _number(settings, "sockets")
-    vcpus = _number(settings, "vcpus") if "vcpus" in settings else most
+    max_vcpus = _number(settings, "cores") * _number(settings, "sockets")
+    vcpus = _number(settings, "vcpus") if "vcpus" in settings else max_vcpus
     memory = _parse_options(settings.get("memory", "512"), "current").get("current", "")
     screen = _parse_options(settings.get("vga", "std"), "type").get("type", "std")
     return Machine(
         name=settings.get("name", ""),
         description=unquote(notes or settings.get("description", "")),
         vcpus=vcpus,
-        max_vcpus=most if most > vcpus else 0,
+        max_vcpus=max_vcpus if max_vcpus > vcpus else 0,
         autostart=_is_true(settings.get("onboot")),
         tags=tuple(dict.fromkeys(re.findall(r"[^;,\s]+", settings.get("tags", "")))),
         memory_mib=parse_number(memory, "memory"),
@@ -109,7 +112,7 @@ def read(text: str) -> Machine:
         clock=GuestClock.LOCAL if local else GuestClock.UTC,
         screen=not screen.startswith(("none", "serial")),
         disks=tuple(_read_file(settings, key, position) for position, key in enumerate(disks)),
-        cards=tuple(_read_nic(settings[key]) for key in cards),
+        cards=tuple(_read_nic(settings[key]) for key in nic_keys),
         variables=_read_file(settings, "efidisk0") if uefi and "efidisk0" in settings else None,
         tpm_state=_read_file(settings, "tpmstate0") if _has_tpm_2(settings) else None,
         differences=limit_differences(_differences(settings, sections)),
@@ -121,24 +124,26 @@ def _parse_settings(text: str) -> tuple[Settings, str, list[str]]:
     settings: dict[str, str] = {}
     notes: list[str] = []
     lines = [line.strip() for line in text.splitlines()]
-    for place, line in enumerate(lines, 1):
+    for line_number, line in enumerate(lines, 1):
         if line.startswith("["):
             break
         if line.startswith("#"):
             notes.append(line[1:])
         elif line:
-            found = _LINE.fullmatch(line)
-            if found is None:
+            match = _LINE.fullmatch(line)
+            if match is None:
                 raise description_error(
-                    f"line {place} is '{sanitize(line[:40])}', but a Proxmox configuration has "
+                    f"line {line_number} is '{sanitize(line[:40])}', but a Proxmox configuration "
+                    "has "
                     "KEY: "
                     "VALUE lines, and an OVF or domain XML file begins with <"
                 )
-            key = found[1].lower()
-            value = found[2].lower() if key in _RECOGNIZED_VALUES else found[2]
+            key = match[1].lower()
+            value = match[2].lower() if key in _RECOGNIZED_VALUES else match[2]
             if settings.setdefault(key, value) != value:
                 raise description_error(
-                    f"line {place} sets {sanitize(key)} again with a different value: keep only "
+                    f"line {line_number} sets {sanitize(key)} again with a different value: keep "
+                    "only "
                     "one of the lines"
                 )
     sections = [line.strip("[]") for line in lines if line.startswith("[")]
@@ -190,9 +195,9 @@ def _disk_keys(settings: Settings) -> list[str]:
     order = dict.fromkeys((*_boot_order(settings), settings.get("bootdisk", "")))
     ranks = {key: rank for rank, key in enumerate(order)}
     ranked = [
-        (ranks.get(key, len(ranks)), _BOOT_ORDER.index(m[1]), int(m[2]), key)
+        (ranks.get(key, len(ranks)), _BOOT_ORDER.index(match[1]), int(match[2]), key)
         for key, value in settings.items()
-        if (m := _DRIVE.fullmatch(key)) and not _is_disc(value)
+        if (match := _DRIVE.fullmatch(key)) and not _is_disc(value)
     ]
     return [key for *_, key in sorted(ranked)]
 
@@ -233,12 +238,12 @@ def _read_nic(value: str) -> ForeignNic:
             model, mac = name, text
     bridge = f"bridge {options['bridge']}" if "bridge" in options else ""
     vlan = f", VLAN {options['tag']}" if "tag" in options else ""
-    guarded = ", behind the Proxmox firewall" if _is_true(options.get("firewall")) else ""
+    firewall = ", behind the Proxmox firewall" if _is_true(options.get("firewall")) else ""
     model = "e1000" if model.startswith("e1000-") else model
     return ForeignNic(
         mac=mac,
         model=sanitize(model),
-        network=sanitize(bridge + vlan + guarded),
+        network=sanitize(bridge + vlan + firewall),
         connected=not _is_true(options.get("link_down")),
     )
 
@@ -303,5 +308,5 @@ def _unrecognized(settings: Settings) -> Iterator[str]:
 
 def _unrecognized_options(value: str, recognized: tuple[str, ...]) -> Iterator[str]:
     for name, text in _parse_options(value, recognized[0]).items():
-        if name not in recognized and not _MAC.fullmatch(text):  # a card is written MODEL=MAC
+        if name not in recognized and not _MAC.fullmatch(text):  # a NIC is written MODEL=MAC
             yield name

@@ -1,4 +1,4 @@
-"""Parses the headers of a tar archive in ustar, GNU or PAX format, without IO.
+"""Parses the headers of a tar archive in ustar, GNU or PAX format, without I/O.
 
 The client seeks through a local file and the daemon reads a stream. Both use this parser, so they
 accept the same archives. Source: pax(1) in POSIX.1-2017, "pax Interchange Format".
@@ -84,11 +84,11 @@ class HeaderParser:
         size = _parse_decimal(pending[b"size"]) if b"size" in pending else header.size
         if header.isdir() or header.issym() or header.islnk() or header.isdev():
             return Entry(Kind.OTHER, name, 0)
-        wanted = header.isreg() and not base_name(name).startswith("._")  # macOS metadata
-        return Entry(Kind.FILE if wanted else Kind.OTHER, name, size)
+        is_file = header.isreg() and not base_name(name).startswith("._")  # macOS metadata
+        return Entry(Kind.FILE if is_file else Kind.OTHER, name, size)
 
     def add_extension(self, data: bytes) -> None:
-        """Take the content of an extended header, which describes the next entry."""
+        """Record the content of an extended header, which describes the next entry."""
         if self._extension_type == tarfile.GNUTYPE_LONGNAME:
             self._pending[b"path"] = data.partition(b"\0")[0]
         elif self._extension_type in _PAX:
@@ -101,7 +101,8 @@ def members(read: Callable[[int, int], bytes], size: int) -> Iterator[Member]:
     """Yield the files of an archive of `size` bytes, without reading their content.
 
     :param read: ``read(offset, length)`` returns bytes of the archive.
-    :raises BlixardError: INVALID_ARGUMENT; for a truncated file, after yielding it.
+    :raises BlixardError: INVALID_ARGUMENT. A truncated member is yielded before the error is
+        raised.
     """
     parser, offset = HeaderParser(), 0
     while offset < size and any(block := read(offset, BLOCK_BYTES)):

@@ -1,4 +1,4 @@
-"""Decodes a description into text, and parses XML with limits on size and depth."""
+"""Decodes a VM description file into text, and parses XML with limits on size and depth."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ _DECLARATION = re.compile(r"\A\s*<\?xml[^>]*\?>")
 
 
 def decode_text(data: bytes) -> str:
-    """Decode text as editors and shells save it. :raises BlixardError: INVALID_ARGUMENT."""
+    """Decode text as editors and shells save it.
+
+    :raises BlixardError: INVALID_ARGUMENT.
+    """
     try:
         return saved_text.decode(data)
     except saved_text.NotText as error:
@@ -38,7 +41,7 @@ def parse_xml(text: str) -> Element:
     parser.EndElementHandler = builder.end
     parser.CharacterDataHandler = builder.tree.data
     # Drop the XML declaration: its encoding is often wrong once an editor has saved the file.
-    body = _DECLARATION.sub(lambda found: "\n" * found[0].count("\n"), text)
+    body = _DECLARATION.sub(lambda match: "\n" * match[0].count("\n"), text)
     try:
         parser.Parse(body, True)
     except expat.ExpatError as error:
@@ -61,12 +64,12 @@ class _BoundedBuilder:
             raise description_error(f"its elements are nested more than {DEPTH_MAX} levels deep")
         if self._nodes > NODES_MAX:
             raise description_error(f"it has more than {NODES_MAX} elements and attributes")
-        own = {
+        local_attributes = {
             _local_name(name): value
             for name, value in attributes.items()
             if name.partition(":")[0] != "xmlns"
         }
-        self.tree.start(_local_name(tag), own)
+        self.tree.start(_local_name(tag), local_attributes)
 
     def end(self, tag: str) -> None:
         self._depth -= 1
@@ -82,8 +85,8 @@ def _reject_doctype(*_: object) -> None:
 
 def attribute(element: Element, path: str, name: str, default: str = "") -> str:
     """Return an attribute of the first element at a path."""
-    found = element.find(path)
-    return default if found is None else found.get(name, default)
+    child = element.find(path)
+    return default if child is None else child.get(name, default)
 
 
 def text_at(element: Element, path: str) -> str:

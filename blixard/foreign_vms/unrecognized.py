@@ -1,7 +1,8 @@
-"""Finds and reports the settings of a description that a reader does not recognize.
+"""Finds and reports the settings of a VM description that a reader does not recognize.
 
-Readers list what they understand, and everything else is reported. A setting that a newer
-hypervisor adds is therefore never dropped silently.
+The reader of each format (OVF, Proxmox, libvirt) lists the settings that it understands, and
+everything else is reported. A setting that a newer hypervisor adds is therefore never dropped
+silently.
 """
 
 from __future__ import annotations
@@ -52,7 +53,7 @@ class Vocabulary:
 
 
 def settings_not_imported(names: Iterable[str], owner: str = "") -> Iterator[str]:
-    """Yield sentences that name these settings. Values are omitted: some are passwords."""
+    """Yield sentences that name these settings. Values are omitted, as some are passwords."""
     distinct = list(dict.fromkeys(names))
     of_owner = f" of {sanitize(owner)}" if owner else ""
     for start in range(0, len(distinct), _NAMES_PER_LINE):

@@ -1,4 +1,4 @@
-"""Defines the tar archive in which the client sends a description and its files to ImportVm.
+"""Defines the tar archive in which the client sends a foreign VM to the ImportVm RPC.
 
 ``machine.conf``
     the description, in any of the three formats; always first;
@@ -39,7 +39,10 @@ class DiskSample(NamedTuple):
 
     @classmethod
     def decode(cls, data: bytes) -> DiskSample:
-        """Parse a ``.sample`` member. :raises BlixardError: INVALID_ARGUMENT."""
+        """Parse a ``.sample`` member.
+
+        :raises BlixardError: INVALID_ARGUMENT.
+        """
         size = int.from_bytes(data[: _SIZE.size], "big")
         head_end = _SIZE.size + min(size, HEAD_BYTES)
         if len(data) != head_end + min(size, TAIL_BYTES):

@@ -54,20 +54,23 @@ class VirtualBoxSettings:
         return {"utc": GuestClock.UTC, "local": GuestClock.LOCAL}.get(value, default)
 
     def complete_nics(self, nics: Sequence[ForeignNic]) -> tuple[ForeignNic, ...]:
-        """Return the NICs with MACs and link states added. The OVF has one per enabled slot."""
+        """Return the NICs with MACs and link states added.
+
+        The OVF lists one NIC per enabled adapter slot, so NICs and adapters are paired in order.
+        """
         adapters = self._machine.findall(f"{_ADAPTER}[@enabled='true']")
         adapters.sort(
             key=lambda adapter: parse_number(adapter.get("slot", "0"), "an adapter's slot")
         )
-        known = [
+        completed = [
             replace(
-                card,
-                mac=card.mac or adapter.get("MACAddress", ""),
-                connected=card.connected and adapter.get("cable") != "false",
+                nic,
+                mac=nic.mac or adapter.get("MACAddress", ""),
+                connected=nic.connected and adapter.get("cable") != "false",
             )
-            for card, adapter in zip(nics, adapters, strict=False)
+            for nic, adapter in zip(nics, adapters, strict=False)
         ]
-        return (*known, *nics[len(known) :])
+        return (*completed, *nics[len(completed) :])
 
     def differences(self) -> Iterator[str]:
         """Yield a sentence for each VirtualBox setting that cannot be imported."""

@@ -13,7 +13,8 @@ class FetchOrder(Value, frozen=True):
     """A request to fetch an image from other nodes.
 
     :param holders: the names of the nodes that have the complete image.
-    :param manifest_digest: the digest in the image's record, or '' to use a holder's manifest.
+    :param manifest_digest: the digest of the manifest (the list of chunk hashes) from the image's
+        record, or '' to accept the manifest that a node in `holders` sends.
     :param is_confirmed: two nodes have verified that the manifest belongs to `sha256`. Chunks that
         match the manifest are then sufficient proof, and the complete file need not be hashed.
     :param others: nodes that fetch the image at the same time and serve the parts that they have.

@@ -24,7 +24,8 @@ RECHECK_SECONDS = 3600.0
 
 RETRY_SECONDS = 3600.0
 
-# From linux/ioprio.h. The idle class gets the disk only when it is otherwise idle; bfq honours it.
+# From linux/ioprio.h. A thread in the idle class gets the disk only when no other I/O is waiting.
+# The BFQ scheduler honours this class.
 _IOPRIO_SET = {"x86_64": 251, "aarch64": 30}
 _WHO_PROCESS, _IDLE_PRIORITY = 1, 3 << 13
 
@@ -98,7 +99,7 @@ class ImageScrubber:
             _log.error("failed to list the images to scrub", error=str(error))
             return None
         self._postponed = {
-            sha256: at for sha256, at in self._postponed.items() if sha256 in verified
+            sha256: retry_at for sha256, retry_at in self._postponed.items() if sha256 in verified
         }
         return next_due(
             verified,
@@ -112,13 +113,13 @@ class ImageScrubber:
 
         async def step(hasher: FileHasher) -> bool:
             before = hasher.done_bytes
-            more = await thread.run(lambda: hasher.step(SLICE_BYTES))
+            has_more = await thread.run(lambda: hasher.step(SLICE_BYTES))
             self._observe(hasher.done_bytes - before)
             pause = pause_seconds(
                 hasher.done_bytes, time.monotonic() - started, self._bytes_per_second
             )
             await asyncio.sleep(pause)
-            return more
+            return has_more
 
         try:
             problem = await self._store.verify(sha256, step=step)

@@ -154,7 +154,7 @@ class ImageStore:
             return await upload.commit()
 
     async def saved_prefix(self, key: str) -> SavedPrefix | None:
-        """Return the prefix that an interrupted import saved under `key`; see `ImportOptions`."""
+        """Describe the data that an interrupted import saved under its `resume_key`, if any."""
         with storage_errors(self.root, "look up an interrupted import"):
             return await in_thread(ResumeState(self._layout, key).load)
 
@@ -177,9 +177,11 @@ class ImageStore:
 
         :raises BlixardError: INTERNAL if the stored file's header turns out to be damaged.
         """
-        path, mark = self.path(sha256), self._layout.damage_marker(sha256)
+        path, damage_marker = self.path(sha256), self._layout.damage_marker(sha256)
         with storage_errors(self.root, f"read image {sha256}"):
-            return await in_thread(lambda: None if mark.exists() else read(self._layout, path))
+            return await in_thread(
+                lambda: None if damage_marker.exists() else read(self._layout, path)
+            )
 
     async def verify(
         self, sha256: str, *, progress: ProgressListener | None = None, step: HashStep | None = None
@@ -193,7 +195,7 @@ class ImageStore:
         :param step: reads the next slice, like `FileHasher.step`. The default is not rate-limited.
         :raises BlixardError: INTERNAL if the damage marker cannot be written.
         """
-        path, mark = self.path(sha256), self._layout.damage_marker(sha256)
+        path, damage_marker = self.path(sha256), self._layout.damage_marker(sha256)
         with storage_errors(self.root, f"verify image {sha256}"):
             try:
                 fd = await in_thread(
@@ -205,7 +207,7 @@ class ImageStore:
             try:
                 problem = await verify_file(fd, sha256, progress, step or unthrottled_step)
                 stamp = self._layout.verified_stamp(sha256)
-                await in_thread(lambda: record_result(fd, path, mark, stamp, problem))
+                await in_thread(lambda: record_result(fd, path, damage_marker, stamp, problem))
             finally:
                 await in_thread(lambda: os.close(fd))
         if problem:
@@ -221,9 +223,9 @@ class ImageStore:
 
     async def is_intact(self, sha256: str) -> bool:
         """Return whether an image exists and is not marked as damaged. The file is not read."""
-        path, mark = self.path(sha256), self._layout.damage_marker(sha256)
+        path, damage_marker = self.path(sha256), self._layout.damage_marker(sha256)
         with storage_errors(self.root, f"look up image {sha256}"):
-            return await in_thread(lambda: path.exists() and not mark.exists())
+            return await in_thread(lambda: path.exists() and not damage_marker.exists())
 
     async def last_verified(self) -> dict[str, float]:
         """Return when each image was last verified, or else stored, in Unix seconds."""
@@ -238,7 +240,7 @@ class ImageStore:
     async def delete(self, sha256: str) -> bool:
         """Remove an image; return False if the image did not exist.
 
-        :raises BlixardError: FAILED_PRECONDITION when the image is held.
+        :raises BlixardError: FAILED_PRECONDITION if the image is in use (see `hold`).
         """
         async with self.claim(sha256) as remove:
             return await remove()
@@ -253,13 +255,13 @@ class ImageStore:
         :raises BlixardError: FAILED_PRECONDITION if the image is held or already claimed.
         """
         path = self.path(sha256)
-        async with self._locks.claim(path) as is_there:
+        async with self._locks.claim(path) as exists:
 
             async def remove() -> bool:
-                if is_there:
+                if exists:
                     with storage_errors(self.root, f"delete image {sha256}"):
                         await in_thread(lambda: _remove(self._layout, path))
-                return is_there
+                return exists
 
             yield remove
 
@@ -270,9 +272,9 @@ class ImageStore:
         :raises BlixardError: NOT_FOUND if the image does not exist; FAILED_PRECONDITION if the
             image is marked as damaged.
         """
-        path, mark = self.path(sha256), self._layout.damage_marker(sha256)
+        path, damage_marker = self.path(sha256), self._layout.damage_marker(sha256)
         async with self._locks.hold(path):
-            if await in_thread(mark.exists):
+            if await in_thread(damage_marker.exists):
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
                     f"image {sha256} is damaged: import the same file again to replace it",
@@ -305,8 +307,8 @@ class ImageStore:
         parse_declared_format(declared_format)
         if expected_sha256:
             check_sha256(expected_sha256)
-        compares = options is None or not (options.sha512 or options.saved_prefix)
-        if compares and expected_sha256 and await self._is_usable(expected_sha256):
+        can_verify_only = options is None or not (options.sha512 or options.saved_prefix)
+        if can_verify_only and expected_sha256 and await self._is_usable(expected_sha256):
             # Older versions stored an archive as a raw disk, but this import has to unpack it.
             form = await in_thread(
                 lambda: _stored_source_format(self.path(expected_sha256), declared_format)
@@ -326,7 +328,7 @@ class ImageStore:
         import_options: ImportOptions | None,
     ) -> Upload:
         options = import_options or ImportOptions()
-        keeping = ResumeState(self._layout, options.resume_key) if options.resume_key else None
+        resume_state = ResumeState(self._layout, options.resume_key) if options.resume_key else None
         kind = self._manifest_kind()
         with storage_errors(self.root, "create a file", needed_bytes=size):
             partial = await in_thread(
@@ -334,7 +336,7 @@ class ImageStore:
                     self._layout,
                     with_sha512=bool(options.sha512),
                     kind=kind,
-                    resume_state=keeping,
+                    resume_state=resume_state,
                     saved_prefix=options.saved_prefix,
                 ),
                 undo=PartialFile.discard,
@@ -369,7 +371,7 @@ class ImageStore:
     async def _prepare(
         self, fd: int, declared_format: str, expected_sha256: str, options: ImportOptions
     ) -> StoredImage:
-        """Unpack or convert a source in place, and hash the source concurrently."""
+        """Unpack or convert a source without copying it first, and hash the source concurrently."""
         before = os.fstat(fd)
         work = hash_file(fd, with_sha512=bool(options.sha512))
         hashing = spawn(work, name="hash an image's source", on_failure=lambda _: None)
@@ -403,7 +405,7 @@ def _can_read_in_place(fd: int, declared_format: str) -> bool:
 
 
 def _stored_source_format(path: Path, declared_format: str) -> containers.SourceFormat | None:
-    """Return the format that an import would detect in a stored file, or None if it is no disk."""
+    """Return the format that an import would detect in a stored file, or None for a non-disk."""
     try:
         with path.open("rb") as file:
             return detect_source_format(file.fileno(), declared_format)

@@ -25,8 +25,9 @@ if _rich is None:
 
 Level = Literal["debug", "info", "warning", "error"]
 
-# These loggers write a line per request or frame, which is only useful for debugging. hpack is left
-# out because it logs tokens at debug level; the HTTP/2 session silences it.
+# These loggers write a line per request or frame, which is only useful for debugging. hpack is not
+# listed, because it must stay silent even at debug level, where it would log API tokens. The HTTP/2
+# session code silences hpack.
 _NOISY_LOGGERS = ("aiohttp.access", "asyncio", "grpc")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 _RESERVED_KEYS = ("_record", "_from_structlog")
@@ -39,8 +40,8 @@ class _JournalHandler(logging.StreamHandler[TextIO]):
     """Prefixes each line with its syslog priority, which journald strips and stores."""
 
     def format(self, record: logging.LogRecord) -> str:
-        reached = (priority for level, priority in _PRIORITIES if record.levelno >= level)
-        prefix = f"<{next(reached, _DEBUG_PRIORITY)}>"
+        priorities = (priority for level, priority in _PRIORITIES if record.levelno >= level)
+        prefix = f"<{next(priorities, _DEBUG_PRIORITY)}>"
         return prefix + super().format(record).replace("\n", f"\n{prefix}")
 
 

@@ -192,13 +192,15 @@ class ClusterMetrics(Collector):
             "Images in the cluster",
             "Total bytes of the cluster's images, not counting replicas",
         )
-        earlier = "; the former name of blixard_cluster_"
+        former_name = "; the former name of blixard_cluster_"
         yield GaugeMetricFamily("blixard_cluster_images", f"{images}.", self._images)
         yield GaugeMetricFamily("blixard_cluster_image_bytes", f"{size}.", self._image_bytes)
         # Untyped: the metric is not a counter, and a gauge's name must not end in _total.
-        yield UnknownMetricFamily("blixard_images_total", f"{images}{earlier}images.", self._images)
+        yield UnknownMetricFamily(
+            "blixard_images_total", f"{images}{former_name}images.", self._images
+        )
         yield GaugeMetricFamily(
-            "blixard_image_bytes", f"{size}{earlier}image_bytes.", self._image_bytes
+            "blixard_image_bytes", f"{size}{former_name}image_bytes.", self._image_bytes
         )
 
 
@@ -332,15 +334,15 @@ class MigrationMetrics:
     def count_finished(self, operations: Iterable[OperationRecord]) -> None:
         """Count the newly finished operations, given all operations that finished on this node.
 
-        The first call counts nothing: an earlier process counted those operations, or they finished
-        before this node joined.
+        The first call counts nothing, because an earlier daemon process has counted the operations
+        that it receives, or they finished before this node joined.
         """
-        found = {operation.id: operation for operation in operations}
-        for key in found.keys() - (
-            found.keys() if self._counted_ids is None else self._counted_ids
+        by_id = {operation.id: operation for operation in operations}
+        for key in by_id.keys() - (
+            by_id.keys() if self._counted_ids is None else self._counted_ids
         ):
-            self._count(found[key])
-        self._counted_ids = frozenset(found)
+            self._count(by_id[key])
+        self._counted_ids = frozenset(by_id)
 
     def _count(self, operation: OperationRecord) -> None:
         self.finished.labels(operation.state.value).inc()
@@ -399,16 +401,16 @@ class TransportMetrics:
     def connection_callback(self, transport: str) -> Callable[[bool], None]:
         """Return a callback for when a node becomes reachable (True) or unreachable (False)."""
         gauge = self.connections.labels(transport)
-        return lambda begins: gauge.inc(1 if begins else -1)
+        return lambda is_reachable: gauge.inc(1 if is_reachable else -1)
 
     def samples(self) -> Mapping[tuple[str, str], Mapping[str, float]]:
         """Return the sample values by (transport, group), keyed by sample name without prefix."""
-        found: dict[tuple[str, str], dict[str, float]] = {}
+        values: dict[tuple[str, str], dict[str, float]] = {}
         for metric in (self.calls, self.fallbacks, self.errors, self.seconds):
             for family in metric.collect():
                 for sample in family.samples:
                     if "le" not in sample.labels:
                         key = sample.labels["transport"], sample.labels["group"]
                         name = sample.name.removeprefix("blixard_transport_")
-                        found.setdefault(key, {})[name] = sample.value
-        return found
+                        values.setdefault(key, {})[name] = sample.value
+        return values

@@ -26,7 +26,7 @@ def method_comments() -> dict[str, str]:
 
 def parse(source: str) -> dict[str, str]:
     """Return the method comments in the source of one .proto file."""
-    found: dict[str, str] = {}
+    comments: dict[str, str] = {}
     service, pending = "", []
     for line in map(str.strip, source.splitlines()):
         if line.startswith(_COMMENT):
@@ -35,6 +35,6 @@ def parse(source: str) -> dict[str, str]:
         if opening := _SERVICE.match(line):
             service = opening[1]
         elif (rpc := _RPC.match(line)) and pending:
-            found[f"{service}/{rpc[1]}"] = " ".join(pending)
+            comments[f"{service}/{rpc[1]}"] = " ".join(pending)
         pending = []
-    return found
+    return comments

@@ -137,9 +137,9 @@ def _field_converter(proto_field: FieldDescriptor, hint: Any, default: Any) -> _
             name, lambda m, v: setattr(m, name, v or ""), lambda m: getattr(m, name) or UNSET
         )
     if UnsetType in typing.get_args(hint):  # a tuple that is UNSET when empty
-        given = _field_converter(proto_field, hint.__args__[0], ())
+        inner = _field_converter(proto_field, hint.__args__[0], ())
         return _FieldConverter(
-            name, lambda m, v: given.put(m, v or ()), lambda m: given.get(m) or UNSET
+            name, lambda m, v: inner.put(m, v or ()), lambda m: inner.get(m) or UNSET
         )
     if isinstance(hint, types.UnionType):
         (hint,) = (arm for arm in hint.__args__ if arm is not types.NoneType)

@@ -26,10 +26,10 @@ def file_set() -> descriptor_pb2.FileDescriptorSet:
 @cache
 def pool() -> descriptor_pool.DescriptorPool:
     """Return a private descriptor pool, which avoids name collisions in the process-wide pool."""
-    own = descriptor_pool.DescriptorPool()
+    private_pool = descriptor_pool.DescriptorPool()
     for file in file_set().file:
-        own.Add(file)
-    return own
+        private_pool.Add(file)
+    return private_pool
 
 
 def descriptor(name: str) -> Descriptor:

@@ -60,17 +60,17 @@ def components(
     shared = frozenset(
         cls.__name__ for cls in request_types & reply_types if issubclass(cls, Value)
     )
-    found: dict[str, Json] = {}
+    schemas: dict[str, Json] = {}
     for cls in reply_types:
-        found[cls.__name__] = (
+        schemas[cls.__name__] = (
             _reply_schema(cls, always) if issubclass(cls, Value) else _enum_schema(cls)
         )
     for cls in request_types:
         if issubclass(cls, Value):
-            found[input_name(cls, shared)] = _request_schema(cls, shared, rules)
+            schemas[input_name(cls, shared)] = _request_schema(cls, shared, rules)
         else:
-            found[cls.__name__] = _enum_schema(cls)
-    return dict(sorted(found.items()))
+            schemas[cls.__name__] = _enum_schema(cls)
+    return dict(sorted(schemas.items()))
 
 
 def input_name(cls: type, shared: frozenset[str]) -> str:
@@ -84,17 +84,17 @@ def reference(name: str) -> Json:
 
 
 def _reachable_types(roots: Iterable[type[Value]]) -> set[type]:
-    found: set[type] = set()
-    waiting: list[Any] = list(roots)
-    while waiting:
-        hint = waiting.pop()
+    reachable: set[type] = set()
+    pending: list[Any] = list(roots)
+    while pending:
+        hint = pending.pop()
         if arms := typing.get_args(hint):
-            waiting += arms
-        elif isinstance(hint, type) and issubclass(hint, Value | Enum) and hint not in found:
-            found.add(hint)
+            pending += arms
+        elif isinstance(hint, type) and issubclass(hint, Value | Enum) and hint not in reachable:
+            reachable.add(hint)
             if issubclass(hint, Value):
-                waiting += typing.get_type_hints(hint).values()
-    return found
+                pending += typing.get_type_hints(hint).values()
+    return reachable
 
 
 def _enum_schema(cls: type) -> Json:
@@ -111,8 +111,8 @@ def _reply_schema(cls: type[Value], always: Collection[tuple[str, str]]) -> Json
     fields = {
         name: _field_schema(hint, proto_fields[name], frozenset()) for name, hint in hints.items()
     }
-    carried = [name for name, hint in hints.items() if UnsetType not in typing.get_args(hint)]
-    return {**_description(cls), "type": "object", "required": carried, "properties": fields}
+    required = [name for name, hint in hints.items() if UnsetType not in typing.get_args(hint)]
+    return {**_description(cls), "type": "object", "required": required, "properties": fields}
 
 
 def _request_schema(cls: type[Value], shared: frozenset[str], rules: Rules) -> Json:
@@ -121,16 +121,16 @@ def _request_schema(cls: type[Value], shared: frozenset[str], rules: Rules) -> J
     fields, required = {}, []
     for name, hint in hints.items():
         rule = rules.get((cls.__name__, name), NO_RULE)
-        given = _without_none(hint) if rule.required else hint
+        field_hint = _without_none(hint) if rule.required else hint
         fields[name] = with_keywords(
-            _field_schema(given, proto_fields[name], shared), rule.keywords
+            _field_schema(field_hint, proto_fields[name], shared), rule.keywords
         )
         if rule.required:
             required.append(name)
-    found = {**_description(cls), "type": "object", "properties": fields}
+    schema = {**_description(cls), "type": "object", "properties": fields}
     if required:
-        found["required"] = required
-    return {**found, "additionalProperties": False}
+        schema["required"] = required
+    return {**schema, "additionalProperties": False}
 
 
 def _field_schema(hint: Any, proto_field: FieldDescriptor, shared: frozenset[str]) -> Json:

@@ -1,7 +1,7 @@
-"""Lists every RPC method with the properties that transports, clients and the pipeline need.
+"""Lists every RPC method with the properties that transports, clients and request handling need.
 
-A method's handler, field rules and feature level are declared in `blixard.services.SUBJECT.rpcs`.
-Transports need no change for a new method.
+A method's handler, validation rules and minimum cluster feature level are declared in the `rpcs`
+module of its package under `blixard.services`. Transports need no change for a new method.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ class Kind(StrEnum):
     UNARY = "unary"
     SERVER_STREAM = "server_stream"
     UPLOAD = "upload"  # one request followed by a byte stream; one reply
-    BIDIRECTIONAL = "bidirectional"  # two concurrent streams; the first request is immediate
+    BIDIRECTIONAL = "bidirectional"  # two concurrent streams; the first request is sent at once
 
 
 class Effect(StrEnum):
@@ -34,7 +34,10 @@ class Effect(StrEnum):
 
 
 class Routing(StrEnum):
-    """The node that executes a call, regardless of which node receives the call."""
+    """The node that executes a call, regardless of which node receives the call.
+
+    In the comments below, `name`, `node` and `version` are fields of the request.
+    """
 
     HERE = "here"  # the receiving node
     LEADER = "leader"  # the leader, whose decisions are based on the latest state
@@ -68,8 +71,9 @@ class Method:
     - `waits`: the call can last as long as the caller wants, and ends when the node stops.
     - `needs_quorum`: false for a method that concerns only the local node or its view.
     - `group`: selects the preferred transport when a node forwards the call.
-    - `equivalents`: for a declarative method, the keys of its imperative equivalents. A caller
-      that may make a change with those methods may also make it declaratively.
+    - `equivalents`: for a declarative method such as ApplyVm, the keys of the imperative methods
+      that make the same changes, such as CreateVm. A caller that may make a change with those
+      methods may also make it declaratively.
     """
 
     service: str
@@ -117,7 +121,7 @@ def _row(
     equivalents: tuple[str, ...] = (),
 ) -> Method:
     """Return a row. By default, the method of ``StartVmRequest`` is named ``StartVm``."""
-    decides = effect is Effect.REPLICATED and kind is Kind.UNARY
+    runs_on_leader = effect is Effect.REPLICATED and kind is Kind.UNARY
     return Method(
         service=service.name,
         name=name or request.__name__.removesuffix("Request"),
@@ -127,7 +131,7 @@ def _row(
         effect=effect,
         kind=kind,
         waits=waits,
-        where=where or (Routing.LEADER if decides else Routing.HERE),
+        where=where or (Routing.LEADER if runs_on_leader else Routing.HERE),
         needs_quorum=needs_quorum,
         group=group or service.group,
         resource=resource or service.resource,

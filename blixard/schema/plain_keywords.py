@@ -18,18 +18,21 @@ _SPECIAL = re.compile(r"[\\^$.*+?()\[\]{}|]")
 
 
 def with_keywords(schema: Json, keywords: Mapping[str, Any]) -> Json:
-    """Return a field's schema narrowed by a rule. The result accepts all that the rule accepts."""
-    found, words = dict(schema), dict(keywords)
+    """Return a field's schema narrowed by a rule.
+
+    The result may be less strict than the rule, but never rejects a value that the rule accepts.
+    """
+    narrowed, remaining = dict(schema), dict(keywords)
     for inner in ("items", "additionalProperties"):
-        if inner in words:
-            found[inner] = with_keywords(found[inner], words.pop(inner))
-    if found.get("type") == "string":
-        words = _string_keywords(words)
-    elif found.get("type") == "integer" and "anyOf" in words:
-        words = _number_keywords(words)
-    elif "not" in words:  # excludes an enum value that is valid in other fields
-        words = _with_note(words, f"Not `{words.pop('not')['const']}`.")
-    return {**found, **words}
+        if inner in remaining:
+            narrowed[inner] = with_keywords(narrowed[inner], remaining.pop(inner))
+    if narrowed.get("type") == "string":
+        remaining = _string_keywords(remaining)
+    elif narrowed.get("type") == "integer" and "anyOf" in remaining:
+        remaining = _number_keywords(remaining)
+    elif "not" in remaining:  # excludes an enum value that is valid in other fields
+        remaining = _with_note(remaining, f"Not `{remaining.pop('not')['const']}`.")
+    return {**narrowed, **remaining}
 
 
 def _string_keywords(keywords: Json) -> Json:

@@ -1,4 +1,4 @@
-"""Creates and loads a node's copy of the cluster CA. Only voters have the CA key. Blocking.
+"""Creates and loads a node's copy of the cluster CA. Only Raft voters have the CA key. Blocking.
 
 A missing or damaged CA is an error and is never replaced automatically, because clients and nodes
 have pinned the CA. A node without the key has a marker file, which distinguishes it from a node
@@ -74,6 +74,7 @@ class Authority(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def signing_key(self) -> PrivateKey:
         """The CA key.
+
         :raises BlixardError: UNAVAILABLE if this node does not have the key.
         """
         if self.key is None:
@@ -87,7 +88,7 @@ class Authority(msgspec.Struct, frozen=True, kw_only=True):
 def create(directory: Path, *, cluster_id: str, now: datetime) -> None:
     """Create a directory with the CA of a new cluster.
 
-    :raises OSError: as `blixard.security.keyfiles.create_directory`.
+    :raises OSError: if the directory cannot be written, or exists and is not empty.
     """
     key = new_key()
     ca = new_ca(key, cluster_id=cluster_id, now=now)

@@ -56,11 +56,11 @@ def read(der: bytes) -> PresentedCertificate:
         key = certificate.public_key()
     except ValueError:
         uris, key = [], None
-    named = _TOKEN_URI.fullmatch(uris[0]) if len(uris) == 1 else None
-    if named is None or not isinstance(key, PublicKey):
+    match = _TOKEN_URI.fullmatch(uris[0]) if len(uris) == 1 else None
+    if match is None or not isinstance(key, PublicKey):
         raise BlixardError(
             Code.UNAUTHENTICATED,
             "the certificate is not a client certificate for this API: create one with blixard "
             "cert create",
         )
-    return PresentedCertificate(id=named[1], key_sha256=key_sha256(key))
+    return PresentedCertificate(id=match[1], key_sha256=key_sha256(key))

@@ -1,6 +1,9 @@
 """Validates and evaluates Cedar policies: the default set together with the operator's policies.
 
 cedarpy is imported on first use, because the import is slow and most clusters have no policies.
+
+A feature level is a version number for the features that every node of the cluster supports. Newer
+levels add attributes to the Cedar schema.
 """
 
 from __future__ import annotations
@@ -78,16 +81,16 @@ def schema(methods: Mapping[str, str], *, level: int = FEATURE_LEVEL) -> str:
 
     :param methods: the permission that each method requires, by method key.
     """
-    older = level < POLICY_WORDS_LEVEL
-    of_thing = "name: String, tenant: String"
-    of_thing += "" if older else ", node: String, labels: Set<String>"
-    context = "" if older else ", context: { hour: Long, weekday: String }"
-    of_caller = "kind: String, name: String, role: String, tenants: Set<String>"
-    of_caller += "" if level < TEAMS_LEVEL else ", delegated: Bool"
+    is_old_schema = level < POLICY_WORDS_LEVEL
+    resource_attributes = "name: String, tenant: String"
+    resource_attributes += "" if is_old_schema else ", node: String, labels: Set<String>"
+    context = "" if is_old_schema else ", context: { hour: Long, weekday: String }"
+    caller_attributes = "kind: String, name: String, role: String, tenants: Set<String>"
+    caller_attributes += "" if level < TEAMS_LEVEL else ", delegated: Bool"
     applies = f"appliesTo {{ principal: Caller, resource: [Vm, Image, Volume, Cluster]{context} }}"
     lines = [
-        f"entity Caller = {{ {of_caller} }};",
-        *(f"entity {name} = {{ {of_thing} }};" for name in _ENTITY_TYPES.values()),
+        f"entity Caller = {{ {caller_attributes} }};",
+        *(f"entity {name} = {{ {resource_attributes} }};" for name in _ENTITY_TYPES.values()),
         *(f'action "{permission.value}" {applies};' for permission in BY_ROLE),
     ]
     groups = {permission.value for permission in BY_ROLE}
@@ -102,7 +105,7 @@ def schema(methods: Mapping[str, str], *, level: int = FEATURE_LEVEL) -> str:
 def check(text: str, methods: Mapping[str, str], field: str = "text") -> int:
     """Validate a policy text and return the number of policies in it. Blocking.
 
-    :param methods: as for `schema`.
+    :param methods: the permission that each method requires, by method key.
     :raises BlixardError: INVALID_ARGUMENT, with Cedar's message, if the text is not valid.
     """
     import cedarpy  # noqa: PLC0415 - see the module
@@ -155,14 +158,15 @@ def _parse_error(text: str) -> str:
 
 def _parse(text: str) -> list[Any]:
     """Parse a text into policies in Cedar's JSON form.
+
     :raises ValueError: if it is invalid.
     """
     import cedarpy  # noqa: PLC0415 - see the module
 
-    found = json.loads(cedarpy.policies_to_json_str(text))
-    if found["templates"]:
+    document = json.loads(cedarpy.policies_to_json_str(text))
+    if document["templates"]:
         raise ValueError("templates (?principal, ?resource) are not supported")
-    policies = found["staticPolicies"]  # ordered as text: policy10 precedes policy2
+    policies = document["staticPolicies"]  # keys sort as text, with policy10 before policy2
     return [policies[f"policy{number}"] for number in range(len(policies))]
 
 
@@ -184,7 +188,7 @@ class PolicySet:
                     f"this version cannot parse policy {name}, so calls cannot be authorized: "
                     f"delete the policy over a node's Unix socket: {error}",
                 ) from error
-            policies |= {f"{kind}/{name}/{place}": policy for place, policy in enumerate(parsed)}
+            policies |= {f"{kind}/{name}/{index}": policy for index, policy in enumerate(parsed)}
         document = {"staticPolicies": policies, "templates": {}, "templateLinks": []}
         self._set = cedarpy.PolicySet.from_json_str(json.dumps(document))
         self._is_authorized = cedarpy.is_authorized
@@ -223,9 +227,9 @@ class PolicySet:
         :param hours: the current time in full hours since 1970 (UTC).
         """
         caller = {"type": "Caller", "id": f"{principal.kind}:{principal.name}"}
-        thing = {"type": _ENTITY_TYPES[resource.kind], "id": resource.name}
+        resource_uid = {"type": _ENTITY_TYPES[resource.kind], "id": resource.name}
         group = {"type": "Action", "id": permission}
-        done = {"type": "Action", "id": action}
+        action_uid = {"type": "Action", "id": action}
         attributes = {
             "kind": principal.kind,
             "name": principal.name,
@@ -233,7 +237,7 @@ class PolicySet:
             "tenants": list(principal.tenants),
             "delegated": principal.delegated,
         }
-        of_thing = {
+        resource_attributes = {
             "name": resource.name,
             "tenant": resource.tenant,
             "node": resource.node,
@@ -241,19 +245,27 @@ class PolicySet:
         }
         entities: list[dict[str, Any]] = [
             {"uid": caller, "attrs": attributes, "parents": []},
-            {"uid": thing, "attrs": of_thing, "parents": []},
+            {"uid": resource_uid, "attrs": resource_attributes, "parents": []},
             {"uid": group, "attrs": {}, "parents": []},
         ]
-        if done != group:
-            entities.append({"uid": done, "attrs": {}, "parents": [group]})
-        now = {"hour": hours % 24, "weekday": WEEKDAYS[(hours // 24 + 3) % 7]}
-        request = {"principal": caller, "action": done, "resource": thing, "context": now}
-        found = self._is_authorized(request, self._set, entities)
-        # Cedar ignores a policy that fails to evaluate, but that policy might forbid the call.
-        failed = _FAILED_POLICY.findall(" ".join(found.diagnostics.errors))
-        if found.allowed and not found.diagnostics.errors:
+        if action_uid != group:
+            entities.append({"uid": action_uid, "attrs": {}, "parents": [group]})
+        context = {"hour": hours % 24, "weekday": WEEKDAYS[(hours // 24 + 3) % 7]}
+        request = {
+            "principal": caller,
+            "action": action_uid,
+            "resource": resource_uid,
+            "context": context,
+        }
+        result = self._is_authorized(request, self._set, entities)
+        # Cedar ignores a policy that fails to evaluate, but that policy might have forbidden the
+        # call, so an evaluation error denies the call.
+        failed = _FAILED_POLICY.findall(" ".join(result.diagnostics.errors))
+        if result.allowed and not result.diagnostics.errors:
             return None
-        if found.allowed:
+        if result.allowed:
             return min(failed, default="that failed")
-        own = [key.split("/")[1] for key in found.diagnostics.reasons if key.startswith("own/")]
-        return min(own + failed, default="")
+        forbidding = [
+            key.split("/")[1] for key in result.diagnostics.reasons if key.startswith("own/")
+        ]
+        return min(forbidding + failed, default="")

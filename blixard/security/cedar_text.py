@@ -27,9 +27,9 @@ class PolicyText:
     def __init__(self, text: str) -> None:
         self._text = text
         self._tokens = [
-            _Token(found["token"], found.start("token"), found.end("token"))
-            for found in _TOKEN.finditer(text)
-            if found["token"]
+            _Token(match["token"], match.start("token"), match.end("token"))
+            for match in _TOKEN.finditer(text)
+            if match["token"]
         ]
 
     def locate(self, fragment: str, policy: int | None = None) -> str:
@@ -39,10 +39,10 @@ class PolicyText:
         result is the start of the searched range.
         """
         tokens = self._tokens if policy is None else self._policy_tokens(policy)
-        wanted = [found["token"] for found in _TOKEN.finditer(fragment) if found["token"]]
-        for at in range(len(tokens)):
-            if wanted and [token.text for token in tokens[at : at + len(wanted)]] == wanted:
-                return self._format_position(tokens[at].begin)
+        wanted = [match["token"] for match in _TOKEN.finditer(fragment) if match["token"]]
+        for index in range(len(tokens)):
+            if wanted and [token.text for token in tokens[index : index + len(wanted)]] == wanted:
+                return self._format_position(tokens[index].begin)
         return self._format_position(tokens[0].begin if tokens else 0)
 
     def describe_syntax_error(self, error: str, parse_error: Callable[[str], str]) -> str:
@@ -67,38 +67,40 @@ class PolicyText:
             return (
                 f"{self._format_position(before.end)}: missing semicolon at the end of the policy"
             )
-        named = _quoted_fragment(error)
-        if named and named != self._tokens[low].text:
+        fragment = _quoted_fragment(error)
+        if fragment and fragment != self._tokens[low].text:
             policy = sum(token.text == ";" for token in self._tokens[:low])
-            return f"{self.locate(named, policy)}: {error}"
-        if odd := lookalike(self._tokens[low].text):
-            error = f"this is {odd}"
+            return f"{self.locate(fragment, policy)}: {error}"
+        if description := lookalike(self._tokens[low].text):
+            error = f"this is {description}"
         return f"{self._format_position(self._tokens[low].begin)}: {error}"
 
     def describe_validation_errors(self, errors: Iterable[tuple[str, str]]) -> list[str]:
-        """Return validation errors with positions. Cedar's repeats per resource type are merged.
+        """Return validation errors with positions.
+
+        Cedar repeats an error for each resource type. Such repeats are merged into one message.
 
         :param errors: pairs of policy ID (``policyN``) and message.
         """
-        found: dict[str, list[str]] = {}
+        by_position: dict[str, list[str]] = {}
         explained = set()
         for policy, error in errors:
             number = int(policy.removeprefix("policy") or 0)
             message = _POLICY_PREFIX.sub("", error)
-            named = _quoted_fragment(message)
-            if named:
+            fragment = _quoted_fragment(message)
+            if fragment:
                 explained.add(number)
             elif number in explained:
                 continue  # a consequence of an earlier error in the same policy
-            found.setdefault(self.locate(named, number), []).append(message)
+            by_position.setdefault(self.locate(fragment, number), []).append(message)
         return [
             f"{place}: "
             f"{messages[0] if len(messages) == 1 else _ENTITY_TYPE_SUFFIX.sub('', messages[0])}"
-            for place, messages in found.items()
+            for place, messages in by_position.items()
         ]
 
     def _policy_tokens(self, number: int) -> list[_Token]:
-        ends = [at + 1 for at, token in enumerate(self._tokens) if token.text == ";"]
+        ends = [index + 1 for index, token in enumerate(self._tokens) if token.text == ";"]
         begin = ends[number - 1] if 0 < number <= len(ends) else 0
         return self._tokens[begin : ends[number] if number < len(ends) else None]
 
@@ -108,5 +110,5 @@ class PolicyText:
 
 def _quoted_fragment(error: str) -> str:
     """Return the policy fragment that an error message quotes, or '' if it quotes none."""
-    found = _QUOTED_FRAGMENT.search(error)
-    return "" if found is None else found["quoted"] or found["last"]
+    match = _QUOTED_FRAGMENT.search(error)
+    return "" if match is None else match["quoted"] or match["last"]

@@ -23,11 +23,11 @@ def warnings(text: str, policies: Sequence[Any], callers: Collection[str]) -> tu
     :param policies: the policies in Cedar's JSON form, in the order of the text.
     :param callers: the names of all tokens and certificates.
     """
-    where, found = PolicyText(text), dict[str, None]()
+    policy_text, messages = PolicyText(text), dict[str, None]()
     for number, policy in enumerate(policies):
-        for words, why in _node_warnings(policy, callers):
-            found[f"{where.locate(words, number)}: {words} {why}"] = None
-    return tuple(found)
+        for fragment, reason in _node_warnings(policy, callers):
+            messages[f"{policy_text.locate(fragment, number)}: {fragment} {reason}"] = None
+    return tuple(messages)
 
 
 def _node_warnings(node: Any, callers: Collection[str]) -> Iterator[tuple[str, str]]:
@@ -48,28 +48,30 @@ def _node_warnings(node: Any, callers: Collection[str]) -> Iterator[tuple[str, s
 
 
 def _entity_warnings(kind: str, name: str, callers: Collection[str]) -> Iterator[tuple[str, str]]:
-    words = f"{kind}::{json.dumps(name, ensure_ascii=False)}"
+    fragment = f"{kind}::{json.dumps(name, ensure_ascii=False)}"
     if kind == "Image" and ":" not in name:
-        yield words, f'matches no image: include the version, as in Image::"{name}:1"'
+        yield fragment, f'matches no image: include the version, as in Image::"{name}:1"'
     if kind != "Caller":
         return
-    origin, colon, own = name.partition(":")
+    origin, colon, caller_name = name.partition(":")
     if colon and origin not in _CALLER_KINDS:
-        yield words, "is not subject to policies, which apply only to tokens and certificates"
+        yield fragment, "is not subject to policies, which apply only to tokens and certificates"
     elif not colon:
         yield (
-            words,
+            fragment,
             f'matches no caller: write Caller::"token:{name}" or Caller::"certificate:{name}"',
         )
-    elif own not in callers:
-        yield words, f"matches no existing caller: {_suggest_callers(own, callers)}"
+    elif caller_name not in callers:
+        yield fragment, f"matches no existing caller: {_suggest_callers(caller_name, callers)}"
 
 
 def _suggest_callers(name: str, callers: Collection[str]) -> str:
-    near = get_close_matches(name, callers, _SUGGESTIONS_MAX) or sorted(callers)[:_SUGGESTIONS_MAX]
+    suggestions = (
+        get_close_matches(name, callers, _SUGGESTIONS_MAX) or sorted(callers)[:_SUGGESTIONS_MAX]
+    )
     return (
-        f"known callers include {', '.join(near)}"
-        if near
+        f"known callers include {', '.join(suggestions)}"
+        if suggestions
         else "there are no tokens or certificates"
     )
 
@@ -87,5 +89,5 @@ def _comparison_warnings(attribute: Any, values: Any) -> Iterator[tuple[str, str
     for element in values.get("Set", [values]):
         value = element.get("Value")
         if isinstance(value, str) and value not in known:
-            words = json.dumps(value, ensure_ascii=False)
-            yield words, f"is not a valid {access['attr']}: expected one of {', '.join(known)}"
+            fragment = json.dumps(value, ensure_ascii=False)
+            yield fragment, f"is not a valid {access['attr']}: expected one of {', '.join(known)}"

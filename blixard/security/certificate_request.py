@@ -2,8 +2,8 @@
 
 A request proves that its sender has the key. It contains the node's name and the host names and
 addresses at which clients reach the node. The cluster, not the sender, assigns the identity in the
-certificate. The node's peer ID has a separate proof, in an attribute that versions before 0.4.0
-ignore.
+certificate. The node's peer ID (its Ed25519 public key) needs a separate proof of possession, which
+is in an attribute that versions before 0.4.0 ignore.
 """
 
 from __future__ import annotations
@@ -42,6 +42,7 @@ def new_request(
     key: PrivateKey, *, name: str, names: Sequence[str], peer_key: PeerKey | None = None
 ) -> bytes:
     """Return a PEM request.
+
     :raises BlixardError: INVALID_ARGUMENT for an invalid host name.
     """
     subject = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, name)])
@@ -58,6 +59,7 @@ def new_request(
 
 def read_request(pem: bytes) -> CertificateRequest:
     """Parse and verify a request.
+
     :raises BlixardError: INVALID_ARGUMENT if it is invalid.
     """
     try:

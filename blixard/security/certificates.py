@@ -22,10 +22,12 @@ from blixard.security.peer_id import host_of
 
 CA_LIFETIME = timedelta(days=3650)
 NODE_LIFETIME = timedelta(days=365)
-# Peers' clocks may be behind the one that issued the certificate.
+# Certificates become valid before they are issued, because a peer's clock may be behind the
+# issuer's clock.
 BACKDATE = timedelta(hours=1)
-# A voter issues its own certificate. Without this margin, a voter whose clock is ahead would lock
-# itself out of the cluster.
+# A Raft voter issues its own certificate. If its clock is ahead, its peers would reject the
+# certificate as not yet valid, and the voter would be locked out of the cluster. Node certificates
+# are therefore backdated much further.
 NODE_BACKDATE = timedelta(days=30)
 
 _DNS_LABEL = r"[a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9_])?"
@@ -146,7 +148,7 @@ def new_caller_certificate(
     """Create a certificate for TLS clients only, which expires no later than the CA."""
     names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(uri)])
     uses = (ExtendedKeyUsageOID.CLIENT_AUTH,)
-    starts = now - BACKDATE
+    not_before = now - BACKDATE
     return _new_leaf(
         key,
         ca,
@@ -154,7 +156,7 @@ def new_caller_certificate(
         subject=subject,
         names=names,
         uses=uses,
-        not_before=starts,
+        not_before=not_before,
         not_after=not_after,
     )
 
@@ -173,9 +175,9 @@ def _new_leaf(
     ca_identifier = ca.extensions.get_extension_for_class(x509.SubjectKeyIdentifier).value
     not_before = max(not_before, ca.not_valid_before_utc)
     not_after = min(not_after, ca.not_valid_after_utc)
-    called = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, subject)])
+    subject_name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, subject)])
     return (
-        _builder(called, ca.subject, key, not_before, not_after)
+        _builder(subject_name, ca.subject, key, not_before, not_after)
         .add_extension(x509.BasicConstraints(ca=False, path_length=None), critical=True)
         .add_extension(_key_usage(digital_signature=True), critical=True)
         .add_extension(x509.ExtendedKeyUsage(uses), critical=False)
@@ -193,9 +195,11 @@ def node_names(
     identity: NodeIdentity, names: Sequence[str], peer_id: str
 ) -> x509.SubjectAlternativeName:
     """Return a node certificate's alternative names: host names, addresses and identity."""
-    own = [identity.host, *([host_of(peer_id)] if peer_id else [])]
+    identity_hosts = [identity.host, *([host_of(peer_id)] if peer_id else [])]
     uri = x509.UniformResourceIdentifier(identity.uri)
-    return x509.SubjectAlternativeName([*alternative_names(names), *map(x509.DNSName, own), uri])
+    return x509.SubjectAlternativeName(
+        [*alternative_names(names), *map(x509.DNSName, identity_hosts), uri]
+    )
 
 
 def is_signed_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:

@@ -1,6 +1,6 @@
 """Authenticates callers: turns the credentials from a transport into a ``Principal``.
 
-The functions do no I/O. Their callers look up the records.
+The functions do no I/O, so the calling code looks up the token records in the cluster state.
 """
 
 from __future__ import annotations
@@ -50,8 +50,8 @@ def from_certificate(
 ) -> Principal:
     """Authenticate a caller by a client certificate, using the token that it represents.
 
-    :param record: as in `from_token`.
-    :raises BlixardError: as `from_token`.
+    :param record: the record with the token's ID, or None if there is none.
+    :raises BlixardError: UNAUTHENTICATED for an unknown, revoked or expired certificate.
     """
     if record is None or not presented.matches(record.secret_sha256):
         raise BlixardError(Code.UNAUTHENTICATED, "the certificate is unknown to this cluster")
@@ -59,7 +59,10 @@ def from_certificate(
 
 
 def from_ticket(record: TokenRecord | None, *, now_ms: int) -> Principal:
-    """Return the principal for a verified console ticket. Raises as `from_token` does."""
+    """Return the principal for a verified console ticket.
+
+    :raises BlixardError: UNAUTHENTICATED if the ticket's token is unknown, revoked or expired.
+    """
     if record is None:
         raise BlixardError(
             Code.UNAUTHENTICATED, "the console ticket's token is unknown to this cluster"

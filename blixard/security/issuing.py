@@ -32,8 +32,8 @@ from blixard.security.wrapping import unwrap, wrap
 class Secrets(msgspec.Struct, frozen=True, kw_only=True):
     """The cluster's secrets. ``repr`` omits both keys.
 
-    `state_key` is the content of the key file that decrypts secrets in the state. `ca_key` is the
-    CA key (PEM) for a voter, and empty for other nodes.
+    `state_key` is the content of the key file that decrypts secrets in the cluster state. `ca_key`
+    is the CA key (PEM) for a Raft voter, and empty for other nodes.
     """
 
     state_key: bytes
@@ -66,8 +66,9 @@ class Issuer:
         """Issue a node's certificate and secrets. Blocking.
 
         :param voter: whether the node also receives the CA key.
-        :raises BlixardError: as `Authority.certify`; FAILED_PRECONDITION if the files are damaged;
-            UNAVAILABLE if they cannot be read.
+        :raises BlixardError: PERMISSION_DENIED if the request is for another node's name;
+            FAILED_PRECONDITION if the key files are damaged; UNAVAILABLE if they cannot be read or
+            this node lacks the CA key.
         """
         ca = self._load_authority(identity.cluster_id, now)
         certificate = ca.certify(request, identity, now=now)
@@ -88,9 +89,9 @@ class Issuer:
         :raises BlixardError: as `issue`.
         """
         ca = self._load_authority(cluster_id, now)
-        ends = ca.certificate.not_valid_after_utc
+        not_after = ca.certificate.not_valid_after_utc
         if token.expires_at_ms:
-            ends = min(ends, datetime.fromtimestamp(token.expires_at_ms / 1000, UTC))
+            not_after = min(not_after, datetime.fromtimestamp(token.expires_at_ms / 1000, UTC))
         certificate = new_caller_certificate(
             request.key,
             ca.certificate,
@@ -98,12 +99,13 @@ class Issuer:
             subject=token.name[:64],
             uri=caller_uri(cluster_id, token.id),
             now=now,
-            not_after=ends,
+            not_after=not_after,
         )
         return certificate_pem(certificate)
 
     def check(self, cluster_id: str, now: datetime) -> None:
         """Check that this node can issue certificates.
+
         :raises BlixardError: as `issue`.
         """
         _ = self._load_authority(cluster_id, now).signing_key
@@ -123,7 +125,8 @@ class Issuer:
 
 def decrypt_secrets(box: bytes, key: PrivateKey, identity: NodeIdentity) -> Secrets:
     """Decrypt the secrets from `Issuer.issue`.
-    :raises BlixardError: as `unwrap`.
+
+    :raises BlixardError: FAILED_PRECONDITION if the data is damaged or is for another node.
     """
     return msgspec.msgpack.decode(unwrap(box, key, identity.uri), type=Secrets)
 

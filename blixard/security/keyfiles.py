@@ -1,8 +1,8 @@
 """Writes key files atomically and durably, and rejects key files that other users can read.
 
-A file or directory is created under a temporary name, synced and renamed. A process that is killed
-in between leaves only the temporary name, which ``remove_temporary_files`` removes at the next
-start.
+A file or directory is created under a temporary name, flushed to disk and renamed. A process that
+is killed in between leaves only the temporary name, which ``remove_temporary_files`` removes at the
+next start.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def create_directory(path: Path, files: Mapping[str, bytes]) -> None:
 
     An empty directory of that name is replaced.
 
-    :raises OSError: among others when the directory exists and is not empty.
+    :raises OSError: on a file error, or if the directory exists and is not empty.
     """
     temporary = Path(tempfile.mkdtemp(prefix=_TEMPORARY_PREFIX, dir=path.parent))
     try:

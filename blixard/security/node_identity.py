@@ -23,7 +23,7 @@ NODE_HOST_SUFFIX = ".blixard.internal"
 
 
 class NodeIdentity(msgspec.Struct, frozen=True, kw_only=True):
-    """One node of one cluster. `number` is the node's ID in the log and is never reused."""
+    """One node of one cluster. `number` is its ID in the consensus log and is never reused."""
 
     cluster_id: str
     name: str
@@ -48,7 +48,8 @@ class NodeIdentity(msgspec.Struct, frozen=True, kw_only=True):
 
 def cluster_uri(cluster_id: str) -> str:
     """Return the URI in the CA certificate.
-    :raises BlixardError: as `NodeIdentity.uri`.
+
+    :raises BlixardError: INVALID_ARGUMENT if `cluster_id` is not valid in a URI.
     """
     return f"{_SCHEME}{_check_uri_part('cluster_id', cluster_id)}"
 
@@ -64,9 +65,13 @@ def identity_of(certificate: x509.Certificate) -> NodeIdentity:
         uris = []
     parts = uris[0].removeprefix(_SCHEME).split("/") if len(uris) == 1 else []
     if len(parts) == 3 and _NUMBER.fullmatch(parts[2]) and int(parts[2]) <= NUMBER_MAX:
-        found = NodeIdentity(cluster_id=parts[0], name=parts[1], number=int(parts[2]))
-        if _ID.fullmatch(found.cluster_id) and _ID.fullmatch(found.name) and found.uri == uris[0]:
-            return found
+        identity = NodeIdentity(cluster_id=parts[0], name=parts[1], number=int(parts[2]))
+        if (
+            _ID.fullmatch(identity.cluster_id)
+            and _ID.fullmatch(identity.name)
+            and identity.uri == uris[0]
+        ):
+            return identity
     raise BlixardError(
         Code.UNAUTHENTICATED,
         f"the certificate contains no node identity ({_SCHEME}CLUSTER/NAME/NUMBER)",
@@ -86,18 +91,20 @@ def names_of(
     certificate: x509.Certificate | x509.CertificateSigningRequest,
 ) -> tuple[x509.GeneralName, ...]:
     """Return the subject alternative names.
+
     :raises ValueError: for malformed extensions.
     """
     try:
-        found = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
+        extension = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
     except x509.ExtensionNotFound:
         return ()
-    return tuple(found.value)
+    return tuple(extension.value)
 
 
 def uris_of(certificate: x509.Certificate) -> list[str]:
     """Return the URIs among the alternative names.
-    :raises ValueError: as `names_of`.
+
+    :raises ValueError: for malformed extensions.
     """
     names = names_of(certificate)
     return [name.value for name in names if isinstance(name, x509.UniformResourceIdentifier)]

@@ -2,7 +2,8 @@
 
 The CA binds this peer ID to the node's certificate as an additional host name, so that TLS can
 verify a connection to a peer ID. The requester must prove possession of the Ed25519 key by signing
-the public key that is to be certified. The proof is useless with any other key.
+the public key that is to be certified. An attacker therefore cannot reuse the proof in a request
+for another key.
 """
 
 from __future__ import annotations
@@ -49,6 +50,7 @@ def peer_key_pem(key: PeerKey) -> bytes:
 
 def read_peer_key(pem: bytes) -> PeerKey:
     """Parse a PEM peer key.
+
     :raises ValueError, TypeError, UnsupportedAlgorithm: if invalid.
     """
     key = serialization.load_pem_private_key(pem, password=None)
@@ -107,7 +109,7 @@ def certified_id(certificate: x509.Certificate) -> str:
         names = [str(name.value) for name in names_of(certificate)]
     except ValueError:
         return ""
-    labels = [found[1] for name in names if (found := _HOST.fullmatch(name))]
+    labels = [match[1] for name in names if (match := _HOST.fullmatch(name))]
     try:
         ids = [base64.b32decode(f"{label}====", casefold=True).hex() for label in labels]
     except binascii.Error:
@@ -123,15 +125,16 @@ def create_proof(key: PeerKey, certified: ec.EllipticCurvePublicKey) -> bytes:
 
 def verify_proof(proof: bytes, certified: ec.EllipticCurvePublicKey) -> str:
     """Verify a proof from `create_proof` and return the peer ID.
+
     :raises ValueError: if invalid.
     """
-    found = _PROOF.fullmatch(proof)
-    if found is None:
+    match = _PROOF.fullmatch(proof)
+    if match is None:
         raise ValueError("the proof of the peer ID is malformed")
-    public = bytes.fromhex(found[1].decode())
+    public = bytes.fromhex(match[1].decode())
     try:
         key = Ed25519PublicKey.from_public_bytes(public)
-        key.verify(bytes.fromhex(found[2].decode()), _proof_payload(certified))
+        key.verify(bytes.fromhex(match[2].decode()), _proof_payload(certified))
     except InvalidSignature as error:
         raise ValueError(
             "the proof of the peer ID is invalid: the peer key did not sign this request"

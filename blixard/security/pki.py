@@ -2,8 +2,8 @@
 
 The directory holds the CA (see `blixard.security.authority`) and ``node.pem``. That file contains
 the node's key, its certificate and the CA certificate, so that a renewal is atomic. Listeners
-present the CA certificate too, because a joining host knows only its hash. Renewal does not change
-the peer key (see `blixard.security.peer_id`).
+present the CA certificate too, because a joining host knows only the hash of that certificate.
+Renewal does not change the peer key (see `blixard.security.peer_id`).
 
 A node that has the CA key renews its own certificate. Any other node requests a certificate from a
 node with the key, and stores the result with `install_certificate`.
@@ -109,17 +109,19 @@ def ensure(
             authority.create(directory, cluster_id=identity.cluster_id, now=now)
         keyfiles.remove_temporary_files(directory)
         ca = authority.load(directory, cluster_id=identity.cluster_id, now=now)
-        held, peer_id = _load_node(directory / NODE_FILE), id_of(ensure_peer_key(directory))
-        wanted = node_names(identity, names, peer_id)
-        reason = _renewal_reason(held, ca.certificate, wanted, now) or (
+        current, peer_id = _load_node(directory / NODE_FILE), id_of(ensure_peer_key(directory))
+        expected_names = node_names(identity, names, peer_id)
+        reason = _renewal_reason(current, ca.certificate, expected_names, now) or (
             "renewal was requested" if force_renewal else ""
         )
         if ca.key is None:
-            if held is None or not _is_valid(held.certificate, ca.certificate, now):
+            if current is None or not _is_valid(current.certificate, ca.certificate, now):
                 raise _cannot_renew_error(directory, reason)
-            return _credentials(directory, ca, held.certificate, held.key, renewal_reason=reason)
-        if held is not None and not reason:
-            return _credentials(directory, ca, held.certificate, held.key)
+            return _credentials(
+                directory, ca, current.certificate, current.key, renewal_reason=reason
+            )
+        if current is not None and not reason:
+            return _credentials(directory, ca, current.certificate, current.key)
         key = new_key()
         certificate = new_node_certificate(
             key.public_key(),
@@ -145,7 +147,9 @@ def install_certificate(
     identity: NodeIdentity,
     now: datetime,
 ) -> NodeCredentials:
-    """Store a certificate (PEM) that another node issued for `key`. Blocking, as `ensure`.
+    """Store a certificate (PEM) that another node issued for `key`.
+
+    Blocking; one caller at a time.
 
     :param ca_key: the CA key (PEM) for a voter; empty for other nodes.
     :raises BlixardError: as `ensure`; INTERNAL if the certificate does not match the request.
@@ -153,7 +157,7 @@ def install_certificate(
     try:
         ca = authority.load(directory, cluster_id=identity.cluster_id, now=now)
         issued = x509.load_pem_x509_certificate(certificate)
-        # A voter before 0.4.0 leaves the peer id out.
+        # An issuing node older than 0.4.0 omits the peer ID from the certificate.
         peer_id_matches = certified_id(issued) in ("", id_of(ensure_peer_key(directory)))
         if not (
             peer_id_matches and matches_key(issued, key) and _is_valid(issued, ca.certificate, now)
@@ -176,8 +180,9 @@ def node_file(key: PrivateKey, certificate: x509.Certificate, ca: x509.Certifica
 def server_ssl_context(credentials: NodeCredentials) -> ssl.SSLContext:
     """Return a TLS server context that presents the node's certificate.
 
-    Only TLS 1.3 is allowed. Every client is Blixard's own or a current one (Python with OpenSSL
-    1.1.1 suffices), and excluding TLS 1.2 removes renegotiation, CBC suites and RSA key exchange.
+    Only TLS 1.3 is allowed. Blixard's own clients and all current clients support it (Python with
+    OpenSSL 1.1.1 suffices). Excluding TLS 1.2 removes renegotiation, CBC suites and RSA key
+    exchange.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
@@ -240,10 +245,10 @@ def _renewal_reason(
         return "the host names or addresses changed"
     if current.others != [ca]:
         return "the CA certificate is missing from the certificate file"
-    starts, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
-    if now < starts:
+    not_before, not_after = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    if now < not_before:
         return "the current certificate is not valid yet"
-    if now >= ends:
+    if now >= not_after:
         return "the current certificate has expired"
     if (due := renewal_time(certificate, ca)) and now > due:
         return "less than a third of the certificate's lifetime is left"
@@ -255,14 +260,14 @@ def renewal_time(certificate: x509.Certificate, ca: x509.Certificate) -> datetim
 
     Return None if the certificate expires with the CA, because a new one would not last longer.
     """
-    starts, ends = certificate.not_valid_before_utc, certificate.not_valid_after_utc
-    return ends - (ends - starts) / 3 if ends < ca.not_valid_after_utc else None
+    not_before, not_after = certificate.not_valid_before_utc, certificate.not_valid_after_utc
+    return not_after - (not_after - not_before) / 3 if not_after < ca.not_valid_after_utc else None
 
 
 def _is_valid(certificate: x509.Certificate, ca: x509.Certificate, now: datetime) -> bool:
     """Return whether other nodes accept the certificate."""
-    in_life = certificate.not_valid_before_utc <= now < certificate.not_valid_after_utc
-    return in_life and is_signed_by(certificate, ca)
+    is_current = certificate.not_valid_before_utc <= now < certificate.not_valid_after_utc
+    return is_current and is_signed_by(certificate, ca)
 
 
 def _cannot_renew_error(directory: Path, reason: str) -> BlixardError:

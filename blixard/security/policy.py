@@ -102,8 +102,8 @@ def includes_role(role: Role, other: Role) -> bool:
 
 def roles_with(permission: Permission) -> tuple[Role, ...]:
     """Return the roles that hold a permission, least privileged first."""
-    holders = [role for role in Role if has_permission(role, permission)]
-    return tuple(sorted(holders, key=lambda role: len(_ROLE_PERMISSIONS[role])))
+    roles = [role for role in Role if has_permission(role, permission)]
+    return tuple(sorted(roles, key=lambda role: len(_ROLE_PERMISSIONS[role])))
 
 
 def check(principal: Principal, permission: Permission, resource: Resource = CLUSTER) -> None:
@@ -112,13 +112,13 @@ def check(principal: Principal, permission: Permission, resource: Resource = CLU
     :raises BlixardError: PERMISSION_DENIED, naming the principal, the permission and the roles that
         hold it.
     """
-    kind, takes = _BY_CALLER_KIND.get(permission, ("", ""))
+    kind, requirement = _BY_CALLER_KIND.get(permission, ("", ""))
     if kind:
-        holds = principal.kind == kind
+        is_granted = principal.kind == kind
     else:
-        holds = principal.role is not None and has_permission(principal.role, permission)
+        is_granted = principal.role is not None and has_permission(principal.role, permission)
     if principal.tenants and not kind and not _is_tenant_permission(principal, permission):
-        # Reported before a missing role, because no role would help.
+        # Report the tenant restriction before a missing role, because no role would help.
         other = " or a delegated token" if permission in DELEGABLE else ""
         raise BlixardError(
             Code.PERMISSION_DENIED,
@@ -126,18 +126,22 @@ def check(principal: Principal, permission: Permission, resource: Resource = CLU
             f"{permission.value} is a cluster-wide permission and requires a token without "
             f"tenants{other}",
         )
-    if not holds:
-        takes = takes or "role " + " or ".join(role.value for role in roles_with(permission))
+    if not is_granted:
+        requirement = requirement or "role " + " or ".join(
+            role.value for role in roles_with(permission)
+        )
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            f"{principal.describe()} lacks the permission {permission.value}; it requires {takes}",
+            f"{principal.describe()} lacks the permission {permission.value}; it requires "
+            f"{requirement}",
             reason="" if kind else Reason.ROLE_REQUIRED,
         )
     if principal.tenants and not _is_in_tenant_scope(principal, permission, resource):
-        own = ", ".join(principal.tenants)
+        tenant_names = ", ".join(principal.tenants)
         raise BlixardError(
             Code.PERMISSION_DENIED,
-            f"{principal.describe()} is restricted to {own}: {permission.value} is denied on "
+            f"{principal.describe()} is restricted to {tenant_names}: {permission.value} is "
+            "denied on "
             f"resources that belong to {resource.tenant or 'the cluster'}",
         )
 

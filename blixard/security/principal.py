@@ -23,7 +23,8 @@ class Principal(Value, frozen=True, omit_defaults=True):
     - ``tenant``: always empty. Kept because nodes that run 0.3.0 send the field.
     - ``token``: the ID of the token's record. Only the node that received the call knows the ID:
       `encode` omits it, because 0.3.0 cannot decode the field.
-    - ``delegated``: the role also applies to the tenants' tokens and their part of the audit log.
+    - ``delegated``: whether the caller may also manage its tenants' tokens and read their audit
+      records, as far as its role allows.
     """
 
     kind: Literal["unix", "token", "certificate", "enrolment", "node", "local"]

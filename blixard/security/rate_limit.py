@@ -32,10 +32,10 @@ class RateLimiter:
         if not self._per_second:
             return
         key = (principal.kind, principal.name)
-        left, since = self._buckets.pop(key, (self._burst, now))
-        left = min(self._burst, left + (now - since) * self._per_second)
-        allowed = left >= 1
-        self._buckets[key] = (left - 1 if allowed else left, now)
+        tokens, updated_at = self._buckets.pop(key, (self._burst, now))
+        tokens = min(self._burst, tokens + (now - updated_at) * self._per_second)
+        allowed = tokens >= 1
+        self._buckets[key] = (tokens - 1 if allowed else tokens, now)
         if len(self._buckets) > CALLERS_MAX:
             self._buckets.popitem(last=False)
         if not allowed:
@@ -43,5 +43,5 @@ class RateLimiter:
                 Code.RESOURCE_EXHAUSTED,
                 f"{principal.describe()} exceeded the rate limit of {self._per_second} calls per "
                 "second (limits.calls_per_second)",
-                retry_after=(1 - left) / self._per_second,
+                retry_after=(1 - tokens) / self._per_second,
             )

@@ -5,8 +5,8 @@ A disk image is written by its uploader or by a guest, and QEMU's parsers have h
 none of this process's environment, has resource limits, and receives open descriptors instead of
 paths.
 
-util-linux's prlimit(1) and setpriv(1) apply these restrictions. Python code between fork and exec
-(a ``preexec_fn``) could deadlock in a process that has threads.
+util-linux's prlimit(1) and setpriv(1) apply these restrictions. They are used because Python code
+between fork and exec (a ``preexec_fn``) could deadlock in a process that has threads.
 """
 
 from __future__ import annotations
@@ -78,7 +78,10 @@ class RunResult:
     stderr: bytes
 
     def as_os_error(self) -> OSError | None:
-        """Return the error if a limit or a full disk ended the run. CPU time is a TimeoutError."""
+        """Return the error if a limit or a full disk ended the run.
+
+        An exceeded CPU time limit is returned as a TimeoutError.
+        """
         if self.status in {-signal.SIGXCPU, -signal.SIGKILL}:
             return TimeoutError()
         for number in (errno.EFBIG, errno.ENOSPC, errno.EDQUOT):
@@ -145,7 +148,7 @@ class Sandbox:
         return RunResult(status, output.result(), errors.result())
 
     def _command_prefix(self, limits: Limits) -> tuple[str, ...]:
-        confined: tuple[str, ...] = (
+        prefix: tuple[str, ...] = (
             *(_find_program("sh"), "-c", _UMASK_SCRIPT, "sh"),
             _find_program("prlimit"),
             f"--cpu={limits.cpu_seconds}",
@@ -161,8 +164,8 @@ class Sandbox:
         )
         if self.identity is not None:
             ids = (f"--reuid={self.identity.uid}", f"--regid={self.identity.gid}")
-            confined += (*ids, "--clear-groups")
-        return (*confined, "--")
+            prefix += (*ids, "--clear-groups")
+        return (*prefix, "--")
 
 
 def fd_path(fd: int) -> str:
@@ -213,9 +216,9 @@ async def _read_tail(
     stream: asyncio.StreamReader, count: int, on_output: Callable[[bytes], None] | None = None
 ) -> bytes:
     """Return the last `count` bytes of a stream, using bounded memory."""
-    kept = b""
+    tail = b""
     while data := await stream.read(1 << 16):
-        kept = (kept + data)[-count:]
+        tail = (tail + data)[-count:]
         if on_output is not None:
             on_output(data)
-    return kept
+    return tail

@@ -1,4 +1,4 @@
-"""Encrypts values that the state must not hold in plaintext, such as a VM's user-data.
+"""Encrypts values that the cluster state must not hold in plaintext, such as user-data.
 
 This is envelope encryption: each text has a random data key, which is wrapped by a cluster key. A
 node can therefore be given access to one text by giving it one data key. Both layers use
@@ -41,8 +41,8 @@ class SecretBox:
         self.key_id = _derive(root, b"id")[:8].hex()
         self._wrapping_key = AESGCM(_derive(root, b"wrap"))
         self._fingerprint_hmac = hmac.new(_derive(root, b"fingerprint"), digestmod="sha256")
-        # Separate from the fingerprint key: anyone who creates a VM can obtain the fingerprint of
-        # an arbitrary text, and could otherwise forge tickets.
+        # Console tickets have their own key. Anyone who creates a VM can obtain the fingerprint (an
+        # HMAC) of an arbitrary text, so with a shared key that user could forge ticket signatures.
         self._ticket_key = _derive(root, b"ticket")
         self._random = random
 
@@ -62,7 +62,7 @@ class SecretBox:
         return hmac.digest(self._ticket_key, data, "sha256")
 
     def seal(self, text: str, owner: str) -> Sealed:
-        """Encrypt a text. Decryption requires the same owner, `owner`."""
+        """Encrypt a text. Decryption requires the same `owner`."""
         data_key = self._random(_KEY_BYTES)
         return Sealed(
             key_id=self.key_id,
@@ -123,11 +123,11 @@ def open_box(directory: Path, *, required_key_ids: frozenset[str]) -> SecretBox:
         raise BlixardError(
             Code.UNAVAILABLE, f"{path}: cannot read or write the secrets key: {error}"
         ) from error
-    if foreign := sorted(required_key_ids - {box.key_id}):
+    if missing_ids := sorted(required_key_ids - {box.key_id}):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"{path} contains key {box.key_id}, but the cluster state has secrets encrypted with "
-            f"{', '.join(foreign)}: restore the matching key file from a backup",
+            f"{', '.join(missing_ids)}: restore the matching key file from a backup",
         )
     return box
 

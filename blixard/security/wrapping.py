@@ -24,10 +24,10 @@ _NONCE_BYTES = 12
 
 def wrap(data: bytes, key: PublicKey, purpose: str) -> bytes:
     """Encrypt `data` to a public key. Decryption requires the same `purpose`."""
-    fresh = new_key()
-    point, nonce = _encode_point(fresh.public_key()), os.urandom(_NONCE_BYTES)
-    secret = _derive_key(fresh, key, point + _encode_point(key))
-    return point + nonce + secret.encrypt(nonce, data, purpose.encode())
+    ephemeral = new_key()
+    point, nonce = _encode_point(ephemeral.public_key()), os.urandom(_NONCE_BYTES)
+    cipher = _derive_key(ephemeral, key, point + _encode_point(key))
+    return point + nonce + cipher.encrypt(nonce, data, purpose.encode())
 
 
 def unwrap(box: bytes, key: PrivateKey, purpose: str) -> bytes:
@@ -38,9 +38,9 @@ def unwrap(box: bytes, key: PrivateKey, purpose: str) -> bytes:
     """
     point, nonce = box[:_POINT_BYTES], box[_POINT_BYTES : _POINT_BYTES + _NONCE_BYTES]
     try:
-        fresh = ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), point)
-        secret = _derive_key(key, fresh, point + _encode_point(key.public_key()))
-        return secret.decrypt(nonce, box[_POINT_BYTES + _NONCE_BYTES :], purpose.encode())
+        ephemeral = ec.EllipticCurvePublicKey.from_encoded_point(ec.SECP256R1(), point)
+        cipher = _derive_key(key, ephemeral, point + _encode_point(key.public_key()))
+        return cipher.decrypt(nonce, box[_POINT_BYTES + _NONCE_BYTES :], purpose.encode())
     except (InvalidTag, ValueError) as error:
         raise BlixardError(
             Code.FAILED_PRECONDITION,

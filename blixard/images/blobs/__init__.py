@@ -1,1 +1,1 @@
-"""The content-addressed files of the image store: layout, leases and repair."""
+"""The content-addressed files of the image store: layout, locks and repair."""

@@ -15,8 +15,8 @@ _NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
 
 def free_bytes(directory: Path) -> int:
     """Return the bytes available to an unprivileged user on the file system of ``directory``."""
-    facts = os.statvfs(directory)
-    return facts.f_bavail * facts.f_frsize
+    fs_stat = os.statvfs(directory)
+    return fs_stat.f_bavail * fs_stat.f_frsize
 
 
 @contextmanager

@@ -1,8 +1,8 @@
 """Manages the files that let an image transfer resume after a restart. Blocking; raises OSError.
 
 `arriving/SHA256` is the image file, locked by the process that writes it. `SHA256.map` exists only
-after a clean shutdown. The map holds the manifest's digest, followed by a bitmap of the chunks
-that were durable when the map was written.
+after a clean shutdown. The map holds the digest of the image's manifest (the list of its chunk
+hashes), followed by a bitmap of the chunks that were durable when the map was written.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ def open_locked(layout: Layout, manifest: Manifest) -> int:
 
 
 def _make_writable(path: Path) -> None:
-    """Make a file writable again if its process died while publishing it.
+    """Make a file writable again if its process died while adding the file to the store.
 
     If the file is already linked into the store, it must never change, so `path` is unlinked.
     """
@@ -92,25 +92,25 @@ def recover(layout: Layout, manifest: Manifest, fd: int) -> Bitmap:
 
 
 def _rehash_chunks(manifest: Manifest, fd: int) -> Bitmap:
-    found, chunk_bytes = Bitmap(manifest.count), manifest.chunk_bytes
+    present, chunk_bytes = Bitmap(manifest.count), manifest.chunk_bytes
     for start, stop in data_extents(fd, manifest.size_bytes):
         for index in range(start // chunk_bytes, -(-stop // chunk_bytes)):
-            if index not in found and manifest.matches(
+            if index not in present and manifest.matches(
                 index, os.pread(fd, chunk_bytes, index * chunk_bytes)
             ):
-                found.add(index)
-    return found
+                present.add(index)
+    return present
 
 
 def save_progress(layout: Layout, manifest: Manifest, fd: int, done: Bitmap) -> None:
-    """Sync the file and write its map, so that a later transfer can resume without hashing."""
+    """Flush the file and write its map, so that a later transfer can resume without hashing."""
     os.fdatasync(fd)
-    path, written = _map_path(layout, manifest.sha256), _new_map_path(layout, manifest.sha256)
-    with written.open("wb") as file:
+    path, temporary = _map_path(layout, manifest.sha256), _new_map_path(layout, manifest.sha256)
+    with temporary.open("wb") as file:
         file.write(digest_bytes(manifest.digest) + done.encode())
         file.flush()
         os.fdatasync(file.fileno())
-    written.replace(path)
+    temporary.replace(path)
     sync_directory(path.parent)
 
 
@@ -143,9 +143,9 @@ def measure(layout: Layout, now: float) -> tuple[int, int]:
     active_bytes, abandoned_bytes = 0, 0
     for changed_at, path in _files(layout):
         with suppress(FileNotFoundError):
-            facts = path.stat()
-            allocated = facts.st_blocks * 512
-            if facts.st_nlink > 1:
+            file_stat = path.stat()
+            allocated = file_stat.st_blocks * 512
+            if file_stat.st_nlink > 1:
                 continue  # already published, so counted as a stored image
             if now - changed_at < ABANDONED_SECONDS:
                 active_bytes += allocated
@@ -157,15 +157,16 @@ def measure(layout: Layout, now: float) -> tuple[int, int]:
 def _files(layout: Layout) -> list[tuple[float, Path]]:
     """Return the modification time (Unix seconds) and path of each incoming file, oldest first.
 
-    Files that were published but not unlinked here, because their process died, sort first.
+    A file sorts first if its process added it to the store but died before unlinking it from
+    `arriving/`.
     """
-    found = []
+    files = []
     for path in layout.incoming.iterdir():
         with suppress(FileNotFoundError):  # published meanwhile
             if not path.suffix:
-                facts = path.stat()
-                found.append((facts.st_mtime if facts.st_nlink == 1 else 0.0, path))
-    return sorted(found)
+                file_stat = path.stat()
+                files.append((file_stat.st_mtime if file_stat.st_nlink == 1 else 0.0, path))
+    return sorted(files)
 
 
 def _remove_unused(layout: Layout, path: Path) -> None:

@@ -43,8 +43,9 @@ def check_sha256(sha256: str) -> str:
 
 
 class Layout:
-    """Builds the paths beneath one root. Only `create_directories` and `find_images` access the
-    disk.
+    """Builds the paths beneath one store's root directory.
+
+    Only `create_directories` and `find_images` access the disk.
     """
 
     def __init__(self, root: Path) -> None:

@@ -1,8 +1,8 @@
 """Reads and writes the manifest files of an image store. Blocking.
 
-Each file holds the manifest's digest, followed by the compressed manifest. A corrupt file is
-treated as missing, because a manifest can be recomputed from its image. An image may have one
-manifest of each kind.
+A manifest lists the digests of an image's chunks. Each file holds the manifest's digest, followed
+by the compressed manifest. A corrupt file is treated as missing, because a manifest can be
+recomputed from its image. An image may have one manifest per hash algorithm (`HashKind`).
 """
 
 from __future__ import annotations
@@ -61,29 +61,38 @@ def manifest_digest(layout: Layout, sha256: str) -> str:
 
 
 def save(layout: Layout, manifest: Manifest) -> None:
-    """Write a manifest atomically and durably. :raises OSError:"""
+    """Write a manifest atomically and durably.
+
+    :raises OSError: on a disk error.
+    """
     path = layout.manifest(manifest.sha256, manifest.kind)
-    written = path.with_name(f"{secrets.token_hex(16)}.new")
+    temporary = path.with_name(f"{secrets.token_hex(16)}.new")
     try:
-        with written.open("xb") as file:
+        with temporary.open("xb") as file:
             file.write(digest_bytes(manifest.digest) + manifest.compressed)
             file.flush()
             os.fdatasync(file.fileno())
-        written.replace(path)
+        temporary.replace(path)
     except BaseException:
-        written.unlink(missing_ok=True)
+        temporary.unlink(missing_ok=True)
         raise
     sync_directory(path.parent)
 
 
 def remove(layout: Layout, sha256: str) -> None:
-    """Delete the manifests of an image, if any. :raises OSError:"""
+    """Delete the manifests of an image, if any.
+
+    :raises OSError: on a disk error.
+    """
     for kind in HashKind:
         layout.manifest(sha256, kind).unlink(missing_ok=True)
 
 
 def remove_orphans(layout: Layout) -> None:
-    """Delete temporary files and the manifests of images that do not exist. :raises OSError:"""
+    """Delete temporary files and the manifests of images that do not exist.
+
+    :raises OSError: on a disk error.
+    """
     for path in layout.manifests.iterdir():
         if path.suffix not in {"", f".{HashKind.BLAKE3}"} or not layout.image(path.stem).exists():
             path.unlink(missing_ok=True)
@@ -101,9 +110,9 @@ def compute(fd: int, sha256: str, kind: HashKind) -> Manifest:
         file_hash.update(view[:count])
         chunker.feed(view[:count])
         offset += count
-    if (found := file_hash.hexdigest()) != sha256:
+    if (actual := file_hash.hexdigest()) != sha256:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"image {sha256} is damaged: the SHA-256 of its content is now {found}",
+            f"image {sha256} is damaged: the SHA-256 of its content is now {actual}",
         )
     return chunker.finish(sha256)

@@ -25,12 +25,12 @@ from blixard.model.errors import BlixardError
 def publish(
     layout: Layout, path: Path, fd: int, image: StoredImage, manifest: Manifest
 ) -> StoredImage:
-    """Sync a file, link it into the store with its manifest, and return the stored image.
+    """Flush a file, hard-link it into the store with its manifest, and return the stored image.
 
-    An existing image is kept: unlike a rename, a hard link does not replace the file that overlays
-    have open and that `hold` has locked. A damaged image is repaired in place, and replaced only if
-    the repair fails. The damage marker is removed after the correct file is durable, so a crash
-    never leaves a damaged image unmarked.
+    An existing image is kept, because the VM disks based on it have the file open and
+    `ImageStore.hold` may have locked it. A rename would replace that file, so a hard link is used.
+    A damaged image is repaired in place, and replaced only if the repair fails. The damage marker
+    is removed after the correct file is durable, so a crash never leaves a damaged image unmarked.
 
     :param path: the file's temporary name, on the same file system. The caller removes that name.
     """
@@ -54,16 +54,16 @@ def publish(
 
 def _link(layout: Layout, path: Path, fd: int, image: StoredImage) -> bool:
     """Link or repair the image; return False if the caller must retry."""
-    target, mark = layout.image(image.sha256), layout.damage_marker(image.sha256)
+    target, damage_marker = layout.image(image.sha256), layout.damage_marker(image.sha256)
     try:
         target.hardlink_to(path)
     except FileExistsError:
         try:
-            matches = not mark.exists() and _matches(target, image)
+            matches = not damage_marker.exists() and _matches(target, image)
         except FileNotFoundError:
             return False
         if not matches:
-            set_marker(mark, True)
+            set_marker(damage_marker, True)
             if not repair_in_place(target, fd, image.sha256):
                 path.replace(target)
     return True

@@ -31,14 +31,14 @@ def repair_in_place(path: Path, source: int, sha256: str) -> bool:
         size = os.fstat(source).st_size
         os.ftruncate(fd, size)
         for offset in range(0, size, BLOCK_BYTES):
-            right = os.pread(source, BLOCK_BYTES, offset)
-            if _read(fd, offset, len(right)) != right:
-                write_all(fd, memoryview(right), offset)
+            expected = os.pread(source, BLOCK_BYTES, offset)
+            if _read(fd, offset, len(expected)) != expected:
+                write_all(fd, memoryview(expected), offset)
         os.fsync(fd)
-        work = FileHasher(fd)
-        while work.step():
+        hasher = FileHasher(fd)
+        while hasher.step():
             pass
-        return work.hexdigest() == sha256
+        return hasher.hexdigest() == sha256
     except OSError:
         return False
     finally:
@@ -47,7 +47,7 @@ def repair_in_place(path: Path, source: int, sha256: str) -> bool:
 
 
 def _open_for_writing(path: Path) -> int:
-    """Open the read-only image for writing. Without capabilities, that requires a chmod first."""
+    """Open the read-only image for writing. Without CAP_DAC_OVERRIDE, a chmod must come first."""
     fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
         os.fchmod(fd, 0o644)

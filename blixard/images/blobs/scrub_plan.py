@@ -1,4 +1,4 @@
-"""Decides which image to scrub next and paces the reads. No I/O."""
+"""Decides which image to scrub (verify) next, and limits the read rate. No I/O."""
 
 from __future__ import annotations
 
@@ -32,9 +32,9 @@ def next_due(
     due = [
         DueImage(
             sha256=sha256,
-            due_at=max(_due_time(at, now, interval_seconds), postponed.get(sha256, 0.0)),
+            due_at=max(_due_time(verified_at, now, interval_seconds), postponed.get(sha256, 0.0)),
         )
-        for sha256, at in verified.items()
+        for sha256, verified_at in verified.items()
     ]
     return min(due, key=lambda candidate: (candidate.due_at, candidate.sha256), default=None)
 

@@ -15,7 +15,7 @@ from blixard.model.errors import BlixardError, Code
 
 
 class ServedImage:
-    """A complete image with the same read interface as `Arriving`. Created by `open_stored`."""
+    """A complete image with the same read interface as `IncomingImage`; see `open_stored`."""
 
     def __init__(self, manifest: Manifest, fd: int) -> None:
         self.manifest = manifest
@@ -30,7 +30,10 @@ class ServedImage:
         return 0 <= index < self.manifest.count
 
     def chunk(self, index: int) -> bytes:
-        """Read a chunk without verifying it. :raises OSError: on a disk error."""
+        """Read a chunk without verifying it.
+
+        :raises OSError: on a disk error.
+        """
         return os.pread(self._fd, self.manifest.length(index), index * self.manifest.chunk_bytes)
 
     def fileno(self) -> int:
@@ -55,14 +58,14 @@ def open_stored(
         the image is damaged; INTERNAL.
     """
     layout = Layout(root)
-    path, mark = layout.image(sha256), layout.damage_marker(sha256)
+    path, damage_marker = layout.image(sha256), layout.damage_marker(sha256)
     with storage_errors(root, f"read image {sha256}"):
         try:
             fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
         except FileNotFoundError:
             raise BlixardError(Code.NOT_FOUND, f"image {sha256} is not in {root}") from None
         try:
-            if mark.exists():
+            if damage_marker.exists():
                 raise BlixardError(Code.FAILED_PRECONDITION, f"image {sha256} is damaged")
             manifest = manifests.load(layout, sha256, kinds)
             if manifest is None:

@@ -53,25 +53,25 @@ class SpaceLedger:
         if needed_bytes > available:
             raise no_space_error(self._root, needed_bytes, max(0, available))
         if self._max_bytes is not None:
-            promised = sum(other.reserved_bytes for other in self._reservations)
-            left = self._max_bytes - used_bytes - promised
-            if needed_bytes > left:
+            reserved = sum(other.reserved_bytes for other in self._reservations)
+            remaining = self._max_bytes - used_bytes - reserved
+            if needed_bytes > remaining:
                 raise BlixardError(
                     Code.RESOURCE_EXHAUSTED,
                     f"the image store {self._root} is limited to {self._max_bytes} bytes: "
-                    f"{needed_bytes} bytes needed, {max(0, left)} bytes available",
+                    f"{needed_bytes} bytes needed, {max(0, remaining)} bytes available",
                 )
-            available = min(available, left)
+            available = min(available, remaining)
         self._reservations.add(reservation)
         reservation.reserved_bytes += max(needed_bytes, min(wanted_bytes, available))
 
     def available_bytes(self, *, free_bytes: int, used_bytes: int) -> int:
-        """Return the bytes that can still be reserved. The arguments are as for `extend`."""
-        left = free_bytes - self.pending_bytes
+        """Return the bytes that can still be reserved. `extend` describes the arguments."""
+        remaining = free_bytes - self.pending_bytes
         if self._max_bytes is not None:
-            promised = sum(other.reserved_bytes for other in self._reservations)
-            left = min(left, self._max_bytes - used_bytes - promised)
-        return max(0, left)
+            reserved = sum(other.reserved_bytes for other in self._reservations)
+            remaining = min(remaining, self._max_bytes - used_bytes - reserved)
+        return max(0, remaining)
 
     @property
     def pending_bytes(self) -> int:

@@ -44,22 +44,22 @@ def describe(
 ) -> StoredImage:
     """Validate an open image file with the given hash, and return its metadata.
 
-    :raises BlixardError: INVALID_ARGUMENT as `probe` does.
+    :raises BlixardError: INVALID_ARGUMENT if the file is not an acceptable raw or qcow2 image.
     :raises OSError: when the file cannot be read.
     """
-    facts = os.fstat(fd)
-    format_facts = probe(
+    file_stat = os.fstat(fd)
+    format_info = probe(
         os.pread(fd, HEADER_BYTES, 0),
-        facts.st_size,
+        file_stat.st_size,
         declared=declared_format,
         max_virtual_size_bytes=max_virtual_size_bytes,
     )
     return StoredImage(
         sha256=sha256,
-        size_bytes=facts.st_size,
-        allocated_bytes=facts.st_blocks * 512,
-        format=format_facts.format,
-        virtual_size_bytes=format_facts.virtual_size_bytes,
+        size_bytes=file_stat.st_size,
+        allocated_bytes=file_stat.st_blocks * 512,
+        format=format_info.format,
+        virtual_size_bytes=format_info.virtual_size_bytes,
     )
 
 

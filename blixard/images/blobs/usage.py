@@ -62,7 +62,8 @@ class StoreSpace:
     async def _measure(self, count_usage: bool) -> tuple[int, int]:
         """Return the free bytes and the bytes used by images. The latter is 0 unless `count_usage`.
 
-        Active transfers count as used. Abandoned transfers count as free.
+        Active transfers count as used. Abandoned transfers count as free, because `reserve` deletes
+        them when their space is needed.
         """
 
         def measure() -> tuple[int, int]:

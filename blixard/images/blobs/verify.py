@@ -31,7 +31,10 @@ class FileHasher:
         self.done_bytes = 0
 
     def step(self, slice_bytes: int = SLICE_BYTES) -> bool:
-        """Hash up to ``slice_bytes`` more; return False at the end of the file. :raises OSError:"""
+        """Hash up to ``slice_bytes`` more; return False at the end of the file.
+
+        :raises OSError: on a disk error.
+        """
         # Drop cached pages first, because an intact cached copy would hide corruption on the disk.
         os.posix_fadvise(self._fd, self.done_bytes, slice_bytes, os.POSIX_FADV_DONTNEED)
         view = memoryview(self._buffer)
@@ -61,18 +64,21 @@ async def unthrottled_step(hasher: FileHasher) -> bool:
 async def verify_file(
     fd: int, sha256: str, progress: ProgressListener | None, step: HashStep
 ) -> str:
-    """Verify an open file against `sha256`; return the problem, or ''. :raises OSError:"""
-    work = FileHasher(fd)
+    """Verify an open file against `sha256`; return the problem, or ''.
+
+    :raises OSError: on a disk error.
+    """
+    hasher = FileHasher(fd)
     try:
-        while await step(work):
+        while await step(hasher):
             if progress is not None:
-                progress(work.done_bytes, work.size)
+                progress(hasher.done_bytes, hasher.size)
     except OSError as error:
         if error.errno != errno.EIO:
             raise
-        return f"the file cannot be read beyond byte {work.done_bytes}"
-    found = work.hexdigest()
-    return "" if found == sha256 else f"the SHA-256 of its content is now {found}"
+        return f"the file cannot be read beyond byte {hasher.done_bytes}"
+    actual = hasher.hexdigest()
+    return "" if actual == sha256 else f"the SHA-256 of its content is now {actual}"
 
 
 def record_result(fd: int, path: Path, damage_marker: Path, stamp: Path, problem: str) -> None:
@@ -91,9 +97,9 @@ def last_verified(layout: Layout) -> dict[str, float]:
 
     :raises OSError: if the directory cannot be listed.
     """
-    found: dict[str, float] = {}
+    verified_at: dict[str, float] = {}
     for path in layout.find_images():
         for file in (path, layout.verified_stamp(path.name)):
-            with suppress(FileNotFoundError):  # deleted meanwhile; or never verified
-                found[path.name] = file.stat().st_mtime
-    return found
+            with suppress(FileNotFoundError):  # the image was deleted or has never been verified
+                verified_at[path.name] = file.stat().st_mtime
+    return verified_at

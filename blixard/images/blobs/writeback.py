@@ -27,8 +27,9 @@ class Writeback:
 
     :param fd: remains owned by the caller, and must stay open until `close`.
     :param evictable_bytes: returns the length of the prefix that will not be read soon. That prefix
-        is dropped from the page cache once it is on disk. It would otherwise evict useful pages,
-        and recently used memory is cheaper to fill than fresh memory.
+        is dropped from the page cache once it is on disk. The prefix would otherwise evict useful
+        pages. Dropping it also lets the kernel reuse its pages for later writes, which is cheaper
+        than filling memory that has not been used recently.
     """
 
     def __init__(self, fd: int, evictable_bytes: Callable[[], int] = lambda: 0) -> None:

@@ -15,8 +15,11 @@ from blixard.images.download.incoming import IncomingImage
 from blixard.images.formats.manifest import HashKind, Manifest, chunk_digest
 
 SAMPLES = 32
-"""Sample size for a stored image whose manifest uses another hash algorithm. This many chunks from
-the start, and as many from across the image, are read to find out whether any chunks match."""
+"""The sample size for a stored image whose manifest uses another hash algorithm.
+
+This many chunks from the start of the image, and the same number spread across the image, are read
+to find out whether any chunks match.
+"""
 
 
 def reuse_local_chunks(
@@ -30,11 +33,11 @@ def reuse_local_chunks(
 
     :param root: the directory of the image store.
     :param progress: called for each chunk that is read or copied; may raise to stop the copying.
-    :return: SHA-256 hashes, ordered by most shared chunks. These images are likely bases for delta
-        patches of the remaining chunks.
+    :return: the SHA-256 hashes of those images, the image with the most shared chunks first. These
+        images are likely bases for delta patches of the remaining chunks.
     :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full.
     """
-    layout, common = Layout(root), Counter[str]()
+    layout, shared_counts = Layout(root), Counter[str]()
     with storage_errors(root, "search other images for reusable chunks"):
         paths, kind = layout.find_images(), incoming.manifest.kind
         if not paths:
@@ -48,25 +51,25 @@ def reuse_local_chunks(
                 fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
                 try:
                     if source.kind is kind:
-                        found = chunks.find_in_image(source)
+                        matches = chunks.find_in_image(source)
                     else:
-                        found = _match_by_rehashing(chunks, source, fd, progress)
-                    for index, source_index in found:
-                        common[path.name] += 1
+                        matches = _match_by_rehashing(chunks, source, fd, progress)
+                    for index, source_index in matches:
+                        shared_counts[path.name] += 1
                         if incoming.copy(index, fd, source_index * source.chunk_bytes):
                             progress()
                 finally:
                     os.close(fd)
-    return tuple(sha256 for sha256, _ in common.most_common())
+    return tuple(sha256 for sha256, _ in shared_counts.most_common())
 
 
 def _match_by_rehashing(
     chunks: ChunkIndex, source: Manifest, fd: int, progress: Callable[[], None]
 ) -> Iterator[tuple[int, int]]:
-    """Like `ChunkIndex.find_in_image`, but read and rehash an image whose manifest uses another
-    algorithm.
+    """Yield ``(index, source_index)`` for each chunk that the image `source` also contains.
 
-    The entire image is read only if a sample contains a match.
+    The manifest of `source` uses another hash algorithm, so its chunks must be read and hashed
+    again. The entire image is read only if a sample contains a match.
     """
 
     def digests(indexes: Iterable[int]) -> Iterator[tuple[int, bytes]]:
@@ -78,12 +81,12 @@ def _match_by_rehashing(
                 continue
             yield source_index, chunk_digest(data, chunks.kind)
 
-    filled = [
+    nonzero = [
         source_index for source_index in range(source.count) if not source.is_zero(source_index)
     ]
-    sample = {*filled[:SAMPLES], *filled[:: max(1, len(filled) // SAMPLES)]}
+    sample = {*nonzero[:SAMPLES], *nonzero[:: max(1, len(nonzero) // SAMPLES)]}
     if any(chunks.find_in_digests(digests(sorted(sample)))):
-        yield from chunks.find_in_digests(digests(filled))
+        yield from chunks.find_in_digests(digests(nonzero))
 
 
 class ChunkIndex:
@@ -109,8 +112,9 @@ class ChunkIndex:
         return self.find_in_digests(enumerate(map(source.digest_at, range(source.count))))
 
     def find_in_digests(self, digests: Iterable[tuple[int, bytes]]) -> Iterator[tuple[int, int]]:
-        """Like `find_in_image`, given ``(source_index, digest)`` pairs for some of the source
-        chunks.
+        """Yield ``(index, source_index)`` for each chunk that matches one of `digests`.
+
+        :param digests: ``(source_index, digest)`` pairs for some chunks of the source image.
         """
         repeated = set[int]()
         for source_index, digest in digests:

@@ -20,9 +20,8 @@ REFERENCES_MAX = 8
 WORKERS_MAX = 4
 _ZSTD_LEVEL = 3
 _SAMPLES_MAX = 300_000  # about 100 bytes of memory each
-_SAMPLES_PER_CHUNK = (
-    16  # approximately, for a 64 KiB chunk when one in `_SAMPLING_INTERVAL_MIN` samples is kept
-)
+# Approximate, for a 64 KiB chunk when one in `_SAMPLING_INTERVAL_MIN` samples is kept.
+_SAMPLES_PER_CHUNK = 16
 _SAMPLING_INTERVAL_MIN = 32
 
 # A sample starts at one of four byte values common in code and text: about one position in 64.
@@ -49,8 +48,8 @@ def apply_patch(patch: bytes | memoryview, reference: bytes, length: int) -> byt
     try:
         if zstandard.frame_content_size(patch) != length:
             raise BadPatchError(f"the patch does not produce a chunk of {length} bytes")
-        unpacker = zstandard.ZstdDecompressor(dict_data=_dictionary(reference))
-        return unpacker.decompress(patch, max_output_size=length)
+        decompressor = zstandard.ZstdDecompressor(dict_data=_dictionary(reference))
+        return decompressor.decompress(patch, max_output_size=length)
     except zstandard.ZstdError as error:
         raise BadPatchError(f"the patch cannot be decompressed: {error}") from error
 
@@ -89,12 +88,17 @@ class SimilarityIndex:
             self._chunk_by_sample.setdefault(sample, index)
 
     def find_similar(self, chunk: bytes) -> tuple[int, ...]:
-        """Return the most similar chunks. The best match comes last, which suits Zstandard."""
-        places = self._chunk_by_sample
-        votes = Counter(places[sample] for sample in self._samples(chunk) if sample in places)
+        """Return the indexes of the most similar chunks, with the best match last.
+
+        Zstandard encodes matches near the end of its dictionary in fewer bits.
+        """
+        chunk_by_sample = self._chunk_by_sample
+        votes = Counter(
+            chunk_by_sample[sample] for sample in self._samples(chunk) if sample in chunk_by_sample
+        )
         return tuple(index for index, _ in reversed(votes.most_common(REFERENCES_MAX)))
 
     def _samples(self, chunk: bytes) -> list[int]:
         # Selection depends only on a sample's content, so both images keep the same samples.
-        one_in = self._sampling_interval
-        return [sample for sample in map(hash, _SAMPLE.findall(chunk)) if not sample % one_in]
+        interval = self._sampling_interval
+        return [sample for sample in map(hash, _SAMPLE.findall(chunk)) if not sample % interval]

@@ -1,6 +1,7 @@
 """Splits images into the parts that delta patches refer to: chunks or decompressed clusters.
 
-Two versions of a compressed image share almost no bytes, but their decompressed clusters do.
+Two versions of a compressed image share almost no bytes, but their decompressed qcow2 clusters are
+largely the same.
 """
 
 from __future__ import annotations
@@ -30,7 +31,10 @@ class DeltaSource(Protocol):
         ...
 
     def read(self, number: int) -> bytes:
-        """Return the bytes of a part. :raises OSError: on a disk error."""
+        """Return the bytes of a part.
+
+        :raises OSError: on a disk error.
+        """
         ...
 
     def is_intact(self, number: int) -> bool:
@@ -87,7 +91,10 @@ class ClusterSource:
 
 
 def open_delta_source(manifest: Manifest, fd: int) -> DeltaSource:
-    """Return a stored image's parts, which are the same on all nodes. :raises OSError:"""
+    """Return a stored image's parts, which are the same on all nodes.
+
+    :raises OSError: on a disk error.
+    """
     clusters = find_clusters(fd, manifest.size_bytes)
     return ChunkSource(manifest, fd) if clusters is None else ClusterSource(clusters)
 
@@ -131,5 +138,5 @@ def split_at_clusters(
 
 
 def _uncompressed_slices(data: memoryview) -> Iterator[Slice]:
-    for at in range(0, len(data), CLUSTER_BYTES_MAX):
-        yield Slice(data[at : at + CLUSTER_BYTES_MAX])
+    for start in range(0, len(data), CLUSTER_BYTES_MAX):
+        yield Slice(data[start : start + CLUSTER_BYTES_MAX])

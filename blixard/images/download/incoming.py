@@ -5,8 +5,9 @@ the received chunks; the map is written only after their bytes are durable. Afte
 no map, and the file's content is hashed again. So no received data is lost when the process is
 killed, and no data is trusted unchecked after a power loss.
 
-The SHA-256 of the complete file is verified too, unless the manifest is confirmed and this process
-wrote all of the file (decision 66).
+Each chunk is verified against the image's manifest (the list of its chunk digests). The SHA-256 of
+the complete file is verified too. That second check is skipped if two nodes have confirmed that the
+manifest belongs to the image and this process wrote all of the file.
 """
 
 from __future__ import annotations
@@ -91,9 +92,9 @@ class IncomingImage:
         :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full. The chunks remain missing.
         """
         manifest, view = self.manifest, memoryview(data)
-        if (wrong := manifest.first_mismatch(first, view)) is not None:
+        if (bad_index := manifest.first_mismatch(first, view)) is not None:
             raise ChunkMismatchError(
-                f"chunk {wrong} of image {manifest.sha256} does not match its digest"
+                f"chunk {bad_index} of image {manifest.sha256} does not match its digest"
             )
         chunks, new_bytes = range(first, first + -(-len(view) // manifest.chunk_bytes)), len(view)
         if self._done.mask(chunks):
@@ -110,7 +111,7 @@ class IncomingImage:
         Return False if the chunk is already present or the source does not contain it.
 
         :param source: the descriptor of a file that is never modified.
-        :raises BlixardError: as `put` does.
+        :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full.
         """
         manifest = self.manifest
         length = manifest.length(index)
@@ -134,7 +135,9 @@ class IncomingImage:
         return True
 
     def check_free_space(self) -> None:
-        """Check in advance that the missing chunks fit, since guests may need the remaining space.
+        """Check in advance that the missing chunks fit on the disk.
+
+        A transfer that cannot finish would otherwise fill the disk, which guests may need too.
 
         :raises BlixardError: RESOURCE_EXHAUSTED if the chunks do not fit.
         """
@@ -143,7 +146,7 @@ class IncomingImage:
             raise no_space_error(self._layout.root, needed, free)
 
     def finish(self) -> StoredImage:
-        """Verify the SHA-256 if required, sync and publish the file, and return the image.
+        """Verify the SHA-256 if required, add the file to the store, and return the image.
 
         :raises BlixardError: FAILED_PRECONDITION if chunks are missing, or if the disk has
             corrupted chunks, which become `missing` again; INVALID_ARGUMENT, field ``manifest``,
@@ -204,17 +207,17 @@ class IncomingImage:
     def _hash_mismatch_error(self) -> BlixardError:
         """Return the error for a wrong SHA-256, and mark chunks corrupted on disk as missing."""
         manifest = self.manifest
-        lost = [
+        corrupted = [
             index
             for index in range(manifest.count)
             if not manifest.matches(
                 index, os.pread(self._fd, manifest.length(index), index * manifest.chunk_bytes)
             )
         ]
-        if not lost:
+        if not corrupted:
             return invalid("manifest", f"the manifest does not describe image {manifest.sha256}")
         with self._lock:
-            for index in lost:
+            for index in corrupted:
                 self._done.discard(index)
         assert self._hash is not None
         self._hash.close()
@@ -222,7 +225,7 @@ class IncomingImage:
         return BlixardError(
             Code.FAILED_PRECONDITION,
             f"the disk that holds {self._layout.root} returned different data than was written, "
-            f"in {len(lost)} chunks",
+            f"in {len(corrupted)} chunks",
         )
 
 
@@ -232,7 +235,7 @@ def open_incoming(root: Path, manifest: Manifest, *, is_confirmed: bool = False)
     After an unclean shutdown, this call takes as long as hashing the data already received.
 
     :param root: the directory of the image store.
-    :param is_confirmed: see `FetchOrder`.
+    :param is_confirmed: whether two nodes have verified that the manifest belongs to the image.
     :raises BlixardError: CONFLICT if the image is already being received; RESOURCE_EXHAUSTED;
         INTERNAL.
     """
@@ -243,12 +246,12 @@ def open_incoming(root: Path, manifest: Manifest, *, is_confirmed: bool = False)
             # Data from an earlier run may have changed on disk, even where holes are expected.
             is_empty = next_data(fd, 0, manifest.size_bytes) == manifest.size_bytes
             done = incoming_files.recover(layout, manifest, fd)
-            hashes_whole = not (is_confirmed and is_empty and not done)
+            verify_sha256 = not (is_confirmed and is_empty and not done)
             for index in manifest.zero_chunks():
                 done.add(index)
             missing = manifest.count - done.count()
             incoming_files.evict_unused(layout, missing * manifest.chunk_bytes)
-            return IncomingImage(layout, manifest, fd, done, verify_sha256=hashes_whole)
+            return IncomingImage(layout, manifest, fd, done, verify_sha256=verify_sha256)
         except BaseException:
             os.close(fd)
             raise

@@ -46,7 +46,10 @@ class PrefixHash:
         return self._manifest.range_length(0, self._next_chunk)
 
     def hexdigest(self) -> str:
-        """Return the hash of the file, which must be complete. :raises OSError: on a read error."""
+        """Return the hash of the file, which must be complete.
+
+        :raises OSError: on a read error.
+        """
         self._thread.submit(self._advance).result()
         assert self._next_chunk == self._manifest.count, "a chunk is missing"
         return self._sha256.hexdigest()

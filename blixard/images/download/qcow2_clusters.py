@@ -30,11 +30,12 @@ _WINDOW_BITS = -12  # without zlib's header
 
 
 def compress_cluster(content: bytes) -> bytes:
-    """Compress a cluster as QEMU does, provided that both use an equivalent zlib; see
-    `zlib_fingerprint`.
+    """Compress a cluster with the parameters that QEMU uses.
+
+    The bytes equal QEMU's only if both use an equivalent zlib; see `zlib_fingerprint`.
     """
-    packing = zlib.compressobj(zlib.Z_DEFAULT_COMPRESSION, zlib.DEFLATED, _WINDOW_BITS, 9)
-    return packing.compress(content) + packing.flush()
+    compressor = zlib.compressobj(zlib.Z_DEFAULT_COMPRESSION, zlib.DEFLATED, _WINDOW_BITS, 9)
+    return compressor.compress(content) + compressor.flush()
 
 
 @cache
@@ -62,15 +63,15 @@ class CompressedClusters:
         :raises OSError: on a disk error.
         """
         start = self.offsets[number]
-        packed = os.pread(self._fd, self._max_length(number), start)
-        unpacking = zlib.decompressobj(_WINDOW_BITS)
+        compressed = os.pread(self._fd, self._max_length(number), start)
+        decompressor = zlib.decompressobj(_WINDOW_BITS)
         try:
-            content = unpacking.decompress(packed, self.cluster_bytes + 1)
+            content = decompressor.decompress(compressed, self.cluster_bytes + 1)
         except zlib.error:
             return b"", 0
-        if len(content) != self.cluster_bytes or not unpacking.eof:
+        if len(content) != self.cluster_bytes or not decompressor.eof:
             return b"", 0
-        return content, len(packed) - len(unpacking.unused_data)
+        return content, len(compressed) - len(decompressor.unused_data)
 
     def overlapping(self, start: int, stop: int) -> range:
         """Return the clusters that may overlap a byte range of the file."""
@@ -82,8 +83,9 @@ class CompressedClusters:
         return sum(map(self._max_length, range(len(self.offsets))))
 
     def can_recompress(self) -> bool:
-        """Return whether `compress_cluster` reproduces a sample of the clusters exactly. :raises
-        OSError:
+        """Return whether `compress_cluster` reproduces a sample of the clusters exactly.
+
+        :raises OSError: on a disk error.
         """
         for number in range(0, len(self.offsets), len(self.offsets) // _SAMPLE_CLUSTERS + 1):
             content, length = self.read(number)
@@ -100,7 +102,9 @@ class CompressedClusters:
 
 
 def find_clusters(fd: int, size_bytes: int) -> CompressedClusters | None:
-    """Return an image's compressed clusters, or None if they are too many or at most half the file.
+    """Return an image's compressed clusters, or None if they cannot be used for patches.
+
+    The clusters cannot be used if there are too many, or if they make up at most half of the file.
 
     The result is the same on every node that has the image.
 
@@ -118,11 +122,11 @@ def find_clusters(fd: int, size_bytes: int) -> CompressedClusters | None:
     ):
         return None
     offsets = set[int]()
-    for tables, table in enumerate(_l2_tables(fd, header)):
+    for table_number, table in enumerate(_l2_tables(fd, header)):
         # Bit 62 marks a compressed cluster. The width of the offset depends on the cluster size.
-        offset_bits = (1 << 70 - header.cluster_bits) - 1
-        offsets.update(entry & offset_bits for entry in table if entry >> 62 & 1)
-        if tables >= _TABLES_MAX or len(offsets) > _CLUSTERS_MAX:
+        offset_mask = (1 << 70 - header.cluster_bits) - 1
+        offsets.update(entry & offset_mask for entry in table if entry >> 62 & 1)
+        if table_number >= _TABLES_MAX or len(offsets) > _CLUSTERS_MAX:
             return None
     clusters = CompressedClusters(fd, 1 << header.cluster_bits, array("Q", sorted(offsets)))
     return clusters if 2 * clusters.compressed_bytes() > size_bytes else None

@@ -46,9 +46,9 @@ class Bitmap:
         :param size: the expected size of the bitmap.
         :raises BlixardError: INVALID_ARGUMENT, field ``bitmap``, if the data is invalid.
         """
-        wanted = -(-size // 8)
-        bits = inflate_metadata(data, wanted, "bitmap")
-        if len(bits) != wanted or (size % 8 and bits[-1] >> size % 8):
+        expected_bytes = -(-size // 8)
+        bits = inflate_metadata(data, expected_bytes, "bitmap")
+        if len(bits) != expected_bytes or (size % 8 and bits[-1] >> size % 8):
             raise invalid("bitmap", f"the data is not a valid bitmap of size {size}")
         bitmap = cls.__new__(cls)
         bitmap.size = size
@@ -60,7 +60,10 @@ class Bitmap:
         return deflate_metadata(self._bits)
 
     def add(self, number: int) -> None:
-        """Add a number. :raises IndexError: if the number is out of range."""
+        """Add a number.
+
+        :raises IndexError: if the number is out of range.
+        """
         self._check(number)
         self._bits[number >> 3] |= 1 << (number & 7)
 
@@ -70,7 +73,10 @@ class Bitmap:
         return value >> (numbers.start & 7) & (1 << len(numbers)) - 1
 
     def add_all(self, numbers: range) -> None:
-        """Add a range of numbers. :raises IndexError: if a number is out of range."""
+        """Add a range of numbers.
+
+        :raises IndexError: if a number is out of range.
+        """
         self._check(numbers.start)
         self._check(numbers.stop - 1)
         start, stop = numbers.start >> 3, (numbers.stop + 7) >> 3
@@ -79,7 +85,10 @@ class Bitmap:
         self._bits[start:stop] = value.to_bytes(stop - start, "little")
 
     def discard(self, number: int) -> None:
-        """Remove a number if present. :raises IndexError: if the number is out of range."""
+        """Remove a number if present.
+
+        :raises IndexError: if the number is out of range.
+        """
         self._check(number)
         self._bits[number >> 3] &= ~(1 << (number & 7))
 
@@ -97,8 +106,8 @@ class Bitmap:
     def runs(self) -> Iterator[tuple[int, int]]:
         """Yield each run of consecutive members as ``(start, stop)``, in ascending order."""
         # The regular expression scans in C, which is much faster than testing each bit in Python.
-        for found in _ONES.finditer(format(self._value(), "b")[::-1]):
-            yield found.span()
+        for match in _ONES.finditer(format(self._value(), "b")[::-1]):
+            yield match.span()
 
     def __iter__(self) -> Iterator[int]:
         for start, stop in self.runs():

@@ -1,4 +1,4 @@
-"""Splits a byte stream into chunks and computes its manifest. No I/O."""
+"""Splits a byte stream into chunks and computes its manifest (the chunk digests). No I/O."""
 
 from __future__ import annotations
 
@@ -30,8 +30,8 @@ class Chunker:
         """Append the next bytes."""
         rest = memoryview(data)
         while rest:
-            room = self._chunk_bytes - self._size % self._chunk_bytes
-            part = rest[:room]
+            free_bytes = self._chunk_bytes - self._size % self._chunk_bytes
+            part = rest[:free_bytes]
             if len(part) == self._chunk_bytes:
                 if self._zeros.startswith(part):  # stops at the first non-zero byte
                     self._digests += zero_digest(len(part), self._kind)
@@ -39,18 +39,18 @@ class Chunker:
                     self._digests += chunk_digest(part, self._kind)
             else:
                 self._chunk_hash.update(part)
-                if len(part) == room:
+                if len(part) == free_bytes:
                     self._end_chunk()
             self._size += len(part)
-            rest = rest[room:]
+            rest = rest[free_bytes:]
 
     def feed_zeros(self, length: int) -> None:
         """Append ``length`` zero bytes."""
         head = min(length, -self._size % self._chunk_bytes)
         self.feed(bytes(head))
-        whole, tail = divmod(length - head, self._chunk_bytes)
-        self._digests += zero_digest(self._chunk_bytes, self._kind) * whole
-        self._size += whole * self._chunk_bytes
+        full_chunks, tail = divmod(length - head, self._chunk_bytes)
+        self._digests += zero_digest(self._chunk_bytes, self._kind) * full_chunks
+        self._size += full_chunks * self._chunk_bytes
         self.feed(bytes(tail))
 
     def finish(self, sha256: str) -> Manifest:

@@ -56,7 +56,7 @@ _MAGIC = (
     (
         SourceFormat.ZSTD,
         rb"\x28\xb5\x2f\xfd|\x50\x2a\x4d\x18\x04\0\0\0",
-    ),  # or pzstd's skippable frame
+    ),  # the second pattern is the skippable frame that pzstd writes first
     (SourceFormat.BZIP2, rb"BZh[1-9]"),
     (SourceFormat.TAR, rb".{257}ustar(\x0000|  \0)"),
     (SourceFormat.ZIP, rb"PK(\x03\x04|\x05\x06)"),
@@ -127,8 +127,8 @@ def recognise(header: bytes, *, declared_raw: bool = False) -> SourceFormat:
     for magic, description in _REJECTED_FILES:
         if re.match(magic, header):
             raise _content_error(description)
-    wide = header.startswith((b"\xff\xfe", b"\xfe\xff"))  # PowerShell saves web pages as UTF-16
-    text = header.decode("utf-16" if wide else "utf-8-sig", "replace").lstrip()
+    is_utf16 = header.startswith((b"\xff\xfe", b"\xfe\xff"))  # PowerShell saves web pages as UTF-16
+    text = header.decode("utf-16" if is_utf16 else "utf-8-sig", "replace").lstrip()
     if not _BINARY.search(text):
         for pattern, description in _REJECTED_TEXTS:
             if re.match(pattern, text, re.DOTALL | re.IGNORECASE):

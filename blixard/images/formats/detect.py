@@ -1,9 +1,9 @@
 """Detects and validates an image's format from the file's first bytes and length.
 
 Only raw and qcow2 are stored. Other formats are rejected with the command that converts them.
-Content that contradicts the declared format is rejected too: a guest can write any bytes to the
-start of its disk, so a file accepted as raw must never be one that a later probe could read as
-qcow2 and follow to another file on the host.
+Content that contradicts the declared format is rejected too. A guest can write any bytes to the
+start of its raw disk, including a qcow2 header that names a backing file. If such a file were
+accepted as raw, a later format probe could read it as qcow2 and open that other file on the host.
 """
 
 from __future__ import annotations
@@ -103,9 +103,9 @@ def probe(
         from the declared format, field ``source`` if the content is damaged, refers to other files,
         or describes a disk that is empty or too large.
     """
-    wanted = parse_declared_format(declared)
+    declared_format = parse_declared_format(declared)
     if header.startswith(QCOW2_MAGIC) and not header.startswith(_UNSUPPORTED_FORMATS[0].magic):
-        if wanted is ImageFormat.RAW:
+        if declared_format is ImageFormat.RAW:
             raise invalid(
                 "format",
                 "the declared format is raw, but the content is a qcow2 image; declare qcow2, or "
@@ -114,7 +114,7 @@ def probe(
         format_, virtual_size = ImageFormat.QCOW2, _qcow2_size(header, size)
     else:
         _reject_unsupported(header)
-        if wanted is ImageFormat.QCOW2:
+        if declared_format is ImageFormat.QCOW2:
             raise invalid(
                 "format",
                 f"the declared format is qcow2, but the content begins with {header[:4].hex()!r}",

@@ -81,8 +81,10 @@ def _check_vmdk(header: bytes, read: ReadFunction, size: int) -> None:
         raise truncated_error(SourceFormat.VMDK)
     descriptor = read(offset, min(length, _DESCRIPTOR_BYTES_MAX)) if offset else b""
     # Without a capacity, QEMU opens whatever files the descriptor names.
-    whole = re.search(rb'createType\s*=\s*"(monolithicSparse|streamOptimized)"', descriptor)
-    if not capacity or not whole:
+    is_single_file = re.search(
+        rb'createType\s*=\s*"(monolithicSparse|streamOptimized)"', descriptor
+    )
+    if not capacity or not is_single_file:
         raise invalid(
             "source", f"the VMDK is only one of the files of a split disk; {FLATTEN_HINT}"
         )

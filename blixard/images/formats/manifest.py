@@ -1,8 +1,8 @@
 """Defines the image manifest: the chunk digests that let a node verify data from any source.
 
 A chunk is the unit of verification: an aligned range of `chunk_bytes` bytes. The last chunk may be
-shorter. The manifest's own digest is replicated in the image's record, so the node that sends a
-manifest does not have to be trusted either.
+shorter. The manifest's own digest is stored in the image's record in the cluster state, so the node
+that sends a manifest does not have to be trusted either.
 
 There are two kinds of manifest, named after the hash algorithm of their chunks. A manifest's own
 digest uses the same algorithm and identifies the kind.
@@ -79,7 +79,8 @@ def zero_digest(length: int, kind: HashKind = HashKind.SHA256) -> bytes:
 def digest_at_level(digest: str, level: int) -> str:
     """Return a manifest digest if all nodes support its kind at this feature level, otherwise ''.
 
-    A joining host may bring an image store from a cluster with a higher feature level.
+    The feature level is the set of features that every node of the cluster supports. A joining host
+    may bring an image store from a cluster with a higher level, and so have newer manifests.
     """
     return (
         digest
@@ -142,31 +143,38 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, dict=True, omit_defaul
     def zero_chunks(self) -> Iterator[int]:
         """Yield the indexes of the all-zero chunks, in order."""
         zero, last = zero_digest(self.chunk_bytes, self.kind), self.count - 1
-        at = 0
-        while (at := self.digests.find(zero, at, last * DIGEST_BYTES)) >= 0:
-            index, off = divmod(at, DIGEST_BYTES)
-            if not off:
+        offset = 0
+        while (offset := self.digests.find(zero, offset, last * DIGEST_BYTES)) >= 0:
+            index, misalignment = divmod(offset, DIGEST_BYTES)
+            if not misalignment:
                 yield index
-            at = (index + 1) * DIGEST_BYTES
+            offset = (index + 1) * DIGEST_BYTES
         if last >= 0 and self.is_zero(last):  # the last chunk may be shorter
             yield last
 
     def first_mismatch(self, first: int, data: memoryview) -> int | None:
         """Verify consecutive chunks starting at `first`; return the first bad index, or None."""
-        hashed, step = HASHES[self.kind], self.chunk_bytes
+        new_hash, step = HASHES[self.kind], self.chunk_bytes
         starts = range(0, max(1, len(data)), step)
-        found = b"".join([hashed(data[at : at + step]).digest() for at in starts])
+        digests = b"".join([new_hash(data[offset : offset + step]).digest() for offset in starts])
         stop = first + len(starts)
-        is_as_long = first >= 0 and len(data) == self.range_length(first, stop)
-        if is_as_long and found == self.digests[first * DIGEST_BYTES : stop * DIGEST_BYTES]:
+        has_expected_length = first >= 0 and len(data) == self.range_length(first, stop)
+        if (
+            has_expected_length
+            and digests == self.digests[first * DIGEST_BYTES : stop * DIGEST_BYTES]
+        ):
             return None
         chunks = enumerate(starts, first)
-        return next(index for index, at in chunks if not self.matches(index, data[at : at + step]))
+        return next(
+            index
+            for index, offset in chunks
+            if not self.matches(index, data[offset : offset + step])
+        )
 
     def matches(self, index: int, data: bytes | bytearray | memoryview) -> bool:
         """Return whether `data` is chunk `index`. All received data must pass this check."""
-        is_as_long = len(data) == self.length(index)
-        return is_as_long and chunk_digest(data, self.kind) == self.digest_at(index)
+        has_expected_length = len(data) == self.length(index)
+        return has_expected_length and chunk_digest(data, self.kind) == self.digest_at(index)
 
 
 def encode(manifest: Manifest) -> bytes:
@@ -217,9 +225,9 @@ def compress(manifest: Manifest) -> bytes:
 def decompress(data: bytes | memoryview, digest: str, size_bytes: int) -> Manifest:
     """Verify and decode the output of `compress`, which may come from an untrusted source.
 
-    :param digest: as for `decode`.
+    :param digest: the expected digest of the manifest.
     :param size_bytes: the size of the image, which limits the decompressed size.
-    :raises BlixardError: as `decode` does.
+    :raises BlixardError: INVALID_ARGUMENT, field ``manifest``, if the data is invalid.
     """
     return decode(inflate_metadata(data, max_manifest_bytes(size_bytes), "manifest"), digest)
 

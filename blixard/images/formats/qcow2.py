@@ -43,9 +43,9 @@ def validate_header(header: bytes) -> Qcow2Header:
     """Decode and validate the beginning of a qcow2 file.
 
     :param header: at least the first 105 bytes, or the whole file when it is shorter.
-    :raises BlixardError: INVALID_ARGUMENT, field ``source``, when the image has a backing file,
-        an external data file, encryption, features unknown here, a dirty or corrupt mark, or a
-        value outside the specification or outside QEMU's limits.
+    :raises BlixardError: INVALID_ARGUMENT, field ``source``, when the image has a backing file, an
+        external data file, encryption, unknown features, a dirty or corrupt mark, or a value
+        outside the specification or outside QEMU's limits.
     """
     if len(header) < V2_HEADER_BYTES:
         raise _damaged_error(f"the file ends after {len(header)} bytes, within the header")

@@ -1,8 +1,8 @@
 """Checks the tables of a qcow2 image with a sandboxed qemu-img before the image is stored.
 
-`blixard.images.formats.qcow2` validates only the header. The tables are validated by QEMU's own
-parser, before any guest depends on the image, and in a sandbox where exploiting the parser gains
-nothing.
+`blixard.images.formats.qcow2` validates only the header. QEMU's own parser validates the tables
+before any guest depends on the image. The parser runs in a sandbox, so an image that exploits it
+gains no privileges.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class Qcow2Checker:
         arguments = ("check", "-q", f"json:{image}")
         try:
             async with self._slots:
-                ended = await self._sandbox.run(
+                result = await self._sandbox.run(
                     self._program, arguments, fds=(fd,), limits=self._limits
                 )
         except FileNotFoundError as error:
@@ -62,11 +62,12 @@ class Qcow2Checker:
                 f"the tables of the qcow2 image could not be checked within {seconds}; "
                 f"{_REWRITE_HINT}",
             ) from error
-        if ended.status not in {0, _EXIT_LEAKED_CLUSTERS}:
-            output = (ended.stdout + ended.stderr).decode("utf-8", "replace")
-            # Only log the output: QEMU may quote from the untrusted file.
-            _log.warning("image failed qemu-img check", status=ended.status, said=output[-2000:])
-            raise invalid("source", _rejection_message(ended.status, self._limits))
+        if result.status not in {0, _EXIT_LEAKED_CLUSTERS}:
+            output = (result.stdout + result.stderr).decode("utf-8", "replace")
+            # Log the output but do not return it to the caller, because QEMU may quote from the
+            # untrusted file.
+            _log.warning("image failed qemu-img check", status=result.status, said=output[-2000:])
+            raise invalid("source", _rejection_message(result.status, self._limits))
 
 
 def _rejection_message(status: int, limits: Limits) -> str:

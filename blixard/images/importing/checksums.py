@@ -25,7 +25,8 @@ class ImportOptions:
 
     :param sha512: the expected SHA-512 of the source, or ''.
     :param resume_key: the key under which an interrupted import is saved for resuming, or ''.
-    :param saved_prefix: the prefix saved under that key, from which this import resumes.
+    :param saved_prefix: the first part of the source, as saved under `resume_key`, from which this
+        import resumes.
     :param etag: the server's version identifier for the source, saved with the prefix.
     """
 
@@ -50,7 +51,10 @@ def check_hashes(source: SourceFile, sha256: str, sha512: str) -> None:
 
 
 async def hash_file(fd: int, *, with_sha512: bool) -> SourceFile:
-    """Return the hashes of an open file without changing its position. :raises OSError:"""
+    """Return the hashes of an open file without changing its position.
+
+    :raises OSError: on a disk error.
+    """
     hashes = [hashlib.sha256(), *([hashlib.sha512()] if with_sha512 else [])]
     buffer, offset = memoryview(bytearray(_READ_BYTES)), 0
 

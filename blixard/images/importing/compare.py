@@ -19,8 +19,8 @@ if TYPE_CHECKING:
 class VerifyOnlyUpload:
     """Replaces `Upload` when the store already has an image with the expected hash.
 
-    The source is still read completely: the user asked for the source's content, and the given
-    hash may be out of date.
+    The source is still read completely, because the user asked for the source's content and the
+    expected hash may be out of date.
 
     :param get_image: returns the stored image with the given hash, or None.
     :param size: the expected number of bytes, or None if unknown.
@@ -44,7 +44,7 @@ class VerifyOnlyUpload:
         self._is_open = True
 
     async def write(self, data: bytes) -> None:
-        """Hash the next bytes; see `Upload.write`."""
+        """Hash the next bytes of the source."""
         self._check_open()
         self._received_bytes += len(data)
         if self._size is not None and self._received_bytes > self._size:
@@ -57,18 +57,22 @@ class VerifyOnlyUpload:
         await in_thread(lambda: self._sha256.update(data))
 
     async def copy_from(self, fd: int, progress: ProgressListener | None) -> None:
-        """Hash an open file; see `Upload.copy_from`."""
+        """Hash an open file that holds the complete source."""
         self._check_open()
-        work = FileHasher(fd)
-        while await in_thread(work.step):
+        hasher = FileHasher(fd)
+        while await in_thread(hasher.step):
             if progress is not None:
-                progress(work.done_bytes, work.size)
+                progress(hasher.done_bytes, hasher.size)
         if progress is not None:
-            progress(work.done_bytes, work.size)
-        self._received_bytes, self._hexdigest = work.done_bytes, work.hexdigest
+            progress(hasher.done_bytes, hasher.size)
+        self._received_bytes, self._hexdigest = hasher.done_bytes, hasher.hexdigest
 
     async def commit(self) -> StoredImage:
-        """Return the matching stored image. :raises BlixardError: as `Upload.commit` does."""
+        """Return the matching stored image.
+
+        :raises BlixardError: INVALID_ARGUMENT for a wrong size, hash or format; UNAVAILABLE if the
+            stored image has been removed.
+        """
         self._check_open()
         self._is_open = False
         if self._size is not None and self._received_bytes < self._size:
@@ -77,10 +81,10 @@ class VerifyOnlyUpload:
                 f"the declared size is {self._size} bytes, but only {self._received_bytes} bytes "
                 "were received",
             )
-        if (found := self._hexdigest()) != self._expected_sha256:
+        if (actual := self._hexdigest()) != self._expected_sha256:
             raise invalid(
                 "sha256",
-                f"checksum mismatch: expected {self._expected_sha256}, the content has {found}",
+                f"checksum mismatch: expected {self._expected_sha256}, the content has {actual}",
             )
         image = await self._get_image(self._expected_sha256)
         if image is None:

@@ -69,26 +69,25 @@ async def convert(
     source = _source_spec(disk)
 
     def on_output(output: bytes) -> None:
-        if found := _PERCENT.findall(output):
-            progress(int(disk.size * min(float(found[-1]), 100.0) / 100))
+        if percentages := _PERCENT.findall(output):
+            progress(int(disk.size * min(float(percentages[-1]), 100.0) / 100))
 
     async def run(*args: str, fds: Sequence[int] = ()) -> bytes:
         try:
-            ended = await sandbox.run(
+            result = await sandbox.run(
                 "qemu-img", args, fds=(disk.fd, *fds), limits=limits, on_output=on_output
             )
         except FileNotFoundError as error:
             message = f"{error.args[-1]} is not installed on this host"
             raise BlixardError(Code.FAILED_PRECONDITION, message) from error
-        if ended.status:
-            raise _conversion_error(disk.form, ended)
-        return ended.stdout
+        if result.status:
+            raise _conversion_error(disk.form, result)
+        return result.stdout
 
     info = msgspec.json.decode(await run("info", "--output=json", source), type=_Info)
     check_virtual_size(info.virtual_size, max_virtual_size_bytes)
-    if (
-        disk.form is SourceFormat.VMDK
-    ):  # the only way to detect tables that point past the end of the file
+    if disk.form is SourceFormat.VMDK:
+        # Only `qemu-img check` detects VMDK tables that point past the end of the file.
         await run("check", "-q", source)
     await run("convert", "-p", "-O", "qcow2", source, fd_path(target), fds=(target,))
 
@@ -109,10 +108,11 @@ def _source_spec(disk: SourceDisk) -> str:
 
 def _conversion_error(form: SourceFormat, ended: RunResult) -> Exception:
     stderr = ended.stderr.decode("utf-8", "replace")
-    # Only log the output: QEMU may quote from the untrusted file.
+    # Log the output but do not return it to the caller, because QEMU may quote from the untrusted
+    # file.
     _log.warning("qemu-img failed to convert an image", status=ended.status, said=stderr[-2000:])
-    if (known := ended.as_os_error()) is not None:
-        return known
+    if (os_error := ended.as_os_error()) is not None:
+        return os_error
     if form is SourceFormat.VHDX and "log that needs to be replayed" in stderr:
         return invalid(
             "source", "the VHDX was not closed cleanly; repair it: qemu-img check -r all SOURCE"

@@ -13,8 +13,7 @@ from blixard.images.importing.writer import BUFFER_BYTES, ImageWriter
 from blixard.model.errors import BlixardError, Code, invalid
 
 SLICE_BYTES = 32 * BUFFER_BYTES
-"""Bytes per `FileCopy.step`: enough to amortize the thread switch, and few enough for prompt
-cancellation."""
+"""Bytes per `FileCopy.step`: enough to amortize the thread switch, yet quick to cancel."""
 
 
 def precheck(
@@ -31,21 +30,21 @@ def precheck(
         it. Checking first avoids copying gigabytes in vain.
     :raises OSError: if the file cannot be read.
     """
-    facts = os.fstat(fd)
-    if not stat.S_ISREG(facts.st_mode):
+    file_stat = os.fstat(fd)
+    if not stat.S_ISREG(file_stat.st_mode):
         raise invalid("source", "the image source is not a regular file")
     if not any_format or detect_source_format(fd, declared_format) in STORED:
         probe(
             os.pread(fd, HEADER_BYTES, 0),
-            facts.st_size,
+            file_stat.st_size,
             declared=declared_format,
             max_virtual_size_bytes=max_virtual_size_bytes,
         )
-    return min(facts.st_size, facts.st_blocks * 512)
+    return min(file_stat.st_size, file_stat.st_blocks * 512)
 
 
 class FileCopy:
-    """Copies an open regular file into an importer. Each blocking `step` copies one slice.
+    """Copies an open regular file into an `ImageWriter`. Each blocking `step` copies one slice.
 
     Holes in the source are found with SEEK_HOLE and hashed without reading the disk. The file
     position changes. The descriptor remains owned by the caller.

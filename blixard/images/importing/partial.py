@@ -1,9 +1,10 @@
-"""Manages the temporary file of an import, which is deleted unless it is published.
+"""Manages the temporary file of an import, which is deleted unless it is added to the store.
 
 A partial file in use has a shared flock(2), which the kernel releases when the process dies. The
 files left by killed imports are therefore exactly those that can be locked exclusively, even if
-another process imports into the same directory. The lock is shared because it is still held after
-publishing, and `ImageStore.hold` on the new image must not block.
+another process imports into the same directory. The lock is shared because it is still held just
+after the file is added to the store (published). An exclusive lock would then block
+`ImageStore.hold` on the new image.
 """
 
 from __future__ import annotations
@@ -26,12 +27,13 @@ _SUFFIX = ".partial"
 
 
 class PartialFile:
-    """An unpublished image file and its importer. Blocking; methods raise OSError.
+    """An unpublished image file and its `ImageWriter`. Blocking; methods raise OSError.
 
     :param kind: the hash algorithm of the manifest.
     :param resume_state: the location for resume data, or None if the import is not resumable.
-    :param saved_prefix: the saved prefix to resume from. If None, any saved prefix is deleted.
-    :raises BlixardError: see `no_saved_prefix_error`.
+    :param saved_prefix: the data that an interrupted import saved, to resume from. If None, any
+        saved prefix is deleted.
+    :raises BlixardError: FAILED_PRECONDITION if this node no longer has `saved_prefix`.
     """
 
     def __init__(
@@ -88,8 +90,9 @@ class PartialFile:
         return self._fd
 
     def publish(self, image: StoredImage) -> StoredImage:
-        """Sync the file and add it to the store; see `blixard.images.blobs.publish.publish`."""
-        # Drop the resume link first: a resumed import writes to it, and an image must never change.
+        """Flush the file and add it to the store; see `blixard.images.blobs.publish.publish`."""
+        # First remove the hard link that was kept for resuming. A resumed import would write
+        # through that link, and a stored image must never change.
         self.drop_prefix()
         self._resume_state = None
         return publish(self._layout, self.path, self._fd, image, self.importer.manifest)

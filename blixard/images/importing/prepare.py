@@ -33,9 +33,7 @@ T = TypeVar("T")
 CONCURRENCY = 2
 EXPANSION_RATIO_MAX = 1000
 OUTPUT_LIMIT_BYTES_MIN = 8 << 30
-"""Output is limited to `EXPANSION_RATIO_MAX` times the source size or this size, whichever is
-larger.
-"""
+"""The output limit is the larger of this size and `EXPANSION_RATIO_MAX` times the source size."""
 
 _POLL_SECONDS = 0.1
 
@@ -51,8 +49,9 @@ class Target(Protocol):
 
 
 def detect_source_format(fd: int, declared_format: str) -> SourceFormat:
-    """Return an open file's format. Blocking. :raises BlixardError: as `containers.recognise`
-    does.
+    """Return an open file's format. Blocking.
+
+    :raises BlixardError: INVALID_ARGUMENT if the content is known not to be a usable disk.
     """
     declared_raw = declared_format == SourceFormat.RAW
     form = containers.recognise(os.pread(fd, HEADER_BYTES, 0), declared_raw=declared_raw)
@@ -236,10 +235,11 @@ def _translate_limit_errors(
 async def _run_with_polling(
     work: Coroutine[Any, Any, T], on_poll: Callable[[], Awaitable[None]]
 ) -> T:
-    """Run `work` and return its result. Await `on_poll` periodically; cancel `work` if it
-    raises.
+    """Run `work` and return its result.
+
+    `on_poll` is awaited periodically. If `on_poll` raises, `work` is cancelled.
     """
-    task = spawn(work, name="prepare an image", on_failure=lambda _: None)  # raised below
+    task = spawn(work, name="prepare an image", on_failure=lambda _: None)  # awaited below
     try:
         while not (await asyncio.wait({task}, timeout=_POLL_SECONDS))[0]:
             await on_poll()

@@ -1,9 +1,9 @@
 """Keeps the data of an interrupted import so that it can be resumed. Blocking; raises OSError.
 
-The partial file gets a hard link in `arriving/`, which outlives the original name. That link
-expires or is evicted like an incomplete transfer from other nodes; see
-`blixard.images.blobs.incoming_files`. A metadata file next to the link records the length and hash
-of the durable prefix.
+The import's temporary file gets a hard link in the image store's `arriving/` directory, which
+outlives the original name. That link expires or is evicted like an incomplete transfer from other
+nodes; see `blixard.images.blobs.incoming_files`. A metadata file next to the link records the
+length and hash of the prefix, which is the first part of the file that has been flushed to disk.
 """
 
 from __future__ import annotations
@@ -53,10 +53,10 @@ class ResumeState:
     def load(self) -> SavedPrefix | None:
         """Return the saved prefix, or None if there is nothing to resume."""
         with suppress(FileNotFoundError, msgspec.MsgspecError):
-            kept = msgspec.json.decode(self._metadata_path.read_bytes(), type=SavedPrefix)
-            facts = self._path.stat()
-            if facts.st_nlink == 1 and facts.st_size >= kept.size_bytes:
-                return kept
+            saved = msgspec.json.decode(self._metadata_path.read_bytes(), type=SavedPrefix)
+            file_stat = self._path.stat()
+            if file_stat.st_nlink == 1 and file_stat.st_size >= saved.size_bytes:
+                return saved
         return None
 
     def restore(self, saved_prefix: SavedPrefix, partial: Path) -> int | None:
@@ -84,9 +84,9 @@ class ResumeState:
         with suppress(FileExistsError):
             self._path.hardlink_to(partial)
         if self._is_saved_file(fd):
-            written = self._path.with_suffix(".new")
-            written.write_bytes(msgspec.json.encode(saved_prefix))  # `load` ignores a torn file
-            written.replace(self._metadata_path)
+            temporary = self._path.with_suffix(".new")
+            temporary.write_bytes(msgspec.json.encode(saved_prefix))  # `load` ignores a torn file
+            temporary.replace(self._metadata_path)
             sync_directory(self._path.parent)
 
     def drop(self, fd: int | None = None) -> None:

@@ -65,13 +65,13 @@ def open_beneath(roots: Sequence[Path], path: str) -> int:
 
 def _split(roots: Sequence[Path], path: str) -> tuple[Path, PurePosixPath]:
     """Return the root that contains ``path``, and the path relative to that root."""
-    wanted = PurePosixPath(path)
-    if "\0" in path or not wanted.is_absolute():
+    requested = PurePosixPath(path)
+    if "\0" in path or not requested.is_absolute():
         raise invalid("source", f"{path!r} is not an absolute path")
-    if ".." not in wanted.parts:
+    if ".." not in requested.parts:
         for root in roots:
-            if wanted.is_relative_to(root) and wanted != PurePosixPath(root):
-                return root, wanted.relative_to(root)
+            if requested.is_relative_to(root) and requested != PurePosixPath(root):
+                return root, requested.relative_to(root)
     allowed = ", ".join(str(root) for root in roots) or "none are configured"
     raise BlixardError(
         Code.PERMISSION_DENIED,
@@ -81,17 +81,17 @@ def _split(roots: Sequence[Path], path: str) -> tuple[Path, PurePosixPath]:
 
 
 def _open_regular(root_fd: int, relative: PurePosixPath, path: str) -> int:
-    named = _open_path(root_fd, relative)
+    path_fd = _open_path(root_fd, relative)
     try:
-        mode = os.fstat(named).st_mode
+        mode = os.fstat(path_fd).st_mode
         if stat.S_ISLNK(mode):
             raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
         if not stat.S_ISREG(mode):
             raise invalid("source", f"{path!r} is not a regular file")
         # This reopens the inode that was just checked, so the file cannot be swapped in between.
-        return os.open(f"/proc/self/fd/{named}", os.O_RDONLY | os.O_CLOEXEC)
+        return os.open(f"/proc/self/fd/{path_fd}", os.O_RDONLY | os.O_CLOEXEC)
     finally:
-        os.close(named)
+        os.close(path_fd)
 
 
 def _open_path(root_fd: int, relative: PurePosixPath) -> int:
@@ -108,23 +108,23 @@ def _open_path(root_fd: int, relative: PurePosixPath) -> int:
 def open_path_with_openat2(root_fd: int, relative: PurePosixPath) -> int:
     """Return an O_PATH descriptor beneath ``root_fd`` without following links. Raises OSError."""
     resolve = _RESOLVE_BENEATH | _RESOLVE_NO_SYMLINKS | _RESOLVE_NO_MAGICLINKS
-    how = _OpenHow(flags=_PATH_ONLY_FLAGS, mode=0, resolve=resolve)
+    open_how = _OpenHow(flags=_PATH_ONLY_FLAGS, mode=0, resolve=resolve)
     name = os.fsencode(str(relative))
-    number = errno.EAGAIN
+    error_number = errno.EAGAIN
     for _ in range(_RETRIES_MAX):  # EAGAIN: a rename raced with the resolution
         fd: int = _libc.syscall(
             ctypes.c_long(_SYS_OPENAT2),
             ctypes.c_int(root_fd),
             ctypes.c_char_p(name),
-            ctypes.byref(how),
-            ctypes.c_size_t(ctypes.sizeof(how)),
+            ctypes.byref(open_how),
+            ctypes.c_size_t(ctypes.sizeof(open_how)),
         )
         if fd >= 0:
             return fd
-        number = ctypes.get_errno()
-        if number not in (errno.EAGAIN, errno.EINTR):
+        error_number = ctypes.get_errno()
+        if error_number not in (errno.EAGAIN, errno.EINTR):
             break
-    raise OSError(number, os.strerror(number))
+    raise OSError(error_number, os.strerror(error_number))
 
 
 def open_path_by_walking(root_fd: int, relative: PurePosixPath) -> int:
@@ -138,9 +138,9 @@ def open_path_by_walking(root_fd: int, relative: PurePosixPath) -> int:
         for component in relative.parts:
             if stat.S_ISLNK(os.fstat(current).st_mode):
                 raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
-            following = os.open(component, _PATH_ONLY_FLAGS, dir_fd=current)
+            child = os.open(component, _PATH_ONLY_FLAGS, dir_fd=current)
             os.close(current)
-            current = following
+            current = child
     except BaseException:
         os.close(current)
         raise
@@ -150,13 +150,13 @@ def open_path_by_walking(root_fd: int, relative: PurePosixPath) -> int:
 def _open_error(error: OSError, path: str) -> BlixardError:
     match error.errno:
         case errno.ENOENT | errno.ENOTDIR:
-            code, why = Code.NOT_FOUND, "there is no such file"
+            code, reason = Code.NOT_FOUND, "there is no such file"
         case errno.ELOOP | errno.EXDEV:
-            code, why = Code.PERMISSION_DENIED, "symbolic links are not followed"
+            code, reason = Code.PERMISSION_DENIED, "symbolic links are not followed"
         case errno.EACCES | errno.EPERM:
-            code, why = Code.PERMISSION_DENIED, "the daemon has no permission to read it"
+            code, reason = Code.PERMISSION_DENIED, "the daemon has no permission to read it"
         case errno.ENAMETOOLONG:
-            code, why = Code.INVALID_ARGUMENT, "the name is too long"
+            code, reason = Code.INVALID_ARGUMENT, "the name is too long"
         case _:
-            code, why = Code.INTERNAL, str(error)
-    return BlixardError(code, f"cannot open {path!r}: {why}", field="source")
+            code, reason = Code.INTERNAL, str(error)
+    return BlixardError(code, f"cannot open {path!r}: {reason}", field="source")

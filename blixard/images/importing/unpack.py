@@ -40,7 +40,9 @@ async def unpack(
     limits: Limits,
     as_tar: bool = False,
 ) -> UnpackResult:
-    """Extract the disk in `source` into the empty `target`. The source's position shows progress.
+    """Extract the disk in `source` into the empty `target`.
+
+    The caller can read the progress from the file position of `source`.
 
     :param as_tar: write all files of a compressed tar or a zip archive instead, as a plain tar.
     :raises BlixardError: INVALID_ARGUMENT, field ``source``, if the source is damaged or does not
@@ -58,7 +60,7 @@ async def unpack(
         "limit": limits.file_bytes,
         "identity": None if identity is None else (identity.uid, identity.gid),
     }
-    ended = await Sandbox(None).run(
+    run_result = await Sandbox(None).run(
         sys.executable,
         ("-P", "-m", "blixard.images.unpacker", json.dumps(job)),
         fds=(source, target),
@@ -66,17 +68,17 @@ async def unpack(
         environment={"PYTHONPATH": os.pathsep.join(path for path in sys.path if path)},
     )
     try:
-        answer = msgspec.json.decode(ended.stdout, type=UnpackResult)
+        result = msgspec.json.decode(run_result.stdout, type=UnpackResult)
     except msgspec.MsgspecError:
-        answer = UnpackResult()
-    if answer.refusal:
-        raise invalid("source", answer.refusal)
-    if answer.errno:
-        raise OSError(answer.errno, os.strerror(answer.errno))
-    if not answer.layers:
-        stderr = ended.stderr.decode("utf-8", "replace")[-2000:]
-        _log.warning("the unpacker returned no result", status=ended.status, said=stderr)
-        raise ended.as_os_error() or invalid(
+        result = UnpackResult()
+    if result.refusal:
+        raise invalid("source", result.refusal)
+    if result.errno:
+        raise OSError(result.errno, os.strerror(result.errno))
+    if not result.layers:
+        stderr = run_result.stderr.decode("utf-8", "replace")[-2000:]
+        _log.warning("the unpacker returned no result", status=run_result.status, said=stderr)
+        raise run_result.as_os_error() or invalid(
             "source", f"the {form.value} file could not be unpacked: {UNPACK_HINT}"
         )
-    return answer
+    return result

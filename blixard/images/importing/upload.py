@@ -50,7 +50,7 @@ class Upload:
     """An image upload for a single writer, created by `ImageStore.begin`.
 
     Use an upload as an async context manager. On exit, uncommitted data is deleted, unless
-    `published` asks to keep it for resuming and the data was not rejected.
+    `options` asks to keep it for resuming and the data was not rejected.
 
     :param options: None if the bytes must be a raw or qcow2 image that is stored unchanged.
     """
@@ -100,7 +100,7 @@ class Upload:
             await self.interrupt()
             raise
         except BaseException:
-            # Abort now instead of leaving that to the caller: a full disk needs the space back.
+            # Abort now instead of leaving that to the caller, so that a full disk is freed at once.
             await self.abort()
             raise
 
@@ -131,8 +131,7 @@ class Upload:
     ) -> None:
         """Resume an earlier upload by hashing the prefix that is already in the file.
 
-        :raises BlixardError: see `no_saved_prefix_error`, if the prefix no longer matches
-            `saved_prefix`.
+        :raises BlixardError: FAILED_PRECONDITION if the prefix no longer matches `saved_prefix`.
         """
         importer = self._partial.importer
         importer.present_bytes = self._saved_bytes = saved_prefix.size_bytes
@@ -239,11 +238,11 @@ class Upload:
 
     def _probe_early(self, data: bytes) -> None:
         """Validate the header as soon as it is complete, so that a bad upload fails early."""
-        wanted = HEADER_BYTES if self._size is None else min(HEADER_BYTES, self._size)
-        if len(self._header) >= wanted:
+        header_bytes = HEADER_BYTES if self._size is None else min(HEADER_BYTES, self._size)
+        if len(self._header) >= header_bytes:
             return
-        self._header += data[: wanted - len(self._header)]
-        if len(self._header) < wanted:
+        self._header += data[: header_bytes - len(self._header)]
+        if len(self._header) < header_bytes:
             return
         if self._options is not None:
             declared_raw = self._declared_format == ImageFormat.RAW
@@ -266,29 +265,30 @@ class Upload:
 
     async def _publish(self) -> StoredImage:
         partial = self._partial
-        arrived = partial.importer.size
-        if self._size is not None and arrived < self._size:
+        received_bytes = partial.importer.size
+        if self._size is not None and received_bytes < self._size:
             raise invalid(
                 "size",
-                f"the declared size is {self._size} bytes, but only {arrived} bytes were received",
+                f"the declared size is {self._size} bytes, but only {received_bytes} bytes were "
+                "received",
             )
 
-        with storage_errors(self._space.root, "store an image", needed_bytes=arrived):
-            if self._is_resumable:  # a resumable prefix must end at a block boundary
+        with storage_errors(self._space.root, "store an image", needed_bytes=received_bytes):
+            if self._is_resumable:  # record the prefix now: `finish` may leave the end unaligned
                 self._last_sync_point = await in_thread(partial.importer.sync_point)
             sha256 = await in_thread(partial.importer.finish)
             source = SourceFile(sha256=sha256, sha512=partial.importer.sha512)
-            published, form = self._options, containers.SourceFormat.RAW
-            if published is not None:
+            options, form = self._options, containers.SourceFormat.RAW
+            if options is not None:
                 form = await in_thread(
                     lambda: detect_source_format(partial.fd, self._declared_format)
                 )
-            check_hashes(source, self._expected_sha256, published.sha512 if published else "")
-            if published is not None and form not in containers.STORED:
+            check_hashes(source, self._expected_sha256, options.sha512 if options else "")
+            if options is not None and form not in containers.STORED:
                 image, layers = await self._preparer.prepare(
                     await in_thread(partial.make_readable),
                     self._declared_format,
-                    published.progress,
+                    options.progress,
                     release_source=self._end,
                 )
                 return replace(image, source=replace(source, form=layers))
@@ -305,14 +305,16 @@ class Upload:
             return replace(image, source=source) if source.sha512 else image
 
     def _save_prefix(self) -> bool:
-        """Save the received data for resuming; return False if it is too little to be worth it."""
+        """Save the received data for resuming; return False if there is too little to save."""
         assert self._options is not None
         size, sha256 = self._last_sync_point or self._partial.importer.sync_point()
         if size < RESUMED_BYTES_MIN:
             return False
         etag = self._options.etag
-        kept = resume.SavedPrefix(size_bytes=size, sha256=sha256, total_bytes=self._size, etag=etag)
-        self._partial.save_prefix(kept)
+        prefix = resume.SavedPrefix(
+            size_bytes=size, sha256=sha256, total_bytes=self._size, etag=etag
+        )
+        self._partial.save_prefix(prefix)
         self._saved_bytes = size
         return True
 

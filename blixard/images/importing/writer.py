@@ -5,8 +5,8 @@ hashes the chunks. All three release the GIL for system calls and hashing, and t
 parallel. An import therefore takes about as long as its slowest part, the SHA-256.
 
 ``copy_file_range`` would not help: hashing needs every byte in memory anyway, and writing from
-memory is cheap by comparison. A reflink would also tie the stored image to the block allocation,
-including the holes, of a file that another user owns.
+memory is cheap by comparison. A reflink would also make the stored image inherit the block
+allocation, including the holes, of a source file that another user owns.
 """
 
 from __future__ import annotations
@@ -52,8 +52,8 @@ class ImageWriter:
         self._manifest: Manifest | None = None
         self._chunker = Chunker(kind=kind)
         self._hashers = [
-            ThreadPoolExecutor(max_workers=1, thread_name_prefix=f"image-{what}")
-            for what in (*(whole.name for whole in self._file_hashes), "chunks")
+            ThreadPoolExecutor(max_workers=1, thread_name_prefix=f"image-{name}")
+            for name in (*(file_hash.name for file_hash in self._file_hashes), "chunks")
         ]
         self._buffers = [bytearray(BUFFER_BYTES)]  # more are allocated on demand
         self._hash_jobs: list[tuple[Future[None], ...]] = [()] * _BUFFERS
@@ -99,19 +99,20 @@ class ImageWriter:
         head = min(length, -self.size % BLOCK_BYTES)
         self.feed(memoryview(_ZERO_BLOCK)[:head])
         length -= head
-        whole = length - length % BLOCK_BYTES
-        if whole:
+        hole_bytes = length - length % BLOCK_BYTES
+        if hole_bytes:
             if self._filled:
                 self._flush()
             # Wait for the hashing threads, or `size` would run far ahead of them in a large hole.
             while self._holes and self._holes[0][0] < self._written - _HOLES_AHEAD_BYTES:
                 _wait(self._holes.popleft()[1])
             hashing = self._submit_hash_jobs(
-                lambda update: _hash_zeros(update, whole), lambda: self._chunker.feed_zeros(whole)
+                lambda update: _hash_zeros(update, hole_bytes),
+                lambda: self._chunker.feed_zeros(hole_bytes),
             )
             self._holes.append((self._written, hashing))
-            self._written += whole
-        self.feed(memoryview(_ZERO_BLOCK)[: length - whole])
+            self._written += hole_bytes
+        self.feed(memoryview(_ZERO_BLOCK)[: length - hole_bytes])
 
     def sync_point(self) -> tuple[int, str]:
         """Return the length and SHA-256 of the data written so far. Feeding may continue."""
@@ -133,7 +134,7 @@ class ImageWriter:
     @property
     def sha512(self) -> str:
         """The SHA-512 after `finish`, or '' if `with_sha512` was not set."""
-        return "".join(whole.hexdigest() for whole in self._file_hashes[1:])
+        return "".join(file_hash.hexdigest() for file_hash in self._file_hashes[1:])
 
     @property
     def manifest(self) -> Manifest:
@@ -142,7 +143,7 @@ class ImageWriter:
         return self._manifest
 
     def close(self) -> None:
-        """Stop the threads. The importer cannot be used afterwards."""
+        """Stop the threads. The writer cannot be used afterwards."""
         self._writeback.close()
         for hasher in self._hashers:
             hasher.shutdown(wait=True, cancel_futures=True)
@@ -168,11 +169,11 @@ class ImageWriter:
         self, hash_file: Callable[[_Update], None], hash_chunks: Callable[[], None]
     ) -> tuple[Future[None], ...]:
         """Queue the next job on each hashing thread. Each thread runs its jobs in order."""
-        works: list[Callable[[], None]] = [
+        jobs: list[Callable[[], None]] = [
             partial(hash_file, file_hash.update) for file_hash in self._file_hashes
         ]
-        works.append(hash_chunks)
-        return tuple(hasher.submit(work) for hasher, work in zip(self._hashers, works, strict=True))
+        jobs.append(hash_chunks)
+        return tuple(hasher.submit(job) for hasher, job in zip(self._hashers, jobs, strict=True))
 
 
 def _hash_zeros(update: _Update, length: int) -> None:
@@ -184,5 +185,5 @@ def _hash_zeros(update: _Update, length: int) -> None:
 
 
 def _wait(jobs: tuple[Future[None], ...]) -> None:
-    for work in jobs:
-        work.result()
+    for job in jobs:
+        job.result()

@@ -1,4 +1,8 @@
-"""Controls the mover from the daemon: tracks fetch orders and arranges connections to peers."""
+"""Controls the mover from the daemon: tracks fetch orders and arranges connections to peers.
+
+The mover is the helper process of blixardd that transfers images between nodes. It reaches a peer
+over a data channel (a direct TLS connection), or else over a socket that the two daemons relay.
+"""
 
 from __future__ import annotations
 
@@ -36,8 +40,9 @@ class Observer(Protocol):
         ...
 
     def on_channel_refused(self, reason: str) -> None:
-        """Count a refused data channel; see `blixard.dataplane.channel.listener.Listener` for the
-        reasons.
+        """Count a refused data channel.
+
+        `blixard.dataplane.channel.listener.Listener` lists the reasons.
         """
         ...
 
@@ -72,21 +77,21 @@ class MoverClient:
         )
 
     async def fetch(self, order: FetchOrder) -> AsyncGenerator[Transfer, None]:
-        """Fetch an image; see `ImageMover.fetch`."""
-        known = self._orders.get(order.sha256)
-        if known is None or known.result is not None:
-            known = self._orders[order.sha256] = TrackedFetch(
+        """Fetch an image, or join its running transfer, and yield the progress."""
+        tracked = self._orders.get(order.sha256)
+        if tracked is None or tracked.result is not None:
+            tracked = self._orders[order.sha256] = TrackedFetch(
                 order, self._node, time.time_ns() // 10**6
             )
-            self._spawn(self._submit(known))
-        elif order.priority.goes_before(known.order.priority):
-            await self._restart_with_priority(known, order)
-        async with aclosing(known.follow()) as steps:
-            async for step in steps:
-                yield step
+            self._spawn(self._submit(tracked))
+        elif order.priority.goes_before(tracked.order.priority):
+            await self._restart_with_priority(tracked, order)
+        async with aclosing(tracked.follow()) as updates:
+            async for update in updates:
+                yield update
 
     def transfers(self) -> tuple[Transfer, ...]:
-        """Return the active and recent transfers; see `ImageMover.transfers`."""
+        """Return the active transfers and those that ended within `RETENTION_SECONDS`."""
         since = time.monotonic() - RETENTION_SECONDS
         for sha256, order in tuple(self._orders.items()):
             if order.result is not None and order.ended_at < since:
@@ -94,7 +99,7 @@ class MoverClient:
         return tuple(order.transfer for order in self._orders.values())
 
     async def cancel(self, sha256: str) -> None:
-        """Cancel a transfer; see `ImageMover.cancel`."""
+        """Cancel the transfer of an image, if any, and wait until it has ended."""
         order = self._orders.get(sha256)
         if order is None or order.result is not None:
             return
@@ -133,7 +138,7 @@ class MoverClient:
                 await process.send(m.Fetch(order=order.order))
 
     async def _restart_with_priority(self, current: TrackedFetch, order: FetchOrder) -> None:
-        """Restart a transfer at a higher priority, which peers learn only when it starts."""
+        """Restart a transfer at a higher priority, because peers cannot be told of a change."""
         current.order = order
         if current.mover is not None:
             current.is_interrupted = True
@@ -169,10 +174,10 @@ class MoverClient:
             if order.is_cancelled:
                 self._finish(order, Code.CONFLICT, "the transfer was cancelled")
             elif order.crashes > CRASHES_MAX:
-                why = (
+                reason = (
                     f"the image transfer process exited {order.crashes} times during this transfer"
                 )
-                self._finish(order, Code.INTERNAL, f"{why}: see the daemon's log for details")
+                self._finish(order, Code.INTERNAL, f"{reason}: see the daemon's log for details")
             else:
                 self._spawn(self._submit(order))
 

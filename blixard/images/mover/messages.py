@@ -1,4 +1,8 @@
-"""Defines the control messages between the daemon and the mover."""
+"""Defines the control messages between the daemon and the mover.
+
+The mover is the helper process of blixardd that transfers images between nodes. A data channel is a
+direct TLS connection between the movers of two nodes.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +47,7 @@ class Cancel(Message, frozen=True):
 
 
 class Issue(Message, frozen=True):
-    """Issue a ticket; answered by `Issued`."""
+    """Issue the ticket that lets a peer open a data channel for an image; answered by `Issued`."""
 
     call: int
     peer: Peer
@@ -59,7 +63,7 @@ class Serve(Message, frozen=True):
 
 
 class Forget(Message, frozen=True):
-    """Close the links of a node that was removed from the cluster."""
+    """Close the connections to a node that was removed from the cluster."""
 
     peer: str
 

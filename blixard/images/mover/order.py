@@ -20,9 +20,10 @@ _FINAL_PHASES = {None: TransferPhase.DONE, Code.CONFLICT: TransferPhase.CANCELLE
 class TrackedFetch:
     """The state of one fetch order. `result` is set when the transfer has finished or failed.
 
-    `mover` is the process that last received the order. `is_cancelled` means that the transfer is
-    being stopped for good. `is_interrupted` means that it is being stopped to restart with an
-    updated `order`. `crashes` counts the consecutive mover exits without any progress.
+    `mover` is the image transfer process that last received the order. `is_cancelled` means that
+    the transfer is being stopped for good. `is_interrupted` means that it is being stopped to
+    restart with an updated `order`. `crashes` counts the consecutive mover exits without any
+    progress.
 
     :param now_ms: Unix time in milliseconds.
     """
@@ -56,11 +57,11 @@ class TrackedFetch:
 
     def should_restart(self, result: Fetched) -> bool:
         """Return whether the transfer stopped only to restart. If so, clear `mover`."""
-        goes_on = self.is_interrupted and result.code is Code.CONFLICT
+        restarts = self.is_interrupted and result.code is Code.CONFLICT
         self.is_interrupted = False
-        if goes_on:
+        if restarts:
             self.mover = None
-        return goes_on
+        return restarts
 
     def end(self, result: Fetched) -> None:
         """Record the final result of the transfer."""

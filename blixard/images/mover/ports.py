@@ -1,4 +1,4 @@
-"""Defines the interface through which the mover's client contacts other nodes."""
+"""Defines the interface through which the daemon sets up image transfers with other nodes."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from blixard.model.transfer import Carrier
 
 
 class ChannelOffer(Value, frozen=True):
-    """The address and ticket with which to open a data channel to a peer."""
+    """The address and ticket with which to open a data channel (a direct connection) to a peer."""
 
     peer: Peer
     host: str
@@ -30,8 +30,10 @@ class ImageTransport(Protocol):
         ...
 
     async def open_relay(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
-        """Return a socket that both daemons relay to a node's mover. The caller closes the socket.
+        """Return a socket that both daemons relay to a node's image transfer process.
 
-        :raises BlixardError: as `request_channel`.
+        The caller closes the socket.
+
+        :raises BlixardError: if the node is unreachable or refuses.
         """
         ...

@@ -1,4 +1,4 @@
-"""Defines the mover as a kind of sidecar."""
+"""Starts the mover, the helper process (sidecar) of blixardd that transfers images."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Supervises the mover process and passes image requests from peers to it."""
+"""Supervises the mover (the image transfer process) and passes peers' image requests to it."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class MoverSupervisor(supervisor.Supervisor[m.ToDaemon]):
     ) -> None:
         """Serve an image to a peer over `connection`. The mover gets a duplicate of the socket.
 
-        :raises BlixardError: as `admit`.
+        :raises BlixardError: if the mover cannot be started or has exited.
         """
         process = await self.ensure_running()
         try:

@@ -1,4 +1,7 @@
-"""Runs the main loop of the mover process. Each transfer and each link has its own thread."""
+"""Runs the main loop of the mover, the helper process that transfers images between nodes.
+
+Each transfer and each link (a connection to a peer) has its own thread.
+"""
 
 from __future__ import annotations
 
@@ -64,7 +67,7 @@ class Worker:
                 self._contexts,
                 self._tickets,
                 serve=self._serve,
-                on_refused=lambda why: self._send(m.Refused(why=why)),
+                on_refused=lambda reason: self._send(m.Refused(why=reason)),
             )
             self._listener.start()
 
@@ -75,10 +78,10 @@ class Worker:
                 if not self._active_jobs:
                     self._send(Idle())
                 continue
-            message, files = receive_message(self._control, m.mover_decoder.decode)
+            message, fds = receive_message(self._control, m.mover_decoder.decode)
             if message is None:
                 break
-            self._handle(message, files)
+            self._handle(message, fds)
         if self._listener is not None:
             self._listener.close()
         self._swarm.close()
@@ -117,18 +120,20 @@ class Worker:
         sha256 = message.order.sha256
         with self._track_job():
             try:
-                self._swarm.fetch(message.order, lambda now: self._send(m.Moved(transfer=now)))
-                ended = m.Fetched(sha256=sha256)
+                self._swarm.fetch(
+                    message.order, lambda transfer: self._send(m.Moved(transfer=transfer))
+                )
+                result = m.Fetched(sha256=sha256)
             except BlixardError as error:
-                ended = m.Fetched(
+                result = m.Fetched(
                     sha256=sha256, code=error.code, message=error.message, field=error.field
                 )
             except Exception as error:
                 traceback.print_exc()  # stderr goes to the daemon's log
-                ended = m.Fetched(
+                result = m.Fetched(
                     sha256=sha256, code=Code.INTERNAL, message=f"the transfer failed: {error!r}"
                 )
-            self._send(ended)
+            self._send(result)
 
     def _serve(self, link: SocketLink, sha256: str) -> None:
         self._track_link(link)
@@ -137,13 +142,13 @@ class Worker:
 
     def _dial(self, peer: str, sha256: str) -> SocketLink:
         """Connect directly or by relay. Implements `blixard.images.swarm.fetching.Dial`."""
-        until, no_way = self._direct_failures.get(peer, (0.0, ""))
-        answer, files = self._request_connection(
-            peer, sha256, no_way if time.monotonic() < until else ""
+        until, direct_failure = self._direct_failures.get(peer, (0.0, ""))
+        answer, fds = self._request_connection(
+            peer, sha256, direct_failure if time.monotonic() < until else ""
         )
         if isinstance(answer, m.Lane):
             try:
-                lane = dial(
+                link = dial(
                     answer.offer.host,
                     answer.offer.port,
                     answer.offer.peer,
@@ -151,17 +156,17 @@ class Worker:
                     ticket=answer.offer.ticket,
                     context=self._contexts.client,
                 )
-                return self._track_link(lane)
+                return self._track_link(link)
             except PeerUnreachableError as error:
                 self._direct_failures[peer] = time.monotonic() + RELAY_FALLBACK_SECONDS, str(error)
-                answer, files = self._request_connection(peer, sha256, str(error))
+                answer, fds = self._request_connection(peer, sha256, str(error))
         if not isinstance(answer, m.Carried):
             raise LinkBrokenError(
                 answer.why
                 if isinstance(answer, m.NoAnswer)
                 else "no connection to the node is available"
             )
-        return self._track_link(SocketLink(socket.socket(fileno=files[0]), peer, answer.carrier))
+        return self._track_link(SocketLink(socket.socket(fileno=fds[0]), peer, answer.carrier))
 
     def _request_connection(self, peer: str, sha256: str, direct_failure: str) -> _DialReply:
         """Ask the daemon for a connection to a peer. The daemon always answers."""
@@ -192,9 +197,9 @@ class Worker:
 
 
 def lock_store(root: str) -> int:
-    """Lock a store against other movers. The mover of a killed daemon may briefly still be running.
+    """Lock an image store against other movers; return a descriptor that holds the lock.
 
-    Return a descriptor that holds the lock until it is closed.
+    The lock is needed because the mover of a killed daemon may briefly still be running.
     """
     directory = os.open(root, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
     fcntl.flock(directory, fcntl.LOCK_EX)

@@ -55,7 +55,8 @@ class Connector:
         Requests share no cookies, DNS cache or connections. Proxy settings and credentials in the
         environment are ignored.
 
-        :raises Interrupted: if the connection breaks, also while the body is being read.
+        :raises DownloadInterruptedError: if the connection breaks, also while the body is being
+            read.
         :raises BlixardError: PERMISSION_DENIED for a forbidden address; FAILED_PRECONDITION if the
             host does not exist or its certificate is not accepted.
         """

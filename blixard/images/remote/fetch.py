@@ -97,7 +97,8 @@ class Downloader:
         """Import the file at a URL. On failure, the data is deleted unless `options` keeps it.
 
         :param expected_sha256: the content's hash, or ``""`` to accept any content.
-        :param options: as for `ImageStore.begin`. A download saved under its key is resumed.
+        :param options: if given, the source may be unpacked or converted. A download that was saved
+            under `options.resume_key` is resumed.
         :param headers: sent only to the URL's own origin, never to other origins after a redirect.
         :raises BlixardError: as `ImageStore.begin` and `Upload.commit` do. With field ``url``:
             INVALID_ARGUMENT; PERMISSION_DENIED for a forbidden address; NOT_FOUND;
@@ -105,24 +106,27 @@ class Downloader:
         """
         start = parse_url(url)
         async with self._slots:
-            transfer = _Download(self._store, declared_format, expected_sha256, progress, options)
+            download = _Download(self._store, declared_format, expected_sha256, progress, options)
             try:
-                await transfer.load_saved_prefix()
-                await self._receive_with_deadline(start, headers or {}, transfer)
-                return await transfer.commit()
+                await download.load_saved_prefix()
+                await self._receive_with_deadline(start, headers or {}, download)
+                return await download.commit()
             finally:
-                await transfer.interrupt()
+                await download.interrupt()
 
     async def read(self, url: str, headers: Mapping[str, str], *, max_bytes: int) -> bytes:
-        """Download a small file without retries. :raises BlixardError: as `fetch` does."""
+        """Download a small file without retries.
+
+        :raises BlixardError: as `fetch` does.
+        """
         start, data = parse_url(url), b""
         try:
             async with (
                 asyncio.timeout(self._limits.connect_seconds + self._limits.idle_seconds),
-                self._open_response(start, headers, Position(verified=True)) as (reply, answer),
+                self._open_response(start, headers, Position(verified=True)) as (reply, outcome),
             ):
-                if isinstance(answer, Retry):
-                    raise DownloadInterruptedError(answer.reason)
+                if isinstance(outcome, Retry):
+                    raise DownloadInterruptedError(outcome.reason)
                 async for piece in reply:
                     data += piece
                     if len(data) > max_bytes:
@@ -155,18 +159,19 @@ class Downloader:
             try:
                 async with self._open_response(start, headers, transfer.position) as (
                     reply,
-                    answer,
+                    outcome,
                 ):
-                    if isinstance(answer, Body):
-                        await transfer.write_body(answer.position, reply)
+                    if isinstance(outcome, Body):
+                        await transfer.write_body(outcome.position, reply)
                         return
-                    problem = answer
+                    problem = outcome
             except DownloadInterruptedError as error:
                 problem = Retry(reason=str(error), restart=error.restart)
             if problem.restart:
                 restarts += 1
                 await transfer.restart()
-            # Only total_seconds limits a server that sends one byte per connection.
+            # Any progress resets the count, so only `total_seconds` stops a server that sends one
+            # byte per connection.
             failures = 0 if transfer.position.offset > before else failures + 1
             if failures > self._limits.failures or restarts > self._limits.restarts:
                 raise BlixardError(
@@ -192,21 +197,23 @@ class Downloader:
         """Follow redirects and yield the final response. Each hop's address is checked."""
         url = start
         if url.scheme == "sftp":
-            async with self._sftp.read(url, position) as found:
-                yield found
+            async with self._sftp.read(url, position) as response:
+                yield response
             return
         for _ in range(REDIRECTS_MAX + 1):
-            sent = headers if have_same_origin(url, start) else {}
-            async with self._connector.get(url, {**sent, **position.request_headers()}) as reply:
+            hop_headers = headers if have_same_origin(url, start) else {}
+            async with self._connector.get(
+                url, {**hop_headers, **position.request_headers()}
+            ) as reply:
                 try:
-                    answer = classify_response(reply.status, reply.headers, position)
+                    outcome = classify_response(reply.status, reply.headers, position)
                 except BlixardError as error:
                     error.message = f"{redact_url(url)}: {error.message}"
                     raise
-                if not isinstance(answer, Redirect):
-                    yield reply.content.iter_chunked(READ_BYTES), answer
+                if not isinstance(outcome, Redirect):
+                    yield reply.content.iter_chunked(READ_BYTES), outcome
                     return
-                url = redirect_target(url, answer.location)
+                url = redirect_target(url, outcome.location)
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"{redact_url(start)} redirects more than {REDIRECTS_MAX} times",
@@ -242,19 +249,19 @@ class _Download:
         self.position = Position(verified=bool(sha256 or (options and options.sha512)))
 
     async def load_saved_prefix(self) -> None:
-        """Set the position to the end of an interrupted import's saved prefix, if there is one."""
+        """Set the position to the end of the data that an interrupted import saved, if any."""
         if self._options is None or not self._options.resume_key:
             return
-        self._saved_prefix = kept = await self._store.saved_prefix(self._options.resume_key)
-        if kept is not None:
+        self._saved_prefix = saved = await self._store.saved_prefix(self._options.resume_key)
+        if saved is not None:
             self.position = msgspec.structs.replace(
-                self.position, offset=kept.size_bytes, total=kept.total_bytes, etag=kept.etag
+                self.position, offset=saved.size_bytes, total=saved.total_bytes, etag=saved.etag
             )
 
     async def write_body(self, position: Position, body: AsyncIterator[bytes]) -> None:
         """Write a response body, which starts at ``position``, to the upload.
 
-        :raises Interrupted: if the body ends before the announced length.
+        :raises DownloadInterruptedError: if the body ends before the announced length.
         """
         if position.offset == 0:
             await self.restart()
@@ -271,17 +278,19 @@ class _Download:
             raise DownloadInterruptedError("the server sent fewer bytes than it announced")
 
     async def _begin_upload(self, position: Position) -> Upload | VerifyOnlyUpload:
-        published = self._options
-        if published is not None:
-            published = replace(published, saved_prefix=self._saved_prefix, etag=position.etag)
-            if not position.etag and not position.verified:  # a resume could not be validated
-                published = replace(published, resume_key="")
+        options = self._options
+        if options is not None:
+            options = replace(options, saved_prefix=self._saved_prefix, etag=position.etag)
+            if (
+                not position.etag and not position.verified
+            ):  # a resumed download could not be validated
+                options = replace(options, resume_key="")
         try:
             return await self._store.begin(
                 size=position.total,
                 declared_format=self._declared_format,
                 expected_sha256=self._sha256,
-                options=published,
+                options=options,
             )
         except BlixardError as error:
             if error.field == "offset_bytes":
@@ -298,7 +307,10 @@ class _Download:
         self.position = Position(verified=self.position.verified)
 
     async def commit(self) -> StoredImage:
-        """Validate and store the image. :raises BlixardError: see `Upload.commit`."""
+        """Validate and store the image.
+
+        :raises BlixardError: see `Upload.commit`.
+        """
         assert self._upload is not None
         return await self._upload.commit()
 

@@ -55,8 +55,8 @@ def known_keys(text: str, host: str, port: int) -> KnownKeys:
 
 def usable_algorithms(types: Sequence[str], known: KnownKeys) -> tuple[str, ...]:
     """Filter a client's host key algorithms down to those for which a key is known."""
-    wanted = {name for type_ in known.accepted for name in _ALGORITHMS.get(type_, (type_,))}
-    return tuple(name for name in types if name in wanted)
+    usable = {name for type_ in known.accepted for name in _ALGORITHMS.get(type_, (type_,))}
+    return tuple(name for name in types if name in usable)
 
 
 def fingerprint(key: bytes) -> str:
@@ -79,16 +79,16 @@ def _parse_line(line: str) -> tuple[str, str, str, bytes]:
 
 def _matches_patterns(patterns: str, name: str) -> bool:
     """Return whether `name` matches any of a line's patterns and no negated (``!``) pattern."""
-    found = False
+    matched = False
     for pattern in patterns.split(","):
         if match := _HASHED.fullmatch(pattern):
-            found |= _is_hash_of(name, match[1], match[2])
+            matched |= _is_hash_of(name, match[1], match[2])
         elif pattern.startswith("!"):
             if fnmatchcase(name, _glob(pattern[1:])):
                 return False
         else:
-            found |= fnmatchcase(name, _glob(pattern))
-    return found
+            matched |= fnmatchcase(name, _glob(pattern))
+    return matched
 
 
 def _glob(pattern: str) -> str:
@@ -98,8 +98,8 @@ def _glob(pattern: str) -> str:
 
 def _is_hash_of(name: str, salt: str, hashed: str) -> bool:
     try:
-        key, wanted = base64.b64decode(salt), base64.b64decode(hashed)
+        key, expected = base64.b64decode(salt), base64.b64decode(hashed)
     except binascii.Error:
         return False
     # The file format prescribes SHA-1, which is sufficient for hiding a host name.
-    return hmac.compare_digest(hmac.new(key, name.encode(), "sha1").digest(), wanted)
+    return hmac.compare_digest(hmac.new(key, name.encode(), "sha1").digest(), expected)

@@ -25,7 +25,8 @@ class Position(msgspec.Struct, frozen=True, kw_only=True):
     :param offset: the number of bytes received.
     :param total: the total length, or None if no response has stated it.
     :param etag: the strong entity tag of the received content, or ''.
-    :param verified: whether the content's hash is known, so that a wrong remainder is detected.
+    :param verified: whether the content's hash is known, so that a download resumed with other
+        content is detected.
     """
 
     offset: int = 0
@@ -39,9 +40,7 @@ class Position(msgspec.Struct, frozen=True, kw_only=True):
         return self.offset > 0 and (bool(self.etag) or self.verified)
 
     def request_headers(self) -> dict[str, str]:
-        """Return the headers that request the remainder if `is_resumable`, or else the entire
-        file.
-        """
+        """Return the request headers: for the remainder if `is_resumable`, else for all bytes."""
         headers = {"Accept-Encoding": "identity"}
         if self.is_resumable:
             headers["Range"] = f"bytes={self.offset}-"
@@ -127,14 +126,14 @@ def _partial_response(headers: Mapping[str, str], position: Position) -> Body | 
     total = position.total if match[3] == "*" else int(match[3])
     length = _content_length(headers)
     etag = _etag(headers)
-    same = (
+    is_same_content = (
         position.total in {None, total}
         and (not etag or not position.etag or etag == position.etag)
         and stop > position.offset
         and (total is None or stop <= total)
         and length in {None, stop - position.offset}
     )
-    if not same:
+    if not is_same_content:
         return Retry(reason="the file changed during the download", restart=True)
     return Body(position=msgspec.structs.replace(position, total=total))
 

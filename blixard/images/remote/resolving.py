@@ -14,7 +14,10 @@ from blixard.model.errors import BlixardError, Code
 _log = structlog.get_logger(__name__)
 
 Resolver = Callable[[str, int], Awaitable[list[str]]]
-"""Returns the IP addresses for a host name and port. :raises OSError: if the lookup fails."""
+"""Returns the IP addresses for a host name and port.
+
+:raises OSError: if the lookup fails.
+"""
 
 
 class DownloadInterruptedError(Exception):
@@ -31,8 +34,8 @@ class DownloadInterruptedError(Exception):
 async def resolve_with_system(host: str, port: int) -> list[str]:
     """Return the addresses from getaddrinfo(3), without duplicates."""
     loop = asyncio.get_running_loop()
-    found = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
-    return list(dict.fromkeys(str(sockaddr[0]) for *_, sockaddr in found))
+    resolved = await loop.getaddrinfo(host, port, type=socket.SOCK_STREAM)
+    return list(dict.fromkeys(str(sockaddr[0]) for *_, sockaddr in resolved))
 
 
 async def permitted_addresses(
@@ -42,13 +45,13 @@ async def permitted_addresses(
 
     :param allowed: the networks permitted in addition to public addresses.
     :param timeout_seconds: the timeout for the lookup.
-    :raises Interrupted: if the lookup fails temporarily.
+    :raises DownloadInterruptedError: if the lookup fails temporarily.
     :raises BlixardError: PERMISSION_DENIED if none of the addresses is permitted;
         FAILED_PRECONDITION for a host that does not exist.
     """
     try:
         async with asyncio.timeout(timeout_seconds):
-            found = await resolve(host.rstrip("."), port)
+            resolved = await resolve(host.rstrip("."), port)
     except TimeoutError as error:
         raise DownloadInterruptedError(f"temporary failure resolving {host}") from error
     except socket.gaierror as error:
@@ -59,17 +62,17 @@ async def permitted_addresses(
         ) from error
     except (OSError, UnicodeError) as error:
         raise DownloadInterruptedError(f"cannot resolve {host}") from error
-    good = [address for address in found if is_permitted(address, allowed)]
-    if not good:
+    permitted = [address for address in resolved if is_permitted(address, allowed)]
+    if not permitted:
         # Only log the addresses. Returning them would let the caller map internal networks.
         _log.warning(
             "refused an image import from a host with no permitted address",
             host=host,
-            addresses=found,
+            addresses=resolved,
         )
         raise BlixardError(
             Code.PERMISSION_DENIED,
             f"{host} has no public address and no address that images.allow_addresses allows",
             field="url",
         )
-    return good
+    return permitted

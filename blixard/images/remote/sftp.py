@@ -83,7 +83,10 @@ class PacketDecoder:
         self._buffer = bytearray()
 
     def feed(self, data: bytes) -> Iterator[Packet]:
-        """Yield the replies that `data` completes. :raises ProtocolError: for an invalid length."""
+        """Yield the replies that `data` completes.
+
+        :raises ProtocolError: for an invalid length.
+        """
         self._buffer += data
         while len(self._buffer) >= 4:
             (length,) = struct.unpack_from(">I", self._buffer)
@@ -98,17 +101,20 @@ class PacketDecoder:
 
 
 def decode_attributes(packet: Packet) -> Attributes:
-    """Decode an ATTRS reply. :raises ProtocolError: if the reply is truncated."""
-    (flags,), at = _unpack(">I", packet.payload), 4
+    """Decode an ATTRS reply.
+
+    :raises ProtocolError: if the reply is truncated.
+    """
+    (flags,), offset = _unpack(">I", packet.payload), 4
     size = mode = modified = None
     if flags & _ATTR_SIZE:
-        (size,), at = _unpack(">Q", packet.payload, at), at + 8
+        (size,), offset = _unpack(">Q", packet.payload, offset), offset + 8
     if flags & _ATTR_OWNER:
-        at += 8
+        offset += 8
     if flags & _ATTR_MODE:
-        (mode,), at = _unpack(">I", packet.payload, at), at + 4
+        (mode,), offset = _unpack(">I", packet.payload, offset), offset + 4
     if flags & _ATTR_TIMES:
-        _, modified = _unpack(">II", packet.payload, at)
+        _, modified = _unpack(">II", packet.payload, offset)
     return Attributes(size=size, mode=mode, modified=modified)
 
 

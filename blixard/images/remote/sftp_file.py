@@ -45,7 +45,8 @@ class SftpFile:
     def open(self, path: bytes) -> None:
         """Open a regular file for reading, and store its attributes in `attributes`.
 
-        :raises Interrupted: if the connection fails, as in the other methods that use it.
+        :raises DownloadInterruptedError: if the connection fails. `read` and `check_unchanged`
+            raise it too.
         :raises BlixardError: NOT_FOUND; FAILED_PRECONDITION if the path is not a readable file.
         """
         with self._guard_exchange():
@@ -57,8 +58,8 @@ class SftpFile:
         if hello.kind != sftp.VERSION_REPLY or hello.id < sftp.VERSION:
             raise sftp_error(f"{redact_url(self._url)}: the server does not support SFTP version 3")
         # Check the type first: opening a pipe blocks, and opening a device can have side effects.
-        facts = sftp.decode_attributes(self._request(sftp.ATTRS, sftp.STAT, path))
-        if facts.mode is not None and not stat.S_ISREG(facts.mode):
+        attributes = sftp.decode_attributes(self._request(sftp.ATTRS, sftp.STAT, path))
+        if attributes.mode is not None and not stat.S_ISREG(attributes.mode):
             raise sftp_error(f"{redact_url(self._url)} is not a regular file")
         self._handle = self._request(sftp.HANDLE, sftp.OPEN, path, sftp.OPEN_TO_READ, 0).string
         self.attributes = self._stat()
@@ -95,7 +96,7 @@ class SftpFile:
     def check_unchanged(self) -> None:
         """Check that the file's size, mode and modification time have not changed since `open`.
 
-        :raises Interrupted: with ``restart`` set, if they differ.
+        :raises DownloadInterruptedError: with ``restart`` set, if they differ.
         """
         if self._stat() != self.attributes:
             raise DownloadInterruptedError("the file changed during the download", restart=True)
@@ -151,15 +152,18 @@ class SftpFile:
 
 def _status_error(url: URL, status: int) -> BlixardError:
     code = Code.NOT_FOUND if status == sftp.NO_SUCH_FILE else Code.FAILED_PRECONDITION
-    why = {
+    reason = {
         sftp.NO_SUCH_FILE: "there is no such file",
         sftp.FORBIDDEN: "the server denied permission to read it",
     }.get(status, f"the server responded with status {status}")
-    return BlixardError(code, f"{redact_url(url)}: {why}", field="url")
+    return BlixardError(code, f"{redact_url(url)}: {reason}", field="url")
 
 
 def translate_io_errors(call: Callable[[], T]) -> T:
-    """Run `call`, raising I/O errors as Interrupted. Login and negotiation errors pass through."""
+    """Run `call`, raising I/O errors as `DownloadInterruptedError`.
+
+    Login and negotiation errors pass through unchanged.
+    """
     try:
         return call()
     except (paramiko.AuthenticationException, paramiko.ssh_exception.IncompatiblePeer):
@@ -167,8 +171,8 @@ def translate_io_errors(call: Callable[[], T]) -> T:
     except TimeoutError as error:
         raise DownloadInterruptedError("the server stopped responding") from error
     except OSError as error:
-        why = os.strerror(error.errno) if error.errno else "the connection broke"
-        raise DownloadInterruptedError(why) from error
+        reason = os.strerror(error.errno) if error.errno else "the connection broke"
+        raise DownloadInterruptedError(reason) from error
     except (paramiko.SSHException, EOFError) as error:
         raise DownloadInterruptedError(
             "the connection broke, or the response was not SSH"

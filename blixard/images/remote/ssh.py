@@ -69,23 +69,23 @@ class SftpClient:
     ) -> AsyncIterator[tuple[AsyncIterator[bytes], Body | Retry]]:
         """Yield a file's bytes from `position`, with a `Body` or `Retry`. Disconnects on exit.
 
-        :raises Interrupted: also during iteration, if the connection breaks or times out, or if
-            the file changes while it is read.
+        :raises DownloadInterruptedError: also during iteration, if the connection breaks or times
+            out, or if the file changes while it is read.
         :raises BlixardError: with field ``url``: PERMISSION_DENIED for a forbidden address;
-            NOT_FOUND; FAILED_PRECONDITION if this node has no access, the host key is unknown, or
-            the path is not a readable file.
+            NOT_FOUND; FAILED_PRECONDITION if this node has no SFTP credentials, the host key is
+            unknown, or the path is not a readable file.
         """
         host, port = url.raw_host, url.port or SSH_PORT
         assert host is not None
         connect, key, known = await self._load_credentials(host, port)
-        found = await permitted_addresses(
+        addresses = await permitted_addresses(
             host,
             port,
             allowed=self._allowed,
             resolve=self._resolve,
             timeout_seconds=self._connect_seconds,
         )
-        sock = await _connect(found, port, self._connect_seconds)
+        sock = await _connect(addresses, port, self._connect_seconds)
         thread = DedicatedThread("sftp", lambda: _shut_down(sock))
         try:
             file = await thread.run(
@@ -100,11 +100,11 @@ class SftpClient:
             )
             try:
                 await thread.run(lambda: file.open(sftp_path(url)))
-                answer = _plan_resume(file, position)
-                if isinstance(answer, Body):
-                    at = answer.position
-                    await thread.run(lambda: file.set_range(at.offset, at.total))
-                yield _chunks(thread, file), answer
+                outcome = _plan_resume(file, position)
+                if isinstance(outcome, Body):
+                    start = outcome.position
+                    await thread.run(lambda: file.set_range(start.offset, start.total))
+                yield _chunks(thread, file), outcome
             finally:
                 _shut_down(sock)  # so that closing does not wait for the server
                 await thread.run(file.close)

@@ -59,18 +59,18 @@ def connect(
 ) -> SftpFile:
     """Log in over a connected socket. The host key is verified before this node's key is offered.
 
-    :raises Interrupted: if the connection breaks or times out.
+    :raises DownloadInterruptedError: if the connection breaks or times out.
     :raises BlixardError: FAILED_PRECONDITION, field ``url``, if the host key is unknown or the
         login is refused.
     """
-    guarded = _LimitedSocket(sock)
-    transport = translate_io_errors(lambda: paramiko.Transport(guarded))  # type: ignore[arg-type] # socket-like
+    limited = _LimitedSocket(sock)
+    transport = translate_io_errors(lambda: paramiko.Transport(limited))  # type: ignore[arg-type] # socket-like
     try:
         transport.banner_timeout = transport.handshake_timeout = connect_seconds
         transport.auth_timeout = connect_seconds
         _prefer_known_key_types(transport, known)
         _handshake(transport, url, known, connect_seconds)
-        guarded.trusted = True
+        limited.trusted = True
         _log_in(transport, url, key)
         channel = translate_io_errors(lambda: transport.open_session(timeout=connect_seconds))
         channel.settimeout(idle_seconds)
@@ -150,13 +150,13 @@ def _handshake(
 def _log_in(transport: paramiko.Transport, url: URL, key: Key) -> None:
     user = url.raw_user or ""
     try:
-        more = translate_io_errors(lambda: transport.auth_publickey(user, key))
+        further_methods = translate_io_errors(lambda: transport.auth_publickey(user, key))
     except paramiko.AuthenticationException as error:
         raise sftp_error(
             f"{redact_url(url.origin())} rejected the login of {user} with the key in "
             f"images.sftp_key_file ({key.get_name()} {fingerprint(key.asbytes())})"
         ) from error
-    if more:
+    if further_methods:
         raise sftp_error(
             f"{redact_url(url.origin())} requires more than key authentication for {user}"
         )

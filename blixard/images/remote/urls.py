@@ -62,10 +62,12 @@ def redirect_target(url: URL, location: str) -> URL:
         if target.scheme not in WEB_SCHEMES:
             raise invalid("url", f"{target.scheme!r} is not one of {', '.join(WEB_SCHEMES)}")
     except (BlixardError, ValueError) as error:
-        why = error.message if isinstance(error, BlixardError) else "the target is not a valid URL"
+        reason = (
+            error.message if isinstance(error, BlixardError) else "the target is not a valid URL"
+        )
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{redact_url(url)} redirects to a location that is not allowed: {why}",
+            f"{redact_url(url)} redirects to a location that is not allowed: {reason}",
             field="url",
         ) from None
     if url.scheme == "https" and target.scheme == "http":

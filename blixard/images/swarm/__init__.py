@@ -4,6 +4,7 @@ Start reading at `blixard.images.swarm.engine.Swarm`, the entry point. The decis
 without I/O in `blixard.images.swarm.planner` (fetching side) and `blixard.images.swarm.offers`
 (serving side). Blocking threads carry the decisions out.
 
-A *neighbour* is a peer that this node fetches from, a *reader* is a peer that this node serves,
-and a *holder* is a node that has the complete image.
+A *piece* is a run of chunks that is transferred together, and a *link* is a connection to a peer. A
+*neighbour* is a peer that this node fetches from, a *reader* is a peer that this node serves, and a
+*holder* is a node that has the complete image.
 """

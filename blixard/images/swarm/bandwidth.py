@@ -1,4 +1,4 @@
-"""Estimates the bandwidth of a link from the sender's statistics. No I/O."""
+"""Estimates the bandwidth of a connection to a peer from the sender's statistics. No I/O."""
 
 from __future__ import annotations
 
@@ -7,18 +7,24 @@ from math import inf
 from blixard.dataplane.channel.ports import SendStats
 
 SAMPLE_BYTES_MIN = 400_000
-"""The bytes to send before the first estimate. Some slow links absorb a larger initial burst, but
-few absorb twice as much without stalling."""
+"""The bytes to send before the first estimate.
+
+Some slow links absorb an initial burst at full speed, which makes a small sample look too fast.
+Some absorb more than this amount, but few absorb twice as much without stalling.
+"""
 
 SLOW_START_ROUND_TRIPS = 6
-"""The round trips that TCP slow start (RFC 5681) needs to grow from 14 kB to a piece. That time
-depends on latency and not on bandwidth, so the estimate excludes it."""
+"""The round trips that TCP slow start (RFC 5681) needs to grow from 14 kB to a piece's size.
+
+That time depends on latency and not on bandwidth, so the estimate excludes it.
+"""
 
 
 class BandwidthEstimator:
     """The lowest bandwidth measured on a link, in bytes per second; `inf` before any measurement.
 
-    The estimate never rises, because a slow link is sent patches, which are too small to measure.
+    The estimate never rises. Once a link is known to be slow, it carries delta patches instead of
+    plain data, and those are too small for a reliable measurement.
     """
 
     def __init__(self) -> None:
@@ -28,7 +34,7 @@ class BandwidthEstimator:
     def update(self, stats: SendStats) -> None:
         """Update the estimate from the traffic since the first call."""
         before = self._baseline = self._baseline or stats
-        taken_bytes = stats.bytes - before.bytes
+        sent_bytes = stats.bytes - before.bytes
         seconds = stats.seconds - before.seconds - SLOW_START_ROUND_TRIPS * stats.round_trip_seconds
-        if taken_bytes >= SAMPLE_BYTES_MIN and seconds > 0:
-            self.bytes_per_second = min(self.bytes_per_second, taken_bytes / seconds)
+        if sent_bytes >= SAMPLE_BYTES_MIN and seconds > 0:
+            self.bytes_per_second = min(self.bytes_per_second, sent_bytes / seconds)

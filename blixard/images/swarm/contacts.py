@@ -42,10 +42,8 @@ class Contacts:
         self._others = [(0.0, next(self._sequence), node) for node in others]
         self._is_holder = {node: True for _, _, node in self._holders}
         self._is_holder |= {node: False for _, _, node in self._others}
-        self._link_counts = {
-            True: 0,
-            False: 0,
-        }  # active connections to holders (True) and other nodes
+        # The active connections to nodes with the complete image (True) and to other nodes (False).
+        self._link_counts = {True: 0, False: 0}
 
     def add(self, node: str) -> None:
         """Add a node that is also fetching the image. A known node's retry becomes due at once."""
@@ -66,14 +64,14 @@ class Contacts:
     def take_due(self, now: float) -> list[str]:
         """Return the nodes to dial now, and count them as connected."""
         chosen: list[str] = []
-        for queue, holds, most in (
+        for queue, is_holder, max_links in (
             (self._holders, True, HOLDER_LINKS_MAX),
             (self._others, False, OTHER_LINKS_MAX),
         ):
-            while queue and queue[0][0] <= now and self._link_counts[holds] < most:
+            while queue and queue[0][0] <= now and self._link_counts[is_holder] < max_links:
                 _, _, node = heapq.heappop(queue)
                 self.tried.setdefault(node, Contact()).is_connected = True
-                self._link_counts[holds] += 1
+                self._link_counts[is_holder] += 1
                 chosen.append(node)
         return chosen
 
@@ -84,13 +82,13 @@ class Contacts:
 
     def record_failure(self, node: str, problem: str, now: float) -> None:
         """Record a failed or ended connection, and schedule a retry with exponential backoff."""
-        contact, holds = self.tried[node], self._is_holder[node]
-        doublings = min(contact.failures, 32)  # a float overflows after 1,024
+        contact, is_holder = self.tried[node], self._is_holder[node]
+        doublings = min(contact.failures, 32)  # 2**1024 would overflow a float
         pause = min(LONGEST_PAUSE_SECONDS, FIRST_PAUSE_SECONDS * 2**doublings)
         contact.failures += 1
         contact.problem = problem
         contact.is_connected = False
-        self._link_counts[holds] -= 1
+        self._link_counts[is_holder] -= 1
         if not contact.banned:
             heapq.heappush(self._queue(node), (now + pause, next(self._sequence), node))
 
@@ -106,8 +104,8 @@ class Contacts:
 
     def problems(self) -> str:
         """Return the problems of the first `PROBLEMS_MAX` failed nodes, for an error message."""
-        found = [
+        messages = [
             f"{node}: {contact.problem}" for node, contact in self.tried.items() if contact.problem
         ]
-        more = len(found) - PROBLEMS_MAX
-        return "; ".join(found[:PROBLEMS_MAX]) + (f"; and {more} more" if more > 0 else "")
+        omitted = len(messages) - PROBLEMS_MAX
+        return "; ".join(messages[:PROBLEMS_MAX]) + (f"; and {omitted} more" if omitted > 0 else "")

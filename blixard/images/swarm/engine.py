@@ -1,4 +1,8 @@
-"""Fetches images from other nodes and serves local images to them, using blocking threads."""
+"""Fetches images from other nodes and serves local images to them, using blocking threads.
+
+A link is a connection to a peer, and a reader is a peer that this node serves. An image's manifest
+lists its chunk digests; a node needs the manifest before it can fetch or serve any data.
+"""
 
 from __future__ import annotations
 
@@ -60,18 +64,18 @@ class Swarm:
         :raises BlixardError: UNAVAILABLE if no reachable node has the image; RESOURCE_EXHAUSTED
             if the disk is full; CONFLICT if the fetch was cancelled or is already running.
         """
-        fetching = ImageFetch(self._root, self._node, self._dial, order)
+        fetch = ImageFetch(self._root, self._node, self._dial, order)
         with self._lock:
             if self._closed or order.sha256 in self._fetches:
-                why = (
+                reason = (
                     "the node is shutting down"
                     if self._closed
                     else "the image is already being fetched"
                 )
-                raise BlixardError(Code.CONFLICT, f"image {order.sha256}: {why}")
-            self._fetches[order.sha256] = fetching
+                raise BlixardError(Code.CONFLICT, f"image {order.sha256}: {reason}")
+            self._fetches[order.sha256] = fetch
         try:
-            return fetching.run(report)
+            return fetch.run(report)
         finally:
             with self._lock:
                 del self._fetches[order.sha256]
@@ -79,9 +83,9 @@ class Swarm:
     def cancel(self, sha256: str) -> None:
         """Cancel the fetch of an image, if any, so that `fetch` raises CONFLICT."""
         with self._lock:
-            fetching = self._fetches.get(sha256)
-        if fetching is not None:
-            fetching.cancel()
+            fetch = self._fetches.get(sha256)
+        if fetch is not None:
+            fetch.cancel()
 
     def serve(self, link: Link, sha256: str) -> None:
         """Serve a stored or incoming image over a link until the link ends."""
@@ -107,8 +111,8 @@ class Swarm:
         """Cancel all fetches and close all links."""
         with self._lock:
             self._closed = True
-            fetching, links = list(self._fetches.values()), list(self._links)
-        for fetch in fetching:
+            fetches, links = list(self._fetches.values()), list(self._links)
+        for fetch in fetches:
             fetch.cancel()
         for link in links:
             link.close()
@@ -121,15 +125,19 @@ class Swarm:
         shared = self._acquire_incoming(link.peer, sha256, wait_seconds) or self._acquire_stored(
             sha256, kinds
         )
-        patcher = PatchEncoder(shared, self._base_cache.get)
+        patch_encoder = PatchEncoder(shared, self._base_cache.get)
         try:
             if begin.manifest:
                 send_manifest(link, self._manifest(shared, kinds))
             ReaderSession(
-                link, shared, f"{link.peer} {next(self._reader_ids)}", patcher, self._priority_gate
+                link,
+                shared,
+                f"{link.peer} {next(self._reader_ids)}",
+                patch_encoder,
+                self._priority_gate,
             ).run(begin)
         finally:
-            patcher.close()
+            patch_encoder.close()
             shared.release()
             self._forget_closed()
 
@@ -138,18 +146,18 @@ class Swarm:
     ) -> SharedImage | None:
         """Return an incoming image with a reference held, or None if none is available."""
         with self._lock:
-            fetching = self._fetches.get(sha256)
-        if fetching is None:
+            fetch = self._fetches.get(sha256)
+        if fetch is None:
             return None
-        fetching.add_peer(reader)
-        shared = fetching.wait_shared(wait_seconds)
+        fetch.add_peer(reader)
+        shared = fetch.wait_shared(wait_seconds)
         return shared if shared is not None and shared.acquire() else None
 
     def _manifest(self, shared: SharedImage, kinds: Sequence[HashKind]) -> Manifest:
         """Return an image's manifest of one of `kinds`. All kinds use the same chunks and pieces.
 
-        :raises BlixardError: as `open_stored` does, also if the image is still being fetched with
-            another kind of manifest.
+        :raises BlixardError: if the stored image is absent or damaged, which includes the case that
+            the image is still being fetched with another kind of manifest.
         """
         if shared.manifest.kind in kinds:
             return shared.manifest

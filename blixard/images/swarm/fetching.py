@@ -1,4 +1,8 @@
-"""Fetches one image, with one thread per neighbour and one supervising thread. Blocking."""
+"""Fetches one image, with one thread per neighbour and one supervising thread. Blocking.
+
+The image is transferred in pieces (runs of chunks). A neighbour is a peer that this node fetches
+from, a reader is a peer that this node serves, and a holder is a node that has the complete image.
+"""
 
 from __future__ import annotations
 
@@ -30,8 +34,11 @@ from blixard.model.transfer import Priority, Transfer, TransferPhase
 Dial = Callable[[str, str], Link]
 
 TICK_SECONDS = 0.25
-"""The interval of the supervising loop. New pieces are announced to idle readers in batches at this
-interval, because each message costs CPU time."""
+"""The interval of the supervising loop.
+
+New pieces are announced to idle readers in batches at this interval, because each message costs CPU
+time.
+"""
 STALL_SECONDS = 15.0
 """A neighbour that leaves requests unanswered for this long is disconnected."""
 MANIFEST_SECONDS = 5.0
@@ -51,7 +58,7 @@ class _FetchState(NamedTuple):
 class ImageFetch:
     """The fetch of one image to this node.
 
-    :param dial: see `blixard.images.swarm.engine.Swarm`.
+    :param dial: opens a link, given a node name and an image's SHA-256; raises `LinkBrokenError`.
     """
 
     def __init__(self, root: Path, node: str, dial: Dial, order: FetchOrder) -> None:
@@ -74,18 +81,20 @@ class ImageFetch:
         self._manifest_request: tuple[str, float] | None = None  # node and time of the request
         self._is_opening = False
         self._has_other_fetchers = any(peer != node for peer in order.others)
-        self._disconnect_reasons: dict[
-            str, str
-        ] = {}  # by node, the reason why this side closed the link
+        # By node name, the reason why this node closed the link.
+        self._disconnect_reasons: dict[str, str] = {}
         self._peer_threads: list[threading.Thread] = []  # excludes threads that are still dialling
         self._manifest_lock = threading.Lock()  # held by the thread that receives the manifest
 
     def run(self, report: Callable[[Transfer], None]) -> StoredImage:
-        """Fetch the image; see `blixard.images.swarm.engine.Swarm.fetch`."""
+        """Fetch the image into the store, passing the progress to `report`.
+
+        `blixard.images.swarm.engine.Swarm.fetch` lists the errors.
+        """
         try:
             while True:
-                work = self._supervise(report)
-                if (image := self._finish(work, report)) is not None:
+                state = self._supervise(report)
+                if (image := self._finish(state, report)) is not None:
                     return image
         except BlixardError as error:
             cancelled = error.code is Code.CONFLICT
@@ -119,19 +128,19 @@ class ImageFetch:
             with self._changed:
                 if self._failure is not None:
                     raise self._failure
-                work, now = self._state, time.monotonic()
-                if work is not None and not work.planner.missing:
-                    return work
+                state, now = self._state, time.monotonic()
+                if state is not None and not state.planner.missing:
+                    return state
                 self._start_peer_threads(self._contacts.take_due(now))
                 self._check_sources(now)
                 neighbours = list(self._neighbours.items())
-                silent = self._stalled_manifest_link(now)
-            if silent is not None:
-                silent.close()
-            if work is not None:
-                work.intake.shared.announce()
+                stalled_link = self._stalled_manifest_link(now)
+            if stalled_link is not None:
+                stalled_link.close()
+            if state is not None:
+                state.intake.shared.announce()
                 for node, neighbour in neighbours:
-                    self._request_more(work, node, neighbour, retry_overdue=True)
+                    self._request_more(state, node, neighbour, retry_overdue=True)
             self._report(report)
             with self._changed:
                 self._changed.wait_for(self._is_finished, TICK_SECONDS)
@@ -143,7 +152,11 @@ class ImageFetch:
         )
 
     def _stalled_manifest_link(self, now: float) -> Link | None:
-        """Return the link of a stalled manifest request, which blocks the other threads, if any."""
+        """Return the link on which the manifest request has stalled, or None.
+
+        The caller must close that link, because its thread holds `_manifest_lock` and so blocks the
+        other threads.
+        """
         if self._manifest_request is None or now - self._manifest_request[1] <= STALL_SECONDS:
             return None
         node, self._manifest_request = self._manifest_request[0], None
@@ -155,9 +168,9 @@ class ImageFetch:
         if self._is_opening or (self._state is not None and self._state.planner.has_source):
             self._last_viable_at = now
         if self._contacts.is_exhausted or now - self._last_viable_at > GIVE_UP_SECONDS:
-            why = self._contacts.problems() or "no other node has the complete image"
+            reason = self._contacts.problems() or "no other node has the complete image"
             raise BlixardError(
-                Code.UNAVAILABLE, f"image {self.order.sha256} could not be fetched: {why}"
+                Code.UNAVAILABLE, f"image {self.order.sha256} could not be fetched: {reason}"
             )
 
     def _finish(self, state: _FetchState, report: Callable[[Transfer], None]) -> StoredImage | None:
@@ -224,12 +237,12 @@ class ImageFetch:
                 self._links[node] = link
                 self._peer_threads.append(threading.current_thread())
                 self._progress.record_link(node, link.carrier)
-            work = self._handshake(node, link)
+            state = self._handshake(node, link)
             with self._changed:
-                is_far = bool(self.order.near) and node not in self.order.near
-                work.planner.join(node, time.monotonic(), is_distant=is_far)
-                neighbour = self._neighbours[node] = NeighbourLink(link, work.intake.shared)
-            self._receive_loop(work, node, neighbour)
+                is_distant = bool(self.order.near) and node not in self.order.near
+                state.planner.join(node, time.monotonic(), is_distant=is_distant)
+                neighbour = self._neighbours[node] = NeighbourLink(link, state.intake.shared)
+            self._receive_loop(state, node, neighbour)
             problem = self._contacts.tried[node].problem or "the peer closed the connection"
         except LinkBrokenError as error:
             problem = self._disconnect_reasons.get(node) or str(error)
@@ -241,8 +254,8 @@ class ImageFetch:
             problem = str(error)
             self._fail(error)
         except Exception as error:
-            why = f"image {self.order.sha256} could not be fetched: {error!r}"
-            self._fail(BlixardError(Code.INTERNAL, why))
+            reason = f"image {self.order.sha256} could not be fetched: {error!r}"
+            self._fail(BlixardError(Code.INTERNAL, reason))
             raise  # so that the traceback is logged
         finally:
             if link is not None:
@@ -261,19 +274,23 @@ class ImageFetch:
         if node not in holders:
             self.wait_shared(MANIFEST_SECONDS)
         with self._manifest_lock:
-            work = self._state
-            place = holders.index(node) if node in holders else 0
+            state = self._state
+            holder_index = holders.index(node) if node in holders else 0
             digest = self.order.manifest_digest
             kinds = (HashKind.from_digest(digest),) if digest else tuple(HashKind)
-            begin = m.Begin(work is None, self.order.priority, place, max(1, len(holders)), kinds)
+            begin = m.Begin(
+                state is None, self.order.priority, holder_index, max(1, len(holders)), kinds
+            )
             link.send(m.encode(begin))
-            if work is None:
-                work = self._open(self._receive_manifest(node, link))
-        patched = work.intake.patch_decoder
-        sparing = self.order.max_bytes_per_second is not None or patched.is_used
+            if state is None:
+                state = self._open(self._receive_manifest(node, link))
+        decoder = state.intake.patch_decoder
+        prefers_patches = self.order.max_bytes_per_second is not None or decoder.is_used
         with suppress(LinkBrokenError):  # still read the peer's `Refuse` and `Readers` messages
-            link.send(m.encode(m.PatchBases(patched.bases, sparing, patched.zlib_fingerprint)))
-        return work
+            link.send(
+                m.encode(m.PatchBases(decoder.bases, prefers_patches, decoder.zlib_fingerprint))
+            )
+        return state
 
     def _receive_manifest(self, node: str, link: Link) -> Manifest:
         with self._changed:
@@ -296,24 +313,24 @@ class ImageFetch:
             self._is_opening = False
         if self.order.priority is not Priority.BOOT:  # for BOOT, a guest reads the image next
             intake.incoming.will_be_read_soon = lambda: self._has_other_fetchers
-        cap, now = self.order.max_bytes_per_second, time.monotonic()
-        allowance = TokenBucket(
-            None if cap is None else cap / intake.shared.pieces.piece_bytes, now
+        max_rate, now = self.order.max_bytes_per_second, time.monotonic()
+        rate_limit = TokenBucket(
+            None if max_rate is None else max_rate / intake.shared.pieces.piece_bytes, now
         )
         planner = RequestPlanner(
             intake.missing(),
             salt=zlib.crc32(self._node.encode()),
-            rate_limit=allowance,
+            rate_limit=rate_limit,
             own_share=own_share(self._node, self.order, intake.shared.pieces.count),
             probe_first=bool(intake.patch_decoder.bases),
         )
-        work = _FetchState(intake, planner)
+        state = _FetchState(intake, planner)
         with self._changed:
-            self._state = work
+            self._state = state
             self._progress.phase = TransferPhase.FETCHING
             self._progress.done_bytes = intake.done_bytes()
             self._changed.notify_all()
-        return work
+        return state
 
     def _on_chunks_reused(self, reused_bytes: int) -> None:
         """Record the bytes copied from other local images. Raise if the fetch has failed."""
@@ -364,10 +381,10 @@ class ImageFetch:
             others = state.planner.record_arrival(node, piece, time.monotonic())
             if is_new:
                 state.intake.shared.add([piece])
-            unasked = [self._neighbours[peer] for peer in others]
+            to_cancel = [self._neighbours[peer] for peer in others]
             if not state.planner.missing:
                 self._changed.notify_all()
-        for neighbour in unasked:
+        for neighbour in to_cancel:
             neighbour.cancel(piece)
 
     def _request_more(
@@ -378,8 +395,9 @@ class ImageFetch:
         *,
         retry_overdue: bool = False,
     ) -> None:
-        """Request more pieces from a neighbour, or disconnect a stalled one; see
-        `RequestPlanner.next_requests`.
+        """Request more pieces from a neighbour, or disconnect the neighbour if it has stalled.
+
+        :param retry_overdue: also request pieces that are overdue at other neighbours.
         """
         with self._changed:
             planner, now = state.planner, time.monotonic()
@@ -387,15 +405,15 @@ class ImageFetch:
                 not retry_overdue and planner.has_enough_requests(node)
             ):
                 return
-            silent_since = planner.stalled_since(node)
-            is_stalled = silent_since is not None and now - silent_since > STALL_SECONDS
+            stalled_since = planner.stalled_since(node)
+            is_stalled = stalled_since is not None and now - stalled_since > STALL_SECONDS
             if is_stalled:
                 self._disconnect_reasons[node] = _STALLED_MESSAGE
-            asked = (
+            pieces = (
                 [] if is_stalled else planner.next_requests(node, now, retry_overdue=retry_overdue)
             )
-            wanted = tuple((piece, state.intake.missing_chunks(piece)) for piece in asked)
+            requests = tuple((piece, state.intake.missing_chunks(piece)) for piece in pieces)
         if is_stalled:
             neighbour.link.close()
         else:
-            neighbour.request(wanted)
+            neighbour.request(requests)

@@ -1,4 +1,4 @@
-"""Verifies the data received from neighbours, writes it, and makes it available to readers."""
+"""Verifies the image data received from peers, writes it, and offers it to other peers."""
 
 from __future__ import annotations
 
@@ -24,9 +24,10 @@ class PieceReceiver:
 
     The constructor first copies the chunks that other local images contain.
 
-    :param is_confirmed: see `FetchOrder`.
+    :param is_confirmed: whether two nodes have verified that the manifest belongs to the image.
     :param on_reused: called during that copy with the bytes copied so far; may raise to stop it.
-    :raises BlixardError: as `open_incoming` does.
+    :raises BlixardError: CONFLICT if the image is already being received; RESOURCE_EXHAUSTED;
+        INTERNAL.
     """
 
     def __init__(
@@ -38,23 +39,23 @@ class PieceReceiver:
         is_confirmed: bool,
     ) -> None:
         self.manifest = manifest
-        self.incoming = arriving = open_incoming(root, manifest, is_confirmed=is_confirmed)
+        self.incoming = incoming = open_incoming(root, manifest, is_confirmed=is_confirmed)
         try:
-            alike = reuse_local_chunks(root, arriving, lambda: on_reused(arriving.reused_bytes))[
-                :PATCH_BASES_MAX
-            ]
-            arriving.check_free_space()
-            self.patch_decoder = PatchDecoder(root, manifest, alike)
-            self.shared = SharedImage(manifest, arriving.fileno(), is_complete=False)
+            similar_images = reuse_local_chunks(
+                root, incoming, lambda: on_reused(incoming.reused_bytes)
+            )[:PATCH_BASES_MAX]
+            incoming.check_free_space()
+            self.patch_decoder = PatchDecoder(root, manifest, similar_images)
+            self.shared = SharedImage(manifest, incoming.fileno(), is_complete=False)
         except BaseException as error:
-            _close_or_discard(arriving, error)
+            _close_or_discard(incoming, error)
             raise
         missing = self.missing()
         count = self.shared.pieces.count
         self.shared.add(piece for piece in range(count) if not missing >> piece & 1)
 
     def missing(self) -> int:
-        """Return the set of incomplete pieces."""
+        """Return the incomplete pieces (runs of chunks) as a bit mask."""
         return self.shared.pieces.pieces_containing(self.incoming.missing())
 
     def missing_chunks(self, piece: int) -> int:
@@ -68,7 +69,7 @@ class PieceReceiver:
     def store(self, message: m.PieceData | m.Patches, body: memoryview) -> int:
         """Verify and store the chunks in a message; return the number of new bytes.
 
-        :raises Wrong: if the data is invalid.
+        :raises InvalidPeerDataError: if the data is invalid.
         :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full.
         """
         if not 0 <= message.piece < self.shared.pieces.count:
@@ -76,8 +77,8 @@ class PieceReceiver:
         start, new_bytes = 0, 0
         try:
             if isinstance(message, m.Patches):
-                chosen = self.shared.pieces.selected_chunks(message.piece, message.chunks)
-                body = memoryview(self.patch_decoder.decode(chosen, message, body))
+                chunk_indexes = self.shared.pieces.selected_chunks(message.piece, message.chunks)
+                body = memoryview(self.patch_decoder.decode(chunk_indexes, message, body))
             runs = self.shared.runs(message.piece, message.chunks)
             if len(body) != (expected := sum(data_bytes for _, data_bytes in runs)):
                 raise InvalidPeerDataError(f"the peer sent {len(body)} bytes instead of {expected}")
@@ -95,13 +96,13 @@ class PieceReceiver:
         if isinstance(message, m.PieceData):
             return 0.0
         pieces = self.shared.pieces
-        chosen = pieces.selected_chunks(message.piece, message.chunks)
-        return (sum(map(self.manifest.length, chosen)) - network_bytes) / pieces.piece_bytes
+        chunk_indexes = pieces.selected_chunks(message.piece, message.chunks)
+        return (sum(map(self.manifest.length, chunk_indexes)) - network_bytes) / pieces.piece_bytes
 
     def close(self, error: BaseException | None = None) -> None:
-        """Close the incoming image. Readers that are already connected can continue.
+        """Close the incoming image. Peers that are already fetching from it can continue.
 
-        The received data is kept, unless the error `error` reports a full disk.
+        The received data is kept, unless `error` reports a full disk.
         """
         self.shared.announce()
         self.shared.release()

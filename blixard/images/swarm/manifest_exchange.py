@@ -1,4 +1,4 @@
-"""Sends and receives an image's manifest at the start of a transfer."""
+"""Sends and receives an image's manifest (its chunk digests) at the start of a transfer."""
 
 from __future__ import annotations
 
@@ -10,40 +10,41 @@ from blixard.model.errors import BlixardError
 
 
 class InvalidPeerDataError(Exception):
-    """A neighbour sent invalid or unrequested data."""
+    """A peer sent invalid or unrequested data."""
 
 
 def send_manifest(link: Link, manifest: Manifest) -> None:
-    """Send the manifest that `Begin` requested. :raises LinkBrokenError: if the link has ended."""
-    packed = manifest.compressed
-    header = m.encode(m.ManifestPart(manifest.digest, len(packed)))
-    for at in range(0, len(packed), MAX_BODY_BYTES):
-        link.send(header, memoryview(packed)[at : at + MAX_BODY_BYTES])
+    """Send the manifest that `Begin` requested.
+
+    :raises LinkBrokenError: if the link has ended.
+    """
+    compressed = manifest.compressed
+    header = m.encode(m.ManifestPart(manifest.digest, len(compressed)))
+    for offset in range(0, len(compressed), MAX_BODY_BYTES):
+        link.send(header, memoryview(compressed)[offset : offset + MAX_BODY_BYTES])
 
 
 def receive_manifest(link: Link, order: FetchOrder) -> Manifest:
     """Receive and verify the manifest that was requested with `Begin`.
 
     :raises LinkBrokenError: if the peer refuses or disconnects.
-    :raises Wrong: if the manifest is invalid or belongs to another image.
+    :raises InvalidPeerDataError: if the manifest is invalid or belongs to another image.
     """
-    packed, most = (
-        bytearray(),
-        2 * max_manifest_bytes(order.size_bytes),
-    )  # compression can add overhead
+    # The limit is doubled because compression can add overhead.
+    compressed, max_bytes = bytearray(), 2 * max_manifest_bytes(order.size_bytes)
     while (frame := link.receive_snapshot()) is not None:
         part = m.decode_from_server(frame[0])
         if isinstance(part, m.Refuse):
             raise LinkBrokenError(part.printable_reason)
         if not isinstance(part, m.ManifestPart):
             raise InvalidPeerDataError("the peer sent no manifest")
-        packed += frame[1]
-        if len(packed) > most:
+        compressed += frame[1]
+        if len(compressed) > max_bytes:
             raise InvalidPeerDataError(
-                f"the peer sent an invalid manifest: longer than {most} bytes"
+                f"the peer sent an invalid manifest: longer than {max_bytes} bytes"
             )
-        if len(packed) >= part.total_bytes:
-            return _verify_manifest(packed, part.digest, order)
+        if len(compressed) >= part.total_bytes:
+            return _verify_manifest(compressed, part.digest, order)
     raise LinkBrokenError("the peer closed the connection before sending the complete manifest")
 
 

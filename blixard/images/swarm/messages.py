@@ -3,6 +3,10 @@
 The fetching side starts with `Begin`. If `Begin` requests the manifest, the serving side first
 sends `ManifestPart` messages. The fetching side may then send `PatchBases`, followed by
 `RequestPieces` and `CancelPieces`, and receives `PieceData` or `Patches`, and `HavePieces`.
+
+A chunk is the unit of verification, and the manifest lists the digests of all chunks. A piece is a
+run of chunks that is transferred together. A holder is a node that has the complete image. A patch
+is a delta against a base image that both sides have.
 """
 
 from __future__ import annotations
@@ -78,7 +82,7 @@ class PieceData(Message, tag=4, frozen=True):
     """Carries chunks of one piece, concatenated in the frame body.
 
     :param chunks: the bit mask of the included chunks, as in `RequestPieces`.
-    :param news: as in `HavePieces`.
+    :param news: further pieces that the sender announces as available.
     """
 
     piece: int
@@ -90,7 +94,7 @@ class HavePieces(Message, tag=5, frozen=True):
     """Announces more pieces that can be requested.
 
     :param partly: the sender is super-seeding: it announces only some of its pieces, and announces
-        more as the reader reports received pieces in `RequestPieces`.
+        more as the fetching side reports received pieces in `RequestPieces`.
     """
 
     pieces: tuple[int, ...]
@@ -180,8 +184,9 @@ def encode(message: FetcherMessage | ServerMessage) -> bytes:
 
 
 def decode_from_fetcher(header: bytes) -> FetcherMessage:
-    """Decode a message from the fetching side. :raises LinkBrokenError: if the message is
-    invalid.
+    """Decode a message from the fetching side.
+
+    :raises LinkBrokenError: if the message is invalid.
     """
     try:
         return _fetcher_decoder.decode(header)
@@ -190,8 +195,9 @@ def decode_from_fetcher(header: bytes) -> FetcherMessage:
 
 
 def decode_from_server(header: bytes) -> ServerMessage:
-    """Decode a message from the serving side. :raises LinkBrokenError: if the message is
-    invalid.
+    """Decode a message from the serving side.
+
+    :raises LinkBrokenError: if the message is invalid.
     """
     try:
         return _server_decoder.decode(header)

@@ -1,4 +1,4 @@
-"""Sends piece requests to one neighbour."""
+"""Sends requests for pieces of an image to one neighbour (a peer that this node fetches from)."""
 
 from __future__ import annotations
 
@@ -26,12 +26,14 @@ class NeighbourLink:
         self._send_lock = threading.Lock()
 
     def request(self, pieces: tuple[tuple[int, int], ...]) -> None:
-        """Request pieces, and report the newly received pieces if the neighbour needs to know."""
+        """Request pieces, and report the newly received pieces if `wants_updates` is set."""
         with self._send_lock, suppress(LinkBrokenError):
-            got = self._shared.arrived_since(self._reported_count) if self.wants_updates else ()
-            if pieces or got:
-                self._reported_count += len(got)
-                self.link.send(m.encode(m.RequestPieces(pieces, got=got)))
+            received = (
+                self._shared.arrived_since(self._reported_count) if self.wants_updates else ()
+            )
+            if pieces or received:
+                self._reported_count += len(received)
+                self.link.send(m.encode(m.RequestPieces(pieces, got=received)))
 
     def cancel(self, piece: int) -> None:
         """Cancel the request for a piece."""

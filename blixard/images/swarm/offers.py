@@ -1,10 +1,13 @@
 """Decides which pieces a holder offers to each reader, so that it sends each piece once. No I/O.
 
-This is BitTorrent's super-seeding (BEP 16). A reader is offered only pieces that no other reader
-was offered, and is offered more as it relays them. The holder's bandwidth is thus spent once per
-piece, and is divided according to how much each reader relays. A piece that is not relayed in time
-is offered to another reader. If readers still lack pieces after all have been offered, a new round
-begins.
+A holder is a node that has the complete image, a reader is a peer that fetches from it, and a piece
+is the unit of transfer. Sets of pieces are integer bit masks.
+
+The algorithm is BitTorrent's super-seeding (BEP 16). A reader is offered only pieces that no other
+reader was offered, and is offered more as it relays them (passes them on to other readers). The
+holder's bandwidth is thus spent once per piece, and is divided according to how much each reader
+relays. A piece that is not relayed in time is offered to another reader. If readers still lack
+pieces after all have been offered, a new round begins.
 """
 
 from __future__ import annotations
@@ -22,8 +25,10 @@ TIMEOUT_FACTOR = 4.0
 TIMEOUT_SECONDS_MIN = 1.0
 TIMEOUT_SECONDS_MAX = 4.0
 UNRESPONSIVE_SECONDS = 3.0
-"""A reader with outstanding offers that sends nothing for this long is assumed to be frozen or
-disconnected. Such a reader is not expected to relay, and no other reader waits for it."""
+"""A reader with outstanding offers that sends nothing for this long is unresponsive.
+
+It may be frozen or disconnected, so it is not expected to relay, and no other reader waits for it.
+"""
 
 
 class ReaderState:
@@ -102,8 +107,10 @@ class SuperSeeder:
         self._relay_seconds = INITIAL_RELAY_SECONDS
 
     def join(self, node: str, now: float, *, holder_index: int = 0, holder_count: int = 1) -> None:
-        """Add a reader, which regards this node as holder number `holder_index` of
-        `holder_count`.
+        """Add a reader.
+
+        The reader knows `holder_count` holders, among which this node has the index `holder_index`.
+        Each holder offers different pieces first.
         """
         preferred = sum(1 << piece for piece in range(holder_index, self._count, holder_count))
         self._readers[node] = ReaderState(preferred if holder_count > 1 else self._all_pieces, now)
@@ -127,8 +134,8 @@ class SuperSeeder:
             if name == node:
                 continue
             for piece in [offered for offered in unrelayed if new >> offered & 1]:
-                took = now - unrelayed.pop(piece)
-                self._relay_seconds += (took - self._relay_seconds) * 0.05
+                relay_seconds = now - unrelayed.pop(piece)
+                self._relay_seconds += (relay_seconds - self._relay_seconds) * 0.05
                 self._readers[name].on_relayed()
         reader.update_rate((new & reader.offered_pieces).bit_count(), now)
 
@@ -136,32 +143,31 @@ class SuperSeeder:
         """Return the pieces to offer to a reader now, and record the offers."""
         self._expire_offers(now)
         reader, unrelayed = self._readers[node], self._unrelayed[node]
-        on_the_way = (reader.offered_pieces & ~reader.owned_pieces).bit_count()
-        room = WINDOW_PIECES_MIN + int(reader.rate * AHEAD_SECONDS) - on_the_way
-        relays = self._can_relay(node, now)
-        if relays:
-            room = min(room, int(reader.allowance) - len(unrelayed))
-        lacked = self._all_pieces & ~reader.owned_pieces & ~reader.offered_pieces
-        if room <= 0 or not lacked:
+        outstanding = (reader.offered_pieces & ~reader.owned_pieces).bit_count()
+        free_slots = WINDOW_PIECES_MIN + int(reader.rate * AHEAD_SECONDS) - outstanding
+        can_relay = self._can_relay(node, now)
+        if can_relay:
+            free_slots = min(free_slots, int(reader.allowance) - len(unrelayed))
+        missing = self._all_pieces & ~reader.owned_pieces & ~reader.offered_pieces
+        if free_slots <= 0 or not missing:
             return []
-        if not lacked & ~self._offered:
+        if not missing & ~self._offered:
             self._start_new_round(node, now)
-        shown: list[int] = []
-        while len(shown) < room and (fresh := lacked & ~self._offered):
-            fresh = (
-                fresh & ~(self._late & self._late_at_relayers) or fresh
-            )  # those may still be relayed
-            piece = first_piece(fresh & reader.preferred_pieces or fresh)
+        offers: list[int] = []
+        while len(offers) < free_slots and (candidates := missing & ~self._offered):
+            # Avoid late pieces that a reader which usually relays may still pass on.
+            candidates = candidates & ~(self._late & self._late_at_relayers) or candidates
+            piece = first_piece(candidates & reader.preferred_pieces or candidates)
             self._offered |= 1 << piece
-            shown.append(piece)
-        if shown:
+            offers.append(piece)
+        if offers:
             self._round_at = now
-            pieces = piece_set(shown, self._count)
+            pieces = piece_set(offers, self._count)
             reader.offered_pieces |= pieces
             self._late &= ~pieces
-            if relays:
-                unrelayed.update(dict.fromkeys(shown, now))
-        return shown
+            if can_relay:
+                unrelayed.update(dict.fromkeys(offers, now))
+        return offers
 
     def _can_relay(self, node: str, now: float) -> bool:
         """Return whether `node` has another responsive reader to relay pieces to."""
@@ -174,9 +180,8 @@ class SuperSeeder:
         """Make pieces available again after every piece that `node` lacks has been offered."""
         for name, reader in self._readers.items():
             if name != node and reader.allowance < INITIAL_ALLOWANCE:
-                self._release_offers(
-                    name, len(self._unrelayed[name])
-                )  # do not wait for a slow reader
+                # Do not wait for a slow reader to relay its pieces.
+                self._release_offers(name, len(self._unrelayed[name]))
         if now - self._round_at > self._timeout_seconds:
             self._offered = 0
             for reader in self._readers.values():
@@ -184,25 +189,25 @@ class SuperSeeder:
 
     @property
     def _timeout_seconds(self) -> float:
-        usual = TIMEOUT_FACTOR * self._relay_seconds
-        return min(max(TIMEOUT_SECONDS_MIN, usual), TIMEOUT_SECONDS_MAX)
+        base_timeout = TIMEOUT_FACTOR * self._relay_seconds
+        return min(max(TIMEOUT_SECONDS_MIN, base_timeout), TIMEOUT_SECONDS_MAX)
 
     def _expire_offers(self, now: float) -> None:
         """Make the pieces that were not relayed in time available to other readers."""
-        usual = self._timeout_seconds
+        base_timeout = self._timeout_seconds
         for node, unrelayed in self._unrelayed.items():
-            patience = (
-                min(usual, UNRESPONSIVE_SECONDS)
+            timeout = (
+                min(base_timeout, UNRESPONSIVE_SECONDS)
                 if self._readers[node].is_unresponsive(now)
-                else usual
+                else base_timeout
             )
-            late = 0
-            for shown_at in unrelayed.values():  # oldest first
-                if now - shown_at <= patience:
+            expired_count = 0
+            for offered_at in unrelayed.values():  # oldest first
+                if now - offered_at <= timeout:
                     break
-                late += 1
-            if late:
-                self._release_offers(node, late)
+                expired_count += 1
+            if expired_count:
+                self._release_offers(node, expired_count)
                 if self._can_relay(node, now):
                     self._readers[node].on_relay_timeout()
 

@@ -1,4 +1,7 @@
-"""Indexes older versions of images as patch bases for readers that have the same version."""
+"""Indexes an older version of an image, so that a newer version can be sent as delta patches.
+
+The older version is the patch base. Both this node and the fetching peer must have it.
+"""
 
 from __future__ import annotations
 
@@ -11,11 +14,10 @@ from blixard.images.swarm.shared import SharedImage
 from blixard.model.errors import BlixardError
 
 INDEX_WAIT_SECONDS = 4.0
-"""The longest that each piece waits for the index to be built. This is far below the time after
-which a reader disconnects."""
+"""The longest that each piece waits for the index; far below the fetching peer's stall timeout."""
 
 INDEXED_BYTES_MAX = 4 << 30
-"""Only the first this many bytes of an older version's data are indexed."""
+"""The maximum amount of an older version's data that is indexed, counted from its start."""
 
 
 class PatchBase:
@@ -28,8 +30,8 @@ class PatchBase:
     def __init__(self, shared: SharedImage) -> None:
         self.shared = shared
         self._source = open_delta_source(shared.manifest, shared.fileno())
-        most = INDEXED_BYTES_MAX // shared.manifest.chunk_bytes
-        self._part_numbers = self._source.part_numbers()[:most]
+        max_parts = INDEXED_BYTES_MAX // shared.manifest.chunk_bytes
+        self._part_numbers = self._source.part_numbers()[:max_parts]
         self._index = SimilarityIndex(len(self._part_numbers))
         self._indexed = threading.Event()
         self._closed = False
@@ -79,8 +81,9 @@ class PatchBaseCache:
         self._closed = False
 
     def get(self, images: tuple[str, ...]) -> PatchBase | None:
-        """Return one of `images`, or None if none is usable. The caller releases
-        `PatchBase.shared`.
+        """Return the patch base for one of `images`, or None if none is usable.
+
+        The caller must release `PatchBase.shared`.
         """
         with self._lock:
             if self._closed:

@@ -1,4 +1,7 @@
-"""Applies the patches received over a slow link to reconstruct chunks."""
+"""Reconstructs an image's chunks from the delta patches that a peer sends over a slow link.
+
+A patch refers to a base image: a similar image that both nodes have stored.
+"""
 
 from __future__ import annotations
 
@@ -34,8 +37,8 @@ class PatchDecoder:
     """Reconstructs chunks from patches for one incoming image.
 
     `is_used` is true once any patch has arrived. The network is then known to be slow, so new links
-    request patches from the start. `zlib_fingerprint` is the zlib fingerprint to send in
-    `PatchBases`.
+    request patches from the start. `zlib_fingerprint` identifies this node's zlib to peers, and
+    becomes 0 once recompression has failed.
 
     :param bases: the stored images that patches may refer to.
     """
@@ -69,12 +72,12 @@ class PatchDecoder:
             )
         self.is_used = True
         try:
-            whole = self._apply_all(message, body)
-            self._verify(chunk_indexes, whole)
+            data = self._apply_all(message, body)
+            self._verify(chunk_indexes, data)
         except BadPatchError:
             self._check_local_cause(message)
             raise
-        return whole
+        return data
 
     def close(self) -> None:
         """Close the base images."""
@@ -110,15 +113,15 @@ class PatchDecoder:
     def _reference(self, base: str, references: tuple[int, ...]) -> bytes:
         if not references:
             return b""
-        contents = self._open(base)
+        source = self._open(base)
         if len(references) > REFERENCES_MAX or not all(
-            0 <= number < contents.count for number in references
+            0 <= number < source.count for number in references
         ):
             raise BadPatchError(
                 f"the patch has invalid references to parts {references} of image {base}"
             )
         try:
-            return b"".join(map(contents.read, references))
+            return b"".join(map(source.read, references))
         except OSError as error:
             raise self._unusable_base_error(base, str(error)) from error
 
@@ -149,9 +152,9 @@ class PatchDecoder:
                 "this node compresses the image's clusters differently than the peer"
             )
         if message.base in self._open_bases:
-            contents = self._open_bases[message.base][1]
+            source = self._open_bases[message.base][1]
             for number in {number for part in message.parts for number in part.references}:
-                if 0 <= number < contents.count and not contents.is_intact(number):
+                if 0 <= number < source.count and not source.is_intact(number):
                     raise self._unusable_base_error(message.base, f"part {number} may have changed")
 
     def _unusable_base_error(self, base: str, reason: str) -> LinkBrokenError:

@@ -1,4 +1,7 @@
-"""Encodes pieces as patches for a reader on a slow link."""
+"""Encodes pieces of an image as delta patches for a reader (a fetching peer) on a slow link.
+
+A patch refers to a base image: a similar image that both nodes have stored.
+"""
 
 from __future__ import annotations
 
@@ -21,13 +24,18 @@ PATCH_BELOW_BYTES_PER_SECOND = 40_000_000
 """About the patching throughput of one core. On a faster link, plain chunks arrive sooner."""
 
 RECOMPRESS_BELOW_BYTES_PER_SECOND = 20_000_000
-"""Compressed images are sent as patches of their decompressed clusters only below this link speed,
-because the reader has to recompress the clusters, which is the slowest step."""
+"""The link speed below which compressed images are sent as patches of decompressed clusters.
+
+The limit is lower because the reader has to recompress the clusters, which is the slowest step.
+"""
 
 _SIZE_RATIO_MAX = 0.95
 _SKIPPED_PIECES_MAX = 15
-"""After a piece that patching did not shrink, such as compressed data, some pieces are sent without
-trying. That number doubles each time, up to this limit."""
+"""The maximum number of consecutive pieces that are sent without an attempt to patch them.
+
+Pieces are skipped after patching fails to shrink a piece, for example of compressed data. The
+number of skipped pieces doubles with each consecutive failure.
+"""
 
 
 class PatchEncoder:
@@ -82,15 +90,15 @@ class PatchEncoder:
             return None
         if self._base is not None:
             self._base.wait()
-        made = list(self._pool.map(self._patch, self._slices(piece, chunks, data)))
-        body = b"".join(patch for _, patch in made)
+        patches = list(self._pool.map(self._patch, self._slices(piece, chunks, data)))
+        body = b"".join(patch for _, patch in patches)
         self._pieces_skipped = 0
         if len(body) >= len(data) * _SIZE_RATIO_MAX:
             self._pieces_to_skip = min(2 * self._pieces_to_skip + 1, _SKIPPED_PIECES_MAX)
             return None
         self._pieces_to_skip = 0
         base = "" if self._base is None else self._base.shared.manifest.sha256
-        return m.Patches(piece, chunks, base, tuple(part for part, _ in made), announced), body
+        return m.Patches(piece, chunks, base, tuple(part for part, _ in patches), announced), body
 
     def close(self) -> None:
         """Stop the worker threads and release the base image."""
@@ -117,8 +125,8 @@ class PatchEncoder:
             if self._clusters is not None:
                 yield from split_at_clusters(self._clusters, first * manifest.chunk_bytes, run)
             else:
-                for at in range(0, length, manifest.chunk_bytes):
-                    yield Slice(run[at : at + manifest.chunk_bytes])
+                for offset in range(0, length, manifest.chunk_bytes):
+                    yield Slice(run[offset : offset + manifest.chunk_bytes])
 
     def _patch(self, file_slice: Slice) -> tuple[m.PatchPart, bytes]:
         """Patch a slice's decompressed content, unless the slice's own bytes are smaller."""

@@ -16,7 +16,10 @@ from blixard.images.formats.manifest import Manifest
 from blixard.images.ports import FetchOrder
 
 TARGET_PIECE_COUNT = 2048
-"""The piece size grows if an image has more pieces than this. Fewer pieces would delay relaying."""
+"""The piece size grows if an image has more pieces than this.
+
+A node can pass on only complete pieces, so fewer and larger pieces would delay other nodes.
+"""
 
 
 class PieceLayout:
@@ -26,9 +29,9 @@ class PieceLayout:
     """
 
     def __init__(self, manifest: Manifest) -> None:
-        most = max(1, MAX_BODY_BYTES // manifest.chunk_bytes)
+        max_chunks = max(1, MAX_BODY_BYTES // manifest.chunk_bytes)
         per_piece = 1
-        while per_piece < most and manifest.count > per_piece * TARGET_PIECE_COUNT:
+        while per_piece < max_chunks and manifest.count > per_piece * TARGET_PIECE_COUNT:
             per_piece *= 2
         self.chunks_per_piece = per_piece
         self.chunk_count = manifest.count
@@ -42,7 +45,9 @@ class PieceLayout:
 
     def selected_chunks(self, piece: int, chunks: int) -> list[int]:
         """Return the chunk indexes that a bit mask selects in a piece (lowest bit: first chunk)."""
-        return [chunk for at, chunk in enumerate(self.chunks_of(piece)) if chunks >> at & 1]
+        return [
+            chunk for position, chunk in enumerate(self.chunks_of(piece)) if chunks >> position & 1
+        ]
 
     def pieces_containing(self, chunks: Iterable[int]) -> int:
         """Return the set of the pieces that contain at least one of the chunks."""
@@ -71,5 +76,5 @@ def own_share(node: str, order: FetchOrder, count: int) -> int:
 
     :param count: the total number of pieces.
     """
-    sharing = sorted(({*order.near} & {*order.others}) | {node})
-    return piece_set(range(sharing.index(node), count, len(sharing)), count)
+    nearby_fetchers = sorted(({*order.near} & {*order.others}) | {node})
+    return piece_set(range(nearby_fetchers.index(node), count, len(nearby_fetchers)), count)

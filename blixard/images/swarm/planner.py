@@ -1,9 +1,13 @@
 """Decides which pieces to request from which neighbour, to fetch an image quickly. No I/O.
 
+A piece is the unit of transfer, and sets of pieces are integer bit masks. A neighbour is a peer
+that this node fetches from. A super-seeding neighbour has the complete image, but offers each piece
+to only one node, which then passes the piece on.
+
 Each neighbour has as many outstanding requests as it can serve in `AHEAD_SECONDS`, so a faster
-neighbour gets more requests. The rarest pieces come first, because the fewest nodes can relay
-them. When no unrequested piece is left, overdue pieces are also requested from another neighbour,
-and the first answer is used.
+neighbour gets more requests. The rarest pieces come first, because the fewest nodes can relay them.
+When no unrequested piece is left, overdue pieces are also requested from another neighbour, and the
+first answer is used.
 """
 
 from __future__ import annotations
@@ -22,11 +26,13 @@ OVERDUE_FACTOR = 3.0
 """A piece is overdue after this multiple of the usual latency."""
 OVERDUE_SECONDS_MIN = 0.5
 UNRESPONSIVE_SECONDS = 3.0
-"""A neighbour with outstanding requests that sends nothing for this long is considered silent: it
-may be frozen or disconnected. Its pieces may then be requested from others, and its request window
-shrinks to one piece. A slow neighbour gets more time; see `UNRESPONSIVE_PIECES`."""
+"""A neighbour with outstanding requests that sends nothing for this long is unresponsive.
+
+It may be frozen or disconnected. Its pieces may then be requested from others, and its request
+window shrinks to one piece. A slow neighbour gets more time; see `UNRESPONSIVE_PIECES`.
+"""
 UNRESPONSIVE_PIECES = 4.0
-"""A slow neighbour becomes silent only after the time that it needs for this many pieces."""
+"""A slow neighbour becomes unresponsive only after the time that it needs for this many pieces."""
 FIRST_PIECE_SECONDS = 5.0
 """The time allowed for a neighbour's first piece."""
 INITIAL_LATENCY_SECONDS = 1.0
@@ -34,8 +40,11 @@ INITIAL_LATENCY_SECONDS = 1.0
 NEARBY_SECONDS = 2.0
 """After this long without data from nearby neighbours, any piece is fetched from distant ones."""
 SPREAD_PIECES = 256
-"""Each node picks at random within a window of this many pieces, so that nodes have different
-pieces to exchange. A super-seeding neighbour is asked for its pieces in order."""
+"""Each node picks at random within a window of this many pieces.
+
+Nodes thus get different pieces, which they can exchange. A super-seeding neighbour is asked for its
+pieces in order.
+"""
 
 
 class NeighbourState:
@@ -53,18 +62,17 @@ class NeighbourState:
 
     def __init__(self, now: float, *, is_distant: bool) -> None:
         self.is_distant = is_distant
-        self.is_super_seeding = False  # whether the neighbour is super-seeding
+        self.is_super_seeding = False
         self.available_pieces = 0
         self.requested_at: dict[int, float] = {}  # piece -> time of the request
         self.rate = 0.0  # pieces per second
-        self.last_delivery_at = (
-            now  # the last delivery, or the last request made while none was pending
-        )
+        # The time of the last delivery, or of the last request made while none was pending.
+        self.last_delivery_at = now
         self.is_unresponsive = False
 
     @property
     def timeout_seconds(self) -> float:
-        """The seconds without a delivery after which the neighbour is considered silent."""
+        """The seconds without a delivery after which the neighbour counts as unresponsive."""
         return (
             max(UNRESPONSIVE_SECONDS, UNRESPONSIVE_PIECES / self.rate)
             if self.rate
@@ -100,7 +108,7 @@ class RequestPlanner:
         self.missing = missing
         self.neighbours: dict[str, NeighbourState] = {}
         self._requested = 0
-        self._stalled = 0  # pieces requested only from silent neighbours
+        self._stalled = 0  # pieces requested only from unresponsive neighbours
         self._rarity = RarityCounter()
         self._salt = salt
         self._latency_seconds = INITIAL_LATENCY_SECONDS
@@ -116,9 +124,9 @@ class RequestPlanner:
 
     def leave(self, node: str) -> None:
         """Remove a neighbour. Its outstanding pieces can be requested from others."""
-        gone = self.neighbours.pop(node)
-        self._rarity.remove(gone.available_pieces)
-        for piece in gone.requested_at:
+        neighbour = self.neighbours.pop(node)
+        self._rarity.remove(neighbour.available_pieces)
+        for piece in neighbour.requested_at:
             self._update_piece_state(piece)
 
     def record_offer(self, node: str, pieces: int) -> None:
@@ -131,16 +139,16 @@ class RequestPlanner:
     def next_requests(self, node: str, now: float, *, retry_overdue: bool = False) -> list[int]:
         """Return the pieces to request from a neighbour now, and record them as requested.
 
-        :param retry_overdue: also detect silent neighbours and request pieces that are overdue
-            elsewhere.
+        :param retry_overdue: also detect unresponsive neighbours and request pieces that are
+            overdue elsewhere.
         """
         neighbour = self.neighbours[node]
         if retry_overdue:
             self._mark_unresponsive(now)
-        room = self._window(neighbour) - len(neighbour.requested_at)
+        free_slots = self._window(neighbour) - len(neighbour.requested_at)
         if (allowed := self._rate_limit.available(now)) is not None:
-            room = min(room, allowed)
-        if room <= 0:
+            free_slots = min(free_slots, allowed)
+        if free_slots <= 0:
             return []
         if not neighbour.requested_at and not neighbour.is_unresponsive:
             neighbour.last_delivery_at = now
@@ -148,10 +156,12 @@ class RequestPlanner:
         is_left_to_others = neighbour.is_distant and not neighbour.is_super_seeding
         if is_left_to_others and now - self._nearby_at < NEARBY_SECONDS:
             wanted &= self._own_share
-        if fresh := wanted & ~self._requested:
-            chosen = self._choose(fresh, room, 1 if neighbour.is_super_seeding else SPREAD_PIECES)
-        elif stuck := 0 if neighbour.is_unresponsive else wanted & self._stalled:
-            chosen = self._choose(stuck, room, 1)
+        if unrequested := wanted & ~self._requested:
+            chosen = self._choose(
+                unrequested, free_slots, 1 if neighbour.is_super_seeding else SPREAD_PIECES
+            )
+        elif stalled := 0 if neighbour.is_unresponsive else wanted & self._stalled:
+            chosen = self._choose(stalled, free_slots, 1)
         else:
             chosen = self._overdue(neighbour, wanted, now) if retry_overdue and wanted else []
         self._rate_limit.take(len(chosen))
@@ -163,12 +173,12 @@ class RequestPlanner:
     def has_enough_requests(self, node: str) -> bool:
         """Return whether the next request can be delayed, because batched requests are cheaper.
 
-        That is so if the neighbour is busy and has more unrequested pieces.
+        A request can be delayed if the neighbour is busy and has more unrequested pieces.
         """
         neighbour = self.neighbours[node]
-        fresh = neighbour.available_pieces & self.missing & ~self._requested
+        unrequested = neighbour.available_pieces & self.missing & ~self._requested
         is_busy = len(neighbour.requested_at) > self._window(neighbour) * REFILL_FRACTION
-        return is_busy and fresh > 0
+        return is_busy and unrequested > 0
 
     def _window(self, neighbour: NeighbourState) -> int:
         """Return a neighbour's request window: the number of requests to keep outstanding."""
@@ -188,8 +198,8 @@ class RequestPlanner:
         self._update_rate(neighbour, neighbour.requested_at.pop(piece, None), now)
         if neighbour.is_unresponsive:
             neighbour.is_unresponsive = False
-            for owed in neighbour.requested_at:
-                self._update_piece_state(owed)
+            for pending in neighbour.requested_at:
+                self._update_piece_state(pending)
         bit = 1 << piece
         self.missing &= ~bit
         if not self._requested & bit:
@@ -202,7 +212,11 @@ class RequestPlanner:
         return others
 
     def mark_super_seeding(self, node: str) -> None:
-        """Mark a neighbour as super-seeding, so that no nearby node is offered the same pieces."""
+        """Record that a neighbour is super-seeding.
+
+        Such a neighbour offers each piece to only one node, so `own_share` does not restrict the
+        requests to it.
+        """
         self.neighbours[node].is_super_seeding = True
 
     @property
@@ -218,14 +232,14 @@ class RequestPlanner:
         return neighbour.last_delivery_at if neighbour.requested_at else None
 
     def _choose(self, unrequested: int, free_slots: int, spread: int) -> list[int]:
-        """Choose the rarest pieces, roughly in order so that hashing can keep up."""
+        """Choose the rarest pieces, roughly in order so the file can be hashed as it arrives."""
         chosen: list[int] = []
         while unrequested and len(chosen) < free_slots:
-            among = self._rarity.rarest(unrequested)
-            while among and len(chosen) < free_slots:
-                piece = self._pick_random(among, spread)
+            rarest = self._rarity.rarest(unrequested)
+            while rarest and len(chosen) < free_slots:
+                piece = self._pick_random(rarest, spread)
                 chosen.append(piece)
-                among ^= 1 << piece
+                rarest ^= 1 << piece
                 unrequested ^= 1 << piece
         return chosen
 
@@ -238,17 +252,17 @@ class RequestPlanner:
 
     def _overdue(self, neighbour: NeighbourState, wanted: int, now: float) -> list[int]:
         """Return the oldest piece that is overdue at another neighbour, or an empty list."""
-        patience = max(OVERDUE_SECONDS_MIN, OVERDUE_FACTOR * self._latency_seconds)
-        late = [
-            (asked_at, piece)
+        timeout = max(OVERDUE_SECONDS_MIN, OVERDUE_FACTOR * self._latency_seconds)
+        overdue = [
+            (requested_at, piece)
             for other in self.neighbours.values()
             if other is not neighbour
-            for piece, asked_at in other.requested_at.items()
+            for piece, requested_at in other.requested_at.items()
             if wanted >> piece & 1
-            and now - asked_at > patience
+            and now - requested_at > timeout
             and piece not in neighbour.requested_at
         ]
-        return [min(late)[1]] if late else []
+        return [min(overdue)[1]] if overdue else []
 
     def _update_rate(self, neighbour: NeighbourState, asked_at: float | None, now: float) -> None:
         """Update the neighbour's delivery rate and the usual latency."""
@@ -259,7 +273,7 @@ class RequestPlanner:
             self._latency_seconds += (now - asked_at - self._latency_seconds) * 0.1
 
     def _mark_unresponsive(self, now: float) -> None:
-        """Mark silent neighbours, so that their pieces can be requested from others."""
+        """Mark unresponsive neighbours, so that their pieces can be requested from others."""
         for neighbour in self.neighbours.values():
             is_late = now - neighbour.last_delivery_at > neighbour.timeout_seconds
             if is_late and neighbour.requested_at and not neighbour.is_unresponsive:
@@ -268,12 +282,16 @@ class RequestPlanner:
                     self._update_piece_state(piece)
 
     def _update_piece_state(self, piece: int) -> None:
-        """Recompute whether a piece is requested, and whether only from silent neighbours."""
+        """Recompute whether a piece is requested, and whether only from unresponsive neighbours."""
         bit = 1 << piece
-        asked = [
+        unresponsive_flags = [
             neighbour.is_unresponsive
             for neighbour in self.neighbours.values()
             if piece in neighbour.requested_at
         ]
-        self._requested = self._requested | bit if asked else self._requested & ~bit
-        self._stalled = self._stalled | bit if asked and all(asked) else self._stalled & ~bit
+        self._requested = self._requested | bit if unresponsive_flags else self._requested & ~bit
+        self._stalled = (
+            self._stalled | bit
+            if unresponsive_flags and all(unresponsive_flags)
+            else self._stalled & ~bit
+        )

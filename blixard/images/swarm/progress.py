@@ -20,8 +20,8 @@ class Rate:
 
     def advance(self, seconds: float) -> None:
         """Update the rate, given the time since the last call."""
-        now = (self.total - self._counted) / seconds
-        self.per_second += (now - self.per_second) * min(1.0, seconds / SMOOTHING_SECONDS)
+        current_rate = (self.total - self._counted) / seconds
+        self.per_second += (current_rate - self.per_second) * min(1.0, seconds / SMOOTHING_SECONDS)
         self._counted = self.total
 
 
@@ -41,7 +41,7 @@ class ProgressTracker:
         self._advanced_at = time.monotonic()
 
     def record_link(self, node: str, carrier: Carrier) -> None:
-        """Record the carrier of a new link to a node."""
+        """Record how a new link to a node is carried: directly, or relayed by the daemons."""
         self._carriers[node] = carrier
 
     def record_received(self, node: str, network_bytes: int) -> None:
@@ -60,7 +60,7 @@ class ProgressTracker:
             for rate in (self._total_rate, *self._sources.values()):
                 rate.advance(seconds)
         per_second = int(self._total_rate.per_second)
-        left = self._order.size_bytes - self.done_bytes
+        remaining_bytes = self._order.size_bytes - self.done_bytes
         return Transfer(
             sha256=self._order.sha256,
             node=self._node,
@@ -71,7 +71,7 @@ class ProgressTracker:
             reused_bytes=self.reused_bytes,
             wire_bytes=self._total_rate.total,
             bytes_per_second=per_second,
-            eta_seconds=-(-left // per_second) if per_second else None,
+            eta_seconds=-(-remaining_bytes // per_second) if per_second else None,
             started_at_ms=self._started_at_ms,
             sources=tuple(
                 Source(

@@ -1,4 +1,4 @@
-"""Counts how many neighbours have each piece, for all pieces at once. No I/O."""
+"""Counts how many peers have each piece of an image. Sets of pieces are bit masks. No I/O."""
 
 from __future__ import annotations
 
@@ -14,25 +14,25 @@ class RarityCounter:
 
     def add(self, pieces: int) -> None:
         """Increment the count of each piece in the set."""
-        for at, plane in enumerate(self._planes):
+        for index, plane in enumerate(self._planes):
             if not pieces:
                 return
-            self._planes[at] = plane ^ pieces
+            self._planes[index] = plane ^ pieces
             pieces &= plane
         if pieces:
             self._planes.append(pieces)
 
     def remove(self, pieces: int) -> None:
         """Decrement the count of each piece in the set. Each count must be at least 1."""
-        for at, plane in enumerate(self._planes):
+        for index, plane in enumerate(self._planes):
             if not pieces:
                 return
-            self._planes[at] = changed = plane ^ pieces
+            self._planes[index] = changed = plane ^ pieces
             pieces &= changed
 
     def rarest(self, candidates: int) -> int:
-        """Return the subset of `candidates` that the fewest neighbours have."""
+        """Return the subset of `candidates` that the fewest peers have."""
         for plane in reversed(self._planes):
-            if fewer := candidates & ~plane:
-                candidates = fewer
+            if rarer := candidates & ~plane:
+                candidates = rarer
         return candidates

@@ -1,4 +1,4 @@
-"""Serves an image to one reader over a link. Blocking."""
+"""Serves an image to one reader (a peer that fetches it) over one connection. Blocking."""
 
 from __future__ import annotations
 
@@ -16,7 +16,10 @@ from blixard.images.swarm.shared import SharedImage
 
 QUEUED_REQUESTS_MAX = 10_000
 POLL_SECONDS = 0.5
-"""The polling interval for offers that no event signals, such as pieces not relayed in time."""
+"""How often an idle session checks for new pieces to offer.
+
+Polling is needed because no event signals that an offer to another reader has timed out.
+"""
 
 
 class ReaderSession:
@@ -48,7 +51,10 @@ class ReaderSession:
         self._ended = False
 
     def run(self, begin: m.Begin) -> None:
-        """Serve until the reader closes the link. :raises LinkBrokenError: if the link breaks."""
+        """Serve until the reader closes the link.
+
+        :raises LinkBrokenError: if the link breaks.
+        """
         self._rank = priority_rank(begin.priority)
         if not self._shared.join(
             self._reader, self._link.peer, begin.place, begin.places, self._wake
@@ -57,8 +63,8 @@ class ReaderSession:
             return send_refusal(
                 self._link, "the peer is already serving its maximum number of nodes"
             )
-        answering = threading.Thread(target=self._send_loop, name=f"serve-{self._link.peer}")
-        answering.start()
+        sender = threading.Thread(target=self._send_loop, name=f"serve-{self._link.peer}")
+        sender.start()
         try:
             while (frame := self._link.receive_snapshot()) is not None:
                 self._handle(m.decode_from_fetcher(frame[0]))
@@ -67,14 +73,14 @@ class ReaderSession:
                 self._ended = True
                 self._changed.notify()
             self._link.close()
-            answering.join()
+            sender.join()
             self._shared.leave(self._reader)
 
     def _handle(self, message: m.FetcherMessage) -> None:
         match message:
             case m.RequestPieces():
-                got = piece_set(message.got, self._shared.pieces.count)
-                self._shared.record_received(self._reader, got)
+                received = piece_set(message.got, self._shared.pieces.count)
+                self._shared.record_received(self._reader, received)
                 with self._changed:
                     if len(self._requests) + len(self._urgent_requests) > QUEUED_REQUESTS_MAX:
                         raise LinkBrokenError("the peer exceeded the limit of queued requests")
@@ -107,11 +113,11 @@ class ReaderSession:
             )
             while not self._ended:
                 self._announce_readers()
-                wanted, news = self._next_request(), self._take_announcements()
-                if wanted is not None:
-                    self._send_piece(*wanted, news, buffer)
-                elif news:
-                    self._link.send(m.encode(m.HavePieces(news)))
+                request, announcements = self._next_request(), self._take_announcements()
+                if request is not None:
+                    self._send_piece(*request, announcements, buffer)
+                elif announcements:
+                    self._link.send(m.encode(m.HavePieces(announcements)))
         except LinkBrokenError:
             pass  # the receiving thread detects the broken link too
         except OSError as error:
@@ -127,18 +133,20 @@ class ReaderSession:
                 self._link.send(m.encode(m.Readers(others)))
 
     def _take_announcements(self) -> tuple[int, ...]:
-        news = self._shared.pieces_to_announce(self._reader, self._announced_count)
-        self._announced_count += len(news)
-        return news
+        announcements = self._shared.pieces_to_announce(self._reader, self._announced_count)
+        self._announced_count += len(announcements)
+        return announcements
 
     def _next_request(self) -> tuple[int, int] | None:
         """Return the next request to serve, or None to let the caller announce new pieces."""
         with self._changed:
             if not self._urgent_requests and not self._requests and not self._ended:
                 self._changed.wait(POLL_SECONDS)
-            begun = time.monotonic()
+            waiting_since = time.monotonic()
             while self._requests and not self._urgent_requests and not self._ended:
-                pause = self._priority_gate.delay_seconds(self._rank, begun, time.monotonic())
+                pause = self._priority_gate.delay_seconds(
+                    self._rank, waiting_since, time.monotonic()
+                )
                 if not pause:
                     break
                 self._changed.wait(pause)

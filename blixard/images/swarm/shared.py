@@ -1,4 +1,8 @@
-"""Holds the state that all readers of one stored or incoming image share."""
+"""Holds the state that all readers of one stored or incoming image share.
+
+A reader is a peer that fetches the image from this node. A piece is a run of chunks that is
+transferred together.
+"""
 
 from __future__ import annotations
 
@@ -48,8 +52,9 @@ class SharedImage:
             self._arrived.append(piece)
 
     def arrived_since(self, known_count: int) -> tuple[int, ...]:
-        """Return up to `ANNOUNCED_PIECES_MAX` pieces that arrived after the first ``known_count``
-        pieces.
+        """Return the pieces that arrived after the first ``known_count`` pieces.
+
+        At most `ANNOUNCED_PIECES_MAX` pieces are returned.
         """
         return tuple(self._arrived[known_count : known_count + ANNOUNCED_PIECES_MAX])
 
@@ -63,8 +68,8 @@ class SharedImage:
             return
         self._announced = len(self._arrived)
         with self._lock:
-            wakes = list(self._wakeups.values())
-        for wake in wakes:
+            wakeups = list(self._wakeups.values())
+        for wake in wakeups:
             wake()
 
     def nodes_since(self, known_count: int) -> tuple[str, ...]:
@@ -140,13 +145,20 @@ class SharedImage:
 
     def runs(self, piece: int, chunks: int) -> list[tuple[int, int]]:
         """Return the first chunk index and the byte length of each run of selected chunks."""
-        whole = self.pieces.chunks_of(piece)
-        if whole and chunks == (1 << len(whole)) - 1:  # the common case: the entire piece
-            return [(whole.start, self.manifest.range_length(whole.start, whole.stop))]
+        piece_chunks = self.pieces.chunks_of(piece)
+        if (
+            piece_chunks and chunks == (1 << len(piece_chunks)) - 1
+        ):  # the common case: the entire piece
+            return [
+                (
+                    piece_chunks.start,
+                    self.manifest.range_length(piece_chunks.start, piece_chunks.stop),
+                )
+            ]
         runs: list[tuple[int, int]] = []
         previous = -2
-        for at, chunk in enumerate(whole):
-            if not chunks >> at & 1:
+        for position, chunk in enumerate(piece_chunks):
+            if not chunks >> position & 1:
                 continue
             if chunk == previous + 1:
                 first, data_bytes = runs[-1]

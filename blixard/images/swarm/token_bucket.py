@@ -8,8 +8,8 @@ BURST_SECONDS = 0.5
 class TokenBucket:
     """A token bucket, counted in pieces, that saves unused tokens for up to `BURST_SECONDS`.
 
-    A piece may be requested as soon as the earlier pieces are paid for, so even a very low rate
-    makes progress.
+    A piece may be requested whenever the balance is not negative, even with less than one token.
+    Otherwise a very low rate would never save enough tokens for a piece.
 
     :param per_second: pieces per second, or None for no limit.
     """

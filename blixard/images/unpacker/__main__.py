@@ -6,7 +6,7 @@ switches to the sandbox user before reading any of the source file.
 
 from __future__ import annotations
 
-import encodings.cp437  # for names in zip archives; modules cannot be imported after the switch
+import encodings.cp437  # for names in zip archives; imports may fail after `_switch_user`
 import encodings.utf_8_sig
 import encodings.utf_16  # noqa: F401
 import json
@@ -28,21 +28,21 @@ def main() -> None:
         _switch_user(*job["identity"])
     confine(program=xz.PROGRAM)
     search = DiskSearch(job["target"], limit=job["limit"], declared_raw=job["declared_raw"])
-    answer: dict[str, object]
+    result: dict[str, object]
     try:
         with os.fdopen(job["source"], "rb") as source:
             source.seek(0)
             if job.get("as_tar"):
                 write_tar(source, SourceFormat(job["form"]), job["target"], job["limit"])
-                answer = {"layers": [job["form"]]}
+                result = {"layers": [job["form"]]}
             else:
-                found = search.extract(source, SourceFormat(job["form"]))
-                answer = {"layers": found.layers, "place": found.extent}
+                disk = search.extract(source, SourceFormat(job["form"]))
+                result = {"layers": disk.layers, "place": disk.extent}
     except BlixardError as error:
-        answer = {"refusal": error.message}
+        result = {"refusal": error.message}
     except OSError as error:
-        answer = {"errno": error.errno or 0}
-    os.write(1, json.dumps(answer).encode())
+        result = {"errno": error.errno or 0}
+    os.write(1, json.dumps(result).encode())
     os._exit(0)
 
 
@@ -51,7 +51,7 @@ def _switch_user(uid: int, gid: int) -> None:
     os.setgroups([])
     os.setresgid(gid, gid, gid)
     os.setresuid(uid, uid, uid)
-    die_with_parent(parent)  # setresuid has cleared the setting
+    die_with_parent(parent)  # changing the UID has cleared the parent-death signal
 
 
 if __name__ == "__main__":

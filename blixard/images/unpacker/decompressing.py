@@ -23,7 +23,8 @@ from blixard.model.errors import BlixardError, invalid
 
 PIECE_BYTES = 1 << 20
 
-_ZSTD_INPUT_BYTES = 4096  # the only way to bound zstd's output, which can be 32768 times larger
+# zstd's output can be 32768 times its input, and only a small input keeps the output bounded.
+_ZSTD_INPUT_BYTES = 4096
 _ZSTD_WINDOW_BYTES = 1 << 31  # zstd --long=31
 _XZ_FOOTER = struct.Struct("<4xI2x2s")
 _XZ_INDEX_BYTES_MAX = 16 << 20
@@ -33,9 +34,7 @@ _Stream = Generator[bytes, None, bytes]
 
 
 def decompress_file(form: SourceFormat, file: IO[bytes]) -> Iterator[bytes]:
-    """Yield the content of a file on disk, like `decompress_streams`, but on several cores for
-    xz.
-    """
+    """Yield the decompressed content of a file on disk. xz files are decoded on several cores."""
     if form is SourceFormat.XZ and xz.is_available():
         try:
             yield from xz.decompress(file.fileno(), PIECE_BYTES)
@@ -46,15 +45,18 @@ def decompress_file(form: SourceFormat, file: IO[bytes]) -> Iterator[bytes]:
 
 
 def decompress_streams(form: SourceFormat, pieces: Iterator[bytes]) -> Iterator[bytes]:
-    """Yield the content of all streams in a file. :raises BlixardError: if the file is damaged."""
+    """Yield the content of all streams in a file.
+
+    :raises BlixardError: if the file is damaged.
+    """
     data = next(pieces)
     try:
         while data:
             data = yield from _decode_stream(form, data, pieces)
             # Zeros may pad a stream. gzip also ignores other trailing data, such as a signature.
             data = data.lstrip(b"\0")
-            while len(data) < 2 and (more := next(pieces, b"")):
-                data = (data + more).lstrip(b"\0")
+            while len(data) < 2 and (next_piece := next(pieces, b"")):
+                data = (data + next_piece).lstrip(b"\0")
             if form is SourceFormat.GZIP and not data.startswith(b"\x1f\x8b"):
                 return
     except (lzma.LZMAError, zlib.error, zstandard.ZstdError) as error:

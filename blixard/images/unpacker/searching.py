@@ -31,8 +31,11 @@ from blixard.model.errors import BlixardError, invalid
 
 LAYERS_MAX = 4
 FILES_MAX = 200
-"""An archive with more files is rejected as a file tree. A root file system can contain files that
-look like disks."""
+"""An archive with more files is rejected as a file tree.
+
+A root file system can contain files that look like disks, and one of those would otherwise be
+imported.
+"""
 
 _NAMES_SHOWN = 5
 _DISK_NAME = re.compile(
@@ -141,7 +144,11 @@ class DiskSearch:
         layers: tuple[SourceFormat, ...],
         extent: tuple[int, int] | None = None,
     ) -> None:
-        """Search a file recursively. `name` is None outside archives, where a disk is required."""
+        """Search a file recursively.
+
+        :param name: the archive member's name, or None if the content is not in an archive. Such
+            content must be a disk or contain one.
+        """
         try:
             form = containers.recognise(content.header)
         except BlixardError as error:
@@ -183,17 +190,16 @@ class DiskSearch:
 
     def _extract_disk(self, content: _LimitedStream, disk: FoundDisk) -> None:
         if (other := self._found) is not None:
-            lesser, other_lesser = (
+            is_secondary, is_other_secondary = (
                 bool(_SECONDARY_FILE_NAME.search(d.name)) for d in (disk, other)
             )
-            if lesser and not other_lesser:
+            if is_secondary and not is_other_secondary:
                 return
-            if lesser == other_lesser and not lesser:
+            if is_secondary == is_other_secondary and not is_secondary:
                 raise _multiple_disks_error(other, disk)
-            if lesser:
-                self._rejection = _multiple_disks_error(
-                    other, disk
-                )  # applies unless a real disk follows
+            if is_secondary:
+                # Two ISO or firmware files are ambiguous, unless a real disk follows.
+                self._rejection = _multiple_disks_error(other, disk)
                 self._found = None
                 return
         elif self._rejection is not None and _SECONDARY_FILE_NAME.search(disk.name):
@@ -224,9 +230,9 @@ class DiskSearch:
                     if member.isreg() and self._record_member(member.name, member.size):
                         opened = archive.extractfile(member)
                         assert opened is not None
-                        lies = is_file and not member.issparse()
-                        place = (member.offset_data, member.size) if lies else None
-                        self._search(self._open_stream(opened), member.name, layers, place)
+                        is_contiguous = is_file and not member.issparse()
+                        extent = (member.offset_data, member.size) if is_contiguous else None
+                        self._search(self._open_stream(opened), member.name, layers, extent)
         except tarfile.TarError as error:
             raise damaged_error(SourceFormat.TAR) from error
 

@@ -59,7 +59,7 @@ def decompress(fd: int, piece_bytes: int) -> Generator[bytes, None, None]:
     ) as process:
         assert process.stdout is not None and process.stderr is not None
         try:
-            with suppress(OSError):  # a larger pipe is only faster
+            with suppress(OSError):  # a larger pipe is faster, but not required
                 fcntl.fcntl(process.stdout, fcntl.F_SETPIPE_SZ, piece_bytes)
             while piece := process.stdout.read(piece_bytes):
                 yield piece

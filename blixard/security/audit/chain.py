@@ -24,7 +24,7 @@ _decoder = msgspec.json.Decoder(AuditEvent)
 
 
 class Head(Value, frozen=True):
-    """A chain's last record, and the log index up to which the chain is complete."""
+    """A chain's last record, and the consensus log index up to which the chain is complete."""
 
     sequence: int = 0
     hash: str = GENESIS
@@ -48,7 +48,7 @@ class ChainCursor:
         self.sequence += 1
         event = replace(event, sequence=self.sequence, previous=self.hash)
         body = {name: value for name, value in asdict(event).items() if name != "hash"}
-        if not event.tenant:  # omitted as in older versions, so that all nodes' chains match
+        if not event.tenant:  # older nodes omit the field, and all nodes must compute the same hash
             del body["tenant"]
         if not event.address:
             del body["address"]
@@ -60,14 +60,14 @@ class ChainCursor:
     def verify_next(self, line: bytes) -> AuditEvent:
         """Verify the next line (given without its newline) and return its record.
 
-        :raises Broken: if the record does not continue the chain.
+        :raises BrokenChain: if the record does not continue the chain.
         """
         event = decode(line)
-        wanted = self.sequence + 1
-        if event.sequence != wanted:
-            raise BrokenChain(f"found record {event.sequence} where record {wanted} was expected")
+        expected = self.sequence + 1
+        if event.sequence != expected:
+            raise BrokenChain(f"found record {event.sequence} where record {expected} was expected")
         if event.previous != self.hash:
-            raise BrokenChain(f"record {wanted} does not contain the hash of the previous record")
+            raise BrokenChain(f"record {expected} does not contain the hash of the previous record")
         self.sequence, self.hash = event.sequence, event.hash
         self.index = max(self.index, event.index)
         return event
@@ -76,12 +76,12 @@ class ChainCursor:
 def decode(line: bytes) -> AuditEvent:
     """Decode one line without checking its position in the chain.
 
-    :raises Broken: if the line does not match its hash or is not an audit record.
+    :raises BrokenChain: if the line does not match its hash or is not an audit record.
     """
-    stated, _, data = line.partition(b" ")
-    if hashlib.sha256(data).hexdigest().encode() != stated:
+    stated_hash, _, data = line.partition(b" ")
+    if hashlib.sha256(data).hexdigest().encode() != stated_hash:
         raise BrokenChain("the line does not match its hash: it was edited")
     try:
-        return replace(_decoder.decode(data), hash=stated.decode())
+        return replace(_decoder.decode(data), hash=stated_hash.decode())
     except msgspec.DecodeError as error:
         raise BrokenChain(f"the line is not an audit record: {error}") from error

@@ -1,8 +1,8 @@
 """Limits the audit records for denied reads, so that a looping client cannot fill the disk.
 
-Within a caller's hour, the first attempt for each method and resource is recorded immediately.
-Further attempts are counted. Each count becomes one record when the hour is over or when
-`DeniedReadLimiter.drain_counts` is called.
+Each caller has a one-hour window that starts with a denied read. Within that window, the first
+attempt for each method and resource is recorded immediately. Further attempts are counted. Each
+count becomes one record when the window ends or when `DeniedReadLimiter.drain_counts` is called.
 """
 
 from __future__ import annotations
@@ -20,23 +20,23 @@ _OVERFLOW_KEY: _Key = ()
 
 
 class DeniedReadLimiter:
-    """Each caller's denied reads in its current hour. The number of callers bounds the memory."""
+    """Tracks each caller's denied reads in its current window. Memory per caller is bounded."""
 
     def __init__(self) -> None:
         self._windows: dict[str, _Window] = {}
 
     def add(self, event: AuditEvent) -> list[AuditEvent]:
         """Register a denied read and return the records that must be written now."""
-        hour = self._windows.get(event.principal)
+        window = self._windows.get(event.principal)
         due: list[AuditEvent] = []
-        if hour is None or not 0 <= event.at_ms - hour.since_ms < HOUR_MS:
-            due = due if hour is None else hour.drain_counts()
-            hour = self._windows[event.principal] = _Window(event.at_ms)
-        return [*due, event] if hour.record_attempt(event) else due
+        if window is None or not 0 <= event.at_ms - window.since_ms < HOUR_MS:
+            due = due if window is None else window.drain_counts()
+            window = self._windows[event.principal] = _Window(event.at_ms)
+        return [*due, event] if window.record_attempt(event) else due
 
     def drain_counts(self) -> list[AuditEvent]:
-        """Return the counts as records and reset them. The current hours continue."""
-        return [event for hour in self._windows.values() for event in hour.drain_counts()]
+        """Return the counts as records and reset them. The current windows stay open."""
+        return [event for window in self._windows.values() for event in window.drain_counts()]
 
 
 class _Window:
@@ -53,10 +53,10 @@ class _Window:
                 self._seen.add(key)
                 return True
             key, event = _OVERFLOW_KEY, replace(event, resource="", tenant="")
-        before = self._repeats.get(key)
-        self._repeats[key] = event if before is None else replace(event, count=before.count + 1)
+        previous = self._repeats.get(key)
+        self._repeats[key] = event if previous is None else replace(event, count=previous.count + 1)
         return False
 
     def drain_counts(self) -> list[AuditEvent]:
-        more, self._repeats = self._repeats, {}
-        return list(more.values())
+        repeats, self._repeats = self._repeats, {}
+        return list(repeats.values())

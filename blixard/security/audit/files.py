@@ -1,8 +1,11 @@
 """Stores one audit chain as ``NAME-SEQUENCE.jsonl`` files and a ``NAME.head`` file. Blocking.
 
-Lines are appended and synced before the head file is updated. After a crash the chain can therefore
-have more lines than the head file states, but never fewer. Fewer lines mean that the chain was
-truncated.
+A chain is a sequence of audit records in which each record contains the hash of the previous one.
+The head file names the last record. A "log index" is an index in the consensus log.
+
+Lines are appended and flushed to disk before the head file is updated. After a crash the chain can
+therefore have more lines than the head file states, but never fewer. Fewer lines mean that the
+chain was truncated.
 """
 
 from __future__ import annotations
@@ -68,18 +71,20 @@ class ChainFiles:
             head = Head()
             self._write_head(head)
         start = read_start(self._directory, self._name)
-        link = ChainCursor(start.sequence, start.hash, head.index)
+        cursor = ChainCursor(start.sequence, start.hash, head.index)
         for path in reversed(paths):
             if (line := _recover_last_line(path)) is not None:
                 try:
                     event = decode(line)
                 except BrokenChain as error:
                     raise self._damage_error(f"{path.name}, last line: {error}") from error
-                link = ChainCursor(event.sequence, event.hash, max(head.index, event.index))
+                cursor = ChainCursor(event.sequence, event.hash, max(head.index, event.index))
                 break
-        if link.sequence < head.sequence:
-            raise self._damage_error(f"the chain ends at record {link.sequence} of {head.sequence}")
-        self._cursor = link
+        if cursor.sequence < head.sequence:
+            raise self._damage_error(
+                f"the chain ends at record {cursor.sequence} of {head.sequence}"
+            )
+        self._cursor = cursor
         self._path = paths[-1] if paths else None
         self._size = 0 if self._path is None else self._path.stat().st_size
 
@@ -88,19 +93,19 @@ class ChainFiles:
 
         :raises OSError: if the write fails. Nothing was appended in that case.
         """
-        link = ChainCursor(self._cursor.sequence, self._cursor.hash, self._cursor.index)
-        first, rotated = link.sequence + 1, False
-        data = b"".join(link.extend(event) for event in events)
+        cursor = ChainCursor(self._cursor.sequence, self._cursor.hash, self._cursor.index)
+        first, rotated = cursor.sequence + 1, False
+        data = b"".join(cursor.extend(event) for event in events)
         if data:
             rotated = self._path is not None and self._size >= self._rotate_bytes
             if self._path is None or rotated:
                 self._path = self._directory / f"{self._name}-{first:020d}.jsonl"
                 self._size = 0
             self._write(self._path, data)
-        link.index = max(link.index, index)
-        self._write_head(Head(sequence=link.sequence, hash=link.hash, index=link.index))
+        cursor.index = max(cursor.index, index)
+        self._write_head(Head(sequence=cursor.sequence, hash=cursor.hash, index=cursor.index))
         self._size += len(data)
-        self._cursor = link
+        self._cursor = cursor
         if data and rotated and self._keep_bytes is not None:
             paths = chain_paths(self._directory, self._name)
             prune(self._directory, self._name, paths, self._keep_bytes)
@@ -136,15 +141,15 @@ def read(directory: Path, name: str, archives: Sequence[Path] = ()) -> Iterator[
     """Yield and verify the records of a chain. An incomplete last line is ignored.
 
     :param archives: directories with older files of the chain, starting at its first record.
-    :raises Broken: if verification fails, including when files are missing that the start file does
-        not account for.
+    :raises BrokenChain: if verification fails, including when files are missing that ``NAME.start``
+        does not record as removed.
     """
     start = ChainStart() if archives else read_start(directory, name)
-    link = ChainCursor(start.sequence, start.hash)
+    cursor = ChainCursor(start.sequence, start.hash)
     for path in chain_paths(directory, name, *archives):
         for number, line in enumerate(_read_lines(path), 1):
             try:
-                yield link.verify_next(line)
+                yield cursor.verify_next(line)
             except BrokenChain as error:
                 raise BrokenChain(f"{path.name}, line {number}: {error}") from error
 
@@ -152,19 +157,20 @@ def read(directory: Path, name: str, archives: Sequence[Path] = ()) -> Iterator[
 def read_from(directory: Path, name: str, index: int) -> Iterator[AuditEvent]:
     """Yield the records from log index `index` on. The first record is found by bisection.
 
-    :raises Broken: if a record that is read fails verification. Earlier records are not verified.
+    :raises BrokenChain: if a record that is read fails verification. Earlier records are not
+        verified.
     """
     paths = chain_paths(directory, name)
-    later = bisect_left(paths, True, key=lambda path: _has_reached_index(path, 0, index))
-    link = None
-    for path in paths[max(later - 1, 0) :]:
-        offset = 0 if link else _offset_of(path, index)
+    first_later_file = bisect_left(paths, True, key=lambda path: _has_reached_index(path, 0, index))
+    cursor = None
+    for path in paths[max(first_later_file - 1, 0) :]:
+        offset = 0 if cursor else _offset_of(path, index)
         for line in _read_lines(path, offset):
-            if link is None:
+            if cursor is None:
                 first = decode(line)
-                link = ChainCursor(first.sequence - 1, first.previous)
+                cursor = ChainCursor(first.sequence - 1, first.previous)
             # A record with a lower index may have been appended after the search.
-            if (event := link.verify_next(line)).index >= index:
+            if (event := cursor.verify_next(line)).index >= index:
                 yield event
 
 
@@ -186,14 +192,15 @@ def verify(directory: Path, name: str, archives: Sequence[Path] = ()) -> AuditCh
     """
     start = ChainStart() if archives else read_start(directory, name)
     last, problem = AuditEvent(sequence=start.sequence, hash=start.hash), ""
-    # Read the head first: records appended during verification may go beyond the head.
+    # Read the head first. If it were read last, it could name a record that was appended during the
+    # verification, and the chain would appear truncated.
     head = read_head(directory, name)
-    at_head = "" if head is None or head.sequence else head.hash
+    hash_at_head = "" if head is None or head.sequence else head.hash
     try:
         for event in read(directory, name, archives):
             last = event
             if head is not None and event.sequence == head.sequence:
-                at_head = event.hash
+                hash_at_head = event.hash
     except BrokenChain as error:
         problem = str(error)
     else:
@@ -204,7 +211,7 @@ def verify(directory: Path, name: str, archives: Sequence[Path] = ()) -> AuditCh
                 f"record {last.sequence + 1} is missing: the chain was truncated; it had "
                 f"{head.sequence} records"
             )
-        elif at_head != head.hash:
+        elif hash_at_head != head.hash:
             problem = f"record {head.sequence} does not match the hash in {name}.head"
     return AuditChain(
         name=name,
@@ -232,10 +239,12 @@ def read_head(directory: Path, name: str) -> Head | None:
 def chain_paths(directory: Path, name: str, *archives: Path) -> list[Path]:
     """Return a chain's files in order, without duplicates or files before the chain's start."""
     start = ChainStart() if archives else read_start(directory, name)
-    found: dict[str, Path] = {}
-    for place in (*archives, directory):  # the directory's own copy may be longer
-        found |= {path.name: path for path in place.glob(f"{name}-{'[0-9]' * 20}.jsonl")}
-    return [found[key] for key in sorted(found) if first_sequence(found[key]) > start.sequence]
+    by_name: dict[str, Path] = {}
+    for folder in (*archives, directory):  # `directory` wins, because its copy may be longer
+        by_name |= {path.name: path for path in folder.glob(f"{name}-{'[0-9]' * 20}.jsonl")}
+    return [
+        by_name[key] for key in sorted(by_name) if first_sequence(by_name[key]) > start.sequence
+    ]
 
 
 def _head_path(directory: Path, name: str) -> Path:

@@ -1,4 +1,4 @@
-"""Removes the oldest files of an audit chain and maintains ``NAME.start``. Blocking.
+"""Removes the oldest files of a hash-chained audit log and maintains ``NAME.start``. Blocking.
 
 The start file holds the sequence number and hash of the last removed record. The remaining records
 can be verified from that point on, and archived records up to that point.
@@ -63,20 +63,20 @@ def prune(directory: Path, name: str, paths: Sequence[Path], keep_bytes: int) ->
 
 def _prune(directory: Path, name: str, paths: Sequence[Path], keep_bytes: int) -> None:
     sizes = [path.stat().st_size for path in paths]
-    total, gone = sum(sizes), 0
-    while gone < len(paths) - 1 and total > keep_bytes:
-        total -= sizes[gone]
-        gone += 1
-    if not gone:
+    total, remove_count = sum(sizes), 0
+    while remove_count < len(paths) - 1 and total > keep_bytes:
+        total -= sizes[remove_count]
+        remove_count += 1
+    if not remove_count:
         return
     old = read_start(directory, name)
-    link = ChainCursor(old.sequence, old.hash)
-    for path in paths[:gone]:
-        _verify_file(link, path)
-    start = ChainStart(sequence=link.sequence, hash=link.hash)
+    cursor = ChainCursor(old.sequence, old.hash)
+    for path in paths[:remove_count]:
+        _verify_file(cursor, path)
+    start = ChainStart(sequence=cursor.sequence, hash=cursor.hash)
     # Write the start file first, so that files left over after a crash are ignored.
     keyfiles.write(_start_path(directory, name), msgspec.json.encode(start))
-    for path in paths[:gone]:
+    for path in paths[:remove_count]:
         path.unlink(missing_ok=True)
     sync_directory(directory)
     _log.warning(

@@ -1,10 +1,10 @@
-"""Buffers audit records and writes them to a node's two chains: changes and denied calls.
+"""Buffers audit records and writes them to a node's two hash chains: changes and denied calls.
 
 Committed changes are written lazily, because the consensus log already holds them. After a crash,
-the entries missing from the chain are applied again and recorded then. Entries must be in the chain
-only before a snapshot removes them from the log, which `AuditTrail.flush_through` ensures. Denied
-calls are not in the consensus log. They are buffered until the next flush, and identical denials
-are merged into one record.
+the entries missing from the chain are applied again and recorded then. An entry has to reach the
+chain before a snapshot removes it from the consensus log, which `AuditTrail.flush_through` ensures.
+Denied calls are not in the consensus log. They are buffered until the next flush, and identical
+denials are merged into one record.
 """
 
 from __future__ import annotations
@@ -32,7 +32,9 @@ class AuditTrail:
 
     :param keep_bytes: size limit per chain, beyond which the oldest files are removed. None keeps
         all files.
-    :param on_pending: called on the event loop when there are records to flush.
+
+    The owner can set the attribute `on_pending`, which is called on the event loop when there are
+    records to flush.
     """
 
     def __init__(
@@ -87,10 +89,10 @@ class AuditTrail:
     def record_denied_read(self, event: AuditEvent) -> None:
         """Record a denied read. Such records are rate-limited, because there can be very many."""
         with self._buffer_lock:
-            taken = self._denied_reads.add(event)
-            for attempt in taken:
+            due = self._denied_reads.add(event)
+            for attempt in due:
                 _merge(self._pending_denials, replace(attempt, chain=DENIED))
-        if taken:
+        if due:
             self.on_pending()
 
     def flush_all(self) -> None:
@@ -108,28 +110,29 @@ class AuditTrail:
         with self._flush_lock:
             with self._buffer_lock:
                 pending, index = list(self._pending), self._index
-                refused, self._pending_denials = self._pending_denials, {}
+                denials, self._pending_denials = self._pending_denials, {}
             try:
                 if pending or index > self._changes.index:
                     self._changes.append(pending, index)
                     with self._buffer_lock:
                         del self._pending[: len(pending)]
-                if refused:
-                    by_time = sorted(refused.values(), key=lambda event: event.at_ms)
+                if denials:
+                    by_time = sorted(denials.values(), key=lambda event: event.at_ms)
                     self._denied.append(by_time, 0)
-                    refused = {}
+                    denials = {}
             finally:
-                if refused:
+                if denials:
                     with self._buffer_lock:
                         for event in self._pending_denials.values():
-                            _merge(refused, event)
-                        self._pending_denials = refused
+                            _merge(denials, event)
+                        self._pending_denials = denials
 
     def flush_through(self, index: int) -> None:
         """Complete the chain up to `index` before a snapshot compacts the log. Blocking.
 
-        All applied entries up to `index` have been added already. The last entries may be internal
-        to the consensus engine, and such entries are not reported to the trail.
+        Every applied entry up to `index` has already been passed to `record_change`, except for
+        entries that are internal to the consensus engine. The chain's index is advanced past those
+        entries too.
 
         :raises OSError: if writing fails. The log must not be compacted in that case.
         """
@@ -141,7 +144,7 @@ class AuditTrail:
     def read(self) -> Iterator[AuditEvent]:
         """Return the records of both chains, merged by time. Blocking.
 
-        :raises Broken: if a record fails verification.
+        :raises BrokenChain: if a record fails verification.
         :raises OSError: if files cannot be read.
         """
         chains = [files.read(self.directory, name) for name in CHAIN_NAMES]
@@ -153,6 +156,7 @@ class AuditTrail:
 
     def verify(self) -> tuple[AuditChain, ...]:
         """Flush and verify both chains. Blocking.
+
         :raises OSError: on I/O errors.
         """
         self.flush()
