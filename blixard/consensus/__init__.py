@@ -5,7 +5,7 @@ Start with `blixard.consensus.ports`, which defines the `Consensus` and `StateMa
 - `blixard.consensus.raft`: the embedded Raft engine (the default).
 - `blixard.consensus.core`: the Raft algorithm as a pure state machine, without I/O.
 - `blixard.consensus.storage`: the write-ahead log and snapshot files.
-- `blixard.consensus.agent`: nodes that replicate the state without being Raft members.
+- `blixard.consensus.agent`: agent nodes, which replicate the state without being Raft members.
 - `blixard.consensus.etcd`: an alternative engine that stores the log in etcd.
 
 A write on the Raft engine takes these steps:

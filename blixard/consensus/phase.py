@@ -10,7 +10,10 @@ RETRY_SECONDS = 1.0
 
 
 class Phase(Enum):
-    """The lifecycle phase of an engine. Each value completes "the consensus engine is ..."."""
+    """The lifecycle phase of an engine.
+
+    Each value is used in error messages, after the words "the consensus engine is".
+    """
 
     NEW = "not started"
     STARTING = "starting"

@@ -109,8 +109,8 @@ class Consensus(Protocol):
     def watch(self, watched: WatchedValues | None = None) -> AsyncIterator[int]:
         """Yield the applied index now and after each increase, until the engine stops.
 
-        Level-triggered: a slow consumer sees only the latest index. If `watched` is given, only
-        entries that change the values it returns wake the consumer.
+        Level-triggered: a slow consumer sees only the latest index. If `watched` is given, the
+        consumer is woken only by entries that change the values that `watched` returns.
         """
         ...
 

@@ -28,11 +28,11 @@ _log = structlog.get_logger(__name__)
 class Acceptor:
     """Accepts connections and creates an asyncio.Protocol for each.
 
-    asyncio's servers start all pending TLS handshakes in one event loop iteration, at half a
-    millisecond or more each, which delays the Raft leader's heartbeats. This class starts
-    handshakes one at a time, only after the client has sent data, and leaves half of the time to
-    other tasks. When load makes loop iterations long, several handshakes start together, or new
-    clients would wait for minutes.
+    asyncio's servers start all pending TLS handshakes in one event loop iteration. Each handshake
+    takes half a millisecond or more, so a burst delays the Raft leader's heartbeats. This class
+    starts handshakes one at a time, only after the client has sent data, and leaves half of the
+    time to other tasks. When load makes loop iterations long, several handshakes start together.
+    Otherwise new clients would wait for minutes.
 
     :param protocol: creates the protocol from the client's address (empty on a Unix socket).
     :param handshake_seconds: how long a client may take to establish TLS.
@@ -62,11 +62,11 @@ class Acceptor:
 
     async def close(self) -> None:
         """Stop accepting, and drop the connections that are still being set up."""
-        ending = [*self._accept_tasks, *self._setup_tasks]
+        tasks = [*self._accept_tasks, *self._setup_tasks]
         self._accept_tasks.clear()
-        for task in ending:
+        for task in tasks:
             task.cancel()
-        await asyncio.gather(*ending, return_exceptions=True)
+        await asyncio.gather(*tasks, return_exceptions=True)
 
     async def _accept(self, listener: socket.socket, context: ssl.SSLContext | None) -> None:
         loop = asyncio.get_running_loop()
@@ -118,31 +118,36 @@ class Acceptor:
                 await readable.wait()
         finally:
             loop.remove_reader(sock)
-        self._queue.append(turn := asyncio.Event())
+        self._queue.append(slot := asyncio.Event())
         self._queue_not_empty.set()
-        await turn.wait()
+        await slot.wait()
 
     async def _release_handshakes(self) -> None:
-        """Release queued handshakes: one per `_SECONDS_PER_HANDSHAKE` of the last round, at least
-        one.
+        """Release the queued handshakes in rounds.
+
+        A round releases one handshake for each `_SECONDS_PER_HANDSHAKE` that the previous round
+        took, but at least one.
         """
-        loop, at_once = asyncio.get_running_loop(), 1
+        loop, batch_size = asyncio.get_running_loop(), 1
         while True:
             if not self._queue:
-                at_once = 1
+                batch_size = 1
                 self._queue_not_empty.clear()
                 await self._queue_not_empty.wait()
-            for _ in range(min(at_once, len(self._queue))):
+            for _ in range(min(batch_size, len(self._queue))):
                 self._queue.popleft().set()
-            begun = loop.time()
+            started_at = loop.time()
             for _ in range(_LOOP_ITERATIONS):  # let the released handshakes run
                 await asyncio.sleep(0)
-            await asyncio.sleep(min(loop.time() - begun, _PAUSE_SECONDS_MAX))
-            at_once = min(max(1, int((loop.time() - begun) / _SECONDS_PER_HANDSHAKE)), _BATCH_MAX)
+            await asyncio.sleep(min(loop.time() - started_at, _PAUSE_SECONDS_MAX))
+            batch_size = min(
+                max(1, int((loop.time() - started_at) / _SECONDS_PER_HANDSHAKE)), _BATCH_MAX
+            )
 
 
 def _on_setup_failure(error: BaseException) -> None:
-    # Silent, non-TLS and disconnecting clients are not logged: there can be any number.
+    # Clients that stay silent, do not use TLS or disconnect are not logged, because they could
+    # flood the log.
     if not isinstance(error, OSError):  # includes ssl.SSLError and TimeoutError
         _log_failure(error)
 

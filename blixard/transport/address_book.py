@@ -1,8 +1,8 @@
 """Tracks other nodes' addresses, from the replicated table and from their own announcements.
 
-A node whose address has changed cannot always update the table, because an update needs a quorum,
-which may need that node's vote. The node can still connect to the others, authenticate with its
-certificate, and announce its new address.
+The replicated table lists each node's address. A node whose address has changed cannot always
+update the table, because an update needs a quorum, which may need that node's vote. The node can
+still connect to the others, authenticate with its certificate, and announce its new address.
 """
 
 from __future__ import annotations
@@ -13,7 +13,8 @@ from collections.abc import Callable
 class AddressBook:
     """Addresses (``HOST:PORT``) by node number.
 
-    The newer of the listed and the announced address is tried first, and the other after a failure.
+    A node can have a registered address (from the table) and an announced address. The newer
+    address is tried first, and the other after a failure.
     `on_unregistered` is called when a node was reached at an address that the table does not list.
 
     :param registered: returns a node's address in the replicated table, or '' if there is none.
@@ -30,18 +31,19 @@ class AddressBook:
 
     def find(self, member: int) -> str:
         """Return the address at which to try a node now, or '' if none is known."""
-        listed = self._refresh_registered(member)
+        registered = self._refresh_registered(member)
         announced = self._announced.get(member, "")
         return (
-            announced if announced and (member in self._prefer_announced or not listed) else listed
+            announced
+            if announced and (member in self._prefer_announced or not registered)
+            else registered
         )
 
     def record_announced(self, member: int, address: str) -> None:
         """Record an address announced by the authenticated node or by an administrator."""
         if address:
-            self._refresh_registered(
-                member
-            )  # mark the table's current entry as older than this address
+            # Read the table now, so that its current entry counts as older than this address.
+            self._refresh_registered(member)
             self._announced[member] = address
             self._prefer_announced.add(member)
 
@@ -77,10 +79,9 @@ class AddressBook:
         self._prefer_announced.discard(member)
 
     def _refresh_registered(self, member: int) -> str:
-        listed = self._registered(member)
-        if self._last_registered.get(member, listed) != listed:
-            self._prefer_announced.discard(
-                member
-            )  # the table has been updated since the announcement
-        self._last_registered[member] = listed
-        return listed
+        registered = self._registered(member)
+        if self._last_registered.get(member, registered) != registered:
+            # The table has been updated since the announcement.
+            self._prefer_announced.discard(member)
+        self._last_registered[member] = registered
+        return registered

@@ -61,7 +61,8 @@ class Admission:
     def check(self, peer: NodeIdentity, incarnation: str, address: str) -> None:
         """Check as `check_member` does, and also require the current cluster incarnation.
 
-        :param incarnation: the cluster incarnation that the peer reports.
+        :param incarnation: the cluster incarnation that the peer reports. The incarnation increases
+            each time the cluster is recovered from lost quorum.
         """
         self.check_member(peer, address)
         if incarnation != self._incarnation:

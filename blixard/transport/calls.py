@@ -17,8 +17,8 @@ from blixard.services.base.call import Call, Dispatcher
 Observer = Callable[[str, str, str, float], None]
 """Called for each finished call with (transport, ``Service/Method``, code, seconds).
 
-The code is ``ok``, ``cancelled`` or a value of Code. A nonexistent method is
-``unknown_key_message``.
+The code is ``ok``, ``cancelled`` or a value of Code. A nonexistent method is reported as
+``unknown``.
 """
 
 OK = "ok"
@@ -40,25 +40,27 @@ class Origin:
 
 def find_method(key: str) -> Method:
     """Look up ``Service/Method``.
+
     :raises BlixardError: NOT_FOUND, listing the alternatives.
     """
-    found = BY_KEY.get(key)
-    if found is None:
+    method = BY_KEY.get(key)
+    if method is None:
         service = key.split("/", 1)[0]
-        near = sorted(m.name for m in BY_KEY.values() if m.service == service)
+        method_names = sorted(m.name for m in BY_KEY.values() if m.service == service)
         alternatives = (
-            f"{service} has {', '.join(near)}"
-            if near
+            f"{service} has {', '.join(method_names)}"
+            if method_names
             else f"the services are {', '.join(sorted({m.service for m in BY_KEY.values()}))}"
         )
         raise BlixardError(Code.NOT_FOUND, f"there is no method {key[:200]!r}: {alternatives}")
-    return found
+    return method
 
 
 def authenticate(
     dispatcher: Dispatcher, authorization: str | None, *, rate_limited: bool = True
 ) -> Principal:
-    """Authenticate an ``Authorization`` value.
+    """Authenticate the value of an ``Authorization`` header.
+
     :raises BlixardError: UNAUTHENTICATED.
     """
     if not authorization:
@@ -96,10 +98,10 @@ def seconds_until(deadline: float | None) -> float | None:
     """
     if deadline is None:
         return None
-    left = deadline - asyncio.get_running_loop().time()
-    if left <= 0:
+    remaining = deadline - asyncio.get_running_loop().time()
+    if remaining <= 0:
         raise BlixardError(Code.DEADLINE_EXCEEDED, "no time left for another attempt")
-    return left
+    return remaining
 
 
 def check_body(method: Method, body: object | None) -> None:

@@ -42,6 +42,7 @@ class InputSender(Generic[T]):
 
     async def close(self) -> None:
         """Stop sending.
+
         :raises Exception: if `abort` failed.
         """
         self._task.cancel()

@@ -21,13 +21,13 @@ class Limits:
     """How much of this node's memory one caller's calls over QUIC or gRPC may hold."""
 
     idle_seconds: float = 60.0
-    """How long an HTTP connection may take to send a request's head, or send nothing."""
+    """How long an HTTP connection may stay idle or take to send a request's headers."""
 
     handshake_seconds: float = 10.0
     """How long a TLS handshake may take."""
 
     read_seconds: float = 30.0
-    """How long a request's body may take, and an upload's next bytes may be awaited."""
+    """How long to wait for a complete request body, or for the next bytes of an upload."""
 
     write_seconds: float = 60.0
     """How long a client may take to accept a stream's next item, or a reply."""
@@ -36,12 +36,19 @@ class Limits:
     """Keepalive interval for idle bidirectional calls and for all gRPC connections."""
 
     stream_keepalive_seconds: float = 15.0
-    """Longest silence on a stream: half of the shortest idle timeout expected of proxies."""
+    """Longest silence on a stream before a keepalive item is sent.
+
+    The default is half of the shortest idle timeout that proxies are expected to have.
+    """
 
     header_delay_seconds: float = 1.0
-    """How long an accepted stream's headers wait for the first item. An immediate error, such as an
-    unknown name, can then still be reported in the status.
+    """How long the response headers of a stream are held back to wait for the first item.
+
+    An immediate error, such as an unknown VM name, can then still be reported in the status.
     """
 
     linger_seconds: float = 5.0
-    """How long the rest of a rejected request is read and dropped, so that the error arrives."""
+    """How long the rest of a rejected request is read and discarded.
+
+    Closing a socket with unread input resets the connection, so the client would lose the error.
+    """

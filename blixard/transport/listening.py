@@ -13,19 +13,19 @@ def tcp_listener(host: str, port: int) -> socket.socket:
 
     :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.
     """
-    where = f"{host}:{port}"
+    label = f"{host}:{port}"
     try:
         family, kind, protocol, _, address = socket.getaddrinfo(
             host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
         )[0]
     except OSError as error:
-        raise _listen_error(where, error) from error
+        raise _listen_error(label, error) from error
     listener = socket.socket(family, kind, protocol)
     try:
-        # Restarting must not wait for the old connections' TIME_WAIT; a live listener still
-        # makes bind fail.
+        # Let a restarted daemon bind while its old connections are still in TIME_WAIT. bind still
+        # fails if another socket is listening on the address.
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        bind(listener, address, where)
+        bind(listener, address, label)
     except BaseException:
         listener.close()
         raise

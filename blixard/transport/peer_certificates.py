@@ -27,9 +27,9 @@ async def fetch_certificates(
         async with asyncio.timeout(timeout_seconds):
             _, writer = await asyncio.open_connection(host, port, ssl=context)
     except (OSError, TimeoutError) as error:
-        where = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        target = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         raise BlixardError(
-            Code.UNAVAILABLE, f"{where}: {str(error) or 'no answer'}", retry_after=1.0
+            Code.UNAVAILABLE, f"{target}: {str(error) or 'no answer'}", retry_after=1.0
         ) from error
     connection = writer.get_extra_info("ssl_object")
     try:
@@ -41,7 +41,8 @@ async def fetch_certificates(
 def _unverified_chain(connection: Any) -> list[bytes]:
     if hasattr(connection, "get_unverified_chain"):
         return list(connection.get_unverified_chain())
-    # The method is private before Python 3.13, but those versions no longer change.
+    # Before Python 3.13 the method is private. Using it is safe, because those Python versions no
+    # longer change.
     return [
         ssl.PEM_cert_to_DER_cert(certificate.public_bytes())
         for certificate in connection._sslobj.get_unverified_chain()

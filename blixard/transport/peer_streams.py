@@ -16,13 +16,17 @@ READ_INDEX = "ReadIndex"
 IMAGE = "Image"
 REPLICATION = "Standby"
 PURPOSES = (MESSAGES, PROPOSE, SNAPSHOT, FOLLOW, READ_INDEX, IMAGE, REPLICATION)
-"""The purposes of a peer stream. A node has one stream per purpose to each other node, except for
-images and replication, which can have any number.
+"""The purposes of a peer stream.
+
+A node has one stream per purpose to each other node, except for images and replication, which can
+have any number.
 """
 
 ACCEPTED = b""
-"""The first frame of a response: the caller is admitted, and the frames of its previous stream have
-been processed. On a MESSAGES stream also the last frame: all messages were delivered.
+"""The first frame of every response.
+
+The frame means that the caller is admitted and that the frames of its previous stream have been
+processed. A MESSAGES stream also ends with this frame, to confirm that all messages were delivered.
 """
 
 
@@ -41,18 +45,21 @@ class PeerStream(Protocol):
 
     async def wait_accepted(self) -> None:
         """Wait until the peer admits this node.
-        :raises BlixardError: if the peer does not.
+
+        :raises BlixardError: if the peer refuses this node or cannot be reached.
         """
         ...
 
     async def read(self) -> bytes:
         """Return the next frame.
+
         :raises BlixardError: if the stream has ended.
         """
         ...
 
     async def write(self, frame: bytes) -> None:
         """Send a frame and wait for buffer space.
+
         :raises BlixardError: if the stream ended.
         """
         ...

@@ -34,14 +34,14 @@ class TrustedProxies:
         if nearest is None:
             return peer
         while hops and any(nearest in network for network in self._networks):
-            if (before := _parse_address(hops.pop())) is None:
+            if (previous_hop := _parse_address(hops.pop())) is None:
                 break
-            nearest = before
+            nearest = previous_hop
         return str(nearest)
 
 
 def _parse_address(text: str) -> IPv4Address | IPv6Address | None:
-    """Parse a hop's address. Drops the port that some proxies add, and the free-form zone."""
+    """Parse a hop's address, dropping any port and any IPv6 zone (the text after ``%``)."""
     text = text.strip()
     if text.startswith("["):
         text = text[1:].partition("]")[0]

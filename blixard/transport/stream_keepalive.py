@@ -59,12 +59,15 @@ class StreamKeepalive:
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
-        """Start the keepalives, once the call has passed the common checks (Call.accepted)."""
+        """Start the keepalives. Called through `Call.on_accepted`, once the call is accepted."""
         if self._task is None:
             self._task = asyncio.get_running_loop().create_task(self._run())
 
     async def send(self, item: Value) -> None:
-        """Send the next item. :raises ConnectionError: as `write`."""
+        """Send the next item.
+
+        :raises ConnectionError: if the caller is gone.
+        """
         async with self._write_lock:
             await self._write(item)
             self._last_item, self._last_sent_at = item, self._now()
@@ -74,15 +77,15 @@ class StreamKeepalive:
         await cancel_and_wait(self._task)
 
     async def _run(self) -> None:
-        quiet = self._limits.stream_keepalive_seconds
+        interval = self._limits.stream_keepalive_seconds
         await asyncio.sleep(self._limits.header_delay_seconds)
         with suppress(ConnectionError):  # a lost connection cancels the call anyway
             async with self._write_lock:
                 await self._send_headers()
             while True:
-                await asyncio.sleep(self._last_sent_at + quiet - self._now())
+                await asyncio.sleep(self._last_sent_at + interval - self._now())
                 async with self._write_lock:
-                    if self._now() >= self._last_sent_at + quiet:
+                    if self._now() >= self._last_sent_at + interval:
                         if (item := keepalive_item(self._method, self._last_item)) is not None:
                             await self._write(item)
                         self._last_sent_at = self._now()

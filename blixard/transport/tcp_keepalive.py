@@ -6,8 +6,9 @@ import socket
 from typing import Any
 
 TIMEOUT_SECONDS = 30
-"""How long the peer may leave a packet unacknowledged. A slow handler does not trigger this
-timeout, because the peer's kernel sends the acknowledgements.
+"""How long the peer may leave a packet unacknowledged.
+
+A slow handler does not trigger this timeout, because the peer's kernel sends the acknowledgements.
 """
 _PROBES = 3
 _SOCKET_OPTIONS = {

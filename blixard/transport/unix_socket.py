@@ -94,7 +94,8 @@ class PublishedSocket:
         with suppress(FileNotFoundError):
             if self.path.lstat().st_ino == self._inode:
                 self.path.unlink()
-        # The lock file stays: removing it would let two owners lock two files of one name.
+        # Keep the lock file. If it were deleted, one daemon could lock the old file, which it had
+        # already opened, while another daemon creates and locks a new file with the same name.
         os.close(self._lock)
         self._lock = None
 
@@ -147,8 +148,9 @@ class PublishedSocket:
                     Code.FAILED_PRECONDITION,
                     f"{self.path} exists and is not a socket: move it away",
                 )
-            # Do not replace a listener that runs without the lock. Only a refused connection proves
-            # that the listener is dead; a slow listener times out.
+            # Do not replace the socket of a running listener that does not hold the lock. Only a
+            # refused connection proves that the listener is dead. A timeout may just mean that the
+            # listener is slow.
             if not isinstance(probe(str(self.path)), ConnectionRefusedError | FileNotFoundError):
                 raise _in_use_error(self.path)
         # A dead daemon's socket stays until the rename replaces it.

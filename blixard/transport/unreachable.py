@@ -31,7 +31,8 @@ def unavailable(address: str, reason: str) -> Unreachable:
     return Unreachable(
         Code.UNAVAILABLE,
         f"cannot reach {address}: {reason}; is blixardd running there?",
-        # OpenSSL, gRPC and aioquic have only their text in common.
+        # OpenSSL, gRPC and aioquic share no error type for a bad certificate, so check the message
+        # text.
         reason=Reason.BAD_CERTIFICATE if "certificate" in reason.lower() else "",
     )
 

@@ -1,9 +1,9 @@
-"""Runs a node that replicates the state without being a Raft member.
+"""Runs an agent node, which replicates the state without being a Raft member.
 
-An agent uses the same files as a member: a snapshot and the entries after it. Entries are not
-synced, because a quorum of voters already stores them. The files let an agent start while the
-cluster is unreachable. They also let a node change between member and agent while keeping its term,
-its vote and the entries it has acknowledged.
+An agent uses the same files as a member: a snapshot and the entries after that snapshot. The agent
+does not fsync the entries, because a quorum of voters already stores them. The files let an agent
+start while the cluster is unreachable. They also let a node change between member and agent while
+keeping its term, its vote and the entries it has acknowledged.
 """
 
 from __future__ import annotations
@@ -42,7 +42,10 @@ _log = structlog.get_logger(__name__)
 
 
 class Agent(NodeBase):
-    """The agent's counterpart of `blixard.consensus.raft.member.Member`."""
+    """A running agent node, which follows one Raft member and forwards proposals to the leader.
+
+    The engine uses this class in place of `blixard.consensus.raft.member.Member`.
+    """
 
     def __init__(
         self,
@@ -145,19 +148,19 @@ class Agent(NodeBase):
 
     @property
     def follow_error(self) -> str:
-        """The reason why this node currently receives no updates; '' if it does."""
+        """The reason why this node receives no updates, or '' while updates are arriving."""
         return self._follower.follow_error
 
     def status(self) -> RaftStatus:
         """Return the Raft status as last reported by the followed member."""
-        at = self._applier.position
+        position = self._applier.position
         return RaftStatus(
             node=self._store.identity.node_id,
             leader=self._last_update.leader if self._follower.member else NO_NODE,
             term=self._last_update.term,
-            commit=max(self._last_update.commit, at.index),
-            applied=at.index,
-            configuration=at.conf_state,
+            commit=max(self._last_update.commit, position.index),
+            applied=position.index,
+            configuration=position.conf_state,
         )
 
     # Input from members.
@@ -171,17 +174,17 @@ class Agent(NodeBase):
     async def open_snapshot(
         self, sender: int, message: Message, offer: SnapshotOffer
     ) -> InboundSnapshot:
-        """See `Inbox.open_snapshot`."""
+        """Start receiving a snapshot from another member."""
         return await self._inbound_snapshots.open(offer, lambda: self._install(message))
 
     def append_forwarded(self, payloads: Sequence[bytes]) -> LogPosition:
-        """See `Inbox.append_forwarded`."""
+        """Raise UNAVAILABLE, because an agent is never the leader."""
         raise BlixardError(
             Code.UNAVAILABLE, "this node is an agent and cannot be the leader", retry_after=1
         )
 
     def stream_updates(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
-        """See `Inbox.stream_updates`."""
+        """Raise UNAVAILABLE, because only Raft members serve agents."""
         raise BlixardError(
             Code.UNAVAILABLE,
             "this node is an agent and cannot serve other agents: follow a Raft member",

@@ -1,4 +1,7 @@
-"""Batches committed entries for agents. Agents at the same index share one encoded batch."""
+"""Batches committed entries for agent nodes, which copy the log without being Raft members.
+
+Agents at the same log index share one encoded batch.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +61,8 @@ class BatchCache:
         try:
             batch = self._build_batch(self.end + 1, applied, self._head())
         except Compacted:
-            self.reset(applied)  # a snapshot replaced the entries, so agents need it too
+            # A snapshot has replaced the entries, so the agents must be sent that snapshot.
+            self.reset(applied)
             return
         self._recent.append(batch)
         self._bytes += batch.size
@@ -69,8 +73,9 @@ class BatchCache:
     async def batch_after(self, index: int) -> Batch:
         """Return the batch that contains the entry after ``index``, which must be below `end`.
 
-        The batch may start earlier, which aligns agents on the same batch boundaries. Raises
-        `Compacted` if the entry is no longer in the log.
+        The batch may also contain earlier entries. A lagging agent thereby reaches the same batch
+        boundaries as the other agents and can share their batches. Raises `Compacted` if the entry
+        is no longer in the log.
         """
         for batch in reversed(self._recent):
             if batch.first <= index + 1:
@@ -80,20 +85,20 @@ class BatchCache:
         return await self._read_older(index + 1)
 
     async def _read_older(self, first: int) -> Batch:
-        reading = self._older_batches.get(first)
-        if reading is None:
+        pending_read = self._older_batches.get(first)
+        if pending_read is None:
             if len(self._older_batches) >= _OLDER_BATCHES_MAX:
                 del self._older_batches[next(iter(self._older_batches))]
             read = partial(self._build_batch, first, self.end, self._head())
-            reading = asyncio.get_running_loop().run_in_executor(None, read)
-            self._older_batches[first] = reading
+            pending_read = asyncio.get_running_loop().run_in_executor(None, read)
+            self._older_batches[first] = pending_read
         try:
-            return await asyncio.shield(reading)
+            return await asyncio.shield(pending_read)
         except Exception:
             self._older_batches.pop(first, None)
             raise
 
     def _build_batch(self, first: int, last: int, head: Update) -> Batch:
         entries = tuple(self._log.entries(first, last + 1, FRAME_BYTES))
-        news = Update(head.leader, head.term, head.commit, entries)
-        return Batch(first, entries[-1].index, encode_frames(news))
+        update = Update(head.leader, head.term, head.commit, entries)
+        return Batch(first, entries[-1].index, encode_frames(update))

@@ -1,4 +1,7 @@
-"""Keeps an agent connected to one Raft member, and switches to another member on failure."""
+"""Keeps an agent node connected to one Raft member, and switches to another member on failure.
+
+An agent node copies the log without being a Raft member.
+"""
 
 from __future__ import annotations
 
@@ -26,11 +29,12 @@ def candidate_order(
 ) -> list[int]:
     """Return the members in the order in which to try them.
 
-    Followers come first. The leader is already busy, a learner may be partitioned without noticing,
-    and the member that just failed (``previous``) has probably not recovered yet.
+    Voting followers come first, because the leader is already busy and a learner may be partitioned
+    without noticing. The member that just failed (``previous``) comes last, because it has probably
+    not recovered yet.
     """
     members = (*configuration.voters, *configuration.learners)
-    place = {
+    sort_keys = {
         member: (
             member == previous,
             member in configuration.learners,
@@ -39,7 +43,7 @@ def candidate_order(
         )
         for member in members
     }
-    return sorted(members, key=place.__getitem__)
+    return sorted(members, key=sort_keys.__getitem__)
 
 
 class MemberFollower:
@@ -81,20 +85,20 @@ class MemberFollower:
 
     async def _try_members(self) -> bool:
         """Try each member. Return True once an established stream ends, False if all tries fail."""
-        why = "no members are known, so this host must join again"
+        reason = "no members are known, so this host must join again"
         for member in self._candidates(self._previous):
             try:
                 await self._follow(member)
             except BlixardError as error:
-                self._previous, why = member, error.message
+                self._previous, reason = member, error.message
             if self.member != NO_NODE:
-                _log.warning("lost_member", member=member, reason=why)
+                _log.warning("lost_member", member=member, reason=reason)
                 self.member = NO_NODE
                 self._on_member_change()
                 return True
-        if why not in self.follow_error:
-            _log.warning("no_member_reached", reason=why)
-        self.follow_error = f"this node is not receiving updates from the cluster: {why}"
+        if reason not in self.follow_error:
+            _log.warning("no_member_reached", reason=reason)
+        self.follow_error = f"this node is not receiving updates from the cluster: {reason}"
         return False
 
     async def _follow(self, member: int) -> None:
@@ -102,25 +106,25 @@ class MemberFollower:
 
         :raises BlixardError: with the reason for the failure.
         """
-        joiner, now = UpdateAssembler(), asyncio.get_running_loop().time
-        led = now()
+        assembler, now = UpdateAssembler(), asyncio.get_running_loop().time
+        leader_seen_at = now()
         async with aclosing(self._network.follow(member, self._applied_index())) as frames:
             while True:
                 try:
                     async with asyncio.timeout(LIVENESS_TIMEOUT_SECONDS):
-                        news = joiner.add(await anext(frames))
+                        update = assembler.add(await anext(frames))
                 except (TimeoutError, StopAsyncIteration):
                     raise _member_lost_error(f"member {member} stopped responding") from None
-                if news is None:
+                if update is None:
                     continue
                 if self.member != member:
                     self.member, self.follow_error = member, ""
                     _log.info("follows_member", member=member, after=self._applied_index())
                     self._on_member_change()
-                await self._on_update(news)
-                if news.leader != NO_NODE:
-                    led = now()
-                elif now() - led > LIVENESS_TIMEOUT_SECONDS:
+                await self._on_update(update)
+                if update.leader != NO_NODE:
+                    leader_seen_at = now()
+                elif now() - leader_seen_at > LIVENESS_TIMEOUT_SECONDS:
                     raise _member_lost_error(f"member {member} has no leader")
 
 

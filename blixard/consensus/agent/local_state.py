@@ -1,4 +1,7 @@
-"""Maintains an agent's local state and log from committed entries and snapshots."""
+"""Maintains an agent node's local state and log from committed entries and snapshots.
+
+An agent node copies the log without being a Raft member.
+"""
 
 from __future__ import annotations
 
@@ -43,15 +46,16 @@ class LocalState:
         self._applier = applier
         self._log_worker = log_worker
         self._on_applied = on_applied
-        # A snapshot from the previous member may still arrive while the next member sends entries.
+        # Serializes `install` and `append`. After the agent switches to another member, a snapshot
+        # from the previous member may still arrive while the new member sends entries.
         self._lock = asyncio.Lock()
 
     async def recover(self, batch_bytes: int) -> None:
         """Restore the state from local files. Raises the same errors as `Consensus.start`."""
         await self._applier.recover(self._store.newest_snapshot, self._log_worker)
         committed = self._store.initial_state()[0].commit
-        while (at := self._applier.position.index) < committed:
-            read = partial(self._store.entries, at + 1, committed + 1, batch_bytes)
+        while (applied_index := self._applier.position.index) < committed:
+            read = partial(self._store.entries, applied_index + 1, committed + 1, batch_bytes)
             await self._apply(await self._log_worker.run(read))
 
     async def append(self, entries: Sequence[Entry]) -> None:
@@ -60,13 +64,14 @@ class LocalState:
         :raises BlixardError: UNAVAILABLE if the disk is full. No entry is applied in that case.
         """
         async with self._lock:
-            at = self._applier.position.index
-            entries = [entry for entry in entries if entry.index > at]
+            applied_index = self._applier.position.index
+            entries = [entry for entry in entries if entry.index > applied_index]
             if not entries:
                 return
-            if entries[0].index > at + 1:
+            if entries[0].index > applied_index + 1:
                 raise BlixardError(
-                    Code.INTERNAL, f"received entry {entries[0].index}, but expected entry {at + 1}"
+                    Code.INTERNAL,
+                    f"received entry {entries[0].index}, but expected entry {applied_index + 1}",
                 )
             await self._log_worker.run(partial(self._save, entries))
             await self._apply(entries)
@@ -87,22 +92,25 @@ class LocalState:
     def _save(self, entries: Sequence[Entry]) -> None:
         """Write only the entries that the log lacks.
 
-        Rewriting a matching entry would truncate the log, and this node may have acknowledged that
-        entry and later entries while it was a member.
+        Rewriting an entry that the log already has would discard all entries after it. This node
+        may have acknowledged those entries while it was a Raft member, so it must not lose them.
         """
         store, last = self._store, self._store.last_index()
-        new = 0
-        while new < len(entries) and (
-            entries[new].index <= last and store.term(entries[new].index) == entries[new].term
+        first_new = 0
+        while first_new < len(entries) and (
+            entries[first_new].index <= last
+            and store.term(entries[first_new].index) == entries[first_new].term
         ):
-            new += 1
-        store.save_committed(self._hard_state(entries[-1].term, entries[-1].index), entries[new:])
+            first_new += 1
+        store.save_committed(
+            self._hard_state(entries[-1].term, entries[-1].index), entries[first_new:]
+        )
 
     def _hard_state(self, term: int, commit: int) -> HardState:
-        known = self._store.initial_state()[0]
-        if term > known.term:
-            return HardState(term, NO_NODE, max(commit, known.commit))
-        return HardState(known.term, known.vote, max(commit, known.commit))
+        stored = self._store.initial_state()[0]
+        if term > stored.term:
+            return HardState(term, NO_NODE, max(commit, stored.commit))
+        return HardState(stored.term, stored.vote, max(commit, stored.commit))
 
     async def _apply(self, entries: Sequence[Entry]) -> None:
         await self._applier.apply(entries, self._apply_conf_change, lambda: None)

@@ -1,4 +1,4 @@
-"""Provides an agent's read-only view of the Raft membership."""
+"""Provides the read-only view of the Raft membership on an agent node (a non-member)."""
 
 from __future__ import annotations
 
@@ -23,20 +23,20 @@ class AgentMembership:
         self._changes = changes
 
     async def watch_status(self) -> AsyncIterator[RaftStatus]:
-        """See `Membership`."""
+        """Yield the status now and on each change of leader, term or configuration."""
         async for _ in self._changes.watch():
             yield self.status()
 
     def member_progress(self) -> Mapping[int, MemberProgress]:
-        """See `Membership`."""
+        """Return an empty mapping, because only the leader tracks progress."""
         return {}
 
     async def change_configuration(self, change: ConfChange) -> ConfState:
-        """See `Membership`."""
+        """Raise FAILED_PRECONDITION, because an agent is never the leader."""
         raise _not_leader_error()
 
     async def transfer_leadership(self, to: int) -> None:
-        """See `Membership`."""
+        """Raise FAILED_PRECONDITION, because an agent is never the leader."""
         raise _not_leader_error()
 
 

@@ -1,8 +1,8 @@
-"""Streams committed entries from a Raft member to the agents that follow it.
+"""Streams committed entries from a Raft member to the agent nodes that follow it.
 
-The member keeps no queue per agent, only a log position and the frames in flight. New entries are
-sent in rounds whose interval grows with the number of agents, so that serving agents takes a
-bounded share of the member's time.
+An agent node copies the log without being a Raft member. The member keeps no queue per agent, only
+a log position and the frames in flight. New entries are sent in rounds. The interval between rounds
+grows with the number of agents, so that serving agents takes a bounded share of the member's time.
 """
 
 from __future__ import annotations
@@ -68,7 +68,7 @@ class UpdatePublisher:
         self._snapshot_slots = asyncio.Semaphore(SNAPSHOTS_MAX)
 
     async def stream_updates(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
-        """See `Inbox.stream_updates`."""
+        """Yield update frames for an agent node that has applied up to index ``after``."""
         self._add_agent()
         _log.info("agent_follows", agent=agent, after=after)
         last_sent: Update | None = None
@@ -82,8 +82,8 @@ class UpdatePublisher:
                         newest = self._store.newest_snapshot
                         assert newest is not None, "compacted entries are covered by a snapshot"
                         self._retention.hold(agent, newest.meta.index)
-                        async with aclosing(self._transfer_snapshot(agent, newest)) as beats:
-                            async for frame in beats:
+                        async with aclosing(self._transfer_snapshot(agent, newest)) as heartbeats:
+                            async for frame in heartbeats:
                                 yield frame
                         after = newest.meta.index
                         continue
@@ -169,14 +169,12 @@ class UpdatePublisher:
             sending.cancel()
 
     async def _send_snapshot(self, agent: int, newest: SnapshotFile) -> None:
-        own, snapshot = self._store.identity.node_id, newest.descriptor
-        message = Message(MessageKind.SNAP, to=agent, sender=own, snapshot=snapshot)
+        own_id, snapshot = self._store.identity.node_id, newest.descriptor
+        message = Message(MessageKind.SNAP, to=agent, sender=own_id, snapshot=snapshot)
         async with self._snapshot_slots:
             await self._network.send_snapshot(agent, message, newest)
         _log.info("snapshot_sent_to_agent", agent=agent, index=newest.meta.index)
 
 
 def _ignore_error(error: BaseException) -> None:
-    """Ignore the error, because `UpdatePublisher._transfer_snapshot` raises it from the task's
-    result.
-    """
+    """Ignore a snapshot task's error, which `UpdatePublisher._transfer_snapshot` raises itself."""

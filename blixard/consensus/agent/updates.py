@@ -1,7 +1,8 @@
-"""Encodes a member's updates for its agents as frames that all agents can share.
+"""Encodes a Raft member's updates for agent nodes, which copy the log without being members.
 
-A frame is one byte that indicates whether more frames of the same update follow, and then data.
-Framing bounds the bytes in flight to an agent regardless of the size of an entry.
+An update is split into frames, which are the same for all agents. A frame starts with one byte that
+indicates whether more frames of the same update follow. The remaining bytes are data. Framing
+bounds the bytes in flight to an agent regardless of the size of an entry.
 """
 
 from __future__ import annotations

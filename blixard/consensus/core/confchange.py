@@ -2,6 +2,8 @@
 
 The functions are pure. They return a new configuration and new per-node progress without modifying
 the old values, so a rejected change has no effect.
+
+"Thesis" in comments is Ongaro, "Consensus: Bridging Theory and Practice" (2014).
 """
 
 from __future__ import annotations

@@ -20,8 +20,9 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     :param heartbeat_tick: heartbeat interval; must be less than ``election_tick``.
     :param applied: the state machine's applied index at startup.
     :param max_size_per_message: size limit for the entries in one APP. One entry is always allowed.
-    :param max_committed_size_per_ready: the same kind of limit for ``Ready.committed_entries``. It
-        is needed because the entire log may have to be applied after a restart.
+    :param max_committed_size_per_ready: size limit for ``Ready.committed_entries``. One entry is
+        always allowed. The limit is needed because the entire log may have to be applied after a
+        restart.
     :param max_uncommitted_size: size limit for the leader's uncommitted entries, beyond which
         proposals are dropped. A proposal is always accepted if nothing is uncommitted.
     :param max_inflight_messages: limit on unacknowledged APP messages with entries, per node.
@@ -32,8 +33,9 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
     :param step_down_on_removal: a leader steps down when it applies its own removal or demotion.
     :param disable_conf_change_validation: append configuration changes without checking them
         against the applied state, for callers that validate changes themselves. Must be the same on
-        every node: with validation enabled, a starting node assumes that a change followed by
-        another change is committed.
+        every node, because a node with validation enabled assumes at startup that a change followed
+        by another change is committed. That assumption holds only if the leader validated the
+        changes.
     """
 
     id: int

@@ -106,7 +106,8 @@ def _accept_higher_term(raft: Raft, message: Message) -> bool:
     ):
         # A node in contact with a leader does not help to replace that leader (thesis, 4.2.3).
         return False
-    # A pre-vote carries a hypothetical future term, but a rejection carries a real term.
+    # A PRE_VOTE and a granted PRE_VOTE_RESP carry a term that has not begun, so this node keeps its
+    # own term. A rejection carries the sender's actual term, which this node adopts.
     if kind is _PRE_VOTE or (kind is _PRE_VOTE_RESP and not message.reject):
         return True
     raft.become_follower(message.term, message.sender if _FROM_LEADER[kind] else NO_NODE)

@@ -14,15 +14,16 @@ if TYPE_CHECKING:
 _VOTE, _VOTE_RESP = MessageKind.VOTE, MessageKind.VOTE_RESP
 _PRE_VOTE, _PRE_VOTE_RESP = MessageKind.PRE_VOTE, MessageKind.PRE_VOTE_RESP
 
-# Context of a VOTE for an election that the leader requested. Recent contact with that leader is
-# then no reason to reject the vote.
+# The context of a VOTE during a leadership transfer. The leader itself requested this election, so
+# voters do not ignore the VOTE even if they have heard from the leader recently.
 TRANSFER_CONTEXT = b"handed over"
 
 
 def campaign(raft: Raft, *, is_transfer: bool = False) -> None:
     """Start an election if this node is eligible to become leader."""
     if raft.role is Role.LEADER or not raft.promotable or raft.log.has_unapplied_conf_change():
-        # With a committed but unapplied change, votes would be counted in a stale configuration.
+        # If a configuration change is committed but not yet applied, an election would count votes
+        # in the outdated configuration.
         return
     if raft.config.pre_vote and not is_transfer:
         _start_pre_vote(raft)
@@ -60,15 +61,15 @@ def handle_vote_response(raft: Raft, message: Message) -> None:
         _learn_commit(raft, message)
     if raft.role is Role.FOLLOWER:
         return
-    pre = raft.role is Role.PRE_CANDIDATE
-    if message.kind is not (_PRE_VOTE_RESP if pre else _VOTE_RESP):
+    is_pre_vote = raft.role is Role.PRE_CANDIDATE
+    if message.kind is not (_PRE_VOTE_RESP if is_pre_vote else _VOTE_RESP):
         return
     # Only the first response from each voter counts.
     raft.tracker.votes.setdefault(message.sender, not message.reject)
     result = raft.tracker.vote_result()
     if result is VoteResult.LOST:
         raft.become_follower(raft.term, NO_NODE)
-    elif result is VoteResult.WON and pre:
+    elif result is VoteResult.WON and is_pre_vote:
         _start_election(raft, b"")
     elif result is VoteResult.WON:
         raft.become_leader()
@@ -78,9 +79,10 @@ def handle_vote_response(raft: Raft, message: Message) -> None:
 def _learn_commit(raft: Raft, message: Message) -> None:
     """Adopt the commit index from a vote rejection if the local log has that entry.
 
-    Without this step a cluster can deadlock. A leader that has applied its own removal no longer
-    leads. If it has entries that no other node has, it also rejects all candidates, which still
-    need its vote because they do not know that the removal is committed.
+    Without this step a cluster can deadlock. A leader steps down once it has applied its own
+    removal. If that former leader has entries that no other node has, it rejects all candidates
+    because their logs are behind. The candidates still need its vote until they learn that the
+    removal is committed.
     """
     log = raft.log
     if log.matches(message.reject_commit, message.reject_commit_term):
@@ -95,19 +97,19 @@ def handle_vote_request(raft: Raft, message: Message) -> None:
 
     A learner votes too, because it may have been promoted to voter without knowing it yet.
     """
-    pre = message.kind is _PRE_VOTE
-    answer = _PRE_VOTE_RESP if pre else _VOTE_RESP
+    is_pre_vote = message.kind is _PRE_VOTE
+    response_kind = _PRE_VOTE_RESP if is_pre_vote else _VOTE_RESP
     can_vote = (
         raft.vote == message.sender
         or (raft.vote == NO_NODE and raft.leader == NO_NODE)
-        or (pre and message.term > raft.term)
+        or (is_pre_vote and message.term > raft.term)
     )
     if not can_vote or not raft.log.is_up_to_date(message.index, message.log_term):
-        _reject_vote(raft, answer, message.sender)
+        _reject_vote(raft, response_kind, message.sender)
         return
     # Respond with the requested term, which for a PRE_VOTE is not this node's term.
-    raft.respond(answer, message.sender, term=message.term)
-    if not pre:
+    raft.respond(response_kind, message.sender, term=message.term)
+    if not is_pre_vote:
         raft.election_elapsed = 0
         raft.vote = message.sender
 

@@ -48,8 +48,8 @@ class LogLost(BlixardError):
 class ConfChangeRejected(BlixardError):
     """A change is invalid for the current configuration.
 
-    If `apply_conf_change` raises this error, it does so on every member, and the configuration is
-    unchanged.
+    A committed change that `RawNode.apply_conf_change` rejects on one member is rejected on every
+    member, and the configuration stays unchanged.
     """
 
     def __init__(self, message: str) -> None:

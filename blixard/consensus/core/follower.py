@@ -22,7 +22,8 @@ def handle_append(raft: Raft, message: Message) -> None:
         raft.respond(_APP_RESP, message.sender, log.committed)
     elif log.try_append(message.index, message.log_term, message.entries):
         last = message.index + len(message.entries)
-        # Local entries beyond this message may differ from the leader's committed entries.
+        # Commit only up to the last entry of this message, because later local entries may differ
+        # from the leader's entries.
         log.commit_to(min(message.commit, last))
         raft.respond(_APP_RESP, message.sender, last)
     else:
@@ -77,7 +78,8 @@ def handle_snapshot(raft: Raft, message: Message) -> None:
 def _restore(raft: Raft, snapshot: Snapshot) -> bool:
     """Replace the log with the snapshot and return True, unless the log already covers it.
 
-    The snapshot may predate the change that added this node. That entry then arrives afterwards.
+    The snapshot's configuration may not include this node yet. The entry that adds this node then
+    arrives after the snapshot.
     """
     meta = snapshot.meta
     if meta.index <= raft.log.committed or raft.role is not Role.FOLLOWER:

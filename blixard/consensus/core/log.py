@@ -60,10 +60,10 @@ class RaftLog:
 
     def term(self, index: int) -> int:
         """Return the term of an entry. Raises `Compacted` or `Unavailable`."""
-        place = index - self._offset
-        if place >= 0:
-            if place < len(self.unstable):
-                return self.unstable[place].term
+        position = index - self._offset
+        if position >= 0:
+            if position < len(self.unstable):
+                return self.unstable[position].term
             raise Unavailable(index)
         snapshot = self.pending_snapshot
         if snapshot is None:
@@ -84,9 +84,12 @@ class RaftLog:
             return False
 
     def is_up_to_date(self, index: int, term: int) -> bool:
-        """Return whether a log ending at (index, term) is at least as up to date (paper, 5.4.1)."""
-        own = self.last_term()
-        return term > own or (term == own and index >= self.last_index())
+        """Return whether a log ending at (index, term) is at least as up to date as this log.
+
+        See the Raft paper, 5.4.1.
+        """
+        own_term = self.last_term()
+        return term > own_term or (term == own_term and index >= self.last_index())
 
     def entries_from(self, lo: int, max_bytes: int) -> tuple[Entry, ...]:
         """Return the entries from ``lo`` that fit in ``max_bytes``, but at least one if any.
@@ -108,7 +111,7 @@ class RaftLog:
         if lo >= hi:
             return ()
         offset = self._offset
-        found: tuple[Entry, ...] = ()
+        from_storage: tuple[Entry, ...] = ()
         if lo < offset:
             if self.pending_snapshot is not None:
                 raise Compacted(lo)
@@ -116,23 +119,23 @@ class RaftLog:
             stored = tuple(self._storage.entries(lo, end, max_bytes))
             if len(stored) < end - lo or hi <= offset:
                 return stored
-            found = stored
+            from_storage = stored
             if max_bytes < NO_LIMIT:
                 max_bytes -= sum(len(e.data) + ENTRY_OVERHEAD_BYTES for e in stored)
-        more = self.unstable[max(lo - offset, 0) : hi - offset]
-        count = count_fitting(more, max_bytes)
-        if found:
+        from_unstable = self.unstable[max(lo - offset, 0) : hi - offset]
+        count = count_fitting(from_unstable, max_bytes)
+        if from_storage:
             # The stored entries already include the one entry that may exceed the limit.
-            fits = len(more[0].data) + ENTRY_OVERHEAD_BYTES <= max_bytes
-            return found + tuple(more[:count]) if fits else found
-        return tuple(more[:count]) if count < len(more) else tuple(more)
+            fits = len(from_unstable[0].data) + ENTRY_OVERHEAD_BYTES <= max_bytes
+            return from_storage + tuple(from_unstable[:count]) if fits else from_storage
+        return tuple(from_unstable[:count]) if count < len(from_unstable) else tuple(from_unstable)
 
     def find_conflict_by_term(self, index: int, term: int) -> tuple[int, int]:
         """Return the last index up to ``index`` with a term of at most ``term``, and its term.
 
-        Terms never decrease along a log, so no later entry up to ``index`` can match a log whose
-        term at that position is at most ``term`` (paper, end of 5.3). The returned term is 0 if the
-        entry has been compacted.
+        Terms never decrease along a log. All entries after the result, up to ``index``, therefore
+        have a term above ``term`` and cannot match the other node's log (paper, end of 5.3). The
+        returned term is 0 if the entry has been compacted.
         """
         if index > self.last_index():
             return index, 0
@@ -156,12 +159,12 @@ class RaftLog:
         assert first > self.committed, (
             f"cannot replace entry {first}: the commit index is {self.committed}"
         )
-        place = first - self._offset
-        if place <= 0:
+        position = first - self._offset
+        if position <= 0:
             self._offset = first
             self.unstable = list(entries)
         else:
-            del self.unstable[place:]
+            del self.unstable[position:]
             self.unstable.extend(entries)
         self._shared_from = 0
 
@@ -174,9 +177,9 @@ class RaftLog:
         if not self.matches(index, term):
             return False
         if entries:
-            known = self._count_existing(index, entries)
-            if known < len(entries):
-                self.append(entries[known:] if known else entries)
+            existing_count = self._count_existing(index, entries)
+            if existing_count < len(entries):
+                self.append(entries[existing_count:] if existing_count else entries)
         return True
 
     def _count_existing(self, index: int, entries: Sequence[Entry]) -> int:
@@ -242,27 +245,27 @@ class RaftLog:
 
     def second_last_conf_change(self) -> int:
         """Return the index of the second-to-last uncommitted configuration change, or 0."""
-        followed = last = 0
+        second_last = latest = 0
         for index in self._conf_changes(self.committed + 1, self.last_index() + 1):
-            followed, last = last, index
-        return followed
+            second_last, latest = latest, index
+        return second_last
 
     def _conf_changes(self, lo: int, hi: int) -> Iterator[int]:
         """Yield the indexes of the configuration changes in [lo, hi)."""
         # Read in batches so that a long log is never in memory all at once.
         while lo < hi:
-            piece = self.slice(lo, hi, 1 << 20)
-            for entry in piece:
+            batch = self.slice(lo, hi, 1 << 20)
+            for entry in batch:
                 if entry.kind is not EntryKind.NORMAL:
                     yield entry.index
-            lo += len(piece)
+            lo += len(batch)
 
     def stable_to(self, index: int, term: int) -> None:
         """Record that storage has the entries up to (index, term)."""
-        place = index - self._offset
+        position = index - self._offset
         # If the entries were replaced meanwhile, their replacements stay unstable.
-        if 0 <= place < len(self.unstable) and self.unstable[place].term == term:
-            del self.unstable[: place + 1]
+        if 0 <= position < len(self.unstable) and self.unstable[position].term == term:
+            del self.unstable[: position + 1]
             self._offset = index + 1
 
     def stable_snapshot_to(self, index: int) -> None:

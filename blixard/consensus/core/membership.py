@@ -32,9 +32,10 @@ def apply_change(raft: Raft, change: ConfChange) -> ConfState:
 
 
 def _update_leader(raft: Raft) -> None:
-    own = raft.tracker.own
-    if own is None or own.learner:
-        # Until it steps down, the leader manages a cluster that excludes it (thesis, 4.2.2).
+    own_progress = raft.tracker.own
+    if own_progress is None or own_progress.learner:
+        # This leader has been removed or demoted. Until it steps down, it leads a cluster in which
+        # it has no vote (thesis, 4.2.2).
         if raft.config.step_down_on_removal:
             raft.become_follower(raft.term, NO_NODE)
         return

@@ -1,4 +1,4 @@
-"""Defines the core's immutable input and output: entries, messages and configuration changes.
+"""Defines the Raft core's immutable input and output: entries, messages, configuration changes.
 
 All are array-like msgspec Structs, so ``msgspec.msgpack`` encodes them compactly. New fields must
 be added at the end and have defaults, so that old and new nodes stay compatible. A node ID is a

@@ -59,7 +59,8 @@ class RawNode:
     def __init__(self, config: Config, storage: LogStorage) -> None:
         """Restore the node from ``storage``. The node starts as a follower.
 
-        Raises INVALID_ARGUMENT if the config is inconsistent and INTERNAL if the storage is.
+        Raises INVALID_ARGUMENT if the config is inconsistent, and INTERNAL if the storage is
+        inconsistent.
         """
         self._raft = Raft(config, storage)
         # The values in the last Ready, kept to detect changes.
@@ -95,8 +96,8 @@ class RawNode:
         the size limits of its log and transport.
 
         Raises `ProposalDropped` if there is no leader, leadership is being transferred, or this
-        leader is not in the configuration, and with the code RESOURCE_EXHAUSTED if
-        ``max_uncommitted_size`` would be exceeded.
+        leader is not in the configuration. Raises `ProposalDropped` with the code
+        RESOURCE_EXHAUSTED if ``max_uncommitted_size`` would be exceeded.
         """
         if not data:
             raise InvalidMessage("data", "a proposal must not be empty")
@@ -133,8 +134,9 @@ class RawNode:
     def step(self, message: Message) -> None:
         """Handle a message from another node.
 
-        Raises `UnknownPeer`, `InvalidMessage`, `LogLost`, or `ProposalDropped` for a forwarded
-        proposal, whose sender is not notified.
+        Raises `UnknownPeer`, `InvalidMessage` or `LogLost`. Raises `ProposalDropped` if the message
+        is a forwarded proposal that is dropped. The node that forwarded the proposal is not
+        notified.
         """
         if not _IS_RESPONSE[message.kind] or not message.term:
             dispatch.validate_message(message)
@@ -160,7 +162,7 @@ class RawNode:
         dispatch.step(self._raft, Message(_Kind.TRANSFER_LEADER, sender=to))
 
     def report_unreachable(self, node: int) -> None:
-        """Report lost messages to ``node``. The leader only probes the node until it responds."""
+        """Report lost messages to ``node``. The leader then sends only probes until it responds."""
         dispatch.step(self._raft, Message(_Kind.UNREACHABLE, sender=node))
 
     def report_snapshot(self, node: int, ok: bool) -> None:
@@ -200,10 +202,10 @@ class RawNode:
             self._leader, self._role = raft.leader, raft.role
             soft_state = SoftState(raft.leader, raft.role)
         reported = self._hard_state
-        elected = raft.term != reported.term or raft.vote != reported.vote
-        if elected or log.committed != reported.commit:
+        term_or_vote_changed = raft.term != reported.term or raft.vote != reported.vote
+        if term_or_vote_changed or log.committed != reported.commit:
             self._hard_state = hard_state = raft.hard_state
-            must_sync |= elected
+            must_sync |= term_or_vote_changed
         read_states: tuple[ReadState, ...] = ()
         if raft.read_states:
             read_states = tuple(raft.read_states)
@@ -228,7 +230,8 @@ class RawNode:
     def early_messages(self) -> list[Message]:
         """Return the messages queued since `ready` that do not depend on this node's disk.
 
-        Sending them before `advance` keeps a slow disk or a long apply from causing an election.
+        Sending these messages before `advance` keeps heartbeats flowing while the disk or the state
+        machine is slow. Otherwise the followers would start an election.
         """
         raft = self._raft
         early = [message for message in raft.messages if CAN_SEND_BEFORE_SYNC[message.kind]]
@@ -250,15 +253,13 @@ class RawNode:
         must then call `applied_early`. The result stops before the first configuration change,
         which must be delivered in a Ready.
         """
-        handed_out, log = self._current_ready, self._raft.log
-        assert handed_out is not None, (
-            "early entries are available only while a Ready is in progress"
-        )
+        ready, log = self._current_ready, self._raft.log
+        assert ready is not None, "early entries are available only while a Ready is in progress"
         if log.committed == log.applied:
             return ()
         first = log.applied + 1
-        if handed_out.committed_entries:
-            first = max(first, handed_out.committed_entries[-1].index + 1)
+        if ready.committed_entries:
+            first = max(first, ready.committed_entries[-1].index + 1)
         entries = log.durable_entries(first, self._max_applied_size)
         for count, entry in enumerate(entries):
             if entry.kind is not _NORMAL:
@@ -273,8 +274,9 @@ class RawNode:
     def withdraw(self, ready: Ready) -> Ready | None:
         """Withdraw the entries of a Ready that cannot be stored, and return the remaining work.
 
-        Returns None if other nodes may have the entries or if they include a new leader's first
-        entry. The caller must then store them as soon as that is possible.
+        Returns None if the entries cannot be withdrawn, because other nodes may have them or
+        because they include a new leader's first entry. The caller must then store the entries as
+        soon as possible.
         """
         assert self._current_ready is ready, "not the Ready that is in progress"
         if not proposal.withdraw(self._raft):
@@ -307,9 +309,14 @@ class RawNode:
         for vote in self._own_votes:
             dispatch.step(raft, vote)
         term, index = self._own_append
-        own = raft.tracker.own
-        if ready.entries and term == raft.term and raft.role is _LEADER and own is not None:
-            replication.record_ack(raft, raft.id, own, index)
+        own_progress = raft.tracker.own
+        if (
+            ready.entries
+            and term == raft.term
+            and raft.role is _LEADER
+            and own_progress is not None
+        ):
+            replication.record_ack(raft, raft.id, own_progress, index)
 
     @property
     def term(self) -> int:

@@ -57,7 +57,8 @@ def send_append(raft: Raft, node: int, progress: Progress, *, send_if_empty: boo
 
 
 def _send_snapshot(raft: Raft, node: int, progress: Progress) -> bool:
-    # Skip an inactive node, or snapshots for it would be created and lost repeatedly.
+    # Skip a node that has not responded recently. Otherwise the leader would keep sending snapshots
+    # that never arrive.
     if not progress.recent_active:
         return False
     try:
@@ -74,7 +75,8 @@ def broadcast_heartbeat(raft: Raft) -> None:
     context = raft.reads.heartbeat_context
     committed = raft.log.committed
     for node, progress in raft.tracker.others:
-        # Limit the commit index to the match index, because the node's later entries may differ.
+        # Limit the commit index to the match index, because the node's entries beyond the match
+        # index may differ from the leader's and must not be committed.
         commit = min(progress.match, committed)
         raft.messages.append(
             Message(_HEARTBEAT, node, raft.id, raft.term, commit=commit, context=context)

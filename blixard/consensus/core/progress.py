@@ -171,7 +171,7 @@ class Progress:
                 return False
             self._regress(self.match + 1)
             return True
-        # While probing only one message is in flight, so a response to any other is stale.
+        # While probing, only one message is in flight. A response to any other message is stale.
         if self.next - 1 != rejected:
             return False
         self._regress(max(min(rejected, hint + 1), self.match + 1))

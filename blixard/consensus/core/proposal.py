@@ -99,7 +99,7 @@ def _check_can_propose(raft: Raft) -> None:
 
 def _reserve_uncommitted(raft: Raft, size: int) -> None:
     # Accept any size if nothing is uncommitted; otherwise a large proposal could never succeed.
-    # Always accept empty entries: a leader's first entry, and leaving a joint configuration.
+    # Always accept empty entries, such as the entry that leaves a joint configuration.
     limit = raft.config.max_uncommitted_size
     if size and raft.uncommitted_size and raft.uncommitted_size + size > limit:
         raise ProposalDropped(
@@ -119,7 +119,7 @@ def release_uncommitted(raft: Raft, entries: Sequence[Entry]) -> None:
 
 
 def withdraw(raft: Raft) -> bool:
-    """Withdraw the unstored entries if no other node can have them. Return whether it did."""
+    """Withdraw the unstored entries if no other node can have them. Return True if withdrawn."""
     if raft.role is not Role.LEADER or raft.tracker.others or not raft.has_committed_in_term():
         return False
     release_uncommitted(raft, raft.log.withdraw_unstable())

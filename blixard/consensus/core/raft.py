@@ -1,8 +1,8 @@
 """Holds the state of one Raft node and implements the transitions between roles.
 
-The message handlers are in the sibling modules `election`, `following`, `replication`, `proposing`,
-`reading` and `membership`, and `blixard.consensus.core.dispatch` dispatches to them. The handlers
-have no side effects other than modifying this state.
+The message handlers are in the sibling modules `election`, `follower`, `replication`, `proposal`,
+`read_index` and `membership`, and `blixard.consensus.core.dispatch` dispatches to them. The
+handlers have no side effects other than modifying this state.
 """
 
 from __future__ import annotations
@@ -33,9 +33,10 @@ _FOLLOWER, _CANDIDATE, _LEADER, _PRE_CANDIDATE = Role
 class Raft:
     """The state of one node.
 
-    ``messages`` are outgoing messages; `Ready` decides by kind whether they may precede a sync.
-    ``responses`` are responses that vouch for this node's state and must wait until it is durable.
-    ``own_votes`` are the node's votes for itself, which must also wait.
+    ``messages`` are outgoing messages. `Ready` decides by message kind whether they may be sent
+    before the log is synced to disk. ``responses`` acknowledge entries or grant votes, so they must
+    wait until this node's state is durable. ``own_votes`` are the node's votes for itself, which
+    must also wait.
     """
 
     __slots__ = (
@@ -88,7 +89,8 @@ class Raft:
 
     def _recover(self, hard_state: HardState, applied: int) -> None:
         log = self.log
-        # The stored commit index is not synced and may lag. Applied entries are always committed.
+        # The stored commit index may lag, because it is written without an fsync. Applied entries
+        # are always committed.
         committed = max(hard_state.commit, applied)
         if committed > log.last_index():
             raise BlixardError(
@@ -118,8 +120,12 @@ class Raft:
     @property
     def promotable(self) -> bool:
         """Whether this node may become leader: a voter whose log is not being replaced."""
-        own = self.tracker.own
-        return own is not None and not own.learner and self.log.pending_snapshot is None
+        own_progress = self.tracker.own
+        return (
+            own_progress is not None
+            and not own_progress.learner
+            and self.log.pending_snapshot is None
+        )
 
     # Roles.
 
@@ -150,11 +156,12 @@ class Raft:
         assert self.role is _CANDIDATE
         self._reset(self.term)
         self.role, self.leader = _LEADER, self.id
-        own = self.tracker.own
-        assert own is not None
-        own.become_replicate()
-        own.recent_active = True
-        # The log may hold an earlier leader's unapplied change. Allow no new change before that.
+        own_progress = self.tracker.own
+        assert own_progress is not None
+        own_progress.become_replicate()
+        own_progress.recent_active = True
+        # The log may hold an earlier leader's unapplied configuration change, so allow no new
+        # change until all existing entries are applied.
         self.pending_conf_index = self.log.last_index()
         self.log.append((Entry(self.term, self.log.last_index() + 1, EntryKind.NORMAL, b""),))
 

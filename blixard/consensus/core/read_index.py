@@ -23,10 +23,10 @@ def handle_request(raft: Raft, message: Message) -> None:
 
 def start_deferred(raft: Raft) -> None:
     """Start the reads that arrived before this leader had committed an entry of its own term."""
-    early = raft.reads.deferred
-    if early and raft.has_committed_in_term():
+    deferred = raft.reads.deferred
+    if deferred and raft.has_committed_in_term():
         raft.reads.deferred = []
-        for requester, context in early:
+        for requester, context in deferred:
             _start_read(raft, requester, context)
 
 

@@ -20,10 +20,11 @@ class PendingRead(NamedTuple):
 class ReadQueue:
     """The leader's unconfirmed reads, in order of arrival.
 
-    Rounds are numbered, and each heartbeat carries the latest number. A node that responds has
-    accepted the leader after all reads up to that round arrived, so one response counts for all
-    those reads. Numbering restarts with each leadership, which is safe because responses to an
-    earlier leadership have an earlier term.
+    Each read starts a numbered round, and each heartbeat carries the latest number. A node that
+    responds to a heartbeat still accepted this leader after all reads up to that round had arrived.
+    One response therefore counts for all those reads. Numbering restarts each time the node becomes
+    leader. That is safe because responses to older heartbeats carry an earlier term and are
+    ignored.
     """
 
     __slots__ = ("_acked_rounds", "_pending", "deferred", "round")
@@ -49,11 +50,11 @@ class ReadQueue:
         """Record that ``node`` acknowledged a round, and return the confirmed reads in order."""
         if number > self._acked_rounds.get(node, 0):
             self._acked_rounds[node] = number
-        agreed = tracker.quorum_value(self._acked_rounds)
-        passed: list[PendingRead] = []
-        while self._pending and self._pending[0].number <= agreed:
-            passed.append(self._pending.popleft())
-        return passed
+        quorum_round = tracker.quorum_value(self._acked_rounds)
+        confirmed: list[PendingRead] = []
+        while self._pending and self._pending[0].number <= quorum_round:
+            confirmed.append(self._pending.popleft())
+        return confirmed
 
     @property
     def has_pending(self) -> bool:

@@ -14,10 +14,10 @@ from blixard.consensus.core.messages import (
     SoftState,
 )
 
-# All other message kinds may vouch for data in this Ready: a response that entries are stored or a
-# vote is cast, or a vote request for a log and term that must survive a crash. The kinds listed
-# here make no claim about unsynced local data. In particular, the leader counts itself as having
-# its entries only after they are synced (in `advance`).
+# These message kinds make no claim about local data that is not yet on disk, so they may be sent
+# before the fsync. That includes APP, because the leader counts itself as having its entries only
+# after the fsync (in `advance`). All other kinds must wait: they acknowledge entries, grant a vote,
+# or request votes for a log and term that must survive a crash.
 _KINDS_SENT_BEFORE_SYNC = frozenset(
     kind.value
     for kind in (

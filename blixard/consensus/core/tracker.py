@@ -71,7 +71,7 @@ class Tracker:
         )
 
     def quorum_value(self, values: dict[int, int]) -> int:
-        """Return the highest number reached by a quorum, given an increasing number per node."""
+        """Return the highest value that a quorum has reached, given each node's current value."""
         return joint_index(
             [values.get(voter, 0) for voter in self.conf_state.voters],
             [values.get(voter, 0) for voter in self.conf_state.voters_outgoing],

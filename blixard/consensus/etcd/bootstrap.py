@@ -26,27 +26,30 @@ async def find_or_create_log(
 
     :param directory: the node's data directory, which must be locked.
     :param stored_identity: the identity stored in the directory, or None for a new node.
-    :param bootstrap_identity: see `EtcdEngine`.
+    :param bootstrap_identity: generates the identity for a new log. Blocking. Raises a BlixardError
+        if this node must not start a new log.
     :raises BlixardError: FAILED_PRECONDITION if the log belongs to another cluster.
     """
-    found = await client.retry_forever(partial(client.get, layout.cluster))
-    if not found.items:
-        generated = await in_thread(
-            bootstrap_identity
-        )  # raises if this node must not start a new log
+    result = await client.retry_forever(partial(client.get, layout.cluster))
+    if not result.items:
+        # Raises if this node must not start a new log.
+        generated = await in_thread(bootstrap_identity)
         if stored_identity is None:
             await in_thread(lambda: create(directory, generated))
             stored_identity = generated
-        mark = m.put(layout.cluster, encode_json(stored_identity.cluster_id))
-        begin = partial(client.commit, [m.modified_at(layout.cluster, 0)], [mark])
-        await client.retry_forever(begin)
-        found = await client.retry_forever(partial(client.get, layout.cluster))
-    cluster = decode_json(found.items[0], str)
+        put_cluster_id = m.put(layout.cluster, encode_json(stored_identity.cluster_id))
+        create_log = partial(client.commit, [m.modified_at(layout.cluster, 0)], [put_cluster_id])
+        await client.retry_forever(create_log)
+        result = await client.retry_forever(partial(client.get, layout.cluster))
+    cluster = decode_json(result.items[0], str)
     if stored_identity is None or stored_identity.cluster_id != cluster:
-        whose = "new" if stored_identity is None else f"in cluster {stored_identity.cluster_id}"
+        node_description = (
+            "new" if stored_identity is None else f"in cluster {stored_identity.cluster_id}"
+        )
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"the log at {layout.cluster.decode()} in etcd belongs to cluster {cluster}, but this "
-            f"node is {whose}: join the node to that cluster first, or configure another prefix",
+            f"node is {node_description}: join the node to that cluster first, or configure "
+            "another prefix",
         )
     return stored_identity

@@ -58,7 +58,7 @@ class EtcdClient:
 
     @property
     def failing_seconds(self) -> float:
-        """The number of seconds for which every call has failed."""
+        """How long every call has been failing, in seconds; 0 if etcd is responding."""
         return time.monotonic() - self._failing_since if self._failures else 0.0
 
     async def get(
@@ -127,10 +127,10 @@ class EtcdClient:
         end = m.prefix_end(prefix)
         while True:
             try:
-                found = await self.get(prefix, end)
-                view = {item.key: item for item in found.items}
+                result = await self.get(prefix, end)
+                view = {item.key: item for item in result.items}
                 yield dict(view)
-                changes = self.watch(prefix, end, after=found.revision, removals=True)
+                changes = self.watch(prefix, end, after=result.revision, removals=True)
                 async with aclosing(changes):
                     async for events in changes:
                         for item, exists in events:
@@ -159,8 +159,8 @@ class EtcdClient:
         """Return the result of an idempotent call, retrying indefinitely.
 
         :raises LeaseLost, Compacted: if the call raises them.
-        :raises BlixardError: instead of retrying further, while `retry_timeout` is set during
-            startup.
+        :raises BlixardError: only while `retry_timeout` is set (during startup), if etcd rejects
+            the call or has not responded for that long.
         """
         while True:
             try:

@@ -82,7 +82,7 @@ class Connection:
         """Make one unary call. If the endpoint does not respond, the next call uses another."""
         while True:
             token = await self._auth_token()
-            at = self._endpoint_index
+            endpoint_index = self._endpoint_index
             stub = self._channel().grpc.unary_unary(
                 f"/etcdserverpb.{method}",
                 request_serializer=type(request).SerializeToString,
@@ -92,20 +92,21 @@ class Connection:
                 return await stub(request, timeout=_CALL_SECONDS, metadata=_metadata(token))
             except grpc.aio.AioRpcError as error:
                 if not self._is_token_expired(error, token):
-                    raise self._handle_failure(error, at) from error
+                    raise self._handle_failure(error, endpoint_index) from error
 
     async def stream(
         self, method: str, request: Any, *, timeout_seconds: float | None = None
     ) -> AsyncGenerator[Any, None]:
         """Open a stream with one request and yield the responses until the stream fails."""
         token = await self._auth_token()
-        at = self._endpoint_index
+        endpoint_index = self._endpoint_index
         stub = self._channel().grpc.stream_stream(
             f"/etcdserverpb.{method}",
             request_serializer=type(request).SerializeToString,
             response_deserializer=REPLIES[method].FromString,
         )
-        # Without hasleader, a partitioned etcd member would keep the stream open but silent.
+        # The hasleader header makes an etcd member end the stream when it loses its leader.
+        # Otherwise a partitioned member would keep the stream open but send nothing.
         call = stub(timeout=timeout_seconds, metadata=(*_metadata(token), ("hasleader", "true")))
         try:
             await call.write(request)
@@ -114,10 +115,10 @@ class Connection:
             raise UncertainOutcome(f"etcd at {self.endpoint} ended the stream")
         except grpc.aio.AioRpcError as error:
             self._is_token_expired(error, token)
-            raise self._handle_failure(error, at) from error
-        # the stream ended before the request was written
+            raise self._handle_failure(error, endpoint_index) from error
         except asyncio.InvalidStateError as error:
-            self._switch_endpoint(at)
+            # The stream ended before the request was written.
+            self._switch_endpoint(endpoint_index)
             raise UncertainOutcome(f"etcd at {self.endpoint} refused the stream") from error
         finally:
             call.cancel()
@@ -138,15 +139,13 @@ class Connection:
         return channel
 
     def _read_tls_files(self) -> tuple[bytes | None, ...]:
-        access = self._config
+        config = self._config
         return tuple(
-            _read_file(path) for path in (access.ca_file, access.cert_file, access.key_file)
+            _read_file(path) for path in (config.ca_file, config.cert_file, config.key_file)
         )
 
     def _switch_endpoint(self, failed_index: int) -> None:
-        """Switch from the failed endpoint `failed_index` to the next, unless another call already
-        did.
-        """
+        """Switch from the failed endpoint to the next, unless another call already has."""
         if failed_index != self._endpoint_index:
             return
         if failed_index in self._channels and self._have_files_changed(
@@ -178,7 +177,7 @@ class Connection:
             return self._token
 
     async def _authenticate(self) -> str:
-        method, at = "Auth/Authenticate", self._endpoint_index
+        method, endpoint_index = "Auth/Authenticate", self._endpoint_index
         password = _read_password(self._config.password_file)
         request = AuthenticateRequest(name=self._config.user, password=password)
         stub = self._channel().grpc.unary_unary(
@@ -189,7 +188,7 @@ class Connection:
         try:
             reply = await stub(request, timeout=_CALL_SECONDS)
         except grpc.aio.AioRpcError as error:
-            raise self._handle_failure(error, at) from error
+            raise self._handle_failure(error, endpoint_index) from error
         return str(reply.token)
 
     def _is_token_expired(self, error: Any, token: str) -> bool:
@@ -208,7 +207,7 @@ def _metadata(token: str) -> tuple[tuple[str, str], ...]:
 def _read_password(path: Path | None) -> str:
     """Return the password in the file.
 
-    :raises Refused: if the file cannot be read.
+    :raises RequestRejected: if the file cannot be read.
     """
     try:
         return decode(_read_file(path) or b"").rstrip("\r\n")
@@ -219,7 +218,7 @@ def _read_password(path: Path | None) -> str:
 def _read_file(path: Path | None) -> bytes | None:
     """Return the content of a small local file.
 
-    :raises Refused: if the file cannot be read.
+    :raises RequestRejected: if the file cannot be read.
     """
     if path is None:
         return None

@@ -1,4 +1,7 @@
-"""Manages the data directory of a node whose log is in etcd. It holds only the node's identity."""
+"""Manages the data directory of a node whose log is in etcd.
+
+The directory holds only the node's identity.
+"""
 
 from __future__ import annotations
 
@@ -15,7 +18,7 @@ _NO_LOG = 0  # placeholder log ID: there are no local log files to match
 def create(directory: Path, identity: Identity) -> None:
     """Write the node's identity to the directory. Blocking.
 
-    :raises BlixardError: as for `lock_directory`.
+    :raises BlixardError: FAILED_PRECONDITION if the directory is unusable.
     """
     with translate_directory_errors(directory):
         make_directory(directory)
@@ -32,8 +35,8 @@ def lock_directory(directory: Path) -> tuple[DirectoryLock, Identity | None]:
         make_directory(directory)
         lock = DirectoryLock.acquire(directory)
         try:
-            found = read_identity(directory)
+            stored = read_identity(directory)
         except BaseException:
             lock.release()
             raise
-        return lock, None if found is None else found[0]
+        return lock, None if stored is None else stored[0]

@@ -103,7 +103,7 @@ class EtcdEngine:
         )
 
     async def start(self) -> None:
-        """See `Consensus.start`.
+        """Recover the state and start serving. `Consensus.start` lists the errors.
 
         Also raises UNAVAILABLE if etcd does not respond, and FAILED_PRECONDITION if etcd rejects
         this node or holds the log of another cluster.
@@ -113,10 +113,14 @@ class EtcdEngine:
         self._phase = Phase.STARTING
         self._client.retry_timeout = self._options.start_seconds
         try:
-            held = await in_thread(partial(lock_directory, self._directory), undo=_release_lock)
-            self._lock, known = held
+            locked = await in_thread(partial(lock_directory, self._directory), undo=_release_lock)
+            self._lock, stored_identity = locked
             identity = await find_or_create_log(
-                self._client, self._layout, self._directory, known, self._bootstrap_identity
+                self._client,
+                self._layout,
+                self._directory,
+                stored_identity,
+                self._bootstrap_identity,
             )
             self._member = self._make_member(identity=identity)
             await self._member.recover()
@@ -129,7 +133,7 @@ class EtcdEngine:
         self._member.start()
 
     async def stop(self) -> None:
-        """See `Consensus.stop`. May be called again, including after a cancelled call."""
+        """Finish the accepted proposals and stop. May be called again, even if cancelled."""
         if self._phase is Phase.SERVING:
             self._phase = Phase.STOPPING
         if self._phase is Phase.STOPPING and self._member is not None:
@@ -166,14 +170,14 @@ class EtcdEngine:
         self._applied.close()
 
     async def propose(self, payload: bytes) -> object:
-        """See `Consensus.propose`."""
+        """Commit a command and return its result. `Consensus.propose` lists the errors."""
         member = self._require_serving()
         if self._client.outage:
             raise self._client.outage_error()
         return await member.outbox.put(payload)
 
     async def read_index(self) -> int:
-        """See `Consensus.read_index`."""
+        """Wait until all acknowledged writes are applied, and return that index."""
         index = await self._require_serving().head.index()
         await self.wait_applied(index)
         return index
@@ -184,22 +188,22 @@ class EtcdEngine:
         return self._applied.value
 
     async def wait_applied(self, index: int) -> None:
-        """See `Consensus.wait_applied`."""
+        """Wait until ``index`` is applied. Raises UNAVAILABLE if the engine stops first."""
         if not await self._applied.wait_for(index):
             raise self._not_serving_error()
 
     def watch(self, watched: WatchedValues | None = None) -> AsyncIterator[int]:
-        """See `Consensus.watch`."""
+        """Yield the applied index now and after each increase."""
         return self._applied.watch(watched)
 
     async def snapshot(self) -> None:
-        """See `Consensus.snapshot`."""
+        """Write a snapshot of the applied state and compact the log."""
         member = self._require_serving()
         if self._applied.value:
             await asyncio.shield(member.snapshots.start())
 
     def members(self) -> tuple[str, ...]:
-        """See `Consensus.members`."""
+        """Return the sorted names of the members."""
         configuration = self.status().configuration
         return tuple(sorted(map(self._name_of, (*configuration.voters, *configuration.learners))))
 
@@ -211,15 +215,15 @@ class EtcdEngine:
     # `Membership` and `Inbox`, see `EtcdMembership`.
 
     def status(self) -> RaftStatus:
-        """See `Membership`."""
+        """Return the current status."""
         return self._require_serving().membership.status()
 
     def watch_status(self) -> AsyncIterator[RaftStatus]:
-        """See `Membership`."""
+        """Yield the status now and on each change of leader, term or configuration."""
         return self._require_serving().membership.watch_status()
 
     def member_progress(self) -> Mapping[int, MemberProgress]:
-        """See `Membership`."""
+        """Return each member's replication progress; empty unless this node is the leader."""
         return self._require_serving().membership.member_progress()
 
     async def change_configuration(self, change: ConfChange) -> ConfState:
@@ -252,7 +256,7 @@ class EtcdEngine:
 
     @property
     def follow_error(self) -> str:
-        """Always '', because this engine has no agents. See `RaftEngine.follow_error`."""
+        """Always '', because only agent nodes follow a member, and this engine has none."""
         return ""
 
     def _require_serving(self) -> Member:

@@ -85,30 +85,30 @@ class Follower:
 
     async def _check_history(self) -> None:
         """Fail if etcd was restored to an earlier revision, which a watch would not report."""
-        now = (await self._client.get(self._layout.head)).revision
-        if now < self._revision:
-            raise _diverged_log_error(f"its revision decreased from {self._revision} to {now}")
+        revision = (await self._client.get(self._layout.head)).revision
+        if revision < self._revision:
+            raise _diverged_log_error(f"its revision decreased from {self._revision} to {revision}")
 
     async def _load(self) -> None:
-        found = await self._client.retry_forever(
+        response = await self._client.retry_forever(
             lambda: self._client.commit(
                 [],
                 [m.get(self._layout.head), m.get(self._layout.snapshot), m.get(self._offer_key)],
             )
         )
-        now = found.revision
-        head, pointers, mark = (result.items for result in found.reads)
+        revision = response.revision
+        head, pointers, offer_items = (result.items for result in response.reads)
         last = decode_json(head[0], int) if head else 0
         if last < self._applied.value:
             raise _diverged_log_error(
                 f"it ends at entry {last}, but this node has applied entry {self._applied.value}"
             )
         if pointers:
-            await self._restore(decode_json(pointers[0], SnapshotPointer), now)
-        await self._replay(last, now)
-        self._revision = now
-        self._outbox.mark_applied(now)
-        self._outbox.sync_offer(mark)
+            await self._restore(decode_json(pointers[0], SnapshotPointer), revision)
+        await self._replay(last, revision)
+        self._revision = revision
+        self._outbox.mark_applied(revision)
+        self._outbox.sync_offer(offer_items)
 
     async def _restore(self, pointer: SnapshotPointer, revision: int) -> None:
         if pointer.index <= self._applied.value:
@@ -116,10 +116,10 @@ class Follower:
         pieces = []
         for number in range(pointer.pieces):
             key = self._layout.piece_key(pointer.id, number)
-            found = await self._client.retry_forever(
+            result = await self._client.retry_forever(
                 partial(self._client.get, key, revision=revision)
             )
-            pieces += [item.value for item in found.items]
+            pieces += [item.value for item in result.items]
         data = b"".join(pieces)
         if await in_thread(lambda: hashlib.sha256(data).hexdigest()) != pointer.sha256:
             raise BlixardError(
@@ -145,22 +145,22 @@ class Follower:
         while self._applied.value < last:
             start = self._layout.entries_key(self._applied.value + 1)
             page = partial(self._client.get, start, end, limit=_PAGE_KEYS, revision=revision)
-            found = await self._client.retry_forever(page)
-            if not found.items:
+            result = await self._client.retry_forever(page)
+            if not result.items:
                 raise BlixardError(
                     Code.INTERNAL,
                     f"log entries {self._applied.value + 1} to {last} are missing from etcd: "
                     "restore etcd from a backup",
                 )
-            for item in found.items:
+            for item in result.items:
                 self._apply_item(item)
                 await asyncio.sleep(0)  # let other tasks run
 
     def _apply_item(self, item: m.Item) -> None:
         """Apply the entries of one append."""
-        parcels = unpack(item, tuple[CommandBatch, ...])
+        batches = unpack(item, tuple[CommandBatch, ...])
         last = self._layout.last_index(item.key)
-        index = last - sum(len(parcel.payloads) for parcel in parcels)
+        index = last - sum(len(batch.payloads) for batch in batches)
         if last > self._applied.value:
             if index != self._applied.value:
                 raise BlixardError(
@@ -168,17 +168,17 @@ class Follower:
                     f"the log in etcd skips from entry {self._applied.value} to entry "
                     f"{index + 1}: restore etcd from a backup",
                 )
-            self._apply(parcels, index, item.revision)
-            size = sum(len(payload) for parcel in parcels for payload in parcel.payloads)
+            self._apply(batches, index, item.revision)
+            size = sum(len(payload) for batch in batches for payload in batch.payloads)
             self._on_applied(last - index, size)
         self._revision = item.revision
         self._outbox.mark_applied(item.revision)
 
     def _apply(self, batches: tuple[CommandBatch, ...], index: int, revision: int) -> None:
-        answers = []
-        for parcel in batches:
+        own_results = []
+        for batch in batches:
             results = []
-            for payload in parcel.payloads:
+            for payload in batch.payloads:
                 index += 1
                 try:
                     results.append(self._machine.apply(index, payload))
@@ -188,10 +188,10 @@ class Follower:
                         f"failed to apply entry {index}, because of a bug or because a newer "
                         f"version wrote the entry: {error!r}",
                     ) from error
-            if parcel.origin == self._outbox.origin:
-                answers.append((parcel.number, results))
+            if batch.origin == self._outbox.origin:
+                own_results.append((batch.number, results))
         self._applied.advance(index)
-        for number, results in answers:
+        for number, results in own_results:
             self._outbox.resolve(number, results, revision)
 
 

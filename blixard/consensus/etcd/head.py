@@ -26,7 +26,8 @@ class HeadReader:
 
         :raises BlixardError: UNAVAILABLE if etcd does not provide it.
         """
-        # Join the next request, since etcd may have served the in-flight request before this call.
+        # Wait for the next request instead of the one in flight. etcd may have answered the request
+        # in flight before this call began, so its result could miss a newer entry.
         if self._next is None:
             self._next = spawn(
                 self._fetch(self._running), name="etcd-head", on_failure=lambda error: None
@@ -40,5 +41,5 @@ class HeadReader:
         if previous is not None:
             await asyncio.wait([previous])
         self._running, self._next = self._next, None
-        found = await self._client.retry(partial(self._client.get, self._key))
-        return decode_json(found.items[0], int) if found.items else 0
+        result = await self._client.retry(partial(self._client.get, self._key))
+        return decode_json(result.items[0], int) if result.items else 0

@@ -10,6 +10,9 @@
     PREFIX/offers/NAME         a node's commands to append, or a marker that they were appended
     PREFIX/snapshot            the pointer to the current snapshot
     PREFIX/snapshot/ID/N       the pieces of a snapshot
+
+The appender is the one elected node that writes to the log. The other nodes offer their commands to
+the appender.
 """
 
 from __future__ import annotations
@@ -63,8 +66,8 @@ class Layout:
 class CommandBatch(msgspec.Struct, frozen=True, array_like=True):
     """A batch of commands from one node that are appended to the log together.
 
-    `origin` identifies one run of the node's daemon, and `number` counts the parcels of that run. A
-    parcel without payloads is a marker that the parcel has been appended.
+    `origin` identifies one run of the node's daemon, and `number` counts the batches of that run. A
+    value without payloads is a marker that the batch with this number has been appended.
     """
 
     origin: str
@@ -90,7 +93,7 @@ class SnapshotPointer(msgspec.Struct, frozen=True):
 
 
 def pack(record: CommandBatch | tuple[CommandBatch, ...]) -> bytes:
-    """Encode one or more parcels as an etcd value."""
+    """Encode one or more batches as an etcd value."""
     return msgspec.msgpack.encode(record)
 
 

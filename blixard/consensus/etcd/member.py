@@ -1,6 +1,7 @@
 """Assembles the components of a running etcd engine and runs its three tasks.
 
-- `blixard.consensus.etcd.session` renews this node's lease and campaigns to be the appender.
+- `blixard.consensus.etcd.session` renews this node's lease and campaigns to be the appender, the
+  one node that writes to the log.
 - `blixard.consensus.etcd.sender` appends this node's proposals, or offers them to the appender.
 - `blixard.consensus.etcd.follower` applies the log and passes results to the proposers. The
   appender also gets the results of its commands this way.
@@ -106,14 +107,14 @@ class Member:
 
     def start(self) -> None:
         """Start the background tasks."""
-        works = {
+        coroutines = {
             "presence": self._session.run(),
             "following": self._follower.run(),
             "sending": self._send_loop(),
         }
         self._tasks = [
             spawn(work, name=f"etcd-{name}", on_failure=self._on_failure)
-            for name, work in works.items()
+            for name, work in coroutines.items()
         ]
 
     async def finish(self) -> None:
@@ -141,8 +142,8 @@ class Member:
         """Fail all pending proposals."""
         self.outbox.fail_queued(error)
         halted = error().code is Code.INTERNAL
-        why = "the engine stopped before etcd confirmed the outcome of the command"
-        self.outbox.fail_sent(error if halted else lambda: OutcomeUnknown(why))
+        reason = "the engine stopped before etcd confirmed the outcome of the command"
+        self.outbox.fail_sent(error if halted else lambda: OutcomeUnknown(reason))
 
     async def _send_loop(self) -> None:
         """Send queued proposals to the log, one step at a time."""

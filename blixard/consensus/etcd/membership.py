@@ -1,7 +1,8 @@
 """Provides the `Membership` view for a cluster whose log is in etcd.
 
 The members table in the replicated state is the only record of membership, so there is no Raft
-configuration to keep in step with it. The appender is reported as the leader.
+configuration to keep in step with that table. The appender (the elected node that writes to the
+log) is reported as the leader.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ class EtcdMembership:
         self._configuration = configuration
 
     def status(self) -> RaftStatus:
-        """See `Membership`. The commit index is reported as this node's applied index."""
+        """Return the status, with this node's applied index as the commit index."""
         return RaftStatus(
             node=self._session.node_id,
             leader=self._session.leader,
@@ -40,16 +41,16 @@ class EtcdMembership:
         )
 
     async def watch_status(self) -> AsyncIterator[RaftStatus]:
-        """See `Membership`."""
+        """Yield the status now and on each change of leader, term or configuration."""
         previous = None
         async for _ in self._session.changes.watch():
-            standing = self.status()
-            if previous is None or _change_key(standing) != _change_key(previous):
-                previous = standing
-                yield standing
+            status = self.status()
+            if previous is None or _change_key(status) != _change_key(previous):
+                previous = status
+                yield status
 
     def member_progress(self) -> Mapping[int, MemberProgress]:
-        """See `Membership`. etcd does not track progress, so every node counts as caught up."""
+        """Report every member as caught up, because etcd tracks no progress per node."""
         if self._session.term is None:
             return {}
         configuration, registered = self._configuration(), self._session.node_ids

@@ -127,7 +127,7 @@ def to_range_result(reply: Any, revision: int = 0) -> RangeResult:
 
 
 def to_txn_result(reply: Any) -> TxnResult:
-    """Convert a TxnResponse to an `TxnResult`."""
+    """Convert a TxnResponse to a `TxnResult`."""
     revision: int = reply.header.revision
     reads = [op.response_range for op in reply.responses if op.WhichOneof("response")]
     return TxnResult(

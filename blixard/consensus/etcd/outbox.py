@@ -1,9 +1,10 @@
 """Tracks this node's proposals from submission until their entries are applied.
 
-Proposals are sent in batches (parcels), one parcel at a time. Each node has an offer key in etcd,
-which holds either its latest parcel or a marker that the parcel has been appended. The appender
-writes that marker in the same transaction as the append, and every step is conditional on the key's
-mod revision. A parcel is therefore never appended twice, even if any node repeats a step.
+Proposals are sent in batches, one batch at a time, to the appender (the elected node that writes to
+the log). Each node has an offer key in etcd, which holds either the node's latest batch or a marker
+that the batch has been appended. The appender writes that marker in the same transaction as the
+append, and every step is conditional on the key's mod revision. A batch is therefore never appended
+twice, even if any node repeats a step.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ class _Proposal(NamedTuple):
 
 @dataclass(slots=True)
 class _SentBatch:
-    """A parcel's proposals, and the revision at which it was appended (0 if not known to be)."""
+    """A batch's proposals, and the revision at which the batch was appended (0 if unknown)."""
 
     proposals: list[_Proposal]
     revision: int = 0
@@ -40,7 +41,7 @@ class Outbox:
     """The pending proposals of this node. Must be used from a single event loop.
 
     `revision` is the last known mod revision of this node's offer key. `offered` is true while the
-    current parcel is stored in that key.
+    current batch is stored in that key.
 
     :param wake: called when there may be something to send.
     """
@@ -55,7 +56,7 @@ class Outbox:
         self._options = options
         self._queue: deque[_Proposal] = deque()
         self._queued_bytes = 0
-        self._sent: dict[int, _SentBatch] = {}  # parcels awaiting results, by parcel number
+        self._sent: dict[int, _SentBatch] = {}  # batches awaiting results, by batch number
         self._number = 0
         self._current: CommandBatch | None = None
         self._applied_revision = 0
@@ -92,7 +93,7 @@ class Outbox:
         return proposal.result
 
     def current_batch(self) -> CommandBatch | None:
-        """Return the parcel to append next. It stays the same until it is appended or rejected."""
+        """Return the batch to append next. It stays the same until it is appended or rejected."""
         if self._current is None and self._queue:
             batch = self._take_batch()
             self._number += 1
@@ -109,31 +110,31 @@ class Outbox:
         (item,) = items
         if item.revision < self.revision:
             return  # stale read: the log has already shown a later change
-        mark = unpack(item, CommandBatch)
-        if mark.origin == self.origin and not mark.payloads:
-            self.mark_appended(mark.number, item.revision)
+        stored = unpack(item, CommandBatch)
+        if stored.origin == self.origin and not stored.payloads:
+            self.mark_appended(stored.number, item.revision)
             return
         self.revision = item.revision
-        self.offered = mark.origin == self.origin
+        self.offered = stored.origin == self.origin
 
     def mark_offered(self, revision: int) -> None:
-        """Record that the current parcel was offered at `revision`, unless that is outdated."""
+        """Record that the current batch was offered at `revision`, unless that is outdated."""
         if revision > self.revision:
             self.revision, self.offered = revision, True
 
     def mark_appended(self, number: int, revision: int) -> None:
-        """Record that a parcel was appended, and the offer key updated, at `revision`."""
+        """Record that a batch was appended, and the offer key updated, at `revision`."""
         if revision > self.revision:
             self.revision, self.offered = revision, False
         if self._current is not None and self._current.number == number:
             self._current = None
-            self._wake()  # the next parcel can be sent
+            self._wake()  # the next batch can be sent
         if number in self._sent:
             self._sent[number].revision = revision
             self._fail_lost()
 
     def resolve(self, number: int, results: Sequence[object], revision: int) -> None:
-        """Pass the results of a parcel's applied entries to their proposers."""
+        """Pass the results of a batch's applied entries to their proposers."""
         if (sent := self._sent.pop(number, None)) is not None:
             for proposal, result in zip(sent.proposals, results, strict=True):
                 if not proposal.result.done():
@@ -154,7 +155,7 @@ class Outbox:
         self._check_drained()
 
     def fail_current(self, error: Callable[[], BlixardError]) -> None:
-        """Fail the current parcel. It must be certain that the parcel will never be in the log."""
+        """Fail the current batch. It must be certain that the batch will never be in the log."""
         assert self._current is not None
         _fail_all(self._sent.pop(self._current.number).proposals, error)
         self._current = None
@@ -169,7 +170,7 @@ class Outbox:
         self._check_drained()
 
     def _fail_lost(self) -> None:
-        """Fail the parcels that a restored snapshot covered, because their results are unknown."""
+        """Fail the batches that a restored snapshot covered, because their results are unknown."""
         lost = [n for n, sent in self._sent.items() if 0 < sent.revision <= self._applied_revision]
         for number in lost:
             _fail_all(self._sent.pop(number).proposals, _result_lost_error)

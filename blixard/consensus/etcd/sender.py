@@ -1,4 +1,8 @@
-"""Appends parcels to the log on the appender, and offers parcels to the appender on other nodes."""
+"""Sends this node's batches of commands to the log in etcd.
+
+One elected node, the appender, writes to the log. Every other node offers its batch by writing the
+batch to its own offer key, where the appender picks it up.
+"""
 
 from __future__ import annotations
 
@@ -23,16 +27,16 @@ from blixard.consensus.etcd.outbox import Outbox
 from blixard.consensus.etcd.session import AppenderTerm
 from blixard.model.errors import BlixardError, Code
 
-_Offer = tuple[bytes, int, CommandBatch]  # the offer key, its mod revision, and the parcel
+_Offer = tuple[bytes, int, CommandBatch]  # the offer key, its mod revision, and the batch
 
 _log = structlog.get_logger(__name__)
 
 
 class Sender:
-    """Sends parcels in steps that are safe to retry. See `blixard.consensus.etcd.outbox`.
+    """Sends batches in steps that are safe to retry. See `blixard.consensus.etcd.outbox`.
 
-    If a step gets no response, its parcel is in doubt: it may be in the log. Such a parcel is
-    retried until its outcome is known.
+    If a step gets no response, its batch may or may not be in the log. Such a batch is retried
+    until its outcome is known.
     """
 
     def __init__(
@@ -43,20 +47,20 @@ class Sender:
         self._outbox = outbox
         self._key = layout.offer_key(name)
         self._options = options
-        self._uncertain_batch = 0  # the number of the parcel in doubt, or 0
+        self._uncertain_batch = 0  # the number of the batch whose outcome is unknown, or 0
 
     async def step(self, term: AppenderTerm | None) -> bool:
         """Perform the next step. Return False if there is nothing to do until something changes."""
-        own = self._outbox.current_batch()
+        own_batch = self._outbox.current_batch()
         if term is None or term.ended:
-            return own is not None and await self._offer(own)
+            return own_batch is not None and await self._offer(own_batch)
         if term.head is None:
             # No other node can have appended since this node was elected.
             term.head = self._parse_head(await self._client.get(self._layout.head))
-        return await self._append(term, term.head, own)
+        return await self._append(term, term.head, own_batch)
 
     async def _offer(self, own_batch: CommandBatch) -> bool:
-        """Write this node's parcel to its offer key for the appender to pick up."""
+        """Write this node's batch to its offer key for the appender to pick up."""
         if self._outbox.offered:
             return False
         outcome = await self._commit(
@@ -74,27 +78,25 @@ class Sender:
     async def _append(
         self, term: AppenderTerm, head: tuple[int, int], own_batch: CommandBatch | None
     ) -> bool:
-        """Append this node's parcel and the offered parcels to the log in one transaction."""
+        """Append this node's batch and the offered batches to the log in one transaction."""
         offers = self._select_batches(term, own_batch)
         if not offers:
             return False
         index, revision = head
-        last = index + sum(len(parcel.payloads) for _, _, parcel in offers)
+        last = index + sum(len(batch.payloads) for _, _, batch in offers)
         outcome = await self._commit(
             own_batch,
             [
                 m.created_at(self._layout.appender, term.elected),
                 m.modified_at(self._layout.head, revision),
-                *(m.modified_at(key, changed) for key, changed, _ in offers),
+                *(m.modified_at(key, offer_revision) for key, offer_revision, _ in offers),
             ],
             [
                 m.put(self._layout.head, encode_json(last)),
-                m.put(
-                    self._layout.entries_key(last), pack(tuple(parcel for _, _, parcel in offers))
-                ),
+                m.put(self._layout.entries_key(last), pack(tuple(batch for _, _, batch in offers))),
                 *(
-                    m.put(key, pack(CommandBatch(parcel.origin, parcel.number)))
-                    for key, _, parcel in offers
+                    m.put(key, pack(CommandBatch(batch.origin, batch.number)))
+                    for key, _, batch in offers
                 ),
             ],
             [
@@ -109,8 +111,8 @@ class Sender:
             self._refresh(term, outcome)
             return True
         term.head = (last, outcome.revision)
-        for key, _, parcel in offers:
-            if parcel is own_batch:
+        for key, _, batch in offers:
+            if batch is own_batch:
                 self._outbox.mark_appended(own_batch.number, outcome.revision)
             else:
                 term.mark_appended(key, outcome.revision)
@@ -124,14 +126,14 @@ class Sender:
         appender, head, *offers = outcome.reads
         term.ended = [item.created for item in appender.items] != [term.elected]
         term.head = self._parse_head(head)
-        for found in offers:
-            if found.items and found.items[0].key != self._key:
-                term.record_offer(found.items[0])
+        for offer in offers:
+            if offer.items and offer.items[0].key != self._key:
+                term.record_offer(offer.items[0])
             else:
-                self._outbox.sync_offer(found.items)
+                self._outbox.sync_offer(offer.items)
 
     def _select_batches(self, term: AppenderTerm, own_batch: CommandBatch | None) -> list[_Offer]:
-        """Return this node's parcel and as many offered parcels as fit in the same etcd value."""
+        """Return this node's batch and as many offered batches as fit in the same etcd value."""
         waiting: list[_Offer] = [(key, *offer) for key, offer in term.offers.items()]
         if own_batch is not None:
             waiting.insert(0, (self._key, self._outbox.revision, own_batch))
@@ -175,14 +177,16 @@ class Sender:
             return None
 
     async def _was_stored(self, own_batch: CommandBatch) -> bool:
-        """Return whether etcd stored the parcel despite responding that its database is full."""
+        """Return whether etcd stored the batch despite responding that its database is full."""
         self._uncertain_batch = own_batch.number  # until the read below returns
-        found = (await self._client.get(self._key)).items
+        items = (await self._client.get(self._key)).items
         self._uncertain_batch = 0
-        marks = [unpack(item, CommandBatch) for item in found]
-        if [(mark.origin, mark.number) for mark in marks] != [(own_batch.origin, own_batch.number)]:
+        stored_batches = [unpack(item, CommandBatch) for item in items]
+        if [(stored.origin, stored.number) for stored in stored_batches] != [
+            (own_batch.origin, own_batch.number)
+        ]:
             return False
-        self._outbox.sync_offer(found)
+        self._outbox.sync_offer(items)
         return True
 
     def _parse_head(self, result: m.RangeResult) -> tuple[int, int]:

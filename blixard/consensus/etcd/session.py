@@ -1,5 +1,8 @@
 """Registers this node in etcd under a lease and runs the election of the appender.
 
+The appender is the one node that writes to the log. The other nodes offer their batches of commands
+to the appender through etcd keys.
+
 If the lease is not renewed in time, etcd deletes this node's leased keys and another node can
 become the appender. The old appender is fenced because every append is conditional on the election
 key. Safety does not depend on any node's clock.
@@ -36,7 +39,7 @@ class AppenderTerm:
     """The state of this node's term as the appender, which began at revision `elected`.
 
     `head` is the index of the last entry and the revision of its append, or None until it is read.
-    `offers` maps other nodes' offer keys to the mod revision and the parcel of each. `ended` is
+    `offers` maps other nodes' offer keys to the mod revision and the batch of each. `ended` is
     true once etcd has shown that this node is no longer the appender.
     """
 
@@ -47,7 +50,7 @@ class AppenderTerm:
     _seen: dict[bytes, int] = field(default_factory=dict)
 
     def mark_appended(self, key: bytes, revision: int) -> None:
-        """Record that a key's parcel was appended at `revision`, keeping any newer offer."""
+        """Record that a key's batch was appended at `revision`, keeping any newer offer."""
         if revision > self._seen.get(key, 0):
             self._seen[key] = revision
             self.offers.pop(key, None)
@@ -57,9 +60,9 @@ class AppenderTerm:
         if item.revision < self._seen.get(item.key, 0):
             return
         self._seen[item.key] = item.revision
-        parcel = unpack(item, CommandBatch)
-        if parcel.payloads:
-            self.offers[item.key] = (item.revision, parcel)
+        batch = unpack(item, CommandBatch)
+        if batch.payloads:
+            self.offers[item.key] = (item.revision, batch)
         else:
             self.offers.pop(item.key, None)
 
@@ -72,7 +75,7 @@ class LeaseSession:
     `changes` advances whenever any of these may have changed, and on `notify_change`.
 
     :param can_lead: returns whether this node is currently eligible to be the appender.
-    :param on_change: called when `term` changes or a new parcel is offered.
+    :param on_change: called when `term` changes or a new batch is offered.
     """
 
     def __init__(
@@ -109,19 +112,19 @@ class LeaseSession:
         self._lease = await self._client.retry_forever(
             lambda: self._client.grant_lease(self._lease_seconds)
         )
-        key, mark = self._layout.node_key(self._name), encode_json(self._registration)
+        key, value = self._layout.node_key(self._name), encode_json(self._registration)
         while True:
             outcome = await self._client.retry_forever(
                 lambda: self._client.commit(
-                    [m.modified_at(key, 0)], [m.put(key, mark, lease=self._lease)], [m.get(key)]
+                    [m.modified_at(key, 0)], [m.put(key, value, lease=self._lease)], [m.get(key)]
                 )
             )
             if outcome.succeeded:
                 return
-            for holder in outcome.reads[0].items:
-                if holder.lease == self._lease:  # an earlier attempt whose response was lost
+            for existing in outcome.reads[0].items:
+                if existing.lease == self._lease:  # an earlier attempt whose response was lost
                     return
-                await self._supersede(holder)
+                await self._supersede(existing)
 
     async def run(self) -> None:
         """Renew the lease, campaign and collect offers until cancelled.
@@ -155,7 +158,11 @@ class LeaseSession:
                 )
 
     async def _supersede(self, existing: m.Item) -> None:
-        """Revoke the lease of an earlier run of this node, or wait for another holder to expire."""
+        """Free this node's name, which the key `existing` still registers.
+
+        If an earlier run of this node wrote the key, revoke that run's lease. Otherwise wait for
+        the lease to expire.
+        """
         other = decode_json(existing, Registration)
         if (other.number, other.host) == (self._registration.number, self._registration.host):
             await self._client.retry_forever(lambda: self._client.revoke_lease(existing.lease))
@@ -189,13 +196,13 @@ class LeaseSession:
     async def _watch_election(self, group: asyncio.TaskGroup) -> None:
         async with aclosing(self._client.watch_prefix(self._layout.live)) as views:
             async for view in views:
-                holder = view.get(self._layout.appender)
-                self._update_view(view, holder)
-                if holder is None or holder.lease != self._lease:
+                appender = view.get(self._layout.appender)
+                self._update_view(view, appender)
+                if appender is None or appender.lease != self._lease:
                     self._end_term()
-                elif self.term is None or self.term.elected != holder.created:
+                elif self.term is None or self.term.elected != appender.created:
                     self._end_term()
-                    self._begin_term(AppenderTerm(holder.created), group)
+                    self._begin_term(AppenderTerm(appender.created), group)
 
     def _update_view(self, view: Mapping[bytes, m.Item], appender: m.Item | None) -> None:
         nodes = [item for key, item in view.items() if key.startswith(self._layout.nodes)]
@@ -206,10 +213,10 @@ class LeaseSession:
 
     async def _try_acquire(self) -> None:
         """Try to become the appender. The watch on the election key reports the winner."""
-        key, mark = self._layout.appender, encode_json(self._registration)
+        key, value = self._layout.appender, encode_json(self._registration)
         await self._client.retry_forever(
             lambda: self._client.commit(
-                [m.modified_at(key, 0)], [m.put(key, mark, lease=self._lease)]
+                [m.modified_at(key, 0)], [m.put(key, value, lease=self._lease)]
             )
         )
 
@@ -237,11 +244,11 @@ class LeaseSession:
 
     async def _watch_offers(self, term: AppenderTerm) -> None:
         """Keep `term.offers` up to date with the offers of the other nodes."""
-        own = self._layout.offer_key(self._name)
+        own_key = self._layout.offer_key(self._name)
         async with aclosing(self._client.watch_prefix(self._layout.offers)) as views:
             async for view in views:
                 for key, item in view.items():
-                    if key != own:
+                    if key != own_key:
                         term.record_offer(item)
                 if term.offers:
                     self._on_change()

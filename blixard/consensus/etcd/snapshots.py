@@ -107,12 +107,12 @@ class Snapshotter:
     async def _save(self, index: int, data: bytes) -> None:
         """Write the snapshot, retrying if an older snapshot concurrently became current."""
         while True:
-            found = await self._client.retry(partial(self._client.get, self._layout.snapshot))
-            seen = found.items[0].revision if found.items else 0
-            if found.items and decode_json(found.items[0], SnapshotPointer).index >= index:
+            result = await self._client.retry(partial(self._client.get, self._layout.snapshot))
+            pointer_revision = result.items[0].revision if result.items else 0
+            if result.items and decode_json(result.items[0], SnapshotPointer).index >= index:
                 return
             pointer = await self._write_pieces(index, data)
-            if await self._set_current(pointer, seen):
+            if await self._set_current(pointer, pointer_revision):
                 _log.info("snapshot_saved", index=index, bytes=len(data), pieces=pointer.pieces)
                 return
 

@@ -33,20 +33,20 @@ class CommitDelay:
 
     def filter_messages(self, messages: Iterable[Message]) -> list[Message]:
         """Return the messages to send now, in order, and hold back the rest."""
-        leaving: list[Message] = []
+        outgoing: list[Message] = []
         for message in messages:
             node = message.to
             if message.kind is not _APP:
                 if node in self._held:
-                    leaving.append(self._held.pop(node))
+                    outgoing.append(self._held.pop(node))
             elif message.entries or self._sent_commits.get(node, 0) < self._awaited_index:
                 self._held.pop(node, None)  # superseded by this message
                 self._sent_commits[node] = message.commit
             else:
                 self._held[node] = message
                 continue
-            leaving.append(message)
-        return leaving
+            outgoing.append(message)
+        return outgoing
 
     def take_held(self) -> list[Message]:
         """Remove and return all held messages."""

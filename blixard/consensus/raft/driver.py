@@ -1,7 +1,7 @@
 """Runs the task that feeds input to the Raft core and carries out each `Ready`.
 
 While one batch is being written to disk the next batch accumulates, so all waiting proposals share
-the cost of a sync. Messages from other members are passed to the core as they arrive.
+the cost of one fsync. Messages from other members are passed to the core as they arrive.
 """
 
 from __future__ import annotations
@@ -138,7 +138,10 @@ class Driver:
         self._wakeup.wake()
 
     def _wake_if_needed(self) -> None:
-        """Wake the task after a tick or a message, but only if there is work, which is rare."""
+        """Wake the task after a tick or a message, but only if there is work.
+
+        Most ticks and messages cause no work.
+        """
         if not self._is_idle or self._commit_save_due or self._core.has_ready():
             self.wake()
 
@@ -154,11 +157,11 @@ class Driver:
         """
         if self._halted:
             return
-        step, own = self._core.step, self._store.identity.node_id
+        step, own_id = self._core.step, self._store.identity.node_id
         for message in messages:
             if (
                 message.sender != sender
-                or message.to != own
+                or message.to != own_id
                 or (message.kind is _SNAP and not with_snapshot)
             ):
                 _log.warning("message_dropped", sender=sender, claims=message.sender)
@@ -216,13 +219,13 @@ class Driver:
         except Exception as error:
             self._on_failure(error)
             return
-        now, patience = self._now(), self._options.leader_wait_seconds
+        now, leader_wait = self._now(), self._options.leader_wait_seconds
         if self._core.leader != NO_NODE:
             self._leader_seen_at = now
-        elif now - self._leader_seen_at > patience:
-            self._proposals.expire(now - patience)
-            self._reads.expire_confirmed(now - patience)
-        self._reads.expire(now - patience)
+        elif now - self._leader_seen_at > leader_wait:
+            self._proposals.expire(now - leader_wait)
+            self._reads.expire_confirmed(now - leader_wait)
+        self._reads.expire(now - leader_wait)
         self._reads.retry_round(now - self._options.election_ticks * self._options.tick_seconds / 2)
         self._forwarder.resume()
         self._commit_save_due = self._unsaved_hard_state is not None
@@ -231,10 +234,10 @@ class Driver:
     # Main loop.
 
     async def _run(self) -> None:
-        core, work = self._core, self._wakeup
+        core, wakeup = self._core, self._wakeup
         while not self._halted:
-            # Clear before checking for work, so that input arriving meanwhile rings again.
-            work.clear()
+            # Clear before checking for work, so that input arriving meanwhile is not missed.
+            wakeup.clear()
             self._send_requests()
             if self._proposals.has_queued and core.role is _LEADER:
                 self._propose()
@@ -254,7 +257,7 @@ class Driver:
                 self._is_idle = not (
                     self._proposals.has_queued or self._reads.has_pending or self._stopping
                 )
-                await work.wait()
+                await wakeup.wait()
                 self._is_idle = False
 
     def _send_requests(self) -> None:
@@ -282,17 +285,18 @@ class Driver:
             self._sender.send(ready.messages_before_sync)
             saving = self._log_worker.run(self._save_call(ready))
             # Committed entries that are already on disk can be applied during the write.
-            known = _count_before(committed, ready.entries)
-            if known:
-                await self._apply(committed[:known])
-            committed = committed[known:]
+            durable_count = _count_before(committed, ready.entries)
+            if durable_count:
+                await self._apply(committed[:durable_count])
+            committed = committed[durable_count:]
             saved = await self._wait_durable(ready, saving, early=not committed)
             if saved is None:
                 return
             ready = saved
             if ready.snapshot is not None:
-                # Install before acknowledging. A large snapshot keeps a member busy for seconds,
-                # and it must not look caught up and be promoted to voter meanwhile.
+                # Install the snapshot before acknowledging it. Installing a large snapshot keeps a
+                # member busy for seconds. After an early acknowledgement, the member would look
+                # caught up and could be promoted to voter while it is still busy.
                 await self._install_snapshot(ready.snapshot)
             self._sender.send(ready.messages_after_sync)
         else:
@@ -315,8 +319,8 @@ class Driver:
             )
 
     def _apply_conf_change(self, change: ConfChange) -> ConfState:
-        # Flush held messages first: a removed member must learn of its removal while it is still
-        # reachable.
+        # Send the delayed commit index updates first. The leader sends nothing to a member after
+        # applying its removal, so the member would otherwise never learn that it was removed.
         self._sender.flush()
         return self._core.apply_conf_change(change)
 
@@ -351,14 +355,14 @@ class Driver:
     def _notify_changes(self) -> None:
         """Notify watchers if the leader, the term or the configuration has changed."""
         core = self._core
-        now = (core.leader, core.term, self._applier.position.conf_state)
-        if now == self._last_status:
+        status = (core.leader, core.term, self._applier.position.conf_state)
+        if status == self._last_status:
             return
         if core.leader != self._last_status[0]:
             _log.info("leader_changed", leader=core.leader, term=core.term)
             self._reads.retry_round()
             self._forwarder.resume()
-        self._last_status = now
+        self._last_status = status
         self.changes.advance(self.changes.value + 1)
 
     # Persistence.
@@ -385,11 +389,11 @@ class Driver:
             except BlixardError as error:
                 if error.code is not Code.UNAVAILABLE:
                     raise
-                if (rest := self._core.withdraw(ready)) is not None:
+                if (remaining := self._core.withdraw(ready)) is not None:
                     _log.error("no_space_for_the_log", reason=str(error))
                     self._proposals.fail_withdrawn(self._core.basic_status().last_index, error)
                     self._unsaved_hard_state = ready.hard_state or self._unsaved_hard_state
-                    return rest
+                    return remaining
                 await self._wait_for_space(error)
                 if self._halted:
                     return None

@@ -33,7 +33,8 @@ class RaftEngine:
     """Implements `Consensus`, `Inbox` and `Membership` for one node.
 
     Must be used from a single event loop and can be started only once. The identity stored on disk
-    determines whether the node is a Raft member or an agent.
+    determines whether the node is a Raft member or an agent node, which copies the log from a
+    member and never votes.
     """
 
     def __init__(
@@ -81,7 +82,7 @@ class RaftEngine:
     # Lifecycle.
 
     async def start(self) -> None:
-        """See `Consensus.start`.
+        """Recover the state and start serving. `Consensus.start` lists the errors.
 
         In a cluster of several members, the node starts serving from its local state. A
         linearizable read waits until the node has caught up.
@@ -93,8 +94,8 @@ class RaftEngine:
         opening = self._workers[0].run(self._open_store)
         try:
             self._store = await asyncio.shield(opening)
-            kind = Agent if self._store.identity.agent else Member
-            self._member = kind(
+            node_class = Agent if self._store.identity.agent else Member
+            self._member = node_class(
                 self._store,
                 self._machine,
                 self._network,
@@ -119,7 +120,7 @@ class RaftEngine:
         self._phase = Phase.SERVING
 
     async def stop(self) -> None:
-        """See `Consensus.stop`.
+        """Finish the accepted proposals and release the data directory.
 
         A leader transfers leadership first. May be called again, including after a cancelled call.
         """
@@ -171,7 +172,7 @@ class RaftEngine:
     # `Consensus`.
 
     async def propose(self, payload: bytes) -> object:
-        """See `Consensus.propose`."""
+        """Commit a command and return its result. `Consensus.propose` lists the errors."""
         return await self.submit(payload)
 
     def submit(self, payload: bytes) -> asyncio.Future[object]:
@@ -182,7 +183,7 @@ class RaftEngine:
         return self._require_serving().submit(payload)
 
     async def read_index(self) -> int:
-        """See `Consensus.read_index`."""
+        """Wait until all acknowledged writes are applied, and return that index."""
         return await self._require_serving().read_index()
 
     @property
@@ -191,20 +192,20 @@ class RaftEngine:
         return self._applied.value
 
     async def wait_applied(self, index: int) -> None:
-        """See `Consensus.wait_applied`."""
+        """Wait until ``index`` is applied. Raises UNAVAILABLE if the engine stops first."""
         if not await self._applied.wait_for(index):
             raise self._not_serving_error()
 
     def watch(self, watched: WatchedValues | None = None) -> AsyncIterator[int]:
-        """See `Consensus.watch`."""
+        """Yield the applied index now and after each increase."""
         return self._applied.watch(watched)
 
     async def snapshot(self) -> None:
-        """See `Consensus.snapshot`."""
+        """Write a snapshot of the applied state and compact the log."""
         await self._require_serving().snapshot()
 
     def members(self) -> tuple[str, ...]:
-        """See `Consensus.members`."""
+        """Return the sorted names of the members."""
         configuration = self.status().configuration
         return tuple(sorted(map(self._name_of, (*configuration.voters, *configuration.learners))))
 
@@ -215,55 +216,58 @@ class RaftEngine:
 
     @property
     def follow_error(self) -> str:
-        """The reason why this agent receives no updates; '' if it does, or on a Raft member."""
+        """The reason why this agent node receives no updates.
+
+        Empty while updates are arriving, and always empty on a Raft member.
+        """
         return self._member.follow_error if isinstance(self._member, Agent) else ""
 
     # `Membership`.
 
     def status(self) -> RaftStatus:
-        """See `Membership`."""
+        """Return the current status."""
         return self._require_serving().members.status()
 
     def watch_status(self) -> AsyncIterator[RaftStatus]:
-        """See `Membership`."""
+        """Yield the status now and on each change of leader, term or configuration."""
         return self._require_serving().members.watch_status()
 
     def member_progress(self) -> Mapping[int, MemberProgress]:
-        """See `Membership`."""
+        """Return each member's replication progress; empty unless this node is the leader."""
         return self._require_serving().members.member_progress()
 
     async def change_configuration(self, change: ConfChange) -> ConfState:
-        """See `Membership`."""
+        """Change the configuration and return it once applied. Fails on a non-leader."""
         return await self._require_serving().members.change_configuration(change)
 
     async def transfer_leadership(self, to: int) -> None:
-        """See `Membership`."""
+        """Transfer leadership to the voter ``to``. Fails on a non-leader."""
         await self._require_serving().members.transfer_leadership(to)
 
     # `Inbox`.
 
     def receive(self, sender: int, messages: Sequence[Message]) -> None:
-        """See `Inbox`. Messages are dropped before `start` and after `stop`."""
+        """Handle a member's messages. They are dropped before `start` and after `stop`."""
         if self._member is not None:
             self._member.receive(sender, messages)
 
     def report_unreachable(self, node: int) -> None:
-        """See `Inbox`."""
+        """Report that the latest messages to a member may have been lost."""
         if self._member is not None:
             self._member.report_unreachable(node)
 
     async def open_snapshot(
         self, sender: int, message: Message, offer: SnapshotOffer
     ) -> InboundSnapshot:
-        """See `Inbox`."""
+        """Start receiving a snapshot from another member."""
         return await self._require_serving().open_snapshot(sender, message, offer)
 
     async def append_forwarded(self, payloads: Sequence[bytes]) -> LogPosition:
-        """See `Inbox`."""
+        """Append commands that another node forwarded. Fails on a non-leader."""
         return self._require_serving().append_forwarded(payloads)
 
     def stream_updates(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
-        """See `Inbox`."""
+        """Yield update frames for an agent node that has applied up to index ``after``."""
         return self._require_serving().stream_updates(agent, after)
 
 

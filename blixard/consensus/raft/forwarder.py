@@ -57,7 +57,7 @@ class ProposalForwarder:
     async def _send_batch(self, leader: int, batch: list[Proposal]) -> None:
         proposals = self._proposals
         try:
-            place = await self._network.propose(leader, [proposal.payload for proposal in batch])
+            position = await self._network.propose(leader, [proposal.payload for proposal in batch])
         except BlixardError as error:
             if error.retry_after is None:
                 _fail_batch(batch, f"lost the connection to the leader: {error}")
@@ -68,7 +68,7 @@ class ProposalForwarder:
             _fail_batch(batch, "this node is stopping")
             raise
         else:
-            proposals.mark_appended(place, batch)
+            proposals.mark_appended(position, batch)
         finally:
             proposals.end_forward()
             del self._in_flight[leader]

@@ -13,14 +13,17 @@ from blixard.model.errors import BlixardError, Code
 T = TypeVar("T")
 
 DeliverCallback = Callable[[], Awaitable[None]]
-"""Delivers the SNAP message of a completely received snapshot to the core or the agent."""
+"""Delivers the SNAP message of a completely received snapshot.
+
+The recipient is the Raft core or, on a node that is not a Raft member, the `Agent`.
+"""
 
 
 class InboundSnapshots:
     """Receives snapshots, one at a time.
 
     :param snapshot_worker: the snapshot thread.
-    :param on_failure: called when a sync fails.
+    :param on_failure: called with a fatal error, such as a failed fsync.
     """
 
     def __init__(
@@ -32,7 +35,7 @@ class InboundSnapshots:
         self._is_receiving = False
 
     async def open(self, offer: SnapshotOffer, deliver: DeliverCallback) -> InboundSnapshot:
-        """See `Inbox.open_snapshot`."""
+        """Start receiving a snapshot. Raises UNAVAILABLE while another is being received."""
         if self._is_receiving:
             raise BlixardError(
                 Code.UNAVAILABLE, "another snapshot is being received: try again", retry_after=1.0
@@ -77,20 +80,20 @@ class _Transfer:
 
     @property
     def offset(self) -> int:
-        """See `InboundSnapshot`."""
+        """The number of bytes received so far, which is where the sender must resume."""
         return self._receiver.offset
 
     async def write(self, offset: int, piece: bytes) -> None:
-        """See `InboundSnapshot`."""
+        """Write the bytes at `offset`."""
         await self._owner.run(lambda: self._receiver.write(offset, piece))
 
     async def finish(self) -> None:
-        """See `InboundSnapshot`."""
+        """Verify the snapshot and deliver its SNAP message."""
         await self._owner.run(self._receiver.finish)
         await self._owner.halt_on_error(self._deliver())
 
     async def close(self) -> None:
-        """See `InboundSnapshot`."""
+        """Close the files, keeping partial data so that the transfer can resume."""
         if self._closed:
             return
         self._closed = True

@@ -1,4 +1,7 @@
-"""Assembles the components of a running Raft member on top of its open store."""
+"""Assembles the components of a running Raft member on top of its open store.
+
+A member also serves its log to agent nodes, which replicate the state without being members.
+"""
 
 from __future__ import annotations
 
@@ -115,22 +118,24 @@ class Member(NodeBase):
         Raises the same errors as `Consensus.start`.
         """
         await self._applier.recover(self._store.newest_snapshot, self._log_worker)
-        began_at = self._applier.position.index
+        snapshot_index = self._applier.position.index
         committed = self._core.basic_status().hard_state.commit
         self.driver.start()
         if await self._applier.applied.wait_for(committed) and self._is_sole_voter:
             self._core.campaign()
             await self.read_index()
-        _log.info("consensus_recovered", snapshot=began_at, applied=self._applier.position.index)
+        _log.info(
+            "consensus_recovered", snapshot=snapshot_index, applied=self._applier.position.index
+        )
 
     async def finish(self) -> None:
         """Transfer leadership and finish pending requests.
 
         Unless this member is the sole voter, the wait is limited because there may be no quorum.
         """
-        if heir := self.members.best_successor():
+        if successor := self.members.best_successor():
             with suppress(BlixardError):
-                await self.members.transfer_leadership(heir)
+                await self.members.transfer_leadership(successor)
         await self.driver.finish(None if self._is_sole_voter else self._options.stall_seconds)
 
     async def stop(self) -> None:
@@ -151,15 +156,15 @@ class Member(NodeBase):
     @property
     def _is_sole_voter(self) -> bool:
         configuration = self._applier.position.conf_state
-        own = self._store.identity.node_id
-        return configuration.voters == (own,) and not configuration.voters_outgoing
+        own_id = self._store.identity.node_id
+        return configuration.voters == (own_id,) and not configuration.voters_outgoing
 
     # Requests from other nodes.
 
     async def open_snapshot(
         self, sender: int, message: Message, offer: SnapshotOffer
     ) -> InboundSnapshot:
-        """See `Inbox.open_snapshot`."""
+        """Start receiving a snapshot from another member."""
 
         async def deliver() -> None:
             self.driver.deliver_snapshot(sender, message)
@@ -167,26 +172,27 @@ class Member(NodeBase):
         return await self._inbound_snapshots.open(offer, deliver)
 
     def receive(self, sender: int, messages: Sequence[Message]) -> None:
-        """See `Inbox.receive`."""
+        """Pass another member's messages to the Raft core."""
         self.driver.receive(sender, messages)
 
     def report_unreachable(self, node: int) -> None:
-        """See `Inbox.report_unreachable`."""
+        """Report that the latest messages to a member may have been lost."""
         self.driver.report_unreachable(node)
 
     def append_forwarded(self, payloads: Sequence[bytes]) -> LogPosition:
-        """See `Inbox.append_forwarded`."""
+        """Append commands that another node forwarded. Fails on a non-leader."""
         return self.driver.append_forwarded(payloads)
 
     def stream_updates(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
-        """See `Inbox.stream_updates`."""
+        """Yield update frames for an agent node that has applied up to index ``after``."""
         return self._publisher.stream_updates(agent, after)
 
     def _wake(self) -> None:
         self.driver.wake()
 
     def _compaction_limit(self, index: int) -> int:
-        progress = self._core.status().progress  # empty unless leader; only it sends snapshots
+        # Only the leader sends snapshots to members. On any other node, `progress` is empty.
+        progress = self._core.status().progress
         self._member_retention.update({node: peer.match for node, peer in progress.items()})
         return min(
             self._member_retention.compaction_limit(index),
@@ -197,8 +203,10 @@ class Member(NodeBase):
         status = self._core.basic_status()
         # A partitioned or removed learner keeps its last known leader. Report no leader after a
         # long silence, so that the learner's agents switch to another member.
-        heard = self._core.ticks_since_leader_contact <= 2 * self._options.election_ticks
-        leader = status.soft_state.leader if heard else NO_NODE
+        has_leader_contact = (
+            self._core.ticks_since_leader_contact <= 2 * self._options.election_ticks
+        )
+        leader = status.soft_state.leader if has_leader_contact else NO_NODE
         return Update(leader, status.hard_state.term, status.hard_state.commit)
 
 

@@ -40,7 +40,7 @@ class RaftMembership:
         self._transfer_seconds = transfer_seconds
 
     def status(self) -> RaftStatus:
-        """See `Membership`."""
+        """Return the current status."""
         status = self._core.basic_status()
         return RaftStatus(
             node=status.id,
@@ -52,37 +52,41 @@ class RaftMembership:
         )
 
     async def watch_status(self) -> AsyncIterator[RaftStatus]:
-        """See `Membership`."""
+        """Yield the status now and on each change of leader, term or configuration."""
         async for _ in self._changes.watch():
             yield self.status()
 
     def member_progress(self) -> Mapping[int, MemberProgress]:
-        """See `Membership`."""
-        own = self._core.status().basic.id
+        """Return each member's replication progress; empty unless this node is the leader."""
+        own_id = self._core.status().basic.id
         return {
-            node: MemberProgress(matched=progress.match, active=progress.responsive or node == own)
+            node: MemberProgress(
+                matched=progress.match, active=progress.responsive or node == own_id
+            )
             for node, progress in self._core.status().progress.items()
         }
 
     async def change_configuration(self, change: ConfChange) -> ConfState:
-        """See `Membership`."""
+        """Change the configuration and return it once applied. Fails on a non-leader."""
         self._require_leader("change the membership")
         try:
             index = self._core.propose_conf_change(change)
         except ProposalDropped as error:
             raise BlixardError(Code.UNAVAILABLE, error.message, retry_after=1.0) from None
-        agreed = self._proposals.await_entry(LogPosition(self._core.term, index))
+        applied = self._proposals.await_entry(LogPosition(self._core.term, index))
         self._wake()
-        result = await agreed
+        result = await applied
         if isinstance(result, ConfState):
             return result
-        why = "another membership change is in progress, or was when this change was proposed"
+        reason = "another membership change is in progress, or was when this change was proposed"
         if isinstance(result, ConfChangeRejected):
-            why = result.message
-        raise BlixardError(Code.CONFLICT, f"the membership was not changed: {why}", retry_after=1.0)
+            reason = result.message
+        raise BlixardError(
+            Code.CONFLICT, f"the membership was not changed: {reason}", retry_after=1.0
+        )
 
     async def transfer_leadership(self, to: int) -> None:
-        """See `Membership`."""
+        """Transfer leadership to the voter ``to``. Fails on a non-leader."""
         self._require_leader("transfer leadership")
         before = self.status()
         if to not in before.configuration.voters:
@@ -97,8 +101,8 @@ class RaftMembership:
         self._wake()
         try:
             async with asyncio.timeout(self._transfer_seconds):
-                async for standing in self.watch_status():
-                    if standing.leader not in (0, before.node):
+                async for status in self.watch_status():
+                    if status.leader not in (0, before.node):
                         return
         except TimeoutError:
             pass
@@ -107,12 +111,15 @@ class RaftMembership:
         )
 
     def best_successor(self) -> int:
-        """Return the most up-to-date other active voter; 0 if there is none or on a non-leader."""
-        standing = self.status()
+        """Return the ID of the most up-to-date active voter other than this node.
+
+        Returns 0 if there is no such voter, or if this node is not the leader.
+        """
+        status = self.status()
         candidates = [
             (progress.matched, node)
             for node, progress in self.member_progress().items()
-            if progress.active and node != standing.node and node in standing.configuration.voters
+            if progress.active and node != status.node and node in status.configuration.voters
         ]
         return max(candidates)[1] if candidates else 0
 

@@ -1,4 +1,4 @@
-"""Provides the request methods that Raft members and agents share."""
+"""Provides the request methods shared by Raft members and agent nodes (non-members)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from blixard.model.errors import BlixardError
 
 
 class NodeBase(ABC):
-    """Base class that queues proposals, reads and snapshot requests and wakes their processor."""
+    """Queues proposals, reads and snapshot requests, and wakes the subclass to process them."""
 
     _store: Store
     _proposals: Proposals
@@ -31,19 +31,19 @@ class NodeBase(ABC):
         return self._store.identity
 
     def submit(self, payload: bytes) -> asyncio.Future[object]:
-        """See `RaftEngine.submit`."""
+        """Queue a command and return a future for its result."""
         result = self._proposals.put(payload)
         self._wake()
         return result
 
     async def read_index(self) -> int:
-        """See `Consensus.read_index`."""
+        """Wait until all acknowledged writes are applied, and return that index."""
         result = self._reads.join()
         self._wake()
         return await result
 
     async def snapshot(self) -> None:
-        """See `Consensus.snapshot`."""
+        """Write a snapshot of the applied state and compact the log."""
         await self.snapshotter.request()
 
     def fail_pending(self, error: BlixardError) -> None:

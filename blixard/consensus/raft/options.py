@@ -21,8 +21,9 @@ class Options:
     """How long a proposal or a read waits for a leader."""
 
     stall_seconds: float = 5.0
-    """How long a leader keeps sending while its disk or state machine is busy. A leader whose disk
-    hangs for longer loses leadership.
+    """How long a leader keeps sending messages while its disk or state machine is busy.
+
+    A leader whose disk hangs for longer stops sending heartbeats, so another member is elected.
     """
 
     snapshot_entries: int = 10_000

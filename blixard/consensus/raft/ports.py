@@ -1,6 +1,7 @@
 """Defines the interfaces between the Raft engine and the transport between members.
 
-A transport implements `Network` and calls an `Inbox`. Both run on the event loop.
+A transport implements `Network` and calls an `Inbox`. Both run on the event loop. An "agent" is a
+node that copies the log from a member without being a Raft member itself.
 """
 
 from __future__ import annotations
@@ -34,8 +35,8 @@ class Network(Protocol):
 
         Messages arrive in order, except that a heartbeat may overtake larger messages and replaces
         a heartbeat that is still queued. Messages can be lost; `Inbox.report_unreachable` is then
-        called later, once per interruption. Each member's queue is bounded, and overflow is dropped
-        too.
+        called later, once per interruption. Each member's queue is bounded, and messages that do
+        not fit are dropped.
         """
         ...
 
@@ -81,8 +82,10 @@ class InboundSnapshot(Protocol):
         ...
 
     async def finish(self) -> None:
-        """Verify the snapshot and pass its message to the core. Raises like
-        `SnapshotReceiver.finish`.
+        """Verify the snapshot and pass its SNAP message to the Raft core.
+
+        Raises FAILED_PRECONDITION if bytes are missing, and INTERNAL if the data does not match the
+        offer.
         """
         ...
 
@@ -127,5 +130,5 @@ class Inbox(Protocol):
         ...
 
     async def read_index(self) -> int:
-        """See `Consensus.read_index`."""
+        """Wait until all acknowledged writes are applied, and return that index."""
         ...

@@ -40,7 +40,10 @@ class Proposal:
             self.result.set_result(result)
 
     def fail(self, error: BlixardError) -> None:
-        """Fail the proposal. ``error`` must not be shared, because it accumulates a traceback."""
+        """Fail the proposal.
+
+        ``error`` must not be used for another proposal, because each raise extends its traceback.
+        """
         if not self.result.done():
             self.result.set_exception(error)
 
@@ -107,7 +110,7 @@ class Proposals:
         return batch
 
     def requeue(self, batch: Sequence[Proposal]) -> None:
-        """Return proposals that were not appended to the front of the queue."""
+        """Put proposals that were not appended back at the front of the queue."""
         self._queue.extendleft(reversed(batch))
         self._bytes += sum([len(proposal.payload) for proposal in batch])
 
@@ -120,11 +123,11 @@ class Proposals:
         for index, proposal in enumerate(batch, position.index):
             if index > self._applied and term >= self._term:
                 by_index[index] = proposal
-            elif (found := self._results.get(index)) is None:
+            elif (applied := self._results.get(index)) is None:
                 # Either a later term has begun, or a snapshot covered this index.
                 self._resolve_without_result(proposal, lost=index > self._applied)
-            elif found[0] == term:
-                proposal.resolve(found[1])
+            elif applied[0] == term:
+                proposal.resolve(applied[1])
             else:
                 self._retry(proposal)
 
@@ -147,14 +150,12 @@ class Proposals:
         """Record that a snapshot ending at this index and term has replaced the state."""
         self._applied, self._term = index, max(term, self._term)
         self._results.clear()
-        for placed_term in [placed_term for placed_term in self._appended if placed_term <= term]:
-            by_index = self._appended[placed_term]
-            for placed_index in [
-                placed_index
-                for placed_index in by_index
-                if placed_index <= index or placed_term < term
+        for entry_term in [entry_term for entry_term in self._appended if entry_term <= term]:
+            by_index = self._appended[entry_term]
+            for entry_index in [
+                entry_index for entry_index in by_index if entry_index <= index or entry_term < term
             ]:
-                self._resolve_without_result(by_index.pop(placed_index), lost=placed_index > index)
+                self._resolve_without_result(by_index.pop(entry_index), lost=entry_index > index)
 
     def _retry_earlier_terms(self, term: int) -> None:
         for old in [old for old in self._appended if old < term]:
@@ -217,8 +218,8 @@ class Proposals:
             )
         for by_index in self._appended.values():
             for index in [
-                placed_index
-                for placed_index, proposal in by_index.items()
+                entry_index
+                for entry_index, proposal in by_index.items()
                 if proposal.submitted_at <= before
             ]:
                 by_index.pop(index).fail(
@@ -231,18 +232,20 @@ class Proposals:
     def fail_withdrawn(self, after: int, error: BlixardError) -> None:
         """Fail proposals after index ``after``, which the leader withdrew before replication."""
         for by_index in self._appended.values():
-            for index in [placed_index for placed_index in by_index if placed_index > after]:
+            for index in [entry_index for entry_index in by_index if entry_index > after]:
                 by_index.pop(index).fail(copy_error(error))
 
     def fail_all(self, error: BlixardError, unknown_outcome_message: str) -> None:
-        """Fail all proposals: with ``error`` if still queued, else with the message
-        ``unknown_outcome_message``.
+        """Fail all proposals.
+
+        Queued proposals fail with ``error``. Appended proposals may still be committed, so an
+        UNAVAILABLE ``error`` becomes `OutcomeUnknown` with ``unknown_outcome_message`` for them.
         """
         while batch := self.take_batch():
             for proposal in batch:
                 proposal.fail(copy_error(error))
-        placed, self._appended = self._appended, {}
-        for by_index in placed.values():
+        appended, self._appended = self._appended, {}
+        for by_index in appended.values():
             for proposal in by_index.values():
                 proposal.fail(
                     OutcomeUnknown(unknown_outcome_message)

@@ -82,8 +82,10 @@ class PendingReads:
 
     def expire_confirmed(self, before: float) -> None:
         """Fail old confirmed reads. Without a leader, their read index may never be applied."""
-        agreed = [(index, _expire_waiters(waiting, before)) for index, waiting in self._confirmed]
-        self._confirmed = deque((index, waiting) for index, waiting in agreed if waiting)
+        remaining = [
+            (index, _expire_waiters(waiting, before)) for index, waiting in self._confirmed
+        ]
+        self._confirmed = deque((index, waiting) for index, waiting in remaining if waiting)
 
     def fail_all(self, error: BlixardError) -> None:
         """Fail all pending reads with ``error``."""

@@ -35,13 +35,11 @@ class LogRetention:
 
     def advance(self, node: int, index: int) -> None:
         """Record that a node has the log up to ``index``. A lower index changes nothing."""
-        if (need := self._holds.get(node)) is not None:
-            need.after = max(need.after, index)
+        if (hold := self._holds.get(node)) is not None:
+            hold.after = max(hold.after, index)
 
     def update(self, match_indexes: Mapping[int, int]) -> None:
-        """Update each node from its match index in ``match_indexes``, and forget nodes not listed
-        there.
-        """
+        """Advance each node to its index in ``match_indexes``, and release the nodes not listed."""
         for node in tuple(self._holds):
             if node in match_indexes:
                 self.advance(node, match_indexes[node])
@@ -50,8 +48,8 @@ class LogRetention:
 
     def compaction_limit(self, index: int) -> int:
         """Return the index up to which the log may be compacted after a snapshot at ``index``."""
-        for node, need in tuple(self._holds.items()):
-            need.compactions += 1
-            if need.after >= index or need.compactions > HELD_COMPACTIONS_MAX:
+        for node, hold in tuple(self._holds.items()):
+            hold.compactions += 1
+            if hold.after >= index or hold.compactions > HELD_COMPACTIONS_MAX:
                 del self._holds[node]
-        return min([index, *(need.after for need in self._holds.values())])
+        return min([index, *(hold.after for hold in self._holds.values())])

@@ -46,7 +46,7 @@ class Store(LogStorage, Protocol):
         ...
 
     def save_committed(self, hard_state: HardState, entries: Sequence[Entry]) -> None:
-        """Store committed entries without a sync."""
+        """Store committed entries without an fsync."""
         ...
 
     def compact(self, index: int) -> None:
@@ -93,7 +93,7 @@ class WorkerThread:
         Thread(target=self._run_calls, name=name, daemon=True).start()
 
     def run(self, call: Callable[[], T]) -> asyncio.Future[T]:
-        """See `Worker`."""
+        """Run ``call`` in the thread, after all earlier calls."""
         loop = asyncio.get_running_loop()
         future: asyncio.Future[T] = loop.create_future()
         if self._closed:
@@ -104,7 +104,7 @@ class WorkerThread:
         return future
 
     def close(self) -> None:
-        """See `Worker`."""
+        """Stop the thread after the calls submitted so far have finished."""
         self._closed = True
         self._calls.put(None)
 

@@ -101,7 +101,8 @@ class MessageSender:
         arrived = False
         try:
             newest, snapshot = self._store.newest_snapshot, message.snapshot
-            # If a newer snapshot has been taken since, report failure. The core retries with it.
+            # If a newer snapshot has replaced the one in the message, report a failure. The core
+            # then retries with the newer snapshot.
             if newest is not None and snapshot is not None and newest.meta == snapshot.meta:
                 self._retention.hold(message.to, newest.meta.index)
                 await self._network.send_snapshot(message.to, message, newest)

@@ -21,8 +21,9 @@ _log = structlog.get_logger(__name__)
 class Snapshotter:
     """Saves snapshots and compacts the log in the background, one snapshot at a time.
 
-    A failed save leaves the log and earlier snapshots unchanged. The entry count restarts anyway,
-    so that a full disk is not retried after every batch. A failed sync halts the engine.
+    A failed save leaves the log and earlier snapshots unchanged. The count of entries toward the
+    next snapshot restarts anyway. Otherwise, on a full disk, a save would be attempted after every
+    batch. A failed fsync halts the engine.
 
     :param compaction_limit: given a snapshot's index, returns the index up to which the log may be
         compacted.

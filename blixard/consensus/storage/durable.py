@@ -1,4 +1,4 @@
-"""Syncs files and directories, treating every sync failure except a full disk as fatal."""
+"""Syncs files and directories to disk. Every fsync failure except a full disk is fatal."""
 
 from __future__ import annotations
 

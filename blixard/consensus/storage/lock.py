@@ -29,12 +29,12 @@ class DirectoryLock:
             fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
             _write_pid(fd)
         except BlockingIOError as error:
-            holder = os.pread(fd, 32, 0).decode("ascii", "replace").strip()
+            pid = os.pread(fd, 32, 0).decode("ascii", "replace").strip()
             os.close(fd)
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"{directory} is in use by another "
-                f"process{f' (pid {holder})' if holder.isdigit() else ''}: stop that process first",
+                f"process{f' (pid {pid})' if pid.isdigit() else ''}: stop that process first",
             ) from error
         except BaseException:
             os.close(fd)
@@ -42,7 +42,11 @@ class DirectoryLock:
         return cls(fd)
 
     def release(self) -> None:
-        """Release the lock. The file is kept, because deleting it could admit two holders."""
+        """Release the lock.
+
+        The lock file is kept. If it were deleted, one process could lock the old file, which it had
+        already opened, while another process creates and locks a new file with the same name.
+        """
         os.close(self._fd)
 
 

@@ -75,7 +75,8 @@ class Log:
         self._segment_bytes = segment_bytes
         self._opening = opening
         self._preallocate_bytes = zero_bytes
-        # The length of the last file including preallocated zeros, and whether zeros still fit.
+        # `_file_size` is the length of the last file, including preallocated zeros. Preallocation
+        # is turned off for a segment once a write to it runs out of space.
         self._file_size = segments[-1].size
         self._can_preallocate = True
         self._open_for_append(segments[-1])
@@ -102,10 +103,10 @@ class Log:
         """
         make_directory(directory)
         remove_temporaries(directory)
-        names = sorted(directory.glob("*.log"), key=first_index_of)
+        paths = sorted(directory.glob("*.log"), key=first_index_of)
         segments: list[Segment] = []
-        for path in names:
-            segment, records = read_segment(path, is_last=path == names[-1])
+        for path in paths:
+            segment, records = read_segment(path, is_last=path == paths[-1])
             if segments:
                 segment.check_follows(segments[-1])
             if opening is not None and not records:
@@ -119,8 +120,9 @@ class Log:
         if not segments:
             segments.append(create_segment(directory, 1, opening))
         else:
-            # Do this even without a torn write: the previous process may have left unsynced
-            # records, which the caller will treat as durable.
+            # `truncate_tail` also syncs the segment, so call it even without a torn write. The
+            # previous process may have left unsynced records, which the caller will treat as
+            # durable.
             truncate_tail(segments[-1])
         return cls(directory, segments, segment_bytes, opening, zero_bytes)
 
@@ -199,14 +201,14 @@ class Log:
     def trim(self, through: int) -> None:
         """Delete the segments that contain no entry above index ``through``.
 
-        The last segment is always kept. Raises OSError, or `StorageError` if a sync fails. The log
-        is then still valid, only longer than requested.
+        The last segment is always kept. Raises OSError, or `StorageError` if a sync fails. After an
+        error the log is still valid, only longer than requested.
         """
         while len(self._segments) > 1 and self._segments[0].last_index <= through:
             self._segments[0].path.unlink()
             del self._segments[0]
-            # Sync after each removal. If two removals reached the disk out of order, a power loss
-            # between them would leave a gap.
+            # Sync after each removal. Otherwise the removal of a later segment could reach the disk
+            # first, and a power loss would then leave a gap in the log.
             sync_directory_entries(self._directory)
 
     def close(self) -> None:
@@ -220,18 +222,18 @@ class Log:
     def _rotate(self) -> None:
         tail = self._segments[-1]
         # Only the last segment may have a torn write or trailing zeros.
-        zeros = self._file_size > tail.size
-        if zeros:
+        has_zeros = self._file_size > tail.size
+        if has_zeros:
             os.ftruncate(self._fd, tail.size)
             self._file_size = tail.size
-        if zeros or tail.last_index > self._synced:
+        if has_zeros or tail.last_index > self._synced:
             os.fdatasync(self._fd)
             self._mark_synced()
         segment = create_segment(self._directory, tail.last_index + 1, self._opening)
-        old = self._fd
+        old_fd = self._fd
         self._segments.append(segment)
         self._open_for_append(segment)
-        os.close(old)
+        os.close(old_fd)
 
     def _open_for_append(self, segment: Segment) -> None:
         """Direct further writes to the end of ``segment``."""

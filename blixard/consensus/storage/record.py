@@ -9,10 +9,11 @@ Record, 32 bytes plus the payload::
     marker 4s | head CRC u32 | length u32 | payload CRC u32 | index u64 | synced u64 | payload
 
 ``synced`` is the index up to which the log was known to be durable when the record was written.
-It distinguishes a torn write from corruption. The records of one write can reach the disk in any
-order, so a valid record after an invalid record proves nothing. But a record written after the
-invalid record was synced (a "witness") proves that synced bytes have changed. The last write
-before a shutdown has no witness, so corruption in that write is treated as a torn write.
+This field distinguishes a torn write from corruption. The records of one write can reach the disk
+in any order, so a valid record after an invalid record does not prove corruption. The proof is a
+"witness": a later record whose ``synced`` value shows that the invalid record had already been
+durable. The last write before a shutdown has no witness, so corruption in that write is treated as
+a torn write.
 
 ``index`` numbers the records consecutively and never decreases. A record's payload may logically
 undo earlier records (see `blixard.consensus.storage.raft.record`), but record indexes are never
@@ -124,21 +125,21 @@ def scan(data: bytes, header: SegmentHeader) -> ScanResult:
     offset = SEGMENT_HEADER_BYTES
     while offset < len(data):
         index = header.first_index + len(records)
-        found = decode_record(data, offset, header.salt)
-        if isinstance(found, str):
+        record = decode_record(data, offset, header.salt)
+        if isinstance(record, str):
             witness = _find_witness(data, offset + 1, header.salt, index)
             if witness is None:
-                return ScanResult(tuple(records), offset, ScanVerdict.TORN, found)
+                return ScanResult(tuple(records), offset, ScanVerdict.TORN, record)
             detail = (
-                f"{found}, but a later record at offset {witness} shows that this data had been "
+                f"{record}, but a later record at offset {witness} shows that this data had been "
                 "synced"
             )
             return ScanResult(tuple(records), offset, ScanVerdict.CORRUPT, detail)
-        if found.index != index:
-            detail = f"found a record with index {found.index} where index {index} was expected"
+        if record.index != index:
+            detail = f"found a record with index {record.index} where index {index} was expected"
             return ScanResult(tuple(records), offset, ScanVerdict.CORRUPT, detail)
-        records.append(found)
-        offset += RECORD_HEADER_BYTES + len(found.payload)
+        records.append(record)
+        offset += RECORD_HEADER_BYTES + len(record.payload)
     return ScanResult(tuple(records), offset, ScanVerdict.CLEAN)
 
 

@@ -71,20 +71,20 @@ class Segment:
     def records(self) -> tuple[Record, ...]:
         """Reread the records. Raises INTERNAL if the file has changed since it was opened."""
         data = self.path.read_bytes()[: self.size]
-        found = scan(data, self.header)
-        if found.verdict is not ScanVerdict.CLEAN or found.end != self.size:
-            raise corruption_error(self.path, found.end, found.detail or "the file was truncated")
-        return found.records
+        result = scan(data, self.header)
+        if result.verdict is not ScanVerdict.CLEAN or result.end != self.size:
+            raise corruption_error(self.path, result.end, result.detail or "the file was truncated")
+        return result.records
 
     def record_at(self, data: bytes, start: int, offset: int) -> Record:
         """Return the record at file offset ``offset``, given ``data`` read from offset ``start``.
 
         Raises INTERNAL if the record is invalid, which means that it was corrupted after writing.
         """
-        found = decode_record(data, offset - start, self.header.salt)
-        if isinstance(found, str):
-            raise corruption_error(self.path, offset, found)
-        return found
+        record = decode_record(data, offset - start, self.header.salt)
+        if isinstance(record, str):
+            raise corruption_error(self.path, offset, record)
+        return record
 
     def check_follows(self, previous: Segment) -> None:
         """Raise INTERNAL unless this segment begins where ``previous`` ends."""
@@ -132,18 +132,20 @@ def read_segment(path: Path, *, is_last: bool) -> tuple[Segment, tuple[Record, .
         raise corruption_error(path, 0, header)
     if header.first_index != first_index_of(path):
         raise corruption_error(path, 0, f"its header gives {header.first_index} as the first entry")
-    found: ScanResult = scan(data, header)
-    if found.verdict is ScanVerdict.CORRUPT or (found.verdict is ScanVerdict.TORN and not is_last):
-        raise corruption_error(path, found.end, found.detail)
+    result: ScanResult = scan(data, header)
+    if result.verdict is ScanVerdict.CORRUPT or (
+        result.verdict is ScanVerdict.TORN and not is_last
+    ):
+        raise corruption_error(path, result.end, result.detail)
     segment = Segment(
         path=path,
         header=header,
-        size=found.end,
-        last_index=header.first_index + len(found.records) - 1,
-        torn_bytes=len(data) - found.end,
-        torn_detail=found.detail if data[found.end :].strip(b"\0") else "",
+        size=result.end,
+        last_index=header.first_index + len(result.records) - 1,
+        torn_bytes=len(data) - result.end,
+        torn_detail=result.detail if data[result.end :].strip(b"\0") else "",
     )
-    return segment, found.records
+    return segment, result.records
 
 
 def _sync_and_drop_cache(path: Path) -> None:
@@ -162,9 +164,7 @@ def _sync_and_drop_cache(path: Path) -> None:
 
 
 def corruption_error(path: Path, offset: int, detail: str) -> BlixardError:
-    """Return the INTERNAL error for a corrupt log, which could lose acknowledged entries if
-    used.
-    """
+    """Return the INTERNAL error for a corrupt log, whose use could lose acknowledged entries."""
     return BlixardError(
         Code.INTERNAL,
         f"the log is damaged: {path}, offset {offset}: {detail}. Acknowledged entries may be "

@@ -38,10 +38,10 @@ def newest_snapshot(directory: Path) -> Snapshot | None:
     log reaches back to that snapshot. Raises OSError, or `StorageError` if a sync fails.
     """
     for path in sorted(directory.glob("*.snapshot"), reverse=True):
-        found = decode_snapshot(path.read_bytes())
-        if isinstance(found, Snapshot):
-            return found
-        _log.error("snapshot_damaged", file=str(path), reason=found)
+        snapshot = decode_snapshot(path.read_bytes())
+        if isinstance(snapshot, Snapshot):
+            return snapshot
+        _log.error("snapshot_damaged", file=str(path), reason=snapshot)
         path.replace(path.with_name(path.name + ".damaged"))
         sync_directory_entries(directory)
     return None

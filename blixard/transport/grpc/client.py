@@ -38,9 +38,11 @@ _OPTIONS = (
     # Reconnect to a restarted daemon within a second, instead of up to two minutes.
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 1000),
-    # Despite its name, this is the timeout of one attempt, including TLS to a slow host.
+    # Despite its name, this option is the timeout of one connection attempt. The timeout must allow
+    # for a TLS handshake with a slow host.
     ("grpc.min_reconnect_backoff_ms", 20_000),
-    # One connection per channel: a process-wide pool would also share the backoff.
+    # Give each channel its own connection. With grpc's process-wide pool, channels would also share
+    # their reconnect backoff.
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.enable_http_proxy", 0),
     *WINDOW_OPTIONS,
@@ -76,9 +78,9 @@ class GrpcClient:
     @classmethod
     def tls(cls, host: str, port: int, *, token: str, ca: bytes, caller: str = "") -> GrpcClient:
         """Return a TLS client. `ca` is the cluster's CA certificate in PEM."""
-        where = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        target = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         credentials = grpc.ssl_channel_credentials(ca)
-        return cls(where, credentials=credentials, token=token, caller=caller)
+        return cls(target, credentials=credentials, token=token, caller=caller)
 
     @classmethod
     def from_channel(
@@ -107,7 +109,7 @@ class GrpcClient:
         timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         body: AsyncIterator[bytes] | None = None,
     ) -> Value:
-        """As Endpoint.unary."""
+        """Run a unary or upload call and return the reply."""
         check_body(method, body)
         data, path = _encode_request(request), f"/{PACKAGE}.{method.key}"
         settings = {"metadata": self._metadata(request_id), "timeout": timeout}
@@ -132,7 +134,7 @@ class GrpcClient:
         timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
-        """As Endpoint.stream."""
+        """Run a streaming call and yield its replies."""
         check_inputs(method, inputs)
         if inputs is not None:
             items = self._bidirectional(method, request, request_id, timeout, inputs)
@@ -165,14 +167,14 @@ class GrpcClient:
         call = self._get_channel().stream_stream(f"/{PACKAGE}.{method.key}")(
             metadata=self._metadata(request_id), timeout=seconds
         )
-        ends: list[Any] = []
-        call.add_done_callback(lambda ended: ends.append(current_status(ended)))
+        statuses: list[Any] = []
+        call.add_done_callback(lambda ended: statuses.append(current_status(ended)))
         sender = _input_sender(call, request, inputs)
         try:
             async for item in call:
                 yield convert.decode(method.reply, item)
         except grpc.aio.AioRpcError as error:
-            raise await self._translate_error(most_specific_status(ends, error)) from error
+            raise await self._translate_error(most_specific_status(statuses, error)) from error
         except asyncio.CancelledError:
             # grpc also raises CancelledError when the sender task has cancelled the call.
             if sender.error is not None:
@@ -184,7 +186,7 @@ class GrpcClient:
             await sender.close()
 
     async def close(self) -> None:
-        """As Endpoint.close."""
+        """Close all connections and cancel the calls in progress."""
         if self._channel is not None:
             await self._channel.close()
             self._channel = None
@@ -229,8 +231,8 @@ class GrpcClient:
 
 
 async def _upload(call: Any, method: Method, request: Value, body: AsyncIterator[bytes]) -> bytes:
-    ends: list[Any] = []
-    call.add_done_callback(lambda ended: ends.append(current_status(ended)))
+    statuses: list[Any] = []
+    call.add_done_callback(lambda ended: statuses.append(current_status(ended)))
     try:
         # The call can end before the body does, with a rejection or at the deadline.
         async with asyncio.TaskGroup() as tasks:
@@ -238,10 +240,12 @@ async def _upload(call: Any, method: Method, request: Value, body: AsyncIterator
             reply = bytes(await call)
             sender.cancel()
     except ExceptionGroup as group:
-        # The first failure, of the call or of the body, is the cause of the other.
+        # If both the call and the body fail, the first failure caused the second.
         first = group.exceptions[0]
         raise (
-            most_specific_status(ends, first) if isinstance(first, grpc.aio.AioRpcError) else first
+            most_specific_status(statuses, first)
+            if isinstance(first, grpc.aio.AioRpcError)
+            else first
         ) from None
     finally:
         call.cancel()

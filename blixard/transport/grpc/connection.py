@@ -29,7 +29,7 @@ _log = structlog.get_logger(__name__)
 
 
 class CallDetails(NamedTuple):
-    """grpc.HandlerCallDetails."""
+    """The method path and headers of a call, in the form of grpc.HandlerCallDetails."""
 
     method: str
     invocation_metadata: Metadata
@@ -85,7 +85,7 @@ class Connection(asyncio.Protocol):
     # asyncio.Protocol.
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """See asyncio."""
+        """Register the connection and start its periodic checks."""
         self._transport = transport
         self._connections[self] = None
         self._transport.set_write_buffer_limits(high=MIB)
@@ -94,7 +94,7 @@ class Connection(asyncio.Protocol):
         self.flush()
 
     def data_received(self, data: bytes) -> None:
-        """See asyncio."""
+        """Buffer the client's data and process the complete frames."""
         if self._disconnecting:
             return
         self._received_data = True
@@ -103,7 +103,7 @@ class Connection(asyncio.Protocol):
             self._process_frames()
 
     def connection_lost(self, exc: Exception | None) -> None:
-        """See asyncio."""
+        """Cancel the timers and the calls in progress."""
         for timer in self._timers:
             timer.cancel()
         self._session.close()
@@ -114,12 +114,12 @@ class Connection(asyncio.Protocol):
         self._finish_if_done()
 
     def pause_writing(self) -> None:
-        """See asyncio. Stop reading requests from a client that does not read responses."""
+        """Stop reading requests from a client that does not read its responses."""
         self._write_paused = True
         self._transport.pause_reading()
 
     def resume_writing(self) -> None:
-        """See asyncio."""
+        """Resume processing requests, because the client is reading responses again."""
         self._write_paused = False
         self._last_unsent_bytes = None
         self._schedule_processing()
@@ -188,7 +188,8 @@ class Connection(asyncio.Protocol):
     def _disconnect(self, fault: ConnectionFault) -> None:
         """Send the client the reason for the disconnect, and discard its further input.
 
-        With unread input, the kernel would reset the connection and the reason would be lost.
+        The socket is not closed at once. If it were closed with unread input, the kernel would
+        reset the connection and the client would never receive the reason.
         """
         _log.info("disconnected a gRPC client", reason=str(fault))
         self._disconnecting = True
@@ -248,10 +249,10 @@ class Connection(asyncio.Protocol):
             self._transport.abort()
         self._last_unsent_bytes = unsent
 
-    # http2.session.Calls.
+    # `blixard.transport.grpc.http2.session.StreamListener`.
 
     def on_stream_opened(self, stream: Stream, headers: Headers) -> None:
-        """See Calls."""
+        """Start a call in a new task, or reject the stream."""
         metadata = tuple([(_decode_header(name), _decode_header(value)) for name, value in headers])
         header_values = dict(metadata)
         if not header_values.get("content-type", "").startswith("application/grpc"):
@@ -280,17 +281,17 @@ class Connection(asyncio.Protocol):
         self._finish_if_done()
 
     def on_data(self, stream: Stream, data: bytes) -> None:
-        """See Calls."""
+        """Pass received data to the stream's call."""
         if (call := self._calls.get(stream)) is not None:
             call.on_data(data)
 
     def on_reset(self, stream: Stream) -> None:
-        """See Calls."""
+        """Cancel the call of a stream that was reset."""
         if (task := self._tasks.get(stream)) is not None:
             task.cancel()
 
     def on_drained(self, stream: Stream) -> None:
-        """See Calls."""
+        """Notify the stream's call that its buffered output has been sent."""
         if (call := self._calls.get(stream)) is not None:
             call.on_drained()
 

@@ -23,11 +23,12 @@ RETRY_AFTER_KEY = "blixard-retry-after"
 _STATUS = {code: grpc.StatusCode[name] for code, name in GRPC_STATUS.items()}
 _CODE = {status: code for code, status in _STATUS.items()}
 
-# Third-party clients reject more than 8 KiB of trailing metadata and then lose the status too. grpc
-# percent-encodes the message, so a character may take twelve bytes.
+# Third-party clients reject more than 8 KiB of trailing metadata and then lose the status too. The
+# limits apply to the percent-encoded text, in which one character may take twelve bytes.
 _MESSAGE_BYTES_MAX = 6000
 _FIELD_BYTES_MAX = 500
-# The details repeat the message twice, in base64.
+# The details contain the message twice more, in base64, so they are sent only for a message up to
+# this size.
 _DETAILED_BYTES_MAX = 1400
 
 
@@ -71,10 +72,10 @@ def error_of(
         if status in (grpc.StatusCode.DEADLINE_EXCEEDED, grpc.StatusCode.RESOURCE_EXHAUSTED):
             return BlixardError(_CODE[status], details)
         return None
-    known = {code.value: code for code in Code}
+    codes = {code.value: code for code in Code}
     retry_after = metadata.get(RETRY_AFTER_KEY)
     return BlixardError(
-        known.get(metadata[CODE_KEY], _CODE.get(status, Code.INTERNAL)),
+        codes.get(metadata[CODE_KEY], _CODE.get(status, Code.INTERNAL)),
         details,
         field=unquote(metadata.get(FIELD_KEY, "")),
         retry_after=None if retry_after is None else float(retry_after),
@@ -93,8 +94,8 @@ def current_status(call: Any) -> Any:
     """Return the call's current status as the error that grpc would raise.
 
     If a write fails because the call has ended, grpc overwrites the call's status with INTERNAL.
-    The status must therefore be read synchronously. The three coroutines do not suspend once a
-    status exists.
+    The status must therefore be read without yielding to the event loop. That is possible because
+    `code`, `trailing_metadata` and `details` do not suspend once a status exists.
     """
     return grpc.aio.AioRpcError(
         _run_without_waiting(call.code()),

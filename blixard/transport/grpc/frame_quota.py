@@ -6,7 +6,11 @@ FRAMES_SHARED = 32
 """Frames per turn when several clients are active; typically 8 calls."""
 
 FRAMES_EXCLUSIVE = 128
-"""Frames per turn for a single active client. Larger log batches raise its write throughput."""
+"""Frames per turn for a single active client.
+
+More frames per turn put more of the client's writes into one Raft log batch, which raises the write
+throughput.
+"""
 
 _EXCLUSIVE_AFTER_SECONDS = 0.1
 
@@ -20,6 +24,7 @@ class FrameQuota:
 
     def frames_for(self, client: object, now: float) -> int:
         """Return how many of the client's frames may be processed.
+
         :param now: in seconds.
         """
         if client is not self._last_client:

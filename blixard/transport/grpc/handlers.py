@@ -39,6 +39,7 @@ CALLER_KEY = "blixard-caller"
 
 Identify = Callable[[Any], Origin]
 """Returns a call's origin, given its context.
+
 :raises BlixardError: UNAUTHENTICATED.
 """
 
@@ -49,8 +50,8 @@ class MethodHandlers(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has n
     Messages arrive as bytes and are decoded here, because grpc responds with INTERNAL if its own
     deserializer fails.
 
-    :param keepalive: send keepalive items on idle streams. Not needed between nodes, which use no
-        proxy.
+    :param keepalive: send keepalive items on idle streams, so that proxies do not close them. Not
+        needed between nodes, which use no proxy.
     """
 
     def __init__(
@@ -145,15 +146,16 @@ class MethodHandlers(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has n
 
     async def _send_replies(self, call: Call, context: Any) -> None:
         """Send a stream's items.
+
         :raises ConnectionError: if the caller has stopped reading.
         """
         begin = partial(context.send_initial_metadata, ())
-        pulse = StreamKeepalive(call.method, self._limits, begin, partial(self._write, context))
+        keepalive = StreamKeepalive(call.method, self._limits, begin, partial(self._write, context))
         if self._keepalive:
-            call = replace(call, on_accepted=pulse.start)
-        async with aclosing(pulse), aclosing(run_stream(self._dispatcher, call)) as items:
+            call = replace(call, on_accepted=keepalive.start)
+        async with aclosing(keepalive), aclosing(run_stream(self._dispatcher, call)) as items:
             async for item in items:
-                await pulse.send(item)
+                await keepalive.send(item)
 
     async def _write(self, context: Any, item: Value) -> None:
         try:
@@ -244,9 +246,9 @@ class MethodHandlers(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has n
 async def _read_inputs(method: Method, frames: AsyncIterator[bytes]) -> AsyncGenerator[Value, None]:
     """Yield the caller's items, with no read timeout.
 
-    The items also end if the caller disconnects, which cancels the call as well. grpc reports the
-    two events in any order, so a handler that ends with its input may be counted as successful
-    before the cancellation arrives.
+    If the caller disconnects, the items end and the call is cancelled. grpc reports these two
+    events in either order. A handler that returns when its input ends may therefore be counted as
+    successful before the cancellation arrives.
     """
     async for data in frames:
         yield convert.decode(method.request, data)

@@ -80,8 +80,8 @@ class Listener:
 
     def _find_handler(self, details: CallDetails) -> Any:
         for handler in self._handlers:
-            if (found := handler.service(details)) is not None:
-                return found
+            if (method_handler := handler.service(details)) is not None:
+                return method_handler
         return None
 
 

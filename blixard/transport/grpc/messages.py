@@ -44,8 +44,9 @@ class MessageAssembler:
         self._needed_bytes = _PREFIX_BYTES
 
     def add(self, data: bytes) -> list[bytes]:
-        """Return the newly completed messages.
-        :raises Refused: if one is too long or invalid.
+        """Add data and return the messages that it completes.
+
+        :raises CallRejected: if a message is too long or invalid.
         """
         self.size += len(data)
         if self.size < self._needed_bytes:
@@ -55,19 +56,19 @@ class MessageAssembler:
             data = b"".join((*self._pieces, data))
             self._pieces.clear()
         messages, at = [], 0
-        while (left := len(data) - at) >= _PREFIX_BYTES:
+        while (remaining := len(data) - at) >= _PREFIX_BYTES:
             length = int.from_bytes(data[at + 1 : at + _PREFIX_BYTES], "big")
             if length > self._limit:
                 raise self._too_long_error(f"of {length} bytes")
             self._needed_bytes = _PREFIX_BYTES + length
-            if left < self._needed_bytes:
+            if remaining < self._needed_bytes:
                 break
             message = data[at + _PREFIX_BYTES : at + self._needed_bytes]
             messages.append(self._decompress(message) if data[at] else message)
             at += self._needed_bytes
             self._needed_bytes = _PREFIX_BYTES
-        self.size = left
-        if left:
+        self.size = remaining
+        if remaining:
             self._pieces.append(data[at:])
         return messages
 
@@ -78,9 +79,9 @@ class MessageAssembler:
                 f"message encoding {self._encoding[:40] or 'none'} is not supported for "
                 "compressed messages: use gzip or deflate",
             )
-        unpacking = zlib.decompressobj(_ZLIB_OR_GZIP)
+        decompressor = zlib.decompressobj(_ZLIB_OR_GZIP)
         try:
-            data = unpacking.decompress(message, self._limit + 1)
+            data = decompressor.decompress(message, self._limit + 1)
         except zlib.error as error:
             raise CallRejected(
                 grpc.StatusCode.INTERNAL, f"cannot decompress a message: {error}"

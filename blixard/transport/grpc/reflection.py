@@ -45,12 +45,15 @@ class _Descriptors:
 
     def FindFileByName(self, name: str) -> Any:  # noqa: N802 - DescriptorPool's name
         """Return a file by name.
+
         :raises KeyError: if no pool has the file.
         """
         return _find_descriptor("FindFileByName", name)
 
     def FindFileContainingSymbol(self, symbol: str) -> Any:  # noqa: N802 - as above
-        """Return the file that defines a symbol or a method, which pools do not index.
+        """Return the file that defines a symbol or a method.
+
+        Descriptor pools do not index methods, so a method is looked up through its service.
 
         :raises KeyError: if no pool has the symbol.
         """
@@ -65,6 +68,7 @@ class _Descriptors:
 
     def FindMessageTypeByName(self, name: str) -> Any:  # noqa: N802 - as above
         """Return a message type by name.
+
         :raises KeyError: if no pool has the type.
         """
         return _find_descriptor("FindMessageTypeByName", name)
@@ -79,9 +83,9 @@ class _Descriptors:
 
 
 def _find_descriptor(lookup: str, name: str) -> Any:
-    for known in (pool(), descriptor_pool.Default()):
+    for known_pool in (pool(), descriptor_pool.Default()):
         with suppress(KeyError):
-            return getattr(known, lookup)(name)
+            return getattr(known_pool, lookup)(name)
     return getattr(_v1_pool(), lookup)(name)
 
 
@@ -98,6 +102,6 @@ def _v1_pool() -> descriptor_pool.DescriptorPool:
     for method in file.service[0].method:
         method.input_type = method.input_type.replace("v1alpha", "v1")
         method.output_type = method.output_type.replace("v1alpha", "v1")
-    own = descriptor_pool.DescriptorPool()
-    own.Add(file)
-    return own
+    v1_pool = descriptor_pool.DescriptorPool()
+    v1_pool.Add(file)
+    return v1_pool

@@ -55,7 +55,8 @@ class GrpcServer:
     async def listen_unix(self, path: str | Path, *, group: str | None = None) -> None:
         """Listen on `path`. The socket gets mode 0660 and `group` before anyone can connect.
 
-        :raises BlixardError: as PublishedSocket.claim.
+        :raises BlixardError: if the socket cannot be created, for example because another daemon is
+            listening on `path`. See `PublishedSocket.claim`.
         """
         published = PublishedSocket(path, group=group)
         await asyncio.to_thread(published.claim)
@@ -80,9 +81,9 @@ class GrpcServer:
         """
         self.present(certificate, key)
         sock = await asyncio.to_thread(tcp_listener, host, port)
-        chosen: int = sock.getsockname()[1]
+        bound_port: int = sock.getsockname()[1]
         self._new_listener(self._origin, _TokenGate(self._dispatcher)).listen(sock, self._context)
-        return chosen
+        return bound_port
 
     def present(self, certificate: bytes, key: bytes) -> None:
         """Present this certificate on future connections. PEM, as for `listen_tls`."""
@@ -90,8 +91,8 @@ class GrpcServer:
 
     async def close(self, grace_seconds: float = 5.0) -> None:
         """Stop accepting, let calls finish for `grace_seconds`, cancel the rest."""
-        for watched in self._health_services:
-            watched.close()
+        for service in self._health_services:
+            service.close()
         await asyncio.gather(*(listener.close(grace_seconds) for listener in self._listeners))
         for published in self._published:
             await asyncio.to_thread(published.release)
@@ -130,9 +131,9 @@ class _TokenGate(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         if details.method.startswith(f"/{PACKAGE}."):
             return None
         authorization = dict(details.invocation_metadata).get("authorization")
-        counted = not details.method.startswith(f"/{health.SERVICE_NAME}/")
+        rate_limited = not details.method.startswith(f"/{health.SERVICE_NAME}/")
         try:
-            check_has_role(authenticate(self._dispatcher, authorization, rate_limited=counted))
+            check_has_role(authenticate(self._dispatcher, authorization, rate_limited=rate_limited))
         except BlixardError as error:
             return _rejecting_handler(error)
         return None

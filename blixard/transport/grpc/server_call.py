@@ -244,7 +244,8 @@ class ServerCall:
     async def _wait_for_first_request(self) -> None:
         """Wait briefly for the client's first request.
 
-        grpc's client loses the status of a call that ends while the client sends that request.
+        grpc's client loses the status of a call that the server ends while the client is still
+        sending that request.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(_FIRST_REQUEST_SECONDS):
@@ -284,8 +285,8 @@ class ServerCall:
 
     def _credit_window(self) -> None:
         """Credit the consumed bytes to the client's flow control window."""
-        unread, self._uncredited_bytes = self._uncredited_bytes, 0
-        self._session.credit(self._stream, unread)
+        consumed, self._uncredited_bytes = self._uncredited_bytes, 0
+        self._session.credit(self._stream, consumed)
         self._flush()
 
     def _set_charge(self, count: int) -> None:

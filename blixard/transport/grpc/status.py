@@ -36,7 +36,8 @@ def build_trailers(
     trailers_only: bool,
 ) -> Headers:
     """Return a call's trailers.
-    :param trailers_only: no headers were sent before (trailers-only).
+
+    :param trailers_only: true if no headers were sent, so that the trailers must include them.
     """
     message = quote(details, safe=_PRINTABLE)
     if len(message) > _DETAILS_BYTES_MAX:
@@ -56,5 +57,5 @@ def _encode_value(value: str | bytes) -> bytes:
 
 def parse_timeout(text: str) -> float | None:
     """Return a ``grpc-timeout`` value in seconds, or None if the value is invalid."""
-    found = _TIMEOUT.fullmatch(text)
-    return None if found is None else int(found[1]) * _SECONDS_PER_UNIT[found[2]]
+    match = _TIMEOUT.fullmatch(text)
+    return None if match is None else int(match[1]) * _SECONDS_PER_UNIT[match[2]]

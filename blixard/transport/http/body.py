@@ -37,10 +37,10 @@ async def read_request(request: web.BaseRequest, limits: Limits) -> bytes:
         return body
     data = bytearray()
     loop = asyncio.get_running_loop()
-    until = loop.time() + limits.read_seconds
+    deadline = loop.time() + limits.read_seconds
     # One deadline covers the complete body. The body is small, and a client that sends it byte by
     # byte could otherwise hold the connection indefinitely.
-    async for part in _read_parts(request, limits, lambda: until):
+    async for part in _read_parts(request, limits, lambda: deadline):
         data += part
         if len(data) > limits.max_request_bytes:
             raise _too_long_error(limits)
@@ -76,14 +76,15 @@ async def _reject_text(
     """Yield a body with a text content type, and fail at the end if it really is text.
 
     curl uses the form content type both for --data-binary, which sends the file intact, and for -d,
-    which drops zero bytes and line ends. Every disk and archive contains a zero byte.
+    which drops zero bytes and line ends. Every disk and archive contains a zero byte, so a body
+    without any zero byte has been damaged.
     """
-    zero = False
+    has_zero_byte = False
     async with aclosing(parts):
         async for part in parts:
-            zero = zero or b"\0" in part
+            has_zero_byte = has_zero_byte or b"\0" in part
             yield part
-    if not zero:
+    if not has_zero_byte:
         raise invalid(
             "Content-Type",
             f"the body is text ({content_type}), as sent by curl -d: {_RAW_BODY_HINT}",

@@ -85,8 +85,8 @@ class HttpClient:
         :raises BlixardError: FAILED_PRECONDITION if the file holds no certificates.
         """
         context = ca if isinstance(ca, ssl.SSLContext) else _ssl_context(ca)
-        where = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
-        url = f"https://{where}"
+        authority = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        url = f"https://{authority}"
         return cls(url, url, context=context, token=token, caller=caller)
 
     async def unary(
@@ -98,7 +98,7 @@ class HttpClient:
         timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         body: AsyncIterator[bytes] | None = None,
     ) -> Value:
-        """As Endpoint.unary."""
+        """Run a unary or upload call and return the reply."""
         check_body(method, body)
         async with (
             _enforce_deadline(method, deadline_after(timeout)),
@@ -115,9 +115,9 @@ class HttpClient:
         timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
-        """As Endpoint.stream."""
+        """Run a streaming call and yield its replies."""
         check_inputs(method, inputs)
-        until = deadline_after(timeout)
+        deadline = deadline_after(timeout)
         source = (
             self._server_stream(method, request, request_id, timeout)
             if inputs is None
@@ -126,14 +126,14 @@ class HttpClient:
         async with aclosing(source) as items:
             while True:
                 # Time each wait separately: a timeout across the yield would cancel the consumer.
-                async with _enforce_deadline(method, until):
+                async with _enforce_deadline(method, deadline):
                     item = await anext(items, None)
                 if item is None:
                     return
                 yield item
 
     async def close(self) -> None:
-        """As Endpoint.close."""
+        """Close all connections and cancel the calls in progress."""
         if self._session is not None:
             await self._session.close()
             self._session = None

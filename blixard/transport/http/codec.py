@@ -69,9 +69,9 @@ def decode_error(data: bytes) -> BlixardError | None:
         body = msgspec.json.decode(data, type=ErrorReply).error
     except (msgspec.DecodeError, UnicodeDecodeError):
         return None
-    known = {code.value: code for code in Code}
+    codes = {code.value: code for code in Code}
     return BlixardError(
-        known.get(body.code, Code.INTERNAL),
+        codes.get(body.code, Code.INTERNAL),
         body.message,
         field=body.field,
         retry_after=body.retry_after,
@@ -110,7 +110,8 @@ def decode_reply(cls: type[V], data: bytes) -> V:
         if not isinstance(error, msgspec.ValidationError):
             raise _invalid_reply_error(cls) from error
     try:
-        # A newer daemon's reply. Unlike with protobuf, unknown fields must be removed explicitly.
+        # The reply may come from a newer daemon and have fields that this version does not know.
+        # msgspec rejects such fields, so remove them and try again.
         return msgspec.convert(_drop_unknown_fields(cls, msgspec.json.decode(data)), cls)
     except (msgspec.ValidationError, RecursionError) as error:
         raise _invalid_reply_error(cls) from error
@@ -138,26 +139,27 @@ def _drop_unknown_fields(hint: Any, item: Any) -> Any:
 
 
 def _field_error(cls: type[Value], text: str) -> BlixardError:
-    at = _ERROR_PATH.match(text)
-    path = at["path"].lstrip(".") if at else ""
-    problem = at["said"] if at else text
+    match = _ERROR_PATH.match(text)
+    path = match["path"].lstrip(".") if match else ""
+    problem = match["said"] if match else text
     hint = _type_at(cls, path)
     if hint is None:
-        # The caller's own text only resembles a msgspec path suffix: there is no real path.
+        # The text that looked like msgspec's path suffix is part of the caller's input, so the
+        # error has no path.
         path, problem, hint = "", text, cls
     if unknown := _UNKNOWN_FIELD.match(problem):
         name = unknown["name"][:100]
         fields = ", ".join(hint.__struct_fields__) if issubclass(hint, Value) else ""
-        right = f"the fields are {fields}" if fields else f"{hint.__name__} has no fields"
-        return invalid(f"{path}.{name}" if path else name, f"unknown field: {right}")
+        expectation = f"the fields are {fields}" if fields else f"{hint.__name__} has no fields"
+        return invalid(f"{path}.{name}" if path else name, f"unknown field: {expectation}")
     members = ", ".join(m.value for m in hint) if issubclass(hint, Enum) else ""
     if expected := _WRONG_TYPE.match(problem):
         # msgspec names an enum by the type of its values.
-        right = f"one of {members}" if members else expected["right"]
-        return invalid(path, f"expected {right}, got {expected['wrong']}")
-    if no_member := _INVALID_ENUM.match(problem):
+        expectation = f"one of {members}" if members else expected["right"]
+        return invalid(path, f"expected {expectation}, got {expected['wrong']}")
+    if invalid_enum := _INVALID_ENUM.match(problem):
         # msgspec repeats the complete value, which may be as long as the body.
-        value = shown(no_member["value"])
+        value = shown(invalid_enum["value"])
         return invalid(path, f"Invalid enum value {value}: expected one of {members}")
     return invalid(path, problem)
 

@@ -19,6 +19,7 @@ class Dialler(Protocol):
 
     async def connect(self) -> socket.socket:
         """Return a connected socket, which the caller closes.
+
         :raises BlixardError: on failure.
         """
         ...

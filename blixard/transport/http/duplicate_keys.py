@@ -28,8 +28,9 @@ def warning(data: bytes) -> str:
         return ""
     data = json_text.as_utf8(data).strip()
     try:
-        # A re-encoded body has fewer colons if a key was dropped. This check spares nearly all
-        # bodies the parser that keeps every key, which is five times slower.
+        # Decoding drops duplicate keys, so a re-encoded body has fewer colons if there were any.
+        # This check is five times faster than parsing with all keys kept, and settles nearly all
+        # bodies. An escaped colon (\u003a) would distort the count.
         reencoded = msgspec.json.encode(msgspec.json.decode(data))
         if reencoded.count(b":") == data.count(b":") and b"\\u003" not in data:
             return ""

@@ -74,7 +74,9 @@ class Handler:
             with observe_call(self._observer, TRANSPORT_NAME, self._metric_key(request)) as outcome:
                 reply = await self._serve(request, outcome)
             if isinstance(reply, web.WebSocketResponse):
-                await reply.close()  # after the call is recorded, so a disconnect is no error
+                # Close only after the call has been recorded, so that a client that has already
+                # disconnected does not make the call count as failed.
+                await reply.close()
             return reply
         except BlixardError as error:
             return await send(request, error_response(error), self._limits)
@@ -207,14 +209,14 @@ class Handler:
         outcome: Outcome,
         lines: LineStream,
     ) -> web.StreamResponse:
-        pulse = StreamKeepalive(
+        keepalive = StreamKeepalive(
             method, self._limits, lines.begin, lambda item: lines.write(msgspec.json.encode(item))
         )
-        call = self._build_call(request, method, principal, message, accepted=pulse.start)
+        call = self._build_call(request, method, principal, message, accepted=keepalive.start)
         try:
-            async with aclosing(pulse), aclosing(run_stream(self._dispatcher, call)) as items:
+            async with aclosing(keepalive), aclosing(run_stream(self._dispatcher, call)) as items:
                 async for item in items:
-                    await pulse.send(item)
+                    await keepalive.send(item)
         except BlixardError as error:
             if not lines.started:
                 raise
@@ -240,22 +242,22 @@ class Handler:
     async def _serve_bidirectional(
         self, request: web.BaseRequest, method: Method, principal: Principal, outcome: Outcome
     ) -> web.StreamResponse:
-        conversation = WebSocketCall(request, self._limits)
-        conversation.check_upgrade()
+        websocket = WebSocketCall(request, self._limits)
+        websocket.check_upgrade()
         message = _request_from_query(request, method)
-        async with aclosing(conversation.inputs(method)) as inputs:
+        async with aclosing(websocket.inputs(method)) as inputs:
             call = self._build_call(request, method, principal, message, inputs=inputs)
-            async with conversation.open():
+            async with websocket.open():
                 try:
                     async with aclosing(run_stream(self._dispatcher, call)) as items:
                         async for item in items:
-                            await conversation.send(msgspec.json.encode(item))
+                            await websocket.send(msgspec.json.encode(item))
                 except BlixardError as error:
                     outcome.code = error.code.value
-                    await conversation.fail(error)
-        if conversation.client_closed:
+                    await websocket.fail(error)
+        if websocket.client_closed:
             outcome.code = CANCELLED
-        return conversation.reply
+        return websocket.reply
 
     async def _issue_ticket(self, request: web.BaseRequest, principal: Principal) -> web.Response:
         if request.method != "POST":
@@ -295,7 +297,10 @@ def _warning_headers(warning: str) -> dict[str, str]:
 
 
 def _is_unverified_upload(method: Method, message: Value) -> bool:
-    """Return whether an upload is not a guest file and states neither its hash nor its size."""
+    """Return whether an upload states neither its hash nor its size.
+
+    Always False for a file that is copied into a guest, because such a file may be plain text.
+    """
     hash_or_size = getattr(message, "sha256", "") or getattr(message, "size_bytes", 0)
     return method.permission != "vm.exec" and not hash_or_size
 

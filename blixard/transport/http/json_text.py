@@ -26,11 +26,11 @@ def invalid_json_error(data: bytes, error: Exception) -> BlixardError:
     `data` is the result of `as_utf8`. `error` is from msgspec, which parsed `data.strip()`.
     """
     text, message = _decode_text(data), str(error)
-    if found := _BYTE_OFFSET.search(message):
-        byte = int(found[1]) + len(data) - len(data.lstrip())
+    if match := _BYTE_OFFSET.search(message):
+        byte = int(match[1]) + len(data) - len(data.lstrip())
         offset = len(data[:byte].decode(errors="ignore"))
-        odd = saved_text.lookalike(text[offset : offset + 1])
-        problem = f"this is {odd}" if odd else message[: found.start()]
+        lookalike = saved_text.lookalike(text[offset : offset + 1])
+        problem = f"this is {lookalike}" if lookalike else message[: match.start()]
     else:
         offset, problem = len(text.rstrip()), message
     line, column = saved_text.place(text, offset)

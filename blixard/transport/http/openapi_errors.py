@@ -115,5 +115,5 @@ def _status_response(status: int) -> Json:
         for code in Code
         if HTTP_STATUS[code] == status
     )
-    found = error_response(_OTHER_STATUS_DESCRIPTIONS.get(status) or "; ".join(meanings))
-    return {**found, "headers": _HEADERS[status]} if status in _HEADERS else found
+    response = error_response(_OTHER_STATUS_DESCRIPTIONS.get(status) or "; ".join(meanings))
+    return {**response, "headers": _HEADERS[status]} if status in _HEADERS else response

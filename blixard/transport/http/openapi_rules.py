@@ -1,7 +1,8 @@
 """Collects the validation rules of request fields for the OpenAPI document.
 
-The tables are the same that validate requests. Rules that span fields, and limits in bytes (a
-schema counts characters), are checked only by the daemon, which responds with 400.
+The daemon validates requests with the same tables. The document cannot express rules that span
+several fields, or limits in bytes (a JSON schema counts characters). Only the daemon checks those
+rules, and responds with 400 if a request violates them.
 """
 
 from __future__ import annotations

@@ -59,10 +59,12 @@ def error_response(error: BlixardError) -> web.Response:
 
 async def send(request: web.BaseRequest, reply: web.Response, limits: Limits) -> web.Response:
     """Send a complete response.
+
     :raises ConnectionError: if the client does not read it.
     """
     if is_incomplete(request):
-        # The rest of the body could not be distinguished from the next request.
+        # Close the connection, because the unread rest of the body would otherwise be parsed as the
+        # next request.
         reply.force_close()
     if isinstance(body := reply.body, bytes) and len(body) >= COMPRESS_BYTES_MIN:
         await compress(request, reply, body)
@@ -103,6 +105,7 @@ class LineStream:
 
     async def write(self, line: bytes) -> None:
         """Send one line.
+
         :raises ConnectionError: if the client is gone or stopped reading.
         """
         async with write_timeout(self._request, self._limits):

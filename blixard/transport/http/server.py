@@ -55,7 +55,8 @@ class HttpServer:
     async def listen_unix(self, path: str | Path, *, group: str | None = None) -> None:
         """Listen on `path`. The socket gets mode 0660 and `group` before anyone can connect.
 
-        :raises BlixardError: as PublishedSocket.claim.
+        :raises BlixardError: if the socket cannot be created, for example because another daemon is
+            listening on `path`. See `PublishedSocket.claim`.
         """
         published = PublishedSocket(path, group=group)
         await asyncio.to_thread(published.claim)
@@ -77,16 +78,17 @@ class HttpServer:
         :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.
         """
         listener = await asyncio.to_thread(tcp_listener, host, port)
-        chosen: int = listener.getsockname()[1]
+        bound_port: int = listener.getsockname()[1]
         self._acceptor.listen(listener, context)
-        return chosen
+        return bound_port
 
     async def close(self, grace_seconds: float = 5.0) -> None:
         """Stop accepting, let calls finish for `grace_seconds`, cancel the rest."""
         await self._acceptor.close()
         if self._server is not None:
             self._server.pre_shutdown()
-            # aiohttp waits twice: for handlers to finish, then again after aborting their bodies.
+            # Pass half the time, because aiohttp waits twice: for the handlers to finish, and again
+            # after aborting their request bodies.
             await self._server.shutdown(grace_seconds / 2)
         for published in self._published:
             await asyncio.to_thread(published.release)

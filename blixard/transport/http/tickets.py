@@ -1,6 +1,7 @@
 """Console tickets over HTTP: requested at ``/ticket``, presented as a WebSocket subprotocol.
 
-A ticket is not passed in the URL, because proxies log URLs.
+A ticket is a short-lived credential with which a browser opens a VM's console. It is not passed in
+the URL, because proxies log URLs.
 """
 
 from __future__ import annotations
@@ -31,13 +32,16 @@ class TicketRequest(Value, frozen=True):
 
 def issue(dispatcher: Dispatcher, principal: Principal, data: bytes) -> bytes:
     """Return the JSON reply to a ticket request.
+
     :raises BlixardError: if it is refused.
     """
     try:
         request = msgspec.json.decode(data, type=TicketRequest)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        right = f'{{"method": "{TICKET_METHODS[0]}", "name": "web1"}}'
-        raise BlixardError(Code.INVALID_ARGUMENT, f"the body must have the form {right}") from error
+        example = f'{{"method": "{TICKET_METHODS[0]}", "name": "web1"}}'
+        raise BlixardError(
+            Code.INVALID_ARGUMENT, f"the body must have the form {example}"
+        ) from error
     if request.method not in TICKET_METHODS:
         raise invalid(
             "method",

@@ -104,7 +104,10 @@ class WebSocketCall:
             yield decode_request(method.request, message.data.encode())
 
     async def send(self, item: bytes) -> None:
-        """Send one item. :raises ConnectionError: the client is gone or stopped reading."""
+        """Send one item.
+
+        :raises ConnectionError: if the client is gone or has stopped reading.
+        """
         async with write_timeout(self._request, self._limits):
             await self.reply.send_str(item.decode())
 

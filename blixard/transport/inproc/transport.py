@@ -48,7 +48,7 @@ class InprocTransport:
         timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         body: AsyncIterator[bytes] | None = None,
     ) -> Value:
-        """As Endpoint.unary."""
+        """Run a unary or upload call and return the reply."""
         with observe_call(self._observer, TRANSPORT_NAME, method.key):
             call = self._build_call(method, request, request_id, timeout, body)
             return await run_unary(self._dispatcher, call)
@@ -62,7 +62,7 @@ class InprocTransport:
         timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
-        """As Endpoint.stream."""
+        """Run a streaming call and yield its replies."""
         with observe_call(self._observer, TRANSPORT_NAME, method.key):
             sent = None if inputs is None else _Inputs(inputs)
             call = self._build_call(method, request, request_id, timeout, None, sent)
@@ -87,12 +87,12 @@ class InprocTransport:
         body: AsyncIterator[bytes] | None,
         inputs: AsyncIterator[Value] | None = None,
     ) -> Call:
-        row = find_method(method.key)
-        check_body(row, body)
-        check_inputs(row, inputs)
+        known_method = find_method(method.key)
+        check_body(known_method, body)
+        check_inputs(known_method, inputs)
         check_integers(request)
         return Call(
-            method=row,
+            method=known_method,
             request=request,
             principal=self._principal,
             transport=TRANSPORT_NAME,

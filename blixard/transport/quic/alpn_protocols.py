@@ -29,7 +29,10 @@ _OPTIONAL_ALPNS = frozenset({ALPNS["VmService"], ALPNS["VmImageService"]})
 
 
 def served_alpns(configured: Collection[str]) -> tuple[str, ...]:
-    """Return the protocols that a node serves. The VM and image protocols must be in `configured`.
+    """Return the protocols that a node serves.
+
+    The VM and image protocols are served only if `configured` lists them. All other protocols are
+    always served.
 
     :raises BlixardError: INVALID_ARGUMENT for a name that belongs to no service.
     """

@@ -26,14 +26,17 @@ class QuicAuthenticator:
         self._member_connections: dict[int, WeakSet[Connection]] = {}
 
     def admit(self, connection: Connection) -> Identify:
-        """As call_server.Admit. A removed node is refused even if it presents a token."""
+        """Check a new connection and return the function that identifies each of its calls.
+
+        A node that was removed from the cluster is refused even if it presents a token.
+        """
         host = connection.address.host
         address = f"{host}:{connection.address.port}"
         try:
             member = identity_of(connection.certificate)
         except BlixardError:
-            shown = connection.certificate.public_bytes(Encoding.DER)
-            return lambda head: Origin(self._identify_client(shown, head), address=host)
+            certificate = connection.certificate.public_bytes(Encoding.DER)
+            return lambda head: Origin(self._identify_client(certificate, head), address=host)
         self._admission.check_member(member, address)
         self._member_connections.setdefault(member.number, WeakSet()).add(connection)
         return lambda head: self._identify_member(member, head, address)

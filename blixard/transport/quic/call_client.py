@@ -32,7 +32,7 @@ class QuicClient:
     :param token: an API token. Without a token, the certificate identifies the caller.
     :param caller: the caller's self-reported name.
     :param incarnation: the cluster incarnation, if the caller is a node.
-    :param principal: the principal for which a node calls, encoded as in Head.
+    :param principal: the principal on whose behalf a node calls, encoded in MessagePack.
     :param address: that principal's address.
     """
 
@@ -64,7 +64,7 @@ class QuicClient:
         timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         body: AsyncIterator[bytes] | None = None,
     ) -> Value:
-        """As Endpoint.unary."""
+        """Run a unary or upload call and return the reply."""
         check_body(method, body)
         call = _Call(self._connections, method, timeout)
         async with call:
@@ -86,7 +86,7 @@ class QuicClient:
         timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
-        """As Endpoint.stream."""
+        """Run a streaming call and yield its replies."""
         check_inputs(method, inputs)
         call = _Call(self._connections, method, timeout)
         async with call:
@@ -98,7 +98,7 @@ class QuicClient:
                 yield reply
 
     async def close(self) -> None:
-        """As Endpoint.close."""
+        """Close all connections and cancel the calls in progress."""
         self._connections.close()
 
     def _head(self, method: Method, request_id: str, seconds: float | None) -> Head:
@@ -157,6 +157,7 @@ class _Call:
 
     async def next_reply(self) -> Value | None:
         """Return the next reply, or None after the last.
+
         :raises BlixardError: on failure.
         """
         frame = await self._flow.read_frame()

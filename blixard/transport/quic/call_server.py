@@ -41,11 +41,13 @@ T = TypeVar("T")
 
 Identify = Callable[[Head], Origin]
 """Returns a call's origin, given its head.
+
 :raises BlixardError: if the caller is refused.
 """
 
 Admit = Callable[[Connection], Identify]
 """Checks a new connection before any call.
+
 :raises BlixardError: if it is refused.
 """
 
@@ -71,28 +73,28 @@ class CallServer:
         self._budgets: WeakValueDictionary[int, MemoryBudget] = WeakValueDictionary()
 
     def accept(self, connection: Connection) -> Callable[[Stream], Reader]:
-        """As ports.Accept."""
+        """Admit a new connection and return the callback that starts a call for each stream."""
         identify, alpn = self._admit(connection), connection.alpn
-        allowance = self._budget_for(connection)
+        budget = self._budget_for(connection)
 
         def on_stream(stream: Stream) -> Reader:
             # The call starts when the stream opens, and is cancelled if the stream breaks.
             call: Job
-            frames = FrameParser(self._limits.max_request_bytes, versioned=True)
-            flow = FramedStream(frames, lambda _: call.cancel(), allowance)
-            flow.stream = stream
-            call = self._task_pool.submit(self._serve(flow, identify, alpn))
-            return flow
+            parser = FrameParser(self._limits.max_request_bytes, versioned=True)
+            framed = FramedStream(parser, lambda _: call.cancel(), budget)
+            framed.stream = stream
+            call = self._task_pool.submit(self._serve(framed, identify, alpn))
+            return framed
 
         return on_stream
 
     def _budget_for(self, connection: Connection) -> MemoryBudget:
         """Return the memory budget shared by all connections with the same certificate."""
         number = connection.certificate.serial_number
-        allowance = self._budgets.get(number)
-        if allowance is None:
-            allowance = self._budgets[number] = MemoryBudget(self._limits.max_caller_memory_bytes)
-        return allowance
+        budget = self._budgets.get(number)
+        if budget is None:
+            budget = self._budgets[number] = MemoryBudget(self._limits.max_caller_memory_bytes)
+        return budget
 
     async def wait_idle(self) -> None:
         """Wait until no call is in progress."""
@@ -102,8 +104,12 @@ class CallServer:
         """Serve one call, from its head to the end of its response."""
         try:
             head = await self._read_head(flow)
-            row = BY_KEY.get(head.method)
-            with observe_call(self._observer, TRANSPORT_NAME, UNKNOWN if row is None else row.key):
+            known_method = BY_KEY.get(head.method)
+            with observe_call(
+                self._observer,
+                TRANSPORT_NAME,
+                UNKNOWN if known_method is None else known_method.key,
+            ):
                 origin = identify(head)
                 method = find_method(head.method)
                 if ALPNS[method.service] != alpn:
@@ -143,7 +149,7 @@ class CallServer:
     def _build_call(
         self, flow: FramedStream, method: Method, head: Head, origin: Origin, request: Value
     ) -> Call:
-        converses = method.kind is Kind.BIDIRECTIONAL
+        is_bidirectional = method.kind is Kind.BIDIRECTIONAL
         return Call(
             method=method,
             request=request,
@@ -157,7 +163,7 @@ class CallServer:
             body=_CallerInput(partial(self._read_part, flow))
             if method.kind is Kind.UPLOAD
             else None,
-            inputs=_CallerInput(partial(_read_item, flow, method)) if converses else None,
+            inputs=_CallerInput(partial(_read_item, flow, method)) if is_bidirectional else None,
         )
 
     async def _read_head(self, flow: FramedStream) -> Head:

@@ -28,11 +28,11 @@ class ConnectionPool:
 
     def try_open(self, alpn: str, flow: FramedStream) -> bool:
         """Open a stream for `flow` on an existing connection. Return False if there is none."""
-        held = self._by_alpn.get(alpn)
-        if held is None:
+        connection = self._by_alpn.get(alpn)
+        if connection is None:
             return False
         try:
-            flow.stream = held.open(flow)
+            flow.stream = connection.open(flow)
         except BlixardError:  # the connection has ended
             del self._by_alpn[alpn]
             return False
@@ -40,7 +40,8 @@ class ConnectionPool:
 
     async def open(self, alpn: str, flow: FramedStream) -> None:
         """Open a stream for `flow`.
-        :raises NotSent: with the code from Engine.connect.
+
+        :raises NotSent: if connecting fails. The code is that of the error from `Engine.connect`.
         """
         while not self.try_open(alpn, flow):
             task = self._connecting.get(alpn)

@@ -69,7 +69,7 @@ class FramedStream:
     # Events from the engine.
 
     def on_data(self, data: bytes, end: bool) -> None:
-        """As Reader.received."""
+        """Buffer received data and wake the reader."""
         if self._discarding:
             self.stream.consumed(len(data))
         elif data:
@@ -80,11 +80,11 @@ class FramedStream:
         _wake(self._read_waiter)
 
     def on_writable(self) -> None:
-        """As Reader.writable."""
+        """Wake the writer, because the stream accepts data again."""
         _wake(self._write_waiter)
 
     def on_reset(self, code: int) -> None:
-        """As Reader.broken."""
+        """Report that the peer has reset the stream or that the connection has ended."""
         self._reset_callback(code)
 
     # The call's interface.
@@ -102,16 +102,18 @@ class FramedStream:
         """
         if self._budget_error is not None:
             raise self._budget_error
-        frames = self._parser
-        while (frame := frames.next_frame()) is None and self._parts:
+        parser = self._parser
+        while (frame := parser.next_frame()) is None and self._parts:
             data = self._pop_part()
             self._frame_bytes += len(data)
-            frames.feed(data)
+            parser.feed(data)
         return frame
 
     async def read_frame(self) -> tuple[int, bytes] | None:
         """Return the next frame, or None at the end.
-        :raises BlixardError: as `poll_frame`, or `error`.
+
+        :raises BlixardError: if the frame is invalid, the memory budget is exceeded, or the stream
+            has failed.
         """
         while (frame := self.poll_frame()) is None:
             if self._fin_received:
@@ -212,6 +214,7 @@ class FramedStream:
     @contextmanager
     def _charge_output(self, count: int) -> Iterator[None]:
         """Charge outgoing bytes to the budget.
+
         :raises BlixardError: as `MemoryBudget.charge`.
         """
         if self._budget is None:

@@ -94,7 +94,8 @@ def encode_opening(head: Head, request: bytes) -> bytes:
 
 def encode_message(content: bytes) -> bytes:
     """Encode a message frame.
-    :raises BlixardError: INVALID_ARGUMENT from 4 GiB on.
+
+    :raises BlixardError: INVALID_ARGUMENT if the content is 4 GiB or larger.
     """
     if len(content) > _LENGTH_MAX:
         raise BlixardError(Code.INVALID_ARGUMENT, f"a message must not exceed {_LENGTH_MAX} bytes")
@@ -111,6 +112,7 @@ def encode_error(error: BlixardError) -> bytes:
 
 def decode_head(content: bytes) -> Head:
     """Decode a head frame.
+
     :raises BlixardError: INVALID_ARGUMENT.
     """
     try:
@@ -122,7 +124,7 @@ def decode_head(content: bytes) -> Head:
 def decode_error(content: bytes) -> BlixardError:
     """Decode an error frame. A code that this version does not know becomes INTERNAL.
 
-    :raises BlixardError: INTERNAL where the frame cannot be read.
+    :raises BlixardError: INTERNAL if the frame cannot be decoded.
     """
     try:
         decoded = _decode_error(content)

@@ -17,10 +17,11 @@ from blixard.transport.quic.ports import PeerAddress
 
 
 class QuicPeers:
-    """Implements `blixard.transport.strategy.peers.PeerTransport` and
-    `blixard.transport.peer_streams.PeerStreams`.
+    """Connects to the other nodes over QUIC.
 
-    Nodes have the same address as for gRPC: the UDP port has the same number as the TCP port.
+    Implements `blixard.transport.strategy.peers.PeerTransport` and
+    `blixard.transport.peer_streams.PeerStreams`. Nodes have the same address as for gRPC: the UDP
+    port has the same number as the TCP port.
 
     :param address: this node's advertised ``HOST:PORT``, sent when a peer stream opens.
     :param find_address: returns a node's ``HOST:PORT`` for its number, or '' if unknown.
@@ -43,7 +44,7 @@ class QuicPeers:
         self._pools: dict[int, tuple[str, ConnectionPool]] = {}
 
     def endpoint(self, to: int, call: Call | None) -> QuicClient:
-        """As Wire.endpoint."""
+        """Return an endpoint that acts for the principal of `call`, or for this node if None."""
         connections = self._pool_for(to)
         if call is None:
             return QuicClient(connections, incarnation=self._incarnation)
@@ -58,7 +59,7 @@ class QuicPeers:
     def open(
         self, member: int, purpose: str, *, on_end: Callable[[], None] = lambda: None
     ) -> QuicPeerStream:
-        """As Lines.open."""
+        """Open a peer stream to a node. `on_end` is called when either side ends it."""
         connections = self._pool_for(member)
         return QuicPeerStream(
             connections,
@@ -68,7 +69,7 @@ class QuicPeers:
         )
 
     def reset_backoff(self, member: int, purpose: str) -> None:
-        """As Lines.revive. Does nothing, because QUIC connections have no backoff."""
+        """Do nothing, because QUIC connections have no reconnect backoff."""
 
     def present(self, credentials: NodeCredentials) -> None:
         """Use this certificate on future connections."""
@@ -92,8 +93,8 @@ class QuicPeers:
 
     def _pool_for(self, to: int) -> ConnectionPool:
         address = self._find_address(to)
-        known, connections = self._pools.get(to, ("", None))
-        if connections is not None and known == address:
+        pool_address, connections = self._pools.get(to, ("", None))
+        if connections is not None and pool_address == address:
             return connections
         if not address:
             raise BlixardError(

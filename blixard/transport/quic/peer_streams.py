@@ -1,4 +1,7 @@
-"""Both ends of peer streams over QUIC. Each uses one QUIC stream and the framing of calls."""
+"""Implements both ends of peer streams (long-lived frame streams between nodes) over QUIC.
+
+Each peer stream uses one QUIC stream, with the same framing as an API call.
+"""
 
 from __future__ import annotations
 
@@ -53,16 +56,16 @@ class QuicPeerStream:
 
     @property
     def target(self) -> str:
-        """As Line.target."""
+        """The remote end, for logs and error messages."""
         return f"{self._connections.target} (QUIC)"
 
     @property
     def is_superseded(self) -> bool:
-        """As Line.old."""
+        """Whether a newer connection to the node has replaced this one."""
         return not self._is_current()
 
     async def wait_accepted(self) -> None:
-        """As Line.accepted."""
+        """Wait until the peer admits this node."""
         alpn = _ALPN_BY_PURPOSE.get(self._head.method, ALPN)
         if not self._connections.try_open(alpn, self._flow):
             await self._connections.open(alpn, self._flow)
@@ -71,16 +74,16 @@ class QuicPeerStream:
         await self.read()
 
     async def read(self) -> bytes:
-        """As Line.read."""
+        """Return the next frame. Raises a BlixardError if the stream has ended."""
         return self._frame_content(await self._flow.read_frame())
 
     async def write(self, frame: bytes) -> None:
-        """As Line.write."""
+        """Send a frame and wait for buffer space."""
         self.check()
         await self._flow.send(framing.encode_message(frame))
 
     def check(self) -> None:
-        """As Line.check."""
+        """Raise the error that ended the stream, if the stream has ended."""
         if self._flow.error is not None:
             raise self._flow.error
         if self._flow.ended:
@@ -88,13 +91,13 @@ class QuicPeerStream:
             raise unavailable(self.target, "the peer stream has ended")
 
     async def finish(self) -> None:
-        """As Line.finish."""
+        """Stop sending, and wait until the peer has read everything."""
         self._flow.end()
         while (frame := await self._flow.read_frame()) is not None:
             self._frame_content(frame)
 
     def close(self) -> None:
-        """As Line.close."""
+        """Close the stream."""
         if self._started:
             self._flow.abandon()
 
@@ -110,7 +113,7 @@ class QuicPeerStream:
 
 
 class _NotifyingStream(FramedStream):
-    """A Flow that reports its end through a callback, for an owner that is not reading."""
+    """A FramedStream that reports its end through a callback, for an owner that is not reading."""
 
     __slots__ = ("_on_end", "ended")
 
@@ -141,19 +144,22 @@ class PeerStreamServer:
         self._connections: WeakSet[Connection] = WeakSet()
 
     def accept(self, connection: Connection) -> Callable[[Stream], Reader]:
-        """As ports.Accept. Admits only nodes, regardless of any token."""
+        """Admit a node's connection and return the callback that serves each of its streams.
+
+        A caller without a node certificate is refused even if it presents a token.
+        """
         member = identity_of(connection.certificate).number
         identify = self._authenticator.admit(connection)
         self._connections.add(connection)
 
         def on_stream(stream: Stream) -> Reader:
             serving: asyncio.Task[None]
-            flow = FramedStream(FrameParser(versioned=True), lambda _: serving.cancel())
-            flow.stream = stream
+            framed = FramedStream(FrameParser(versioned=True), lambda _: serving.cancel())
+            framed.stream = stream
             serving = spawn(
-                self._serve(flow, member, identify), name="line", on_failure=_log_failure
+                self._serve(framed, member, identify), name="line", on_failure=_log_failure
             )
-            return flow
+            return framed
 
         return on_stream
 

@@ -43,9 +43,10 @@ class Stream(Protocol):
     def write(self, data: bytes, *, end: bool = False) -> bool:
         """Send bytes. Return False if the writer should wait for `Reader.on_writable`.
 
-        After the last write, False means that `Reader.on_writable` is called when nearly all data
-        is acknowledged. Data is buffered until it is acknowledged, so ignoring False costs memory.
-        Writing to a broken stream does nothing.
+        After the last write, False means that much data is still unacknowledged.
+        `Reader.on_writable` is then called when nearly all data is acknowledged. Data is buffered
+        until it is acknowledged, so ignoring False costs memory. Writing to a broken stream does
+        nothing.
         """
         ...
 
@@ -77,6 +78,7 @@ class Connection(Protocol):
 
     def open(self, reader: Reader) -> Stream:
         """Open a stream.
+
         :raises BlixardError: UNAVAILABLE if the connection has ended.
         """
         ...
@@ -103,8 +105,9 @@ class Engine(Protocol):
     async def connect(self, address: PeerAddress, *, alpn: str, server_name: str) -> Connection:
         """Connect to a peer whose certificate contains `server_name`.
 
-        A node has one name for its number (`NodeIdentity.host`) and one for its peer ID
-        (`blixard.security.peer_id.host_of`). The latter verifies a peer ID at any address.
+        A node's certificate contains two names: one derived from its node number
+        (`NodeIdentity.host`) and one from its peer ID (`blixard.security.peer_id.host_of`). Pass
+        the second name to verify a peer ID regardless of the address.
 
         :raises BlixardError: UNAVAILABLE if the peer does not respond; UNAUTHENTICATED if either
             side refuses the other's certificate; UNSUPPORTED if the peer does not know the ALPN; or
@@ -114,6 +117,7 @@ class Engine(Protocol):
 
     async def listen(self, host: str, port: int, *, alpns: Sequence[str], accept: Accept) -> int:
         """Serve these ALPNs and return the port.
+
         :raises OSError: if binding fails.
         """
         ...

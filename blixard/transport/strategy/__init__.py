@@ -3,5 +3,5 @@
 The package depends only on the `Endpoint` and `PeerStreams` interfaces, not on any transport. Start
 with `blixard.transport.strategy.rules` (the order of preference) and
 `blixard.transport.strategy.endpoint` (retries). `blixard.transport.strategy.link` keeps a circuit
-breaker per node and transport. QUIC is called ``iroh`` in settings and enums.
+breaker per node and transport. Settings and enums call the QUIC transport ``iroh``.
 """

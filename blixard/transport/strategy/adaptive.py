@@ -1,8 +1,11 @@
 """Chooses the transport for Raft messages to a node from measured round-trip times.
 
 Raft waits for the slower replies, so transports are compared by the expected worst case rather than
-the average. As for TCP's retransmission timeout (RFC 6298), this is the smoothed round-trip time
-plus four times its deviation. Packet loss raises the value, because retransmissions are late.
+the average. The expected worst case is the smoothed round-trip time plus four times its deviation,
+as in TCP's retransmission timeout (RFC 6298). Packet loss raises the value, because retransmitted
+packets arrive late.
+
+``TransportKind.IROH`` is the QUIC transport.
 """
 
 from __future__ import annotations
@@ -38,10 +41,10 @@ def with_sample(stats: RoundTrip, seconds: float) -> RoundTrip:
     """Return the statistics updated with one more sample."""
     if not stats.samples:
         return RoundTrip(smoothed=seconds, deviation=seconds / 2, samples=1)
-    off = abs(seconds - stats.smoothed)
+    difference = abs(seconds - stats.smoothed)
     return RoundTrip(
         smoothed=stats.smoothed + (seconds - stats.smoothed) / 8,
-        deviation=stats.deviation + (off - stats.deviation) / 4,
+        deviation=stats.deviation + (difference - stats.deviation) / 4,
         samples=stats.samples + 1,
     )
 

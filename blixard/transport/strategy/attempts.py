@@ -18,7 +18,7 @@ from blixard.transport.unreachable import NotSent, Unreachable
 class CallAttempts:
     """The transports that a call has not tried yet.
 
-    :param seconds_left: the time until the call's deadline.
+    :param seconds: the time until the call's deadline.
     """
 
     def __init__(
@@ -46,14 +46,15 @@ class CallAttempts:
     async def next_attempt(self) -> Attempt:
         """Start an attempt on the next working transport, or on the last remaining transport.
 
-        While an alternative remains, a transport without a recent reply is probed first. A call
-        that cannot be retried (a local effect or an upload) is then always preceded by a probe.
+        While an alternative remains, a transport without a recent reply is probed first. For a call
+        that cannot be retried (a local effect or an upload), the transport is probed even if it has
+        replied recently.
         """
         link = self._links[self._remaining.pop(0)]
-        once = self._method.effect is Effect.LOCAL or self._method.kind is Kind.UPLOAD
-        fresh = 0.0 if once else link.timeouts.fresh_seconds
+        cannot_retry = self._method.effect is Effect.LOCAL or self._method.kind is Kind.UPLOAD
+        max_age = 0.0 if cannot_retry else link.timeouts.fresh_seconds
         while self._remaining and not await link.is_usable(
-            max_age=fresh, timeout_seconds=self.seconds_left()
+            max_age=max_age, timeout_seconds=self.seconds_left()
         ):
             link = self._links[self._remaining.pop(0)]
         self._links.count_selection(link.kind, self._preferred, self._group)

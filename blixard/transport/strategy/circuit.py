@@ -85,6 +85,6 @@ def _close(circuit: Circuit, now: float) -> Circuit:
 
 
 def _open(circuit: Circuit, now: float) -> Circuit:
-    worked = circuit.state is CircuitState.CLOSED and now - circuit.since >= BACKOFF_SECONDS_MAX
-    failures = 1 if worked else circuit.failures + 1
+    was_stable = circuit.state is CircuitState.CLOSED and now - circuit.since >= BACKOFF_SECONDS_MAX
+    failures = 1 if was_stable else circuit.failures + 1
     return Circuit(state=CircuitState.OPEN, since=now, failures=failures)

@@ -46,13 +46,13 @@ class FallbackEndpoint:
         timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         body: AsyncIterator[bytes] | None = None,
     ) -> Value:
-        """As Endpoint.unary."""
+        """Run a unary or upload call and return the reply."""
         check_body(method, body)
         check_integers(request)
         sent = None if body is None else _TrackedInput(body)
-        trip = CallAttempts(self._links, method, request_id=request_id, seconds=timeout)
+        attempts = CallAttempts(self._links, method, request_id=request_id, seconds=timeout)
         while True:
-            attempt = await trip.next_attempt()
+            attempt = await attempts.next_attempt()
             endpoint = self._endpoint(attempt.link.kind)
             try:
                 with attempt:
@@ -60,14 +60,14 @@ class FallbackEndpoint:
                         method,
                         request,
                         request_id=request_id,
-                        timeout=trip.seconds_left(),
+                        timeout=attempts.seconds_left(),
                         body=sent,
                     )
-                    if trip.can_retry(streamed=sent is not None):
+                    if attempts.can_retry(streamed=sent is not None):
                         return await await_while_reachable(attempt.link, reply)
                     return await reply
             except Unreachable as error:
-                if not trip.should_retry(error, streamed=sent is not None and sent.started):
+                if not attempts.should_retry(error, streamed=sent is not None and sent.started):
                     raise
 
     async def stream(
@@ -79,40 +79,40 @@ class FallbackEndpoint:
         timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
-        """As Endpoint.stream."""
+        """Run a streaming call and yield its replies."""
         check_inputs(method, inputs)
         check_integers(request)
         sent = None if inputs is None else _TrackedInput(inputs)
-        trip = CallAttempts(self._links, method, request_id=request_id, seconds=timeout)
-        given = False
+        attempts = CallAttempts(self._links, method, request_id=request_id, seconds=timeout)
+        yielded = False
         while True:
-            attempt = await trip.next_attempt()
+            attempt = await attempts.next_attempt()
             items = self._endpoint(attempt.link.kind).stream(
-                method, request, request_id=request_id, timeout=trip.seconds_left(), inputs=sent
+                method, request, request_id=request_id, timeout=attempts.seconds_left(), inputs=sent
             )
             try:
                 with attempt:
                     async with aclosing(items):
                         async for item in items:
                             attempt.record_reply()
-                            given = True
+                            yielded = True
                             yield item
                 return
             except Unreachable as error:
-                if not trip.should_retry(
-                    error, streamed=given or (sent is not None and sent.started)
+                if not attempts.should_retry(
+                    error, streamed=yielded or (sent is not None and sent.started)
                 ):
                     raise
 
     async def close(self) -> None:
-        """As Endpoint.close. The transports' health state remains in `links`."""
+        """Close the endpoints. The transports' health state remains in `links`."""
         for endpoint in self._endpoints.values():
             await endpoint.close()
 
     def _endpoint(self, kind: TransportKind) -> Endpoint:
-        if (used := self._endpoints.get(kind)) is None:
-            used = self._endpoints[kind] = self._open_endpoint(kind)
-        return used
+        if (endpoint := self._endpoints.get(kind)) is None:
+            endpoint = self._endpoints[kind] = self._open_endpoint(kind)
+        return endpoint
 
 
 class _TrackedInput(Generic[T]):

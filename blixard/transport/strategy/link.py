@@ -132,10 +132,11 @@ class Link:
         if self.circuit.state is CircuitState.OPEN:
             self._set_circuit(start_probe(self.circuit, self._now()))
         probe, seconds = self._ensure_probe(), self.timeouts.wait_seconds
-        hurry = timeout_seconds is not None and timeout_seconds < seconds
-        await asyncio.wait({probe}, timeout=timeout_seconds if hurry else seconds)
-        if not probe.done() and not hurry and self.circuit.state is CircuitState.CLOSED:
-            # The probe may still succeed. Until then, other calls do not wait for it.
+        deadline_is_near = timeout_seconds is not None and timeout_seconds < seconds
+        await asyncio.wait({probe}, timeout=timeout_seconds if deadline_is_near else seconds)
+        if not probe.done() and not deadline_is_near and self.circuit.state is CircuitState.CLOSED:
+            # The probe may still succeed. Mark the circuit half open, so that other calls use
+            # another transport instead of waiting for the probe.
             self._set_circuit(start_probe(self.circuit, self._now()), "the node is not responding")
         return self.circuit.state is CircuitState.CLOSED
 
@@ -152,7 +153,7 @@ class Link:
         return self._probe
 
     async def _run_probe(self) -> None:
-        began = self._now()
+        started_at = self._now()
         try:
             error = await self._health_check_error()
         except Exception as defect:
@@ -162,7 +163,7 @@ class Link:
             raise
         now = self._now()
         if not error:
-            self.round_trip = with_sample(self.round_trip, now - began)
+            self.round_trip = with_sample(self.round_trip, now - started_at)
         self._set_circuit(after_probe(self.circuit, succeeded=not error, now=now), error)
 
     async def _health_check_error(self) -> str:
@@ -181,17 +182,17 @@ class Link:
         return ""  # even an error from the node shows that the transport works
 
     def _set_circuit(self, circuit: Circuit, error: str = "") -> None:
-        worked, works = (
+        was_working, is_working = (
             state is CircuitState.CLOSED for state in (self.circuit.state, circuit.state)
         )
         self.circuit = circuit
-        self.error = "" if works else error or self.error
-        if worked and not works:
+        self.error = "" if is_working else error or self.error
+        if was_working and not is_working:
             _log.warning("transport to a node failed", **self._log_fields(), error=self.error)
-        elif works and not worked:
+        elif is_working and not was_working:
             _log.info("transport to a node recovered", **self._log_fields())
-        if not works or circuit.last_reply_at is not None:
-            self._set_connected(connected=works)
+        if not is_working or circuit.last_reply_at is not None:
+            self._set_connected(connected=is_working)
 
     def _log_fields(self) -> dict[str, str]:
         return {"to": self.node, "transport": self.kind.value}

@@ -18,7 +18,9 @@ _log = structlog.get_logger(__name__)
 
 
 async def await_while_reachable(link: Link, call: Awaitable[T]) -> T:
-    """Await a call while probing the node. A transport needs seconds to detect packet loss.
+    """Await a call while probing the node.
+
+    The probes detect an unresponsive node sooner than the transport, which needs several seconds.
 
     :raises Unreachable: if the call has no reply and the node does not respond to a probe.
     """

@@ -55,11 +55,11 @@ class PeerRouter:
         self._links: dict[int, NodeLinks] = {}
 
     async def unary(self, to: int, call: Call) -> Value:
-        """As Peers.unary."""
+        """Forward a unary or upload call to node `to` and return the reply."""
         return await forwarding.unary(self._endpoint(to, call), call)
 
     async def stream(self, to: int, call: Call) -> AsyncGenerator[Value, None]:
-        """As Peers.stream."""
+        """Forward a streaming call to node `to` and yield its replies."""
         async with aclosing(forwarding.stream(self._endpoint(to, call), call)) as items:
             async for item in items:
                 yield item
@@ -89,8 +89,8 @@ class PeerRouter:
                 self._name_of(member),
                 self.rules,
                 {
-                    kind: self._probe_endpoint(wire, member)
-                    for kind, wire in self._transports.items()
+                    kind: self._probe_endpoint(transport, member)
+                    for kind, transport in self._transports.items()
                 },
                 metrics=self._metrics,
                 timeouts=self._timeouts,

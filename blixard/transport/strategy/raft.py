@@ -21,7 +21,9 @@ _CLOSED = CircuitState.CLOSED
 
 
 class RaftStreams:
-    """Implements `blixard.transport.peer_streams.PeerStreams`. `measure` must run in the
+    """Opens each Raft peer stream on the best working transport.
+
+    Implements `blixard.transport.peer_streams.PeerStreams`. The owner must run `measure` in the
     background.
 
     Raft cannot wait for a probe. A stream therefore starts on a transport that is known to work,
@@ -45,19 +47,19 @@ class RaftStreams:
     def open(
         self, member: int, purpose: str, *, on_end: Callable[[], None] = lambda: None
     ) -> PeerStream:
-        """As Lines.open."""
+        """Open a peer stream to a node. `on_end` is called when either side ends it."""
         links, preferred = self._links(member), self._preferred(member)
         kind = _best_transport(links, preferred)
-        line = self._streams[kind].open(member, purpose, on_end=on_end)
+        stream = self._streams[kind].open(member, purpose, on_end=on_end)
         links.count_selection(kind, preferred, ServiceGroup.RAFT)
         return _TrackedStream(
-            line, links[kind], lambda: _best_transport(links, self._preferred(member)) is kind
+            stream, links[kind], lambda: _best_transport(links, self._preferred(member)) is kind
         )
 
     def reset_backoff(self, member: int, purpose: str) -> None:
-        """As Lines.revive."""
-        for lines in self._streams.values():
-            lines.reset_backoff(member, purpose)
+        """Reset the backoff of a failed connection, so that the next use reconnects."""
+        for streams in self._streams.values():
+            streams.reset_backoff(member, purpose)
 
     def forget(self, member: int) -> None:
         """Discard the state of a removed node."""
@@ -75,8 +77,8 @@ class RaftStreams:
         links, preferred = self._links(member), self._preferred(member)
         for kind in preferred:
             links[kind].probe_if_due()
-        works = [links[kind] for kind in preferred if links[kind].circuit.state is _CLOSED]
-        await asyncio.gather(*(link.is_usable(max_age=0.0) for link in works))
+        working_links = [links[kind] for kind in preferred if links[kind].circuit.state is _CLOSED]
+        await asyncio.gather(*(link.is_usable(max_age=0.0) for link in working_links))
         if member in self._choices and len(preferred) == len(TransportKind):
             self._choices[member] = update_choice(
                 self._choices[member],
@@ -94,8 +96,8 @@ def _best_transport(links: NodeLinks, preferred: TransportOrder) -> TransportKin
     """Return the first transport known to work. gRPC needs no probe: all nodes serve it."""
     for kind in preferred:
         link = links[kind]
-        proved = link.connected or kind is TransportKind.GRPC
-        if proved and link.state(_SERVICE) is _CLOSED:
+        is_verified = link.connected or kind is TransportKind.GRPC
+        if is_verified and link.state(_SERVICE) is _CLOSED:
             return kind
         link.probe_if_due()
     return TransportKind.GRPC

@@ -1,4 +1,7 @@
-"""Decides which transports a call tries, and whether a failed call may be retried."""
+"""Decides which transports a call tries, and whether a failed call may be retried.
+
+Settings and enums call the QUIC transport ``iroh``.
+"""
 
 from __future__ import annotations
 
@@ -43,9 +46,9 @@ def transports_for(
     A node without QUIC is called over gRPC regardless of `fallback_to_grpc`. That setting applies
     only when QUIC is offered but fails.
     """
-    both = _usable(rules, available)
-    if len(both) < len(TransportKind):
-        return both
+    usable = _usable(rules, available)
+    if len(usable) < len(TransportKind):
+        return usable
     return _with_fallback(rules, _IROH if group in rules.prefer_iroh_for else _GRPC)
 
 
@@ -54,8 +57,9 @@ def raft_transports(
 ) -> TransportOrder:
     """Return the transports for Raft messages, best first.
 
-    gRPC is available to Raft in every mode, and is the fallback regardless of `fallback_to_grpc`. A
-    node must reach the others before it can serve anything, and is down without consensus.
+    gRPC is available to Raft in every mode, and is the fallback regardless of `fallback_to_grpc`.
+    Otherwise a QUIC failure would cut the node off from consensus, without which it can serve
+    nothing.
 
     :param adaptive_choice: the choice of `blixard.transport.strategy.adaptive`.
     """
@@ -66,7 +70,7 @@ def raft_transports(
 
 
 def _usable(rules: Rules, available: Collection[TransportKind]) -> TransportOrder:
-    return tuple(way for way in enabled_transports(rules.mode) if way in available)
+    return tuple(kind for kind in enabled_transports(rules.mode) if kind in available)
 
 
 def _with_fallback(rules: Rules, first: TransportKind) -> TransportOrder:

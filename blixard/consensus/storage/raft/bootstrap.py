@@ -39,9 +39,9 @@ from blixard.consensus.storage.raft.record import SEGMENT_START_BYTES
 from blixard.consensus.storage.raft.snapshots import SnapshotDirectory
 from blixard.model.errors import BlixardError, Code, invalid
 
-# Every founding member starts with a snapshot at this index and term. No entry lists the founders,
-# so a joining node must not be able to catch up from entries only. Entry 1 exists only inside the
-# snapshot, which forces the leader to send a snapshot to every joining node.
+# Every founding member starts with a snapshot at this index and term. The initial members are
+# recorded only in that snapshot and in no log entry, so a joining node must receive a snapshot.
+# Because entry 1 is never in the log, the leader has to send a snapshot to every joining node.
 BOOTSTRAP_INDEX, BOOTSTRAP_TERM = 1, 1
 
 
@@ -71,12 +71,13 @@ def create_for_bootstrap(
 def create_for_join(directory: Path, identity: Identity, members: Iterable[int] = ()) -> None:
     """Initialize ``directory`` for a joining node, which gets all state from the cluster.
 
-    :param members: the Raft members. Needed for an agent, which must contact a member itself.
+    :param members: the Raft members. Needed for an agent node (a non-member), because no leader
+        contacts an agent node first.
 
     Raises the same errors as `create_for_bootstrap`, except INVALID_ARGUMENT.
     """
-    known = SnapshotMeta(conf_state=ConfState(voters=tuple(sorted(members))))
-    _create(directory, identity, known, (), HardState())
+    first = SnapshotMeta(conf_state=ConfState(voters=tuple(sorted(members))))
+    _create(directory, identity, first, (), HardState())
 
 
 def _create(
@@ -90,8 +91,8 @@ def _create(
         make_directory(directory)
         lock = DirectoryLock.acquire(directory)
         try:
-            if (found := state_of(directory)) is not DirectoryState.EMPTY:
-                raise _occupied_error(directory, found.value)
+            if (existing := state_of(directory)) is not DirectoryState.EMPTY:
+                raise _occupied_error(directory, existing.value)
             if not _is_incomplete(directory):
                 raise _occupied_error(directory, f"a log without the file {IDENTITY}")
             write_initial_files(directory, identity, first, state, hard_state, ())
@@ -135,10 +136,10 @@ def write_initial_files(
 def clear_incomplete(directory: Path) -> None:
     """Delete the files of an interrupted attempt."""
     for part in (ENTRIES, STATES):
-        left = list((directory / part).glob("*"))
-        for path in left:
+        leftovers = list((directory / part).glob("*"))
+        for path in leftovers:
             path.unlink()
-        if left:
+        if leftovers:
             sync_directory_entries(directory / part)
 
 

@@ -77,14 +77,14 @@ class ReadCache:
 
     def get_range(self, lo: int, hi: int) -> list[Entry]:
         """Return the cached entries in [lo, hi), stopping at the first miss."""
-        found: list[Entry] = []
+        cached: list[Entry] = []
         for index in range(lo, hi):
             entry = self._entries.get(index)
             if entry is None:
                 break
             self._entries.move_to_end(index)
-            found.append(entry)
-        return found
+            cached.append(entry)
+        return cached
 
     def put(self, entries: Sequence[Entry]) -> None:
         """Add entries to the cache."""

@@ -30,9 +30,9 @@ def read_checksummed(path: Path, kind: type[T]) -> T | str | None:
         content = path.read_bytes()
     except FileNotFoundError:
         return None
-    line, newline, seal = content.partition(b"\n")
+    line, newline, checksum_line = content.partition(b"\n")
     line += newline
-    if seal != f"sha256 {hashlib.sha256(line).hexdigest()}\n".encode():
+    if checksum_line != f"sha256 {hashlib.sha256(line).hexdigest()}\n".encode():
         return "its checksum does not match"
     try:
         return msgspec.json.decode(line, type=kind)

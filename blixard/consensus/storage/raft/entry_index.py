@@ -43,8 +43,8 @@ class EntryIndex:
         """Make ``entries`` the end of the log. Their consecutive records start at ``offset``.
 
         ``entries`` must be non-empty and ordered, and must leave no gap. An entry at or below
-        ``base`` lowers the base. That happens when replaying a log whose first segments were
-        deleted, and means that the entries seen so far had been truncated.
+        ``base`` lowers the base and drops all indexed entries. That happens when replaying a log
+        whose first segments were deleted, if a later record overwrote the entries replayed so far.
         """
         first = entries[0].index
         if first <= self.base:
@@ -67,8 +67,8 @@ class EntryIndex:
     def truncate(self, index: int) -> None:
         """Drop the entries from ``index`` onwards. ``index`` must be above the base."""
         if index <= self.last:
-            place = index - self.base - 1
-            del self._offsets[place:], self._totals[place + 1 :]
+            position = index - self.base - 1
+            del self._offsets[position:], self._totals[position + 1 :]
             self._terms.truncate(index)
             self._segments.truncate(index)
 

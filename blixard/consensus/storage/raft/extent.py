@@ -41,15 +41,15 @@ def read_extent(extent: Extent) -> list[Entry]:
         raise _read_error(segment, error) from error
     finally:
         os.close(fd)
-    found: list[Entry] = []
+    entries: list[Entry] = []
     for index, offset in enumerate(extent.offsets, start=extent.first):
         entry = decode_payload(segment.record_at(data, start, offset).payload)
         if not isinstance(entry, Entry) or entry.index != index:
             raise corruption_error(
                 segment.path, offset, f"entry {index} is not at its recorded offset"
             )
-        found.append(entry)
-    return found
+        entries.append(entry)
+    return entries
 
 
 def _read_error(segment: Segment, error: OSError) -> StorageError:

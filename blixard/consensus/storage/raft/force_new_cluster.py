@@ -37,7 +37,8 @@ _READ_BYTES = 16 * 1024 * 1024
 def all_entries(store: RaftStore) -> Iterator[Entry]:
     """Yield every entry after the newest snapshot, whether known to be committed or not.
 
-    An entry that this member acknowledged may have been committed without its knowledge.
+    The cluster may have committed an entry that this member acknowledged, without this member
+    learning of the commit.
     """
     newest, last = store.newest_snapshot, store.last_index()
     index = store.first_index() if newest is None else newest.meta.index + 1

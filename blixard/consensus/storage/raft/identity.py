@@ -19,7 +19,8 @@ class Identity(msgspec.Struct, frozen=True, kw_only=True):
     """Identifies one node of one cluster.
 
     ``incarnation`` increases when a cluster is recovered after losing quorum. Nodes of an earlier
-    incarnation are rejected from then on. An ``agent`` follows a Raft member instead of being one.
+    incarnation are rejected from then on. ``agent`` is true for a node that copies the log from a
+    Raft member without being a member itself.
     """
 
     cluster_id: str
@@ -46,18 +47,18 @@ def read_identity(directory: Path) -> tuple[Identity, int] | None:
 
     Raises INTERNAL if the file is corrupt.
     """
-    found = read_checksummed(directory / IDENTITY, _IdentityFile)
-    if found is None:
+    stored = read_checksummed(directory / IDENTITY, _IdentityFile)
+    if stored is None:
         return None
-    if isinstance(found, _IdentityFile) and found.version != VERSION:
-        found = f"unknown format version {found.version} (this program writes {VERSION})"
-    if isinstance(found, str):
+    if isinstance(stored, _IdentityFile) and stored.version != VERSION:
+        stored = f"unknown format version {stored.version} (this program writes {VERSION})"
+    if isinstance(stored, str):
         raise BlixardError(
             Code.INTERNAL,
             f"the identity file of this member is damaged: {directory / IDENTITY}, offset 0: "
-            f"{found}. {RECOVERY_ADVICE}",
+            f"{stored}. {RECOVERY_ADVICE}",
         )
-    return found.identity, int(found.log_id, 16)
+    return stored.identity, int(stored.log_id, 16)
 
 
 def change_role(directory: Path, *, agent: bool) -> None:
@@ -66,9 +67,9 @@ def change_role(directory: Path, *, agent: bool) -> None:
     The directory must not be open. Raises INTERNAL if the identity file is corrupt and UNAVAILABLE
     if the disk is full.
     """
-    found = read_identity(directory)
-    assert found is not None, "changing the role requires an identity file"
-    identity, log_id = found
+    stored = read_identity(directory)
+    assert stored is not None, "changing the role requires an identity file"
+    identity, log_id = stored
     with translate_write_errors(directory):
         write_identity(directory, msgspec.structs.replace(identity, agent=agent), log_id)
 

@@ -9,8 +9,8 @@
     incoming/             snapshots being received from the leader
 
 The earlier single-node engine used ``log/*.log`` and ``snapshots/*.snapshot``. After the upgrade,
-``log`` contains only a guard file. That engine rejects a log file with a non-numeric name, so the
-guard prevents an old version from starting an empty log in this directory.
+``log`` contains only a guard file, whose name is not a number. The single-node engine refuses to
+start if it finds such a file, so an old version cannot start an empty log in this directory.
 """
 
 from __future__ import annotations

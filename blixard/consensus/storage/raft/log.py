@@ -101,8 +101,8 @@ class RaftLog:
                     "a checkpoint must be the first record of each segment, and must appear "
                     "nowhere else",
                 )
-            if wrong := view.apply_record(payload, segment, offset):
-                raise corruption_error(segment.path, offset, wrong)
+            if problem := view.apply_record(payload, segment, offset):
+                raise corruption_error(segment.path, offset, problem)
 
         log = Log.open(
             directory,
@@ -167,8 +167,9 @@ class RaftLog:
                 f"but the log ends at {last}. {RECOVERY_ADVICE}",
             )
         term = max(state.term, last_term, newest.term)
-        # A torn write may have left entries without their hard state. Clearing the vote in that
-        # case is safe: a vote in the entries' term would have been written earlier.
+        # A torn write may have stored entries of a new term but not the hard state with that term.
+        # Clearing the vote is then safe. If this node had voted in the new term, it would have
+        # synced that term and vote in an earlier write.
         state = HardState(
             term=term,
             vote=state.vote if term == state.term else 0,
@@ -207,8 +208,8 @@ class RaftLog:
     ) -> None:
         """Write the changes as one batch with at most one fdatasync. See `RaftStore.save`.
 
-        :param stored_by_quorum: other nodes store this data, so entries, term and vote do not force
-            a sync. A reset is always synced.
+        :param stored_by_quorum: true if a quorum of other nodes already stores this data. New
+            entries or a new term or vote then do not force an fsync. A reset is always synced.
 
         Raises ValueError, without writing anything, for changes that a correct core never makes.
         """
@@ -217,8 +218,8 @@ class RaftLog:
         if entries and entries[0].index <= base:
             entries = [entry for entry in entries if entry.index > base]
         state = hard_state or view.hard_state
-        if wrong := write_blocker(view, reset, entries, state):
-            raise ValueError(f"invalid write to the log: {wrong}")
+        if problem := write_blocker(view, reset, entries, state):
+            raise ValueError(f"invalid write to the log: {problem}")
         if state == view.hard_state:
             hard_state = None
         if hard_state is None and not entries and reset is None:
@@ -240,8 +241,9 @@ class RaftLog:
     def compact(self, index: int) -> None:
         """Drop the entries up to ``index``, which a durable snapshot must cover.
 
-        Segments without remaining entries are deleted. Their other content is summarized in the
-        checkpoints of later segments. Raises OSError; the log is then valid but longer on disk.
+        Segments without remaining entries are deleted. The hard state that they held is preserved
+        in the checkpoint record that starts each later segment. Raises OSError; the log is then
+        valid but longer on disk.
         """
         with self._lock:
             if index > self._view.entries.base:
@@ -250,12 +252,12 @@ class RaftLog:
         self._log.trim(first.first_index - 1)
 
     def term(self, index: int) -> int:
-        """See `LogStorage`."""
+        """Return the term of entry ``index``. Raises `Compacted` or `Unavailable`."""
         with self._lock:
             return self._view.entries.term(index)
 
     def entries(self, lo: int, hi: int, max_bytes: int) -> list[Entry]:
-        """See `LogStorage`. Entries that are not cached are read from disk.
+        """Return the entries in [lo, hi) that fit in ``max_bytes``, from cache or from disk.
 
         Raises INTERNAL if those entries are corrupt and `StorageError` if they cannot be read.
         """
@@ -263,20 +265,20 @@ class RaftLog:
             hi = self._fitting_end(lo, hi, max_bytes)
             tail_first = self._view.tail.first_index
             middle = hi if tail_first is None else max(lo, min(hi, tail_first))
-            found = self._read_cache.get_range(lo, middle)
+            cached = self._read_cache.get_range(lo, middle)
             extents: list[Extent] = []
-            at = lo + len(found)
-            while at < middle:
-                extents.append(self._view.entries.extent(at, middle))
-                at += len(extents[-1].offsets)
-            newer = self._view.tail.slice(middle, hi)
+            next_index = lo + len(cached)
+            while next_index < middle:
+                extents.append(self._view.entries.extent(next_index, middle))
+                next_index += len(extents[-1].offsets)
+            from_tail = self._view.tail.slice(middle, hi)
             generation = self._generation
-        read = [entry for extent in extents for entry in read_extent(extent)]
-        if read:
+        from_disk = [entry for extent in extents for entry in read_extent(extent)]
+        if from_disk:
             with self._lock:
                 if generation == self._generation:
-                    self._read_cache.put(read)
-        return [*found, *read, *newer]
+                    self._read_cache.put(from_disk)
+        return [*cached, *from_disk, *from_tail]
 
     def _fitting_end(self, lo: int, hi: int, max_bytes: int) -> int:
         """Return ``hi``, lowered if the entries would exceed ``max_bytes``."""

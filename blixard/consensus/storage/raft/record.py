@@ -17,10 +17,11 @@ Records are replayed in the order of writing, and later records override earlier
 - A *checkpoint* starts each segment and summarizes all earlier records, so that earlier segments
   can be deleted once their entries are no longer needed.
 
-One write contains an optional reset, then the entries, then the hard state. In this order, no
-surviving prefix of a write has a commit index beyond the end of the log. A prefix may lack the hard
-state that belongs to its entries. `RaftLog.open` then infers the term from the entries, and the
-core infers which configuration change must be committed.
+One write contains an optional reset, then the entries, then the hard state. A crash may leave only
+a prefix of the write on disk. Because the hard state comes last, the commit index in such a prefix
+is never beyond the end of the log. The prefix may lack the hard state that belongs to its entries.
+`RaftLog.open` then infers the term from the entries, and the Raft core infers which configuration
+change must be committed.
 """
 
 from __future__ import annotations

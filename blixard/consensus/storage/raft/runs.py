@@ -27,10 +27,10 @@ class RunLengthMap(Generic[T]):
 
     def at(self, index: int) -> T:
         """Return the value at ``index``. Raises IndexError if it precedes the first run."""
-        place = bisect_right(self._starts, index) - 1
-        if place < 0:
+        position = bisect_right(self._starts, index) - 1
+        if position < 0:
             raise IndexError(index)
-        return self._values[place]
+        return self._values[position]
 
     def truncate(self, index: int) -> None:
         """Remove the runs that start at or after ``index``."""
@@ -40,6 +40,6 @@ class RunLengthMap(Generic[T]):
 
     def drop_before(self, index: int) -> None:
         """Remove the runs that end before ``index``."""
-        place = bisect_right(self._starts, index) - 1
-        if place > 0:
-            del self._starts[:place], self._values[:place]
+        position = bisect_right(self._starts, index) - 1
+        if position > 0:
+            del self._starts[:position], self._values[:position]

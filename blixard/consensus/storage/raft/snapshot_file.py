@@ -23,8 +23,8 @@ MAGIC = b"BLXDSNP\n"
 VERSION = 2
 PIECE_BYTES = 1024 * 1024
 
-# A large file is synced in steps of this size. A single sync at the end would delay the log's syncs
-# on the same file system.
+# A large file is synced in steps of this size. A single fsync at the end would flush so much data
+# at once that it would delay the log's fsyncs on the same file system.
 SYNC_BYTES = 4 * 1024 * 1024
 
 DIGEST_BYTES = hashlib.sha256().digest_size

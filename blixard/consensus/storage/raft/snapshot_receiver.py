@@ -126,16 +126,16 @@ class SnapshotReceiver:
                 "received",
             )
         with translate_write_errors(self._directory):
-            found = self._verify_and_publish()
-        if isinstance(found, str):
+            snapshot = self._verify_and_publish()
+        if isinstance(snapshot, str):
             self.discard()
             self._complete_path.unlink(missing_ok=True)
             raise BlixardError(
                 Code.INTERNAL,
                 f"the received snapshot at entry {self.offer.meta.index} failed verification "
-                f"({found}): it was discarded and must be sent again from the beginning",
+                f"({snapshot}): it was discarded and must be sent again from the beginning",
             )
-        return found
+        return snapshot
 
     def close(self) -> None:
         """Close the file, keeping the data so that a transfer of the same offer can resume."""
@@ -159,13 +159,13 @@ class SnapshotReceiver:
         if self._fd < 0:
             return find_received(self._directory, self.offer)
         self._save_progress()
-        found = _check_against_offer(self._partial_path, self.offer)
-        if isinstance(found, SnapshotFile):
-            found = replace(found, path=self._partial_path.replace(self._complete_path))
+        snapshot = _check_against_offer(self._partial_path, self.offer)
+        if isinstance(snapshot, SnapshotFile):
+            snapshot = replace(snapshot, path=self._partial_path.replace(self._complete_path))
             sync_directory_entries(self._directory)
             (self._directory / _PROGRESS_FILE).unlink(missing_ok=True)
         self._close_file()
-        return found
+        return snapshot
 
     def _resume(self) -> None:
         """Open the partial file and position it after the bytes known to be durable."""
@@ -174,16 +174,18 @@ class SnapshotReceiver:
             self._offset = self.offer.ref.size
             return
         progress = read_checksummed(self._directory / _PROGRESS_FILE, _Progress)
-        keep = 0
+        durable_bytes = 0
         if isinstance(progress, _Progress) and progress.offer == self.offer:
-            keep = progress.offset
+            durable_bytes = progress.offset
         elif progress is not None:
             _discard_partial(self._directory)
         self._fd = os.open(self._partial_path, os.O_RDWR | os.O_CREAT, FILE_MODE)
         try:
             self._reset()
-            if isinstance(progress, _Progress) and not self._rehash(keep, progress.sha256):
-                _log.warning("partial_snapshot_damaged", file=str(self._partial_path), bytes=keep)
+            if isinstance(progress, _Progress) and not self._rehash(durable_bytes, progress.sha256):
+                _log.warning(
+                    "partial_snapshot_damaged", file=str(self._partial_path), bytes=durable_bytes
+                )
                 self._reset()
             self._set_rollback_point()
             self._roll_back()
@@ -274,13 +276,13 @@ def find_received(directory: Path, offer: SnapshotOffer) -> SnapshotFile | str:
 
 def _check_against_offer(path: Path, offer: SnapshotOffer) -> SnapshotFile | str:
     try:
-        found = read_snapshot(path)
+        snapshot = read_snapshot(path)
     except FileNotFoundError:
         return "it is missing or incomplete"
-    if isinstance(found, str):
-        return found
-    if found.ref != offer.ref:
+    if isinstance(snapshot, str):
+        return snapshot
+    if snapshot.ref != offer.ref:
         return "its length or checksum does not match the offer"
-    if found.meta != offer.meta:
+    if snapshot.meta != offer.meta:
         return "its entry or configuration does not match the offer"
-    return found
+    return snapshot

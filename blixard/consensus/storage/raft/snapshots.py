@@ -4,8 +4,8 @@ The two newest snapshots are kept, along with the log since the older snapshot. 
 newest snapshot therefore causes a longer replay but no data loss.
 
 A snapshot at index 0 has no data. A joining member starts with such a snapshot and an empty
-configuration. So does a node upgraded without a snapshot, with itself as the only voter (see
-`blixard.consensus.storage.raft.upgrade`).
+configuration. A node that is upgraded from the single-node engine without a snapshot also starts
+with such a snapshot, with itself as the only voter (see `blixard.consensus.storage.raft.upgrade`).
 """
 
 from __future__ import annotations
@@ -66,11 +66,11 @@ class SnapshotDirectory:
         remove_temporaries(directory)
         reasons: list[str] = []
         for path in reversed(_paths(directory)):
-            found = read_snapshot(path)
-            if isinstance(found, SnapshotFile):
-                return cls(directory, found)
-            _log.error("snapshot_damaged", file=str(path), reason=found)
-            reasons.append(f"{path}, offset 0: {found}")
+            snapshot = read_snapshot(path)
+            if isinstance(snapshot, SnapshotFile):
+                return cls(directory, snapshot)
+            _log.error("snapshot_damaged", file=str(path), reason=snapshot)
+            reasons.append(f"{path}, offset 0: {snapshot}")
             path.replace(path.with_name(path.name + _DAMAGED_SUFFIX))
             sync_directory_entries(directory)
         raise BlixardError(
@@ -80,11 +80,11 @@ class SnapshotDirectory:
         )
 
     def save(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> SnapshotFile:
-        """Save the state after ``meta.index`` durably and keep only the newest `RETAINED_SNAPSHOTS`
-        snapshots.
+        """Save the state after ``meta.index`` durably, and delete old snapshots.
 
-        Raises like `write_snapshot`, or `Compacted` if a newer snapshot exists by the time the
-        write finishes. Existing snapshots are then unchanged.
+        The newest `RETAINED_SNAPSHOTS` snapshots are kept. Raises the same errors as
+        `write_snapshot`, or `Compacted` if a newer snapshot exists by the time the write finishes.
+        Existing snapshots are then unchanged.
         """
 
         def begin_publishing() -> None:

@@ -146,28 +146,28 @@ class RaftStore:
         return self._log.hard_state, self._snapshots.newest.meta.conf_state
 
     def entries(self, lo: int, hi: int, max_bytes: int) -> Sequence[Entry]:
-        """See `LogStorage`. Entries that are not cached are read from disk.
+        """Return the entries in [lo, hi) that fit in ``max_bytes``, from cache or from disk.
 
         Raises INTERNAL if those entries are corrupt and `StorageError` if they cannot be read.
         """
         return self._log.entries(lo, hi, max_bytes)
 
     def term(self, index: int) -> int:
-        """See `LogStorage`."""
+        """Return the term of entry ``index``. Raises `Compacted` or `Unavailable`."""
         return self._log.term(index)
 
     def first_index(self) -> int:
-        """See `LogStorage`."""
+        """Return the first index that `entries` can return."""
         return self._log.first_index
 
     def last_index(self) -> int:
-        """See `LogStorage`."""
+        """Return the last index in the log."""
         return self._log.last_index
 
     def snapshot(self) -> Snapshot:
         """See `LogStorage`. The data is an encoded `SnapshotRef`, not the state.
 
-        The driver sends the bytes of `newest` separately. The recipient stores them with
+        The driver sends the bytes of `newest_snapshot` separately. The recipient stores them with
         `receive_snapshot` before it passes the message to its core.
         """
         newest = self.newest_snapshot
@@ -224,9 +224,10 @@ class RaftStore:
                 discard_complete(self._directory / INCOMING, snapshot.meta.index)
 
     def save_committed(self, hard_state: HardState, entries: Sequence[Entry]) -> None:
-        """Store committed entries on an agent, without a sync because a quorum stores them.
+        """Store committed entries on an agent node, which copies the log without being a member.
 
-        Entries lost in a power failure are fetched again. Raises the same errors as `save`.
+        There is no fsync, because a quorum already stores the entries. Entries lost in a power
+        failure are fetched again. Raises the same errors as `save`.
         """
         self._log.save(hard_state, entries, must_sync=False, stored_by_quorum=True)
 
@@ -251,7 +252,8 @@ class RaftStore:
         self._check_term(meta)
         with translate_write_errors(self._directory):
             saved = self._snapshots.save(meta, chunks)
-            # The core only installs snapshots that are ahead of the applied index.
+            # The core installs only snapshots that are ahead of the applied index, so received
+            # snapshots up to this index will never be used.
             discard_complete(self._directory / INCOMING, meta.index)
         return saved
 
@@ -291,10 +293,10 @@ class RaftStore:
         if (newest.meta, newest.ref) == (offer.meta, offer.ref):
             return
         with translate_write_errors(self._directory):
-            found = find_received(self._directory / INCOMING, offer)
-            if isinstance(found, str):
+            received = find_received(self._directory / INCOMING, offer)
+            if isinstance(received, str):
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
-                    f"the snapshot at entry {offer.meta.index} has not been received: {found}",
+                    f"the snapshot at entry {offer.meta.index} has not been received: {received}",
                 )
-            self._snapshots.adopt(found)
+            self._snapshots.adopt(received)

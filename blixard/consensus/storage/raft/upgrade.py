@@ -3,8 +3,9 @@
 Entries keep their indexes and get term 1, in which the node is recorded as having voted for itself.
 All entries count as committed, because the old engine acknowledged every synced entry and applied
 its entire log at startup. The newest snapshot is carried over, with the node as the only voter. If
-there is no snapshot, a redundant entry that adds the node as a voter is appended. A member that
-joins later replays the log from an empty configuration and needs that entry.
+there is no snapshot, an entry that adds the node as a voter is appended. That entry changes nothing
+on this node, but a member that joins later replays the log from an empty configuration and would
+otherwise never learn of the first voter.
 
 The old files are unchanged until the new files are durable. The steps are:
 
@@ -73,9 +74,9 @@ def upgrade_single_node(directory: Path, identity: Identity) -> None:
         make_directory(directory)
         lock = DirectoryLock.acquire(directory)
         try:
-            done = read_identity(directory)
-            if done is not None:
-                check_identity(directory, done[0], identity)
+            stored_identity = read_identity(directory)
+            if stored_identity is not None:
+                check_identity(directory, stored_identity[0], identity)
             elif state_of(directory) is DirectoryState.SINGLE_NODE:
                 _convert(directory, identity)
             else:

@@ -51,8 +51,8 @@ class LogView:
                 self.entries.extend((payload,), segment, offset)
                 self.tail.extend((payload,))
             case HardState():
-                if objection := hard_state_regression(self.hard_state, payload):
-                    return objection
+                if regression := hard_state_regression(self.hard_state, payload):
+                    return regression
                 self.hard_state = payload
             case Reset():
                 self.entries.reset(payload.index, payload.term)
@@ -98,8 +98,8 @@ class LogView:
                 f"{replayed}"
             )
         # The checkpoint's hard state may be ahead if unsynced records before it were rolled back.
-        if wrong := hard_state_regression(self.hard_state, checkpoint.hard_state):
-            return wrong
+        if problem := hard_state_regression(self.hard_state, checkpoint.hard_state):
+            return problem
         self.hard_state = checkpoint.hard_state
         return ""
 
@@ -138,17 +138,17 @@ def write_blocker(
     view: LogView, reset: Reset | None, entries: Sequence[Entry], state: HardState
 ) -> str:
     """Return the reason why these changes must not be written to the log, or '' if they may."""
-    if wrong := hard_state_regression(view.hard_state, state):
-        return wrong
+    if problem := hard_state_regression(view.hard_state, state):
+        return problem
     last = reset.index if reset else view.entries.last
     if entries:
         first = entries[0].index
-        if len(entries) > 1 and (wrong := _ordering_error(entries)):
-            return wrong
+        if len(entries) > 1 and (problem := _ordering_error(entries)):
+            return problem
         if first > last + 1:
             return f"entry {first} would leave a gap after {last}"
-        if reset is None and (wrong := _overwrite_error(view, entries)):
-            return wrong
+        if reset is None and (problem := _overwrite_error(view, entries)):
+            return problem
         last = entries[-1].index
     if state.commit > last:
         return f"commit index {state.commit} is past the last entry, {last}"

@@ -12,8 +12,10 @@ from h2.errors import ErrorCodes
 from blixard.transport.grpc.http2.faults import ConnectionFault
 
 PAYLOAD_BYTES_MAX = 32_768
-"""Maximum frame size. The cost is per frame, so uploads benefit from large frames. A client that
-never completes a frame makes the server buffer this much.
+"""Maximum frame size.
+
+Processing costs time per frame, so uploads benefit from large frames. A client that never completes
+a frame makes the server buffer this much.
 """
 
 HEADER_BLOCK_BYTES_MAX = 64 * 1024
@@ -29,8 +31,9 @@ _END_STREAM = 1
 
 
 class FrameBuffer:
-    """Buffers bytes (`add`) and returns complete frames (`take_frames`). `has_more`: input
-    remains.
+    """Buffers bytes (`add`) and returns complete frames (`take_frames`).
+
+    `has_more` is true if `take_frames` stopped at its limit while input remained.
     """
 
     def __init__(self) -> None:
@@ -60,14 +63,14 @@ class FrameBuffer:
 
         :raises ConnectionFault: if a frame is too long, or too many frames have no payload.
         """
-        data, kept = self._data, []
+        data, parts = self._data, []
         size = len(data)
         at = begin = 0
         if self._preface_remaining:
             at = min(self._preface_remaining, size)
             self._preface_remaining -= at
-        left = max_frames
-        while left and size - at >= _FRAME_HEADER_BYTES:
+        frames_left = max_frames
+        while frames_left and size - at >= _FRAME_HEADER_BYTES:
             length = data[at] << 16 | data[at + 1] << 8 | data[at + 2]
             if length > PAYLOAD_BYTES_MAX:
                 raise ConnectionFault(
@@ -81,13 +84,13 @@ class FrameBuffer:
             if kind == _GOAWAY:
                 # Hide GOAWAY from h2, which would also end the calls in progress.
                 self.goaway_received = True
-                kept.append(data[begin:at])
+                parts.append(data[begin:at])
                 begin = end
             at = end
-            left -= 1
-        self.has_more = not left and at < size
+            frames_left -= 1
+        self.has_more = not frames_left and at < size
         self._data = data[at:]
-        return b"".join((*kept, data[begin:at])) if kept else data[begin:at]
+        return b"".join((*parts, data[begin:at])) if parts else data[begin:at]
 
     def _check_frame(self, kind: int, flags: int, length: int) -> None:
         if kind == _HEADERS:

@@ -31,7 +31,7 @@ HEADERS_BYTES_MAX = 32 * 1024
 """Maximum header list size, as RFC 9113 counts it."""
 
 _CONNECTION_WINDOW_BYTES = 16 * MIB
-"""The flow control window across all streams. The client's allowance limits buffered data."""
+"""The flow control window across all streams. The client's memory budget limits buffered data."""
 
 PART_BYTES = 16_384
 """The largest frame that is sent. Every client accepts this size."""
@@ -41,8 +41,9 @@ _KEEPALIVE_PING, _GOAWAY_PING = b"blixard?", b"blixard!"
 # At debug level hpack logs every header, including tokens.
 logging.getLogger("hpack").setLevel(logging.INFO)
 
-# h2 calls repr on every received frame, for a log that it does not write. That repr converts the
-# complete payload to hexadecimal in order to show 20 digits.
+# h2 calls repr on every received frame for a trace log, even though that log is disabled. The
+# default repr is slow, because it converts the complete payload to hexadecimal in order to show 20
+# digits.
 type.__setattr__(Frame, "__repr__", object.__repr__)
 
 
@@ -124,7 +125,9 @@ class Session:
                 SettingCodes.MAX_HEADER_LIST_SIZE: HEADERS_BYTES_MAX,
             }
         )
-        # h2 would apply the limit only after the batch that contains the client's acknowledgement.
+        # Apply the larger frame size now. h2 would apply it only after processing the batch that
+        # contains the client's SETTINGS acknowledgement, and would reject large frames in that
+        # batch.
         self._http.max_inbound_frame_size = PAYLOAD_BYTES_MAX
         self._http.increment_flow_control_window(_CONNECTION_WINDOW_BYTES - WINDOW_BYTES)
         self._event_handlers: dict[type[events.Event], Callable[[Any], None]] = {
@@ -147,24 +150,25 @@ class Session:
             received = self._http.receive_data(data)
         except ProtocolError as error:
             raise ConnectionFault(error.error_code, str(error)) from error
-        # h2 has already processed the complete batch, so streams reset in it cannot be answered.
+        # h2 has already processed the complete batch. A stream that the client reset anywhere in
+        # the batch is therefore closed and must not be answered.
         self._reset_stream_ids = {
             event.stream_id for event in received if isinstance(event, events.StreamReset)
         }
-        for number in self._reset_stream_ids:
-            self._on_reset(number)
+        for stream_id in self._reset_stream_ids:
+            self._on_reset(stream_id)
         for event in received:
             if (handler := self._event_handlers.get(type(event))) is not None:
                 handler(event)
 
     def _on_request(self, event: events.RequestReceived) -> None:
-        number = event.stream_id
-        if number in self._reset_stream_ids:
+        stream_id = event.stream_id
+        if stream_id in self._reset_stream_ids:
             return
         if self._draining or len(self._streams) >= STREAMS_MAX:
-            self._http.reset_stream(number, ErrorCodes.REFUSED_STREAM)
+            self._http.reset_stream(stream_id, ErrorCodes.REFUSED_STREAM)
             return
-        stream = self._streams[number] = Stream(number)
+        stream = self._streams[stream_id] = Stream(stream_id)
         stream.ended = event.stream_ended is not None
         self._listener.on_stream_opened(stream, event.headers)
 
@@ -220,15 +224,16 @@ class Session:
         return not self._streams
 
     def output(self, max_bytes: int) -> bytes:
-        """Return the bytes to write now, with about `max_bytes` bytes of data, round robin by
-        stream.
+        """Return the bytes to write now, including about `max_bytes` bytes of stream data.
+
+        The streams are served round robin.
         """
         while self._ready and max_bytes > 0:
             stream = next(iter(self._ready))
             del self._ready[stream]
             max_bytes -= self._send_next_part(stream)
-        farewell, self._goaway_frame = self._goaway_frame, b""
-        return farewell + self._http.data_to_send()
+        goaway, self._goaway_frame = self._goaway_frame, b""
+        return goaway + self._http.data_to_send()
 
     def send_headers(self, stream: Stream, headers: Headers) -> None:
         """Queue the response headers."""
@@ -293,17 +298,16 @@ class Session:
             stream.sent_at_last_check = stream.sent_bytes
 
     def drain(self) -> None:
-        """Stop accepting streams. Open streams continue; `goaway_acked` is set when no more can
-        arrive.
+        """Stop accepting new streams. Open streams continue.
 
-        h2 closes the connection when it sends GOAWAY (python-hyper/h2 issue 1181), so this GOAWAY
-        frame bypasses h2.
+        `goaway_acked` is set once no more streams can arrive. h2 closes the connection when it
+        sends GOAWAY (python-hyper/h2 issue 1181), so this GOAWAY frame bypasses h2.
         """
         if self._closed:
             return
         self._draining = True
-        farewell = GoAwayFrame(last_stream_id=self._http.highest_inbound_stream_id)
-        self._goaway_frame += self._http.data_to_send() + farewell.serialize()
+        goaway = GoAwayFrame(last_stream_id=self._http.highest_inbound_stream_id)
+        self._goaway_frame += self._http.data_to_send() + goaway.serialize()
         self._http.ping(_GOAWAY_PING)
 
     def close(self, reason: ErrorCodes = ErrorCodes.NO_ERROR) -> None:
@@ -316,29 +320,30 @@ class Session:
 
     def _send_next_part(self, stream: Stream) -> int:
         """Send a stream's next part, as flow control permits. Return the number of data bytes."""
-        http, number, waiting = self._http, stream.id, stream.send_buffer
+        http, stream_id, buffered = self._http, stream.id, stream.send_buffer
         if stream.headers is not None:
-            http.send_headers(number, stream.headers)
+            http.send_headers(stream_id, stream.headers)
             stream.headers = None
         size = 0
-        if waiting:
-            size = min(len(waiting), http.local_flow_control_window(number), PART_BYTES)
+        if buffered:
+            size = min(len(buffered), http.local_flow_control_window(stream_id), PART_BYTES)
             if size <= 0:
                 self._blocked[stream] = None
                 return 0
-            http.send_data(number, bytes(waiting[:size]))
-            del waiting[:size]
+            http.send_data(stream_id, bytes(buffered[:size]))
+            del buffered[:size]
             stream.sent_bytes += size
             self._memory.release(size)
-            if waiting:
+            if buffered:
                 self._ready[stream] = None
                 return size
             self._listener.on_drained(stream)
         if stream.trailers is not None:
-            http.send_headers(number, stream.trailers, end_stream=True)
+            http.send_headers(stream_id, stream.trailers, end_stream=True)
             if not stream.ended:
-                # Section 8.1: the response is complete and the rest of the request is not needed.
-                http.reset_stream(number, ErrorCodes.NO_ERROR)
+                # RFC 9113, section 8.1: the response is complete, so the rest of the request is not
+                # needed.
+                http.reset_stream(stream_id, ErrorCodes.NO_ERROR)
             self._remove_stream(stream)
         return size
 

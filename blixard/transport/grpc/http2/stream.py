@@ -11,7 +11,11 @@ WINDOW_BYTES = 65_535
 
 
 class Stream:
-    """A stream's state. `ended`: the client has sent everything. `closed`: sending has ended."""
+    """The state of a stream.
+
+    `ended` is true once the client has sent its complete request. `closed` is true once the server
+    can send nothing more on the stream.
+    """
 
     __slots__ = (
         "closed",

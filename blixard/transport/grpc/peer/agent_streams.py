@@ -1,4 +1,7 @@
-"""Streams committed entries from a Raft member to an agent node, and serves read indexes."""
+"""Streams committed entries from a Raft member to an agent node, and serves read indexes.
+
+An agent node copies the log without being a Raft member.
+"""
 
 from __future__ import annotations
 
@@ -16,18 +19,18 @@ _index_decoder = msgspec.msgpack.Decoder(int)
 
 
 async def follow(streams: PeerStreams, to: int, after: int) -> AsyncGenerator[bytes, None]:
-    """As Network.follow."""
-    line = streams.open(to, FOLLOW)
+    """Yield a member's update frames for the entries after index ``after``."""
+    stream = streams.open(to, FOLLOW)
     try:
-        await line.wait_accepted()
-        await line.write(_encoder.encode(after))
+        await stream.wait_accepted()
+        await stream.write(_encoder.encode(after))
         while True:
-            yield await line.read()
+            yield await stream.read()
     except BlixardError:
         streams.reset_backoff(to, FOLLOW)
         raise
     finally:
-        line.close()
+        stream.close()
 
 
 async def serve_follow(
@@ -37,19 +40,19 @@ async def serve_follow(
     first = await anext(frames, None)
     if first is None:
         return  # the agent node has disconnected
-    async with aclosing(inbox.stream_updates(agent, _index_decoder.decode(first))) as news:
-        async for frame in news:
+    async with aclosing(inbox.stream_updates(agent, _index_decoder.decode(first))) as updates:
+        async for frame in updates:
             yield frame
 
 
 async def read_index(streams: PeerStreams, to: int) -> int:
-    """As Network.read_index."""
-    line = streams.open(to, READ_INDEX)
+    """Request a read index from a member."""
+    stream = streams.open(to, READ_INDEX)
     try:
-        await line.wait_accepted()
-        return _index_decoder.decode(await line.read())
+        await stream.wait_accepted()
+        return _index_decoder.decode(await stream.read())
     finally:
-        line.close()
+        stream.close()
 
 
 async def serve_read_index(inbox: Inbox) -> AsyncGenerator[bytes, None]:

@@ -42,7 +42,8 @@ _OPTIONS = (
     ("grpc.max_send_message_length", -1),
     ("grpc.initial_reconnect_backoff_ms", 100),
     ("grpc.max_reconnect_backoff_ms", 1000),
-    # The timeout of one attempt. The next attempt finds a link that has recovered.
+    # Despite its name, this option is the timeout of one connection attempt. It is short so that a
+    # new attempt soon finds a link that has recovered.
     ("grpc.min_reconnect_backoff_ms", 5000),
     ("grpc.use_local_subchannel_pool", 1),
     ("grpc.enable_http_proxy", 0),
@@ -54,8 +55,10 @@ _log = structlog.get_logger(__name__)
 
 
 class TrafficClass(Enum):
-    """The traffic class of a connection. To avoid head-of-line blocking, images do not share a
-    connection with Raft messages or with calls.
+    """The traffic class of a connection.
+
+    Raft messages, bulk traffic (API calls, snapshots and replication) and images each have their
+    own connection, to avoid head-of-line blocking.
     """
 
     RAFT = "raft"
@@ -65,8 +68,10 @@ class TrafficClass(Enum):
 
 @dataclass
 class Connection:
-    """A channel to one node. `is_superseded`: the channel was replaced, as for a new address or
-    key.
+    """A channel to one node.
+
+    `is_superseded` is true once the channel has been replaced, for example because the node has a
+    new address or this node has a new certificate.
     """
 
     channel: Any
@@ -78,7 +83,8 @@ class Channels:
     """One connection per node and traffic class, created on first use.
 
     :param identity: this node's identity.
-    :param incarnation: the cluster incarnation as this node knows it.
+    :param incarnation: the cluster incarnation as this node knows it. The incarnation increases
+        each time the cluster is recovered from lost quorum.
     :param address: this node's advertised ``HOST:PORT``, sent with each call.
     :param find_address: returns a node's address for its number, or '' if unknown.
     """
@@ -104,8 +110,8 @@ class Channels:
         self._credentials = grpc.ssl_channel_credentials(
             credentials.ca_cert_pem, credentials.key_pem, credentials.cert_pem
         )
-        for member, lane in tuple(self._connections):
-            self.replace(member, lane)
+        for member, traffic_class in tuple(self._connections):
+            self.replace(member, traffic_class)
 
     def advertise(self, address: str) -> None:
         """Advertise a new address for this node."""
@@ -117,40 +123,44 @@ class Channels:
         :raises BlixardError: UNAVAILABLE if the node's address is not known.
         """
         target = self._find_address(member)
-        held = self._connections.get((member, traffic_class))
-        if held is not None and held.target != target:
+        connection = self._connections.get((member, traffic_class))
+        if connection is not None and connection.target != target:
             self.replace(member, traffic_class)
-            held = None
-        if held is None:
+            connection = None
+        if connection is None:
             if not target:
                 raise BlixardError(
                     Code.UNAVAILABLE,
                     f"the address of member {member} is not known",
                     retry_after=1.0,
                 )
-            held = self._connections[member, traffic_class] = Connection(
+            connection = self._connections[member, traffic_class] = Connection(
                 self._new_channel(member, target), target
             )
-        return held
+        return connection
 
     def on_contact(self, member: int) -> None:
         """Handle contact from a node: use its current address, and skip any reconnect backoff."""
         target = self._find_address(member)
-        for lane in TrafficClass:
-            held = self._connections.get((member, lane))
-            if held is not None and held.target != target:
-                self.replace_outdated(member, lane)
-            self.reset_backoff(member, lane)
+        for traffic_class in TrafficClass:
+            connection = self._connections.get((member, traffic_class))
+            if connection is not None and connection.target != target:
+                self.replace_outdated(member, traffic_class)
+            self.reset_backoff(member, traffic_class)
 
     def reset_backoff(self, member: int, traffic_class: TrafficClass) -> None:
         """Replace a failed connection, so that the next use reconnects without backoff."""
-        held = self._connections.get((member, traffic_class))
+        connection = self._connections.get((member, traffic_class))
         failed = grpc.ChannelConnectivity.TRANSIENT_FAILURE
-        if held is not None and held.channel.get_state() is failed:
+        if connection is not None and connection.channel.get_state() is failed:
             self.replace(member, traffic_class)
 
     def replace_outdated(self, member: int, traffic_class: TrafficClass) -> None:
-        """Replace a connection to an outdated address. Calls continue only if it is connected."""
+        """Replace a connection to an outdated address.
+
+        Calls in progress continue if the old connection is established. Otherwise they are
+        cancelled.
+        """
         ready = (
             self._connections[member, traffic_class].channel.get_state()
             is grpc.ChannelConnectivity.READY
@@ -164,16 +174,16 @@ class Channels:
         grace: float | None = _REPLACED_GRACE_SECONDS,
     ) -> None:
         """Make the next use open a new connection. Existing calls get `grace` seconds."""
-        held = self._connections.pop((member, traffic_class), None)
-        if held is not None:
-            held.is_superseded = True
-            self._close(held, grace)
+        connection = self._connections.pop((member, traffic_class), None)
+        if connection is not None:
+            connection.is_superseded = True
+            self._close(connection, grace)
 
     def forget(self, member: int) -> None:
         """End all calls to a node."""
-        for lane in TrafficClass:
-            if (held := self._connections.pop((member, lane), None)) is not None:
-                self._close(held, None)
+        for traffic_class in TrafficClass:
+            if (connection := self._connections.pop((member, traffic_class), None)) is not None:
+                self._close(connection, None)
 
     async def close(self) -> None:
         """End all calls, including those on replaced connections."""

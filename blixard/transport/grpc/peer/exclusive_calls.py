@@ -10,8 +10,9 @@ from blixard.model.errors import BlixardError, Code
 
 
 class ExclusiveCalls:
-    """Ends a peer's previous call before its new call starts. After a reconnect, data from the old
-    connection therefore cannot arrive after newer data.
+    """Ends a peer's previous call before its new call starts.
+
+    After a reconnect, data from the old connection therefore cannot arrive after newer data.
     """
 
     def __init__(self) -> None:
@@ -24,13 +25,13 @@ class ExclusiveCalls:
 
         :raises BlixardError: UNAVAILABLE when a newer call arrives.
         """
-        before = self._timeouts.get(key)
+        previous = self._timeouts.get(key)
         limit = asyncio.timeout(None)
         try:
             async with limit:
                 self._timeouts[key] = limit
-                if before is not None:
-                    before.reschedule(asyncio.get_running_loop().time())
+                if previous is not None:
+                    previous.reschedule(asyncio.get_running_loop().time())
                 async with self._locks.setdefault(key, asyncio.Lock()):
                     yield
         except TimeoutError as error:

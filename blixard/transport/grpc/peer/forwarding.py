@@ -20,7 +20,9 @@ ADDRESS_KEY = "blixard-address"
 
 
 class Forwarder:
-    """Implements `blixard.services.routing.Peers` and
+    """Forwards calls to other nodes over gRPC.
+
+    Implements `blixard.services.routing.Peers` and
     `blixard.transport.strategy.peers.PeerTransport`.
     """
 
@@ -28,17 +30,17 @@ class Forwarder:
         self._channels = channels
 
     async def unary(self, to: int, call: Call) -> Value:
-        """As Peers.unary."""
+        """Forward a unary or upload call to node `to` and return the reply."""
         return await forwarding.unary(self.endpoint(to, call), call)
 
     async def stream(self, to: int, call: Call) -> AsyncGenerator[Value, None]:
-        """As Peers.stream."""
+        """Forward a streaming call to node `to` and yield its replies."""
         async with aclosing(forwarding.stream(self.endpoint(to, call), call)) as items:
             async for item in items:
                 yield item
 
     def endpoint(self, to: int, call: Call | None) -> GrpcClient:
-        """As Wire.endpoint."""
+        """Return an endpoint that acts for the principal of `call`, or for this node if None."""
         connection = self._channels.connection_to(to, TrafficClass.BULK)
         metadata: tuple[tuple[str, str | bytes], ...] = self._channels.metadata
         if call is not None:

@@ -17,7 +17,10 @@ from blixard.consensus.core.messages import Entry, Message
 from blixard.model.errors import BlixardError, Code
 
 FRAME_BYTES = 256 * 1024
-"""A longer batch is split. This size takes 20 ms at 100 Mbit/s."""
+"""A longer batch is split, so that heartbeats can be sent between its pieces.
+
+Sending one frame of this size takes 20 ms at 100 Mbit/s.
+"""
 
 
 class _FrameKind(IntEnum):
@@ -49,11 +52,11 @@ class MessageEncoder:
 
     def _encode_entries(self, entries: tuple[Entry, ...]) -> msgspec.Raw:
         # Keyed by identity, because comparing entries costs as much as encoding them.
-        held = self._entry_cache.get(id(entries))
-        if held is None:
-            held = entries, msgspec.Raw(_encoder.encode(entries))
-            self._entry_cache[id(entries)] = held
-        return held[1]
+        cached = self._entry_cache.get(id(entries))
+        if cached is None:
+            cached = entries, msgspec.Raw(_encoder.encode(entries))
+            self._entry_cache[id(entries)] = cached
+        return cached[1]
 
 
 def encode_batch(messages: Sequence[bytes]) -> bytes:

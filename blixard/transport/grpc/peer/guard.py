@@ -38,6 +38,7 @@ class MembershipGuard:
 
     def identify(self, context: Any) -> NodeIdentity:
         """Return the identity of the calling node.
+
         :raises BlixardError: if it is refused.
         """
         pem = context.auth_context().get("x509_pem_cert", [b""])[0]

@@ -38,9 +38,10 @@ class HandshakeTracker:
     def record_authenticated(self, address: str) -> None:
         """Record a call from `address` with a certificate from the cluster CA."""
         now = asyncio.get_running_loop().time()
-        seen = self._seen.get(address)
-        if seen is None or now - seen > _SAME_CONNECTION_SECONDS:
-            # Capped, so that an old connection that resumes cannot mask a later failed handshake.
+        last_call_at = self._seen.get(address)
+        if last_call_at is None or now - last_call_at > _SAME_CONNECTION_SECONDS:
+            # Never count more authenticated connections than pending ones. Otherwise a call on an
+            # old, idle connection would be counted as new and could mask a later failed handshake.
             self._authenticated = min(self._authenticated + 1, self._pending)
             if len(self._seen) >= _ADDRESSES_MAX:
                 self._seen = {

@@ -39,8 +39,8 @@ _log = structlog.get_logger(__name__)
 class PeerCallbacks:
     """Callbacks about the other nodes. The lookups use the latest state.
 
-    - `is_member`: whether (name, number) is a current member. Before any state exists, every node
-      is.
+    - `is_member`: whether (name, number) is a current member. Until this node has received the
+      cluster state, every node counts as a member.
     - `address`: a node's ``HOST:PORT`` in the members table, or ''.
     - `on_refusal`: called with the reason (see `blixard.transport.admission`) for each refused
       caller, for ``blixard_peers_refused_total``.
@@ -58,9 +58,10 @@ def _log_failure(error: BaseException) -> None:
 class PeerNetwork:
     """A node's connections to other nodes. Implements `blixard.consensus.raft.ports.Network`.
 
-    Nothing is sent before `listen` is called. Raft traffic uses `streams`, which may be replaced
-    until then. `serve_stream` serves incoming peer streams from any transport. `forwarder` is for
-    `blixard.services.routing.Router`. `addresses` tracks the other nodes' addresses.
+    Nothing is sent before `listen` is called. Raft traffic uses `streams`, which the owner may
+    replace before calling `listen`. `serve_stream` serves incoming peer streams from any transport.
+    `forwarder` forwards API calls for `blixard.services.routing.Router`. `addresses` tracks the
+    other nodes' addresses.
 
     :param address: this node's advertised ``HOST:PORT``.
     :param on_failure: called with an unexpected exception, after which a node may receive no more
@@ -157,27 +158,28 @@ class PeerNetwork:
             await proposer.close()
 
     def send(self, to: int, messages: Sequence[Message]) -> None:
-        """As Network.send."""
+        """Queue Raft messages for one member and return immediately."""
         self._sender(to).send(messages)
-        # A Raft round sends all its messages before the loop runs anything else.
+        # The Raft driver sends a batch of messages to all nodes without yielding to the event loop,
+        # so the cache is no longer needed in the next iteration.
         asyncio.get_running_loop().call_soon(self._encoder.clear_cache)
 
     async def send_snapshot(self, to: int, message: Message, snapshot: SnapshotFile) -> None:
-        """As Network.send_snapshot."""
+        """Send a snapshot's data and SNAP message to a member."""
         await snapshots.send(self.streams, to, message, snapshot)
 
     async def propose(self, to: int, payloads: Sequence[bytes]) -> LogPosition:
-        """As Network.propose."""
+        """Ask the leader to append commands, and return their position in its log."""
         if (proposer := self._proposers.get(to)) is None:
             proposer = self._proposers[to] = Proposer(to, self.streams, on_failure=self._on_failure)
         return await proposer.propose(payloads)
 
     def follow(self, to: int, after: int) -> AsyncGenerator[bytes, None]:
-        """As Network.follow."""
+        """Yield a member's update frames for the entries after index ``after``."""
         return agent_streams.follow(self.streams, to, after)
 
     async def read_index(self, to: int) -> int:
-        """As Network.read_index."""
+        """Request a read index from a member."""
         return await agent_streams.read_index(self.streams, to)
 
     async def close(self, grace_seconds: float = 1.0) -> None:

@@ -7,8 +7,10 @@ from collections import deque
 from blixard.transport.grpc.peer import frames
 
 BYTES_MAX = 64 * 1024 * 1024
-"""The queue limit. The leader's limit for entries in flight must be lower, or its messages would be
-dropped repeatedly.
+"""The size limit of the queue.
+
+The leader's limit for entries in flight must be lower. Otherwise the queue would overflow and drop
+messages repeatedly.
 """
 
 
@@ -62,10 +64,10 @@ class Outbox:
 
     def _next_batch(self) -> list[bytes]:
         """Return the messages that fit into one frame, or a single longer message."""
-        found: list[bytes] = []
+        batch: list[bytes] = []
         size = 0
-        while self._messages and (not found or size + len(self._messages[0]) < frames.FRAME_BYTES):
-            found.append(self._messages.popleft())
-            size += len(found[-1])
+        while self._messages and (not batch or size + len(self._messages[0]) < frames.FRAME_BYTES):
+            batch.append(self._messages.popleft())
+            size += len(batch[-1])
         self._bytes -= size
-        return found
+        return batch

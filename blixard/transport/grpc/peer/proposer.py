@@ -43,14 +43,14 @@ _responses_decoder = msgspec.msgpack.Decoder(tuple[_Response, ...])
 
 async def serve_proposals(inbox: Inbox, frame: bytes) -> bytes:
     """Append a frame's proposals to the log in order, and return the encoded results."""
-    answers = []
+    responses = []
     for payloads in _proposals_decoder.decode(frame):
         try:
-            answers.append(_Response(placed=await inbox.append_forwarded(payloads)))
+            responses.append(_Response(placed=await inbox.append_forwarded(payloads)))
         except BlixardError as error:
             refusal = _EncodedError(error.code, error.message, error.field, error.retry_after)
-            answers.append(_Response(refusal=refusal))
-    return _encoder.encode(answers)
+            responses.append(_Response(refusal=refusal))
+    return _encoder.encode(responses)
 
 
 @dataclass(frozen=True)
@@ -83,7 +83,7 @@ class Proposer:
         self._task: asyncio.Task[None] | None = None
 
     async def propose(self, payloads: Sequence[bytes]) -> LogPosition:
-        """As Network.propose."""
+        """Ask the leader to append commands, and return their position in its log."""
         proposal = _Proposal(tuple(payloads), asyncio.get_running_loop().create_future())
         if self._bytes and self._bytes + proposal.size > _WAITING_BYTES_MAX:
             raise BlixardError(
@@ -124,19 +124,20 @@ class Proposer:
 
     async def _run_stream(self) -> None:
         """Use one stream until a better connection exists.
+
         :raises BlixardError: on failure.
         """
-        line = self._streams.open(self._member, PROPOSE, on_end=self._work.set)
+        stream = self._streams.open(self._member, PROPOSE, on_end=self._work.set)
         try:
-            await line.wait_accepted()
+            await stream.wait_accepted()
             async with asyncio.TaskGroup() as tasks:
-                reader = tasks.create_task(self._read_loop(line))
-                await self._write_loop(line)
+                reader = tasks.create_task(self._read_loop(stream))
+                await self._write_loop(stream)
                 reader.cancel()
         except ExceptionGroup as group:
             raise group.exceptions[0] from None
         finally:
-            line.close()
+            stream.close()
 
     async def _write_loop(self, stream: PeerStream) -> None:
         while self._sent or not stream.is_superseded:
@@ -149,24 +150,24 @@ class Proposer:
 
     def _next_frame(self) -> bytes:
         """Return a frame of queued proposals, skipping those whose caller has cancelled."""
-        taken: list[_Proposal] = []
+        batch: list[_Proposal] = []
         size = 0
-        while self._waiting and (not taken or size + self._waiting[0].size <= _BATCH_BYTES):
+        while self._waiting and (not batch or size + self._waiting[0].size <= _BATCH_BYTES):
             proposal = self._waiting.popleft()
             self._bytes -= proposal.size
             if not proposal.position.done():
-                taken.append(proposal)
+                batch.append(proposal)
                 size += proposal.size
-        self._sent.extend(taken)
-        return _encoder.encode([proposal.payloads for proposal in taken])
+        self._sent.extend(batch)
+        return _encoder.encode([proposal.payloads for proposal in batch])
 
     async def _read_loop(self, stream: PeerStream) -> None:
         while True:
-            for answered in _responses_decoder.decode(await stream.read()):
+            for response in _responses_decoder.decode(await stream.read()):
                 proposal = self._sent.popleft()
-                if answered.refusal is not None:
-                    proposal.fail(answered.refusal.to_error())
+                if response.refusal is not None:
+                    proposal.fail(response.refusal.to_error())
                 elif not proposal.position.done():
-                    assert answered.placed is not None
-                    proposal.position.set_result(answered.placed)
+                    assert response.placed is not None
+                    proposal.position.set_result(response.placed)
             self._work.set()

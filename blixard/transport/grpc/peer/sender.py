@@ -64,7 +64,8 @@ class Sender:
             else:
                 all_queued &= self._outbox.put(self._encode(message))
         if not all_queued:
-            # Deferred, to avoid re-entering the Raft code that is calling.
+            # Report the loss in a later loop iteration. The Raft driver is calling this method and
+            # must not be re-entered.
             asyncio.get_running_loop().call_soon(self._on_lost, self._member)
         self._work.set()
 
@@ -92,25 +93,26 @@ class Sender:
 
     async def _run_stream(self) -> None:
         """Send until a better connection exists.
+
         :raises BlixardError: if the stream fails.
         """
-        line = self._streams.open(self._member, MESSAGES, on_end=self._work.set)
-        self._target = line.target
+        stream = self._streams.open(self._member, MESSAGES, on_end=self._work.set)
+        self._target = stream.target
         try:
-            await line.wait_accepted()
-            _log.info("connected to a member", member=self._member, address=line.target)
+            await stream.wait_accepted()
+            _log.info("connected to a member", member=self._member, address=stream.target)
             self._connected, self._last_logged_error, self._backoff = True, "", BACKOFF_MIN_SECONDS
-            self._on_reached(self._member, line.target)
-            while self._outbox.is_mid_batch or not line.is_superseded:
+            self._on_reached(self._member, stream.target)
+            while self._outbox.is_mid_batch or not stream.is_superseded:
                 if self._outbox:
-                    await line.write(self._outbox.next_frame())
+                    await stream.write(self._outbox.next_frame())
                 else:
-                    line.check()
+                    stream.check()
                     self._work.clear()
                     await self._work.wait()
-            await line.finish()
+            await stream.finish()
         finally:
-            line.close()
+            stream.close()
 
     def _on_stream_failure(self, error: BlixardError) -> None:
         """Drop the queue, which would be stale after a reconnect, and let Raft resend."""

@@ -140,16 +140,19 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
     def _with_membership_check(self, handler: Any) -> Any:
         """Wrap an API handler in the membership check."""
         kind = next(kind for kind in _HANDLER_ATTRIBUTES if getattr(handler, kind) is not None)
-        answer = getattr(handler, kind)
+        serve = getattr(handler, kind)
 
         async def checked_handler(request: Any, context: Any) -> Any:
             async with self._admit(context, streams=handler.response_streaming):
-                return await answer(request, context)
+                return await serve(request, context)
 
         return handler._replace(**{kind: checked_handler})
 
     def _peer_stream_handler(self, purpose: str) -> Any:
-        """Return a peer stream's handler: a coroutine, because grpc does not close generators."""
+        """Return the handler for a peer stream.
+
+        The handler is a coroutine rather than a generator, because grpc does not close generators.
+        """
 
         async def call(frames: AsyncIterator[bytes], context: Any) -> None:
             async with self._admit(context, streams=True) as member:
@@ -169,19 +172,19 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
     ) -> None:
         """Implement `blixard.transport.peer_streams.ServeStream` for any transport.
 
-        Except for images and replication, a new stream ends the node's previous stream of the same
-        purpose and waits for it.
+        A new stream first ends the node's previous stream of the same purpose and waits for that
+        stream to finish. Image and replication streams are exempt, because a node may have many.
         """
         if purpose not in self._stream_handlers:
             raise BlixardError(
                 Code.UNAVAILABLE, "this node is not serving requests yet", retry_after=1.0
             )
-        turn = (
+        exclusivity = (
             nullcontext()
             if purpose in (IMAGE, REPLICATION)
             else self._exclusive_calls.supersede((member, purpose))
         )
-        async with turn:
+        async with exclusivity:
             if purpose in (MESSAGES, FOLLOW):
                 self._on_contact(member, address)
             await write(ACCEPTED)
@@ -192,9 +195,9 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
     async def _serve_messages(
         self, member: int, frames: AsyncIterator[bytes]
     ) -> AsyncGenerator[bytes, None]:
-        joiner = BatchAssembler()
+        assembler = BatchAssembler()
         async for frame in frames:
-            if messages := joiner.add(frame):
+            if messages := assembler.add(frame):
                 self._inbox.receive(member, messages)
         yield ACCEPTED
 
@@ -247,6 +250,7 @@ async def _send_headers(context: Any) -> None:
 
 def _bind_port(address: object, bind: Callable[[], int]) -> int:
     """Return the port from `bind`.
+
     :raises BlixardError: FAILED_PRECONDITION on failure.
     """
     try:

@@ -27,25 +27,28 @@ _offset_decoder = msgspec.msgpack.Decoder(int)
 
 
 async def send(streams: PeerStreams, to: int, message: Message, snapshot: SnapshotFile) -> None:
-    """As Network.send_snapshot. Holds one piece in memory at a time, plus socket buffers."""
+    """Send a snapshot's data and SNAP message to a node, resuming an interrupted transfer.
+
+    Holds one piece in memory at a time, plus socket buffers.
+    """
     streams.reset_backoff(to, SNAPSHOT)
-    line = streams.open(to, SNAPSHOT)
+    stream = streams.open(to, SNAPSHOT)
     try:
-        await line.wait_accepted()
+        await stream.wait_accepted()
         offer = SnapshotOffer(meta=snapshot.meta, ref=snapshot.ref)
-        await line.write(_encoder.encode(_Header(message, offer)))
-        pieces = snapshot.read_raw(_offset_decoder.decode(await line.read()))
+        await stream.write(_encoder.encode(_Header(message, offer)))
+        pieces = snapshot.read_raw(_offset_decoder.decode(await stream.read()))
         while piece := await in_thread(lambda: next(pieces, _END)):
-            await line.write(piece)
-        await line.write(_END)
-        await line.read()
-        await line.finish()
+            await stream.write(piece)
+        await stream.write(_END)
+        await stream.read()
+        await stream.finish()
     except OSError as error:
         raise BlixardError(
             Code.UNAVAILABLE, f"cannot read the snapshot {snapshot.path}: {error}"
         ) from error
     finally:
-        line.close()
+        stream.close()
 
 
 async def receive(
@@ -55,8 +58,8 @@ async def receive(
     first = await anext(frames, None)
     if first is None:
         return  # the sender has disconnected
-    opening = _header_decoder.decode(first)
-    inbound = await inbox.open_snapshot(sender, opening.message, opening.offer)
+    header = _header_decoder.decode(first)
+    inbound = await inbox.open_snapshot(sender, header.message, header.offer)
     try:
         offset = inbound.offset
         yield _encoder.encode(offset)

@@ -26,12 +26,12 @@ class GrpcPeerStreams:
     def open(
         self, member: int, purpose: str, *, on_end: Callable[[], None] = lambda: None
     ) -> GrpcPeerStream:
-        """As Lines.open."""
+        """Open a peer stream to a node. `on_end` is called when either side ends it."""
         connection = self._channels.connection_to(member, _traffic_class(purpose))
         return GrpcPeerStream(connection, SERVICE + purpose, self._channels.metadata, on_end=on_end)
 
     def reset_backoff(self, member: int, purpose: str) -> None:
-        """As Lines.revive."""
+        """Reset the backoff of a failed connection, so that the next use reconnects."""
         self._channels.reset_backoff(member, _traffic_class(purpose))
 
 
@@ -62,20 +62,20 @@ class GrpcPeerStream:
 
     @property
     def target(self) -> str:
-        """As Line.target."""
+        """The remote end, for logs and error messages."""
         return self._connection.target
 
     @property
     def is_superseded(self) -> bool:
-        """As Line.old."""
+        """Whether a newer connection to the node has replaced this one."""
         return self._connection.is_superseded
 
     async def wait_accepted(self) -> None:
-        """As Line.accepted."""
+        """Wait until the peer admits this node."""
         await self.read()
 
     async def read(self) -> bytes:
-        """As Line.read."""
+        """Return the next frame. Raises a BlixardError if the stream has ended."""
         try:
             with translate_channel_close(self.target):
                 frame = await self._call.read()
@@ -86,7 +86,7 @@ class GrpcPeerStream:
         return bytes(frame)
 
     async def write(self, frame: bytes) -> None:
-        """As Line.write."""
+        """Send a frame and wait for buffer space."""
         try:
             with translate_channel_close(self.target):
                 await self._call.write(frame)
@@ -94,12 +94,12 @@ class GrpcPeerStream:
             raise self._translate_error(error) from error
 
     def check(self) -> None:
-        """As Line.check."""
+        """Raise the error that ended the stream, if the stream has ended."""
         if self._call.done():
             raise self._translate_error(None)
 
     async def finish(self) -> None:
-        """As Line.finish."""
+        """Stop sending, and wait until the peer has read everything."""
         try:
             with translate_channel_close(self.target):
                 await self._call.done_writing()
@@ -109,7 +109,7 @@ class GrpcPeerStream:
             raise self._translate_error(error) from error
 
     def close(self) -> None:
-        """As Line.close."""
+        """Close the stream."""
         self._call.cancel()
 
     def _on_done(self, call: Any) -> None:

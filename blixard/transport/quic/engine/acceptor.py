@@ -106,27 +106,32 @@ class QuicAcceptor:
         self, header: QuicHeader, configuration: QuicConfiguration, address: Address
     ) -> None:
         self._refusals.record(refusals.UNKNOWN_VERSION, str(address[0]), f"{header.version:#x}")
-        answer = encode_quic_version_negotiation(
+        packet = encode_quic_version_negotiation(
             source_cid=header.destination_cid,
             destination_cid=header.source_cid,
             supported_versions=configuration.supported_versions,
         )
-        self.port.send([(answer, address)])
+        self.port.send([(packet, address)])
 
     def _authenticate(self, link: Link, identity: TlsIdentity) -> Callable[[Stream], Reader]:
-        if why := identity.certificate_error(link.certificate):
-            link.refuse(close_codes.BAD_CERTIFICATE, why)
-            raise BlixardError(Code.UNAUTHENTICATED, why)
+        if reason := identity.certificate_error(link.certificate):
+            link.refuse(close_codes.BAD_CERTIFICATE, reason)
+            raise BlixardError(Code.UNAUTHENTICATED, reason)
         return self._accept(link)
 
     def _on_closed(self, link: Link) -> None:
         """Count a handshake that this node failed. `accept` counts its own refusals."""
-        end = link.termination
-        if link.established or link.closed_by_peer or end is None or end.frame_type is None:
+        termination = link.termination
+        if (
+            link.established
+            or link.closed_by_peer
+            or termination is None
+            or termination.frame_type is None
+        ):
             return
         reason = {
             close_codes.CERTIFICATE_REQUIRED: refusals.NO_CERTIFICATE,
             close_codes.BAD_CERTIFICATE: refusals.BAD_CERTIFICATE,
             close_codes.NO_ALPN: refusals.UNKNOWN_ALPN,
-        }.get(end.error_code, refusals.BROKEN_HANDSHAKE)
-        self._refusals.record(reason, link.address.host, end.reason_phrase)
+        }.get(termination.error_code, refusals.BROKEN_HANDSHAKE)
+        self._refusals.record(reason, link.address.host, termination.reason_phrase)

@@ -46,9 +46,9 @@ class HandshakeLimiter:
     def admit(self, header: QuicHeader, address: Address, now: float) -> tuple[bytes | None, bytes]:
         """Decide whether an Initial packet may start a handshake.
 
-        :return: the client's original connection ID if the packet follows a Retry, else None; and
-            the Retry packet to send instead of admitting the client, or b'' if the client is
-            admitted.
+        :return: a pair. The first value is the client's original connection ID if the packet
+            follows a Retry, and otherwise None. The second value is a Retry packet to send instead
+            of admitting the client, or b'' if the client is admitted.
         :raises TooManyHandshakes: if the packet must be dropped without a response.
         """
         if header.token:

@@ -72,8 +72,8 @@ class Bbr(QuicCongestionControl):
         self._delivered = 0
         self._lost = 0
         self._app_limited = False
-        # The pacer. `_pacing_budget` bytes may be sent now. `_pacing_limited`: data waits for more
-        # allowance.
+        # The pacer. `_pacing_budget` bytes may be sent now. `_pacing_limited` is true while data is
+        # waiting for the budget to grow.
         self._pacing_limited = False
         self._pacing_rate = 0.0
         self._pacing_budget = 0.0
@@ -81,8 +81,9 @@ class Bbr(QuicCongestionControl):
         self._budget_updated_at = 0.0
         self._resumes_at = 0.0
         self.large_datagram_losses = 0
-        """Consecutive losses of datagrams above the minimum QUIC size, with none acknowledged. MTU
-        probes are longer than `datagram_size` and are not counted.
+        """Consecutive losses of datagrams above the minimum QUIC size, with none acknowledged.
+
+        MTU probes are longer than `datagram_size` and are not counted.
         """
 
     def on_batch_built(self, *, all_data: bool) -> None:
@@ -97,13 +98,13 @@ class Bbr(QuicCongestionControl):
     # aioquic's congestion controller interface.
 
     def on_packet_sent(self, *, packet: QuicSentPacket) -> None:
-        """As QuicCongestionControl."""
+        """Count a sent packet as in flight and charge it to the pacing budget."""
         self.bytes_in_flight += packet.sent_bytes
         self._next_packet = packet.packet_number + 1
         self._pacing_budget -= packet.sent_bytes
 
     def on_packet_acked(self, *, now: float, packet: QuicSentPacket) -> None:
-        """As QuicCongestionControl."""
+        """Count a packet as delivered, and end the round if the packet completes it."""
         self.bytes_in_flight -= packet.sent_bytes
         self._delivered += packet.sent_bytes
         if packet.sent_bytes > SMALLEST_MAX_DATAGRAM_SIZE:
@@ -114,28 +115,30 @@ class Bbr(QuicCongestionControl):
                 self._end_round(now, elapsed)
 
     def on_packets_expired(self, *, packets: Iterable[QuicSentPacket]) -> None:
-        """As QuicCongestionControl."""
+        """Stop counting the packets as in flight."""
         for packet in packets:
             self.bytes_in_flight -= packet.sent_bytes
 
     def on_packets_lost(self, *, now: float, packets: Iterable[QuicSentPacket]) -> None:
-        """As QuicCongestionControl."""
-        long = False
+        """Count the packets as lost."""
+        lost_large = False
         for packet in packets:
             self.bytes_in_flight -= packet.sent_bytes
             self._lost += packet.sent_bytes
-            long = long or SMALLEST_MAX_DATAGRAM_SIZE < packet.sent_bytes <= self.datagram_size
-        self.large_datagram_losses += long
+            lost_large = (
+                lost_large or SMALLEST_MAX_DATAGRAM_SIZE < packet.sent_bytes <= self.datagram_size
+            )
+        self.large_datagram_losses += lost_large
 
     def on_persistent_congestion(self) -> None:
-        """As QuicCongestionControl. Restart, because nothing was delivered for a long time."""
+        """Return to startup mode, because nothing was delivered for a long time."""
         self._samples.clear()
         self._mode = _Mode.STARTUP
         self._previous_best = self._bandwidth = 0.0
         self.congestion_window = _WINDOW_DATAGRAMS_MIN * self.datagram_size
 
     def on_rtt_measurement(self, *, now: float, rtt: float) -> None:
-        """As QuicCongestionControl."""
+        """Update the minimum round-trip time. The first sample also starts the first round."""
         if not self._min_rtt:
             self._round_started_at = now
             self._round_end_packet = self._next_packet
@@ -185,26 +188,26 @@ class Bbr(QuicCongestionControl):
             self._cycle_index += 1
 
     def _update_window_and_rate(self) -> None:
-        under_way = self._bandwidth * (self._min_rtt + _LOOP_DELAY_SECONDS)
-        least = _WINDOW_DATAGRAMS_MIN * self.datagram_size
+        bandwidth_delay = self._bandwidth * (self._min_rtt + _LOOP_DELAY_SECONDS)
+        window_min = _WINDOW_DATAGRAMS_MIN * self.datagram_size
         if self._mode is _Mode.STARTUP:
             self._pacing_rate = max(self._pacing_rate, _STARTUP_GAIN * self._bandwidth)
-            target = max(self.congestion_window, int(_STARTUP_GAIN * under_way))
+            target = max(self.congestion_window, int(_STARTUP_GAIN * bandwidth_delay))
         elif self._mode is _Mode.DRAIN:
             self._pacing_rate = _DRAIN_GAIN * self._bandwidth
-            target = int(_WINDOW_GAIN * under_way)
+            target = int(_WINDOW_GAIN * bandwidth_delay)
         elif self._mode is _Mode.PROBE_RTT:
             self._pacing_rate = self._bandwidth
-            target = int(under_way / 2)
+            target = int(bandwidth_delay / 2)
         else:
             self._pacing_rate = _GAIN_CYCLE[self._cycle_index % len(_GAIN_CYCLE)] * self._bandwidth
-            target = int(_WINDOW_GAIN * under_way)
-        self.congestion_window = max(target, least)
+            target = int(_WINDOW_GAIN * bandwidth_delay)
+        self.congestion_window = max(target, window_min)
 
     # aioquic's pacer interface.
 
     def next_send_time(self, now: float) -> float | None:
-        """Return when the next packet may be sent, or None for now."""
+        """Return when the next packet may be sent, or None if it may be sent now."""
         if not self._pacing_rate:
             return None
         if now < self._resumes_at:
@@ -212,10 +215,10 @@ class Bbr(QuicCongestionControl):
         burst = max(self._pacing_rate * _BURST_SECONDS, _BURST_DATAGRAMS_MIN * self.datagram_size)
         if now > self._budget_updated_at:
             gained = (now - self._budget_updated_at) * self._pacing_rate
-            most = (
+            budget_max = (
                 max(burst, self._pacing_rate * _CATCH_UP_SECONDS) if self._pacing_limited else burst
             )
-            self._pacing_budget = min(self._pacing_budget + gained, most)
+            self._pacing_budget = min(self._pacing_budget + gained, budget_max)
             self._budget_updated_at = now
             self._pacing_limited = False
         if self._pacing_budget > self._reserved_bytes:

@@ -41,7 +41,9 @@ class BulkConnection(QuicConnection):
     _idle_timer_reset_at = 0.0
 
     def receive_datagram(self, data: bytes, addr: Any, now: float) -> None:
-        """As QuicConnection."""
+        """Process a datagram, on the fast path if it has a short header and uses the current
+        path.
+        """
         if self._handshake_confirmed and self._close_event is None:
             path = self._network_paths[0]
             if (
@@ -58,24 +60,24 @@ class BulkConnection(QuicConnection):
     def _receive_short_header(self, data: bytes, path: QuicNetworkPath, now: float) -> None:
         space, keys = self._one_rtt_keys()
         try:
-            header, payload, number = keys.decrypt_packet(
+            header, payload, packet_number = keys.decrypt_packet(
                 data, 1 + len(self.host_cid), space.expected_packet_number
             )
         except CryptoError:
             return
-        if number in space.received_packets:
+        if packet_number in space.received_packets:
             return
         if header[0] & _RESERVED:
             self.close(error_code=0xA, frame_type=0, reason_phrase="Reserved bits must be zero")
             return
-        if number >= space.expected_packet_number:
-            space.expected_packet_number = number + 1
-        if number > self._spin_highest_pn:
+        if packet_number >= space.expected_packet_number:
+            space.expected_packet_number = packet_number + 1
+        if packet_number > self._spin_highest_pn:
             self._spin_bit = bool(header[0] & _SPIN) is not self._is_client
-            self._spin_highest_pn = number
+            self._spin_highest_pn = packet_number
         context = QuicReceiveContext(Epoch.ONE_RTT, self.host_cid, path, None, now, None)
         try:
-            wants_answer, _ = self._payload_received(context, payload)
+            is_ack_eliciting, _ = self._payload_received(context, payload)
         except QuicConnectionError as error:
             self.close(error.error_code, error.frame_type, error.reason_phrase)
             return
@@ -85,14 +87,14 @@ class BulkConnection(QuicConnection):
             self._idle_timer_reset_at = now
             self._close_at = now + self._idle_timeout()
         self._ack_eliciting_sent_since_receipt = False
-        if number > space.largest_received_packet:
-            space.largest_received_packet = number
+        if packet_number > space.largest_received_packet:
+            space.largest_received_packet = packet_number
             space.largest_received_time = now
-        space.ack_queue.add(number)
-        space.received_packets.add(number)
+        space.ack_queue.add(packet_number)
+        space.received_packets.add(packet_number)
         if len(space.ack_queue) > MAX_ACK_RANGES:
             space.ack_queue.shift()
-        if wants_answer and space.ack_at is None:
+        if is_ack_eliciting and space.ack_at is None:
             space.ack_at = now + self._ack_delay
 
     def _one_rtt_keys(self) -> tuple[QuicPacketSpace, CryptoPair]:
@@ -117,11 +119,11 @@ class BulkConnection(QuicConnection):
         sender, pacer, size = stream.sender, self._loss._pacer, self._max_datagram_size
         assert stream.stream_id is not None
         assert builder.max_flight_bytes is not None
-        number = (stream.stream_id | 0xC0 << 56).to_bytes(8, "big")
+        encoded_stream_id = (stream.stream_id | 0xC0 << 56).to_bytes(8, "big")
         header_bytes = _SHORT_HEADER_BYTES + len(self._peer_cid.cid)
         capacity = size - header_bytes - _FRAME_HEADER_BYTES - _TAG_BYTES
-        room = builder.max_flight_bytes - _RESERVED_DATAGRAMS * size
-        while room >= size:
+        flight_bytes_left = builder.max_flight_bytes - _RESERVED_DATAGRAMS * size
+        while flight_bytes_left >= size:
             # Leave less than a full packet to aioquic, which can add other frames.
             allowed = min(
                 sender.highest_offset + self._remote_max_data - self._remote_max_data_used,
@@ -132,18 +134,18 @@ class BulkConnection(QuicConnection):
                 return
             if pacer.next_send_time(now) is not None:
                 return
-            before = sender.highest_offset
+            previous_offset = sender.highest_offset
             frame = sender.get_frame(capacity, allowed)
             if frame is None:
                 return
-            self._remote_max_data_used += sender.highest_offset - before
+            self._remote_max_data_used += sender.highest_offset - previous_offset
             length = len(frame.data)
             packet_number = builder._packet_number
             flags = 0x41 | self._spin_bit << 5 | keys.key_phase << 2
             data = keys.encrypt_packet(
                 bytes((flags,)) + self._peer_cid.cid + (packet_number & 0xFFFF).to_bytes(2, "big"),
                 bytes((_STREAM_FRAME | _WITH_OFFSET_AND_LENGTH | frame.fin,))
-                + number
+                + encoded_stream_id
                 + (frame.offset | 0xC0 << 56).to_bytes(8, "big")
                 + (length | 0x4000).to_bytes(2, "big")
                 + frame.data,
@@ -167,5 +169,5 @@ class BulkConnection(QuicConnection):
             )
             builder._flight_bytes += len(data)
             builder._total_bytes += len(data)
-            room -= len(data)
+            flight_bytes_left -= len(data)
             pacer.update_after_send(now)

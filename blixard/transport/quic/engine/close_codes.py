@@ -51,8 +51,8 @@ def connect_error(termination: ConnectionTerminated, target: str) -> BlixardErro
     """Return the error that `connect` raises for a failed handshake."""
     message = f"{target}: {describe(termination)}"
     if termination.frame_type is None:
-        place = termination.error_code - _REFUSAL_BASE
-        code = _CODES[place] if 0 <= place < len(_CODES) else Code.UNAVAILABLE
+        position = termination.error_code - _REFUSAL_BASE
+        code = _CODES[position] if 0 <= position < len(_CODES) else Code.UNAVAILABLE
     elif termination.error_code in _CERTIFICATE_ERRORS:
         code = Code.UNAUTHENTICATED
     elif termination.error_code == NO_ALPN or termination.reason_phrase == _NO_VERSION:

@@ -31,12 +31,12 @@ from blixard.transport.quic.engine.delayed_ack import DelayedAckConnection
 from blixard.transport.quic.engine.path_mtu import PathMtu
 from blixard.transport.quic.engine.stateless_reset import TOKEN_BYTES, ResetTokens
 
-# aioquic warns about any invalid packet from anyone. `blixard.transport.quic.engine.refusals` logs
-# the relevant cases.
+# Silence aioquic, which would log a warning for every invalid packet from any sender.
+# `blixard.transport.quic.engine.refusals` logs the relevant cases.
 logging.getLogger("quic").setLevel(logging.CRITICAL)
 
 _MTU_RESET_THRESHOLD = 2
-"""Threshold of unanswered probes, or of losses of only long datagrams, for resetting the MTU."""
+"""The number of unanswered loss probes, or of lost large datagrams, that resets the MTU."""
 
 _CREDIT_STEPS = 4
 """Flow control credit is sent once a quarter of a window has accumulated, not per packet."""
@@ -93,19 +93,19 @@ class CoreConnection(DelayedAckConnection):
             self._loss._pacer = self._congestion_control  # type: ignore[assignment]  # a valid pacer
 
     def datagrams_to_send(self, now: float) -> list[tuple[bytes, Any]]:
-        """As QuicConnection."""
+        """Return the datagrams to send, including an MTU probe if one is due."""
         if self._max_datagram_size > SMALLEST_MAX_DATAGRAM_SIZE:
             self._check_mtu()
         datagrams = super().datagrams_to_send(now)
         control = self._congestion_control
         if isinstance(control, Bbr):
-            room = control.congestion_window - control.bytes_in_flight
-            more = (
+            free_window = control.congestion_window - control.bytes_in_flight
+            has_more_data = (
                 self._short_streams_only
                 or self._pacing_at is not None
-                or room < self._max_datagram_size
+                or free_window < self._max_datagram_size
             )
-            control.on_batch_built(all_data=not more)
+            control.on_batch_built(all_data=not has_more_data)
         usable = self._handshake_confirmed and self._close_event is None
         if usable and self._packet_number >= self._key_update_at:
             self._key_update_at = self._packet_number + self.packets_per_key
@@ -136,7 +136,10 @@ class CoreConnection(DelayedAckConnection):
 
     @property
     def termination(self) -> ConnectionTerminated | None:
-        """Why the connection is closing. aioquic's event comes only after the last packets."""
+        """Why the connection is closing, or None while it is open.
+
+        aioquic's own event reports the reason only after the last packets have been exchanged.
+        """
         return self._close_event
 
     @property
@@ -233,7 +236,8 @@ class CoreConnection(DelayedAckConnection):
     def _is_stream_credit_due(self, stream: QuicStream) -> bool:
         return stream.max_stream_data_local - stream.max_stream_data_local_sent >= self._stream_step
 
-    # Overridden because aioquic doubles both limits as data arrives, even if nobody reads it.
+    # These methods are overridden because aioquic doubles the connection and stream flow control
+    # limits as data arrives, even if the application does not read the data.
 
     def _write_connection_limits(self, builder: QuicPacketBuilder, space: QuicPacketSpace) -> None:
         for limit, step in self._credits:

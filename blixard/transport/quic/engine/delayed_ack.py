@@ -17,8 +17,10 @@ from aioquic.tls import Epoch
 from blixard.transport.quic.engine.short_streams import ShortStreamConnection
 
 ACK_DELAY_SECONDS = 0.02
-"""The ACK delay for a single packet. Peers allow for 25 ms (RFC 9000, section 18.2). A second
-packet ends the delay, as section 13.2.2 recommends.
+"""The ACK delay for a single packet.
+
+Peers allow for 25 ms (RFC 9000, section 18.2). A second packet ends the delay, as section 13.2.2
+recommends.
 """
 
 _FRAME_SPACE_MIN = 32
@@ -30,18 +32,18 @@ class DelayedAckConnection(ShortStreamConnection):
     _has_stream_data = False
 
     def receive_datagram(self, data: bytes, addr: Any, now: float) -> None:
-        """As QuicConnection."""
+        """Process a datagram. The ACK is delayed unless another packet already awaits an ACK."""
         space = self._spaces.get(Epoch.ONE_RTT)
-        before = None if space is None else space.ack_at
+        previous_ack_at = None if space is None else space.ack_at
         super().receive_datagram(data, addr, now)
         if space is not None and space.ack_at is not None:
-            if before is None:
+            if previous_ack_at is None:
                 space.ack_at = now + ACK_DELAY_SECONDS
             else:
-                space.ack_at = min(before, now + self._ack_delay)
+                space.ack_at = min(previous_ack_at, now + self._ack_delay)
 
     def send_stream_data(self, stream_id: int, data: bytes, end_stream: bool = False) -> None:
-        """As QuicConnection."""
+        """Queue stream data, so that the next packet also carries any pending ACK."""
         super().send_stream_data(stream_id, data, end_stream)
         self._has_stream_data = True
 
@@ -61,8 +63,9 @@ class DelayedAckConnection(ShortStreamConnection):
         stream: QuicStream,
         max_offset: int,
     ) -> int:
-        # aioquic polls all streams for each packet, even a full one. Check only the buffer space,
-        # not the congestion window, because loss probes must be able to carry data.
+        # aioquic polls all streams for each packet, even if the packet is already full, so return
+        # early. Check only the buffer space, not the congestion window, because loss probes must be
+        # able to carry data.
         if builder.remaining_buffer_space < _FRAME_SPACE_MIN:
             return 0
         return super()._write_stream_frame(builder, space, stream, max_offset)

@@ -49,18 +49,18 @@ class QuicEngine:
         self._identity = TlsIdentity(credentials)
 
     async def connect(self, address: PeerAddress, *, alpn: str, server_name: str) -> Connection:
-        """As ports.Engine."""
-        where = f"{address.host}:{address.port}"
+        """Connect to a peer, trying each of its host's addresses until one responds."""
+        label = f"{address.host}:{address.port}"
         if self._closed:
-            raise BlixardError(Code.UNAVAILABLE, f"{where}: this node is shutting down")
+            raise BlixardError(Code.UNAVAILABLE, f"{label}: this node is shutting down")
         *others, last = await _resolve(address)
-        for found in others:
+        for resolved in others:
             try:
-                return await self._connect(found, where, alpn, server_name)
+                return await self._connect(resolved, label, alpn, server_name)
             except BlixardError as error:
                 if error.code is not Code.UNAVAILABLE:
                     raise
-        return await self._connect(last, where, alpn, server_name)
+        return await self._connect(last, label, alpn, server_name)
 
     async def _connect(
         self, resolved: tuple[int, Address], label: str, alpn: str, server_name: str
@@ -91,27 +91,27 @@ class QuicEngine:
         return link
 
     async def listen(self, host: str, port: int, *, alpns: Sequence[str], accept: Accept) -> int:
-        """As ports.Engine."""
+        """Accept connections for `alpns` on a UDP port, and return the port number."""
         family, target = (await _resolve(PeerAddress(host, port)))[0]
-        door = QuicAcceptor(
+        acceptor = QuicAcceptor(
             tuple(alpns),
             accept,
             self._settings,
             identity=lambda: self._identity,
             refusals=self._refusals,
         )
-        listening = Port(_bind_socket(family, target), door.handle_unrouted)
-        door.port = listening
-        self._acceptors.append(door)
+        listening = Port(_bind_socket(family, target), acceptor.handle_unrouted)
+        acceptor.port = listening
+        self._acceptors.append(acceptor)
         self._ports.append(listening)
-        number: int = listening.address[1]
-        return number
+        bound_port: int = listening.address[1]
+        return bound_port
 
     async def close(self, *, grace_seconds: float = 0) -> None:
-        """As ports.Engine."""
+        """Give open streams `grace_seconds` to finish, then close all connections and ports."""
         self._closed = True
-        for door in self._acceptors:
-            door.is_open = False
+        for acceptor in self._acceptors:
+            acceptor.is_open = False
         links = [link for port in self._ports for link in port.links]
         if grace_seconds and links:
             with suppress(TimeoutError):
@@ -139,14 +139,14 @@ class QuicEngine:
 async def _resolve(address: PeerAddress) -> list[tuple[int, Address]]:
     """Return all addresses of a host, each with its address family."""
     try:
-        found = await asyncio.get_running_loop().getaddrinfo(
+        address_infos = await asyncio.get_running_loop().getaddrinfo(
             address.host, address.port, type=socket.SOCK_DGRAM
         )
     except socket.gaierror as error:
         raise BlixardError(
             Code.UNAVAILABLE, f"{address.host}: no such host ({error.strerror})"
         ) from error
-    return [(family, target) for family, _, _, _, target in found]
+    return [(family, target) for family, _, _, _, target in address_infos]
 
 
 def _bind_socket(family: int, address: Address) -> socket.socket:

@@ -11,7 +11,7 @@ from blixard.transport.quic.engine.core import CoreConnection
 
 @dataclass(slots=True)
 class EventBatch:
-    """The events of one burst.
+    """The events from one burst of received datagrams.
 
     :param received: the received data by stream, in order.
     :param finished: streams that the peer has finished.
@@ -31,18 +31,18 @@ class EventBatch:
 
 def collect_events(node_ctx: CoreConnection) -> EventBatch:
     """Remove and return the connection's pending events."""
-    news = EventBatch()
+    batch = EventBatch()
     while (event := node_ctx.next_event()) is not None:
         if isinstance(event, events.StreamDataReceived):
-            news.received.setdefault(event.stream_id, []).append(event.data)
+            batch.received.setdefault(event.stream_id, []).append(event.data)
             if event.end_stream:
-                news.finished.add(event.stream_id)
+                batch.finished.add(event.stream_id)
         elif isinstance(event, events.StreamReset | events.StopSendingReceived):
-            news.resets.append((event.stream_id, event.error_code))
+            batch.resets.append((event.stream_id, event.error_code))
         elif isinstance(event, events.ConnectionIdIssued):
-            news.issued_ids.append(event.connection_id)
+            batch.issued_ids.append(event.connection_id)
         elif isinstance(event, events.ConnectionIdRetired):
-            news.retired_ids.append(event.connection_id)
+            batch.retired_ids.append(event.connection_id)
         elif isinstance(event, events.ConnectionTerminated):
-            news.terminated = True
-    return news
+            batch.terminated = True
+    return batch

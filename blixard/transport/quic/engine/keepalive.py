@@ -58,16 +58,17 @@ class Keepalive:
     def mark_authenticated(self, certificate: x509.Certificate) -> None:
         """Mark the peer as authenticated, and close the connection when `certificate` expires.
 
-        By then the peer has long had a renewed certificate, with which it reconnects.
+        A peer renews its certificate long before the expiry, so it can reconnect with the new
+        certificate.
         """
         self._authenticated = True
         self._expiry_timer.cancel()
-        left = (certificate.not_valid_after_utc - datetime.now(UTC)).total_seconds()
-        if left <= 0:
+        seconds_left = (certificate.not_valid_after_utc - datetime.now(UTC)).total_seconds()
+        if seconds_left <= 0:
             self._abort("the certificate has expired")
         else:
             self._expiry_timer = self._loop.call_later(
-                min(left, _DAY_SECONDS), self.mark_authenticated, certificate
+                min(seconds_left, _DAY_SECONDS), self.mark_authenticated, certificate
             )
 
     def on_port_unreachable(self) -> None:

@@ -1,7 +1,8 @@
 """Drives one QUIC connection: delivers received data to stream readers and sends their output.
 
-A received burst is processed completely before anything is sent, so that responses share datagrams.
-If there are many responses, the first are sent before the last are produced.
+A burst of received datagrams is processed completely before anything is sent, so that responses
+share datagrams. If there are many responses, they are sent in batches, so that the peer need not
+wait for the last response.
 """
 
 from __future__ import annotations
@@ -113,24 +114,24 @@ class Link:
     # The Connection interface.
 
     def open(self, reader: Reader) -> Stream:
-        """As ports.Connection."""
+        """Open a stream. Raises UNAVAILABLE if the connection has ended or is closing."""
         if self._streams.draining:
-            why = (
+            reason = (
                 close_codes.describe(self.termination)
                 if self.termination
                 else "this node is closing the connection"
             )
-            raise BlixardError(Code.UNAVAILABLE, f"the connection has ended: {why}")
+            raise BlixardError(Code.UNAVAILABLE, f"the connection has ended: {reason}")
         return self._streams.open(reader)
 
     async def wait_closed(self) -> str:
-        """As ports.Connection."""
+        """Wait until the connection ends, and return the reason."""
         await self._closed_event.wait()
         assert self.termination is not None
         return close_codes.describe(self.termination)
 
     def close(self, code: int = 0, reason: str = "") -> None:
-        """As ports.Connection."""
+        """Close the connection immediately and reset its streams."""
         self._core.close(error_code=code, reason_phrase=reason)
         self._finish()
         self._schedule_flush()
@@ -167,13 +168,12 @@ class Link:
         Responses and ACKs can then share a datagram.
         """
         if self._close_datagrams:
-            self._port.send(
-                self._close_datagrams
-            )  # resend the close, which the peer evidently missed
+            # The peer is still sending, so it has missed the close. Send the close again.
+            self._port.send(self._close_datagrams)
             return
-        due, self._flush_scheduled = self._flush_scheduled, True
+        already_scheduled, self._flush_scheduled = self._flush_scheduled, True
         self._dispatch_events()
-        if not due:
+        if not already_scheduled:
             self._loop.call_soon(self.flush)
 
     def handle_stateless_reset(self, datagram: bytes) -> bool:
@@ -225,25 +225,27 @@ class Link:
     # Timers.
 
     def _arm_timer(self) -> None:
-        at = self._core.get_timer()
-        if at is None:
+        deadline = self._core.get_timer()
+        if deadline is None:
             return
         if self.termination is None:
-            at = min(at, self.keepalive.ping_at)
+            deadline = min(deadline, self.keepalive.ping_at)
         if self._timer is not None:
-            # A timer that fires early is cheaper than a new timer for each burst.
-            if self._timer_at <= at:
+            # Keep a timer that fires too early, because that is cheaper than creating a new timer
+            # for each burst.
+            if self._timer_at <= deadline:
                 return
             self._timer.cancel()
         # Stored separately, because uvloop's handles do not always report their time.
-        self._timer_at = at
-        self._timer = self._loop.call_at(at, self._on_timer)
+        self._timer_at = deadline
+        self._timer = self._loop.call_at(deadline, self._on_timer)
 
     def _on_timer(self) -> None:
         now = self._loop.time()
         self._timer = None
         if now - self._timer_at > _STALL_SECONDS:
-            # The process was stalled. Read the queued datagrams before handling timeouts.
+            # The process was stalled. Wait briefly so that queued datagrams are read first.
+            # Otherwise the connection could time out although the peer has responded.
             self._timer_at = now + _CATCH_UP_SECONDS
             self._timer = self._loop.call_at(self._timer_at, self._on_timer)
             return
@@ -258,19 +260,19 @@ class Link:
 
     def _dispatch_events(self) -> None:
         """Dispatch the connection's pending events."""
-        news = collect_events(self._core)
-        for connection_id in news.issued_ids:
+        batch = collect_events(self._core)
+        for connection_id in batch.issued_ids:
             self._connection_ids.add(connection_id)
             self._port.route(connection_id, self)
-        for connection_id in news.retired_ids:
+        for connection_id in batch.retired_ids:
             self._connection_ids.discard(connection_id)
             self._port.route(connection_id, None)
-        if news.terminated:
+        if batch.terminated:
             self._remove_routes()
         if self._core.termination is None and not self.established and self._core.is_confirmed:
             self._establish()
         if self._established and self.termination is None:
-            self._streams.dispatch(news)
+            self._streams.dispatch(batch)
         self._finish()
 
     def _establish(self) -> None:

@@ -48,7 +48,7 @@ class Port:
         return tuple(dict.fromkeys(self._routes.values()))
 
     def route(self, connection_id: bytes, link: Link | None) -> None:
-        """As link.Way."""
+        """Route datagrams with this connection ID to `link`. None removes the route."""
         if link is None:
             self._routes.pop(connection_id, None)
         else:

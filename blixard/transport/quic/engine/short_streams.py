@@ -46,7 +46,7 @@ class ShortStreamConnection(BulkConnection):
             self._short_streams_only = False
 
     def send_stream_data(self, stream_id: int, data: bytes, end_stream: bool = False) -> None:
-        """As QuicConnection."""
+        """Queue stream data, and note the stream for the fast path if it is short and finished."""
         stream = self._streams.get(stream_id)
         if stream is None:
             super().send_stream_data(stream_id, data, end_stream)
@@ -70,24 +70,24 @@ class ShortStreamConnection(BulkConnection):
         """Write the short streams that may be sent now. aioquic's normal path sends the rest."""
         space, keys = self._one_rtt_keys()
         pacer = self._loss._pacer
-        begun = False
+        packet_started = False
         for stream in streams:
             if not self._fits_one_frame(stream):
                 continue
             needed = stream.sender._buffer_stop + _FRAME_HEADER_BYTES
-            if not begun or builder.remaining_flight_space < needed:
-                if begun:
+            if not packet_started or builder.remaining_flight_space < needed:
+                if packet_started:
                     pacer.update_after_send(now)
                 if pacer.next_send_time(now) is not None:
                     return
                 builder.start_packet(QuicPacketType.ONE_RTT, keys)
-                begun = True
+                packet_started = True
                 if space.ack_at is not None and space.ack_at <= now:
                     self._write_ack_frame(builder, space, now)
                 if builder.remaining_flight_space < needed:
                     return
             self._write_single_frame(builder, stream)
-        if begun:
+        if packet_started:
             pacer.update_after_send(now)
 
     def _fits_one_frame(self, stream: QuicStream) -> bool:

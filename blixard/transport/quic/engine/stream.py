@@ -41,7 +41,7 @@ class CoreStream:
         """Bytes received but not yet consumed."""
 
     def write(self, data: bytes, *, end: bool = False) -> bool:
-        """As ports.Stream."""
+        """Send bytes. Return False if the writer should wait for `Reader.on_writable`."""
         if self.aborted or self.aborted_by_peer:
             return True
         assert not self.fin_sent, "cannot write after the end of the stream"
@@ -49,7 +49,7 @@ class CoreStream:
         return self._owner.write(self, data, end)
 
     def consumed(self, count: int) -> None:
-        """As ports.Stream."""
+        """Grant the peer flow control credit for `count` bytes that the application consumed."""
         # Aborting a stream has already credited its outstanding bytes.
         count = min(count, self.unconsumed_bytes)
         if count:
@@ -57,6 +57,6 @@ class CoreStream:
             self._owner.credit(self.id, count)
 
     def reset(self, code: int) -> None:
-        """As ports.Stream."""
+        """Abort both directions of the stream."""
         if not self.aborted:
             self._owner.abort(self, code)

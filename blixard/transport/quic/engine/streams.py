@@ -12,11 +12,16 @@ from blixard.transport.quic.engine.stream import CoreStream
 from blixard.transport.quic.ports import Reader, Stream
 
 FINAL_UNACKED_BYTES = KIB * 64
-"""After a stream's last write, the writer is notified when half of this is left unacknowledged."""
+"""After its last write, a writer waits if at least this many bytes are unacknowledged.
+
+The writer is notified once the unacknowledged bytes have fallen to half of this value.
+"""
 
 SHORT_STREAM_BATCH = 32
-"""Short streams are sent in batches of this size without waiting for the end of the event loop
-iteration, so that the peer can start working on them.
+"""The number of finished short streams (streams that fit into one frame) that triggers a send.
+
+The batch is sent without waiting for the end of the event loop iteration, so that the peer can
+start working on it.
 """
 
 REFUSED = 0x1
@@ -107,22 +112,22 @@ class StreamTable:
 
     def dispatch(self, batch: EventBatch) -> None:
         """Deliver events to the readers, with each stream's data in one piece."""
-        for number, _ in batch.resets:
-            if (stream := self._open.get(number)) is not None:
+        for stream_id, _ in batch.resets:
+            if (stream := self._open.get(stream_id)) is not None:
                 stream.aborted_by_peer = True
-        for number, pieces in batch.received.items():
+        for stream_id, pieces in batch.received.items():
             data = pieces[0] if len(pieces) == 1 else b"".join(pieces)
-            self._deliver_data(number, data, number in batch.finished)
-        for number, code in batch.resets:
-            if (stream := self._open.get(number) or self._accept_up_to(number)) is not None:
+            self._deliver_data(stream_id, data, stream_id in batch.finished)
+        for stream_id, code in batch.resets:
+            if (stream := self._open.get(stream_id) or self._accept_up_to(stream_id)) is not None:
                 self.abort(stream, code)
                 stream.reader.on_reset(code)
 
     def notify_writable(self) -> None:
         """Notify the writers whose streams have buffer space again."""
         for stream in tuple(self._blocked):
-            room = FINAL_UNACKED_BYTES if stream.fin_sent else self._write_buffer
-            if self._core.unacked_bytes(stream.id) <= room // 2:
+            limit = FINAL_UNACKED_BYTES if stream.fin_sent else self._write_buffer
+            if self._core.unacked_bytes(stream.id) <= limit // 2:
                 self._blocked.discard(stream)
                 stream.reader.on_writable()
 

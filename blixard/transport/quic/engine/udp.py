@@ -65,12 +65,12 @@ class UdpSocket:
         self.closed = False
         self._backlog: deque[tuple[list[bytes], Address]] = deque()
         sock.setblocking(False)
-        for option, beyond in (
+        for option, force_option in (
             (socket.SO_RCVBUF, _SO_RCVBUFFORCE),
             (socket.SO_SNDBUF, _SO_SNDBUFFORCE),
         ):
             try:
-                sock.setsockopt(socket.SOL_SOCKET, beyond, _BUFFER_BYTES)
+                sock.setsockopt(socket.SOL_SOCKET, force_option, _BUFFER_BYTES)
             except PermissionError:
                 sock.setsockopt(socket.SOL_SOCKET, option, _BUFFER_BYTES)  # capped by the kernel
         with suppress(OSError):
@@ -83,8 +83,9 @@ class UdpSocket:
             sock.setsockopt(socket.IPPROTO_IPV6, _IPV6_MTU_DISCOVER, _PMTUDISC_PROBE)
             sock.setsockopt(socket.IPPROTO_IPV6, _IPV6_RECVERR, 1)
         self._can_segment = _can_segment(sock)
-        # uvloop permanently stops watching a socket that has a pending error. uvloop therefore
-        # watches these epoll objects, which become readable when the socket needs attention.
+        # uvloop permanently stops watching a socket that has a pending error. uvloop is therefore
+        # given these epoll objects to watch instead of the socket. They become readable when the
+        # socket is readable or writable.
         self._readable, self._writable = select.epoll(), select.epoll()
         self._readable.register(sock.fileno(), select.EPOLLIN)
         self._loop.add_reader(self._readable.fileno(), self._read)
@@ -117,13 +118,13 @@ class UdpSocket:
         self._socket.close()
 
     def _read(self) -> None:
-        taken = 0
-        while taken < _DATAGRAMS_PER_READ:
+        count = 0
+        while count < _DATAGRAMS_PER_READ:
             try:
                 data, extra, _, address = self._socket.recvmsg(65535, socket.CMSG_SPACE(4))
             except OSError as error:
                 # A wakeup without data means that the error queue has an entry.
-                if not taken or not isinstance(error, BlockingIOError):
+                if not count or not isinstance(error, BlockingIOError):
                     self._read_errors()
                 break
             size = len(data)
@@ -134,7 +135,7 @@ class UdpSocket:
                 burst = [data[at : at + size] for at in range(0, len(data), size)]
             else:
                 burst = [data]
-            taken += len(burst)
+            count += len(burst)
             self._on_datagrams(burst, address)
         self._on_burst_end()
 
@@ -187,24 +188,27 @@ class UdpSocket:
 def _group_runs(
     datagrams: Sequence[tuple[bytes, Address]], can_segment: bool
 ) -> list[tuple[list[bytes], Address]]:
-    """Group datagrams into writes: same address and same size, except for a shorter last."""
+    """Group datagrams into runs that can each be sent with one segmented write.
+
+    The datagrams of a run have the same address and size, except that the last may be shorter.
+    """
     runs: list[tuple[list[bytes], Address]] = []
-    size = room = 0
+    size = bytes_left = 0
     for data, address in datagrams:
         length = len(data)
         if (
             can_segment
             and runs
             and length <= size
-            and length <= room
+            and length <= bytes_left
             and len(runs[-1][0]) < _SEGMENTS_MAX
             and runs[-1][1] == address
         ):
             runs[-1][0].append(data)
-            room = room - length if length == size else 0
+            bytes_left = bytes_left - length if length == size else 0
         else:
             runs.append(([data], address))
-            size, room = length, _BURST_BYTES - length
+            size, bytes_left = length, _BURST_BYTES - length
     return runs
 
 
