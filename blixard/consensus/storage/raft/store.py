@@ -165,7 +165,7 @@ class RaftStore:
         return self._log.last_index
 
     def snapshot(self) -> Snapshot:
-        """See `LogStorage`. The data is an encoded `SnapshotRef`, not the state.
+        """Return the newest snapshot. Its data is an encoded `SnapshotRef`, not the state.
 
         The driver sends the bytes of `newest_snapshot` separately. The recipient stores them with
         `receive_snapshot` before it passes the message to its core.

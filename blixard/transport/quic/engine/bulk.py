@@ -41,9 +41,7 @@ class BulkConnection(QuicConnection):
     _idle_timer_reset_at = 0.0
 
     def receive_datagram(self, data: bytes, addr: Any, now: float) -> None:
-        """Process a datagram, on the fast path if it has a short header and uses the current
-        path.
-        """
+        """Process a datagram. A short-header packet from the usual address takes the fast path."""
         if self._handshake_confirmed and self._close_event is None:
             path = self._network_paths[0]
             if (
