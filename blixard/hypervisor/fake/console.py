@@ -50,13 +50,13 @@ class FakeConsole:
         self._log = log
         self._shell = Shell()
         self._output = OutputBuffer()
-        self.wait_ended = False
+        self.has_ended = False
 
     async def read(self) -> bytes:
         return await self._output.read()
 
     async def write(self, data: bytes) -> None:
-        if self.wait_ended:
+        if self.has_ended:
             raise BlixardError(
                 Code.FAILED_PRECONDITION, f"the console of domain {self._uuid} is closed"
             )
@@ -69,5 +69,5 @@ class FakeConsole:
 
     def end(self) -> None:
         """End the session, because the guest has stopped or another client has taken over."""
-        self.wait_ended = True
+        self.has_ended = True
         self._output.end()

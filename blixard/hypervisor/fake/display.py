@@ -94,13 +94,13 @@ class FakeDisplay:
         self._server = RfbServer(name)
         self._output = asyncio.StreamReader()
         self._output.feed_data(self._server.greeting)
-        self.wait_ended = False
+        self.has_ended = False
 
     async def read(self) -> bytes:
         return await self._output.read(READ_BYTES)
 
     async def write(self, data: bytes) -> None:
-        if self.wait_ended:
+        if self.has_ended:
             raise BlixardError(Code.FAILED_PRECONDITION, "the connection to the display is closed")
         self._output.feed_data(self._server.feed(data))
         if self._server.ended:
@@ -111,6 +111,6 @@ class FakeDisplay:
 
     def end(self) -> None:
         """End the session, because the guest has stopped or one side has disconnected."""
-        if not self.wait_ended:
-            self.wait_ended = True
+        if not self.has_ended:
+            self.has_ended = True
             self._output.feed_eof()

@@ -27,7 +27,7 @@ class FakeGuests(FakeDomains):
                 Code.FAILED_PRECONDITION, f"domain {uuid} is not running, so it has no console"
             )
         existing = self._consoles.get(uuid)
-        if existing is not None and not existing.wait_ended:
+        if existing is not None and not existing.has_ended:
             if not force:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION, f"the console of domain {uuid} is already open"
@@ -54,7 +54,7 @@ class FakeGuests(FakeDomains):
                 f"domain {uuid} was started without a display",
                 field="graphics",
             )
-        self._displays = [entry for entry in self._displays if not entry[1].wait_ended]
+        self._displays = [entry for entry in self._displays if not entry[1].has_ended]
         self._displays.append((uuid, display := FakeDisplay(record.domain.name)))
         return display
 

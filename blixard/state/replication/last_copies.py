@@ -29,7 +29,7 @@ def vms_replicated_on(state: ClusterState, node: str) -> list[VmRecord]:
 def has_equal_replica(state: ClusterState, vm: VmRecord, node: str) -> bool:
     """Return whether a reachable third node has a replica at least as new as that on `node`."""
     replica = vm.standby_on(node)
-    assert replica is not None, "the caller has the VM from replicated_on"
+    assert replica is not None, "the caller has the VM from vms_replicated_on"
     return any(
         other.is_whole
         and other.node not in {node, vm.node}
