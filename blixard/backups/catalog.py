@@ -115,7 +115,7 @@ def _delete_manifests(store: OpenStore, labels: Sequence[BackupLabel]) -> int:
     size = 0
     paths = [store.directory.manifest_path(label) for label in labels]
     for path in paths:
-        store.report_progress()
+        store.heartbeat_or_abort()
         try:
             size += path.lstat().st_size
             path.unlink()

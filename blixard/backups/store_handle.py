@@ -66,7 +66,7 @@ class OpenStore:
     def directory(self) -> StoreDirectory:
         """The store's files."""
         if self._directory is None:
-            self._directory = StoreDirectory(self.name, self.path, self.report_progress)
+            self._directory = StoreDirectory(self.name, self.path, self.heartbeat_or_abort)
             self.timeout = STEP_TIMEOUT_SECONDS
         return self._directory
 
@@ -93,7 +93,7 @@ class OpenStore:
         if lease is not None:
             lease.release()
 
-    def report_progress(self) -> None:
+    def heartbeat_or_abort(self) -> None:
         """Report progress.
 
         :raises BlixardError: if the job has been abandoned.

@@ -97,7 +97,7 @@ async def body_of(
             )
         else:
             return plain
-        _verify(source, parts=dry_run)
+        _verify(source, include_parts=dry_run)
         return Packing(tuple(_pack_source(source, dry_run)), progress)
 
     return await in_thread(pack)
@@ -185,14 +185,14 @@ def _parse_manifest(data: bytes | None) -> Manifest:
     return manifest
 
 
-def _verify(source: _Source, *, parts: bool) -> None:
+def _verify(source: _Source, *, include_parts: bool) -> None:
     """Verify the checksums of the files that the daemon does not receive."""
     manifest = _parse_manifest(source.manifest)
     part_names = {name for part in source.parts for name in part.file_names}
     files: list[tuple[tuple[str, ...], Slice]] = [
         ((name,), file) for name, file in source.listed.items() if name not in part_names
     ]
-    if parts:
+    if include_parts:
         files += [(part.file_names, file) for part, file in source.parts.items()]
     for names, file in files:
         if algorithms := manifest.algorithms(names):
@@ -238,12 +238,12 @@ def _find_files(
     return part_files
 
 
-def _find_file(part: MachineFile, directories: Sequence[Path], number: str) -> Path | None:
+def _find_file(part: MachineFile, directories: Sequence[Path], proxmox_id: str) -> Path | None:
     """Find the file of one part in `directories`, or return None.
 
-    :param number: the ID of a Proxmox VM, whose storage keeps its files in images/NUMBER.
+    :param proxmox_id: the ID of a Proxmox VM, whose storage keeps its files in images/NUMBER.
     """
-    subdirectories = ("", number, f"images/{number}") if number.isdecimal() else ("",)
+    subdirectories = ("", proxmox_id, f"images/{proxmox_id}") if proxmox_id.isdecimal() else ("",)
     matches: dict[str, Path] = {}
     for name in part.file_names:
         files = filter(

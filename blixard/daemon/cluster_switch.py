@@ -44,14 +44,17 @@ class ClusterSwitcher:
 
         # Take the cluster ID from the log and not from the cluster state, because a host that was
         # admitted but never served has no state.
-        old_cluster_id, previous_reason = self._node.identity.cluster_id, self._node.reason
-        self._node.reason = "joining another cluster"
+        old_cluster_id, previous_reason = (
+            self._node.identity.cluster_id,
+            self._node.not_ready_reason,
+        )
+        self._node.not_ready_reason = "joining another cluster"
         try:
             identity = await Joiner(self._settings, old_cluster_id=old_cluster_id).stage(
                 addresses, token
             )
         except BaseException:
-            self._node.reason = previous_reason
+            self._node.not_ready_reason = previous_reason
             raise
         self._target_cluster = identity.cluster_id
         self.staged.set()
@@ -69,7 +72,7 @@ class ClusterSwitcher:
             )
         except OSError as error:
             raise _write_error(self._data_dir, error) from error
-        self._node.reason = "leaving the cluster"
+        self._node.not_ready_reason = "leaving the cluster"
         self.staged.set()
 
     async def watch_role(self) -> None:
@@ -85,7 +88,7 @@ class ClusterSwitcher:
                     continue
                 if self._has_role_changed():
                     self._agent = not self._node.engine.identity.agent
-                    self._node.reason = "changing its role in the cluster"
+                    self._node.not_ready_reason = "changing its role in the cluster"
                     self.staged.set()
                     return
 

@@ -63,12 +63,12 @@ class Listeners:
             self.addresses["grpc_unix"] = grpc.unix_socket
 
     async def open(
-        self, credentials: NodeCredentials, admission: Admission, answer: ServeStream
+        self, credentials: NodeCredentials, admission: Admission, serve_stream: ServeStream
     ) -> None:
         """Listen for other hosts.
 
         :param admission: authenticates the members that call over QUIC.
-        :param answer: handles the Raft streams of members that call over QUIC.
+        :param serve_stream: handles the Raft streams of members that call over QUIC.
         :raises BlixardError: FAILED_PRECONDITION naming the address.
         """
         context = self._context = server_ssl_context(credentials)
@@ -89,7 +89,7 @@ class Listeners:
                 self._settings,
                 self._dispatcher,
                 admission,
-                answer,
+                serve_stream,
                 observer=self._observer,
                 limits=self._rpc_limits,
                 on_refusal=lambda reason: self._metrics.peers_refused.labels(reason).inc(),

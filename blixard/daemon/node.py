@@ -33,7 +33,7 @@ from blixard.state.cluster import ClusterState
 _log = structlog.get_logger(__name__)
 
 MIB = 1024**2
-ADMISSION_SECONDS = 10.0
+MEMBERSHIP_WAIT_SECONDS = 10.0
 STOPPING = "stopping"
 
 
@@ -49,8 +49,8 @@ def exit_on_crash(error: BaseException) -> None:
 class Node:
     """The components that need only the settings. Call `open`, then `wait_for_state`.
 
-    `reason` says why the node does not serve yet, and is '' once it does. The /ready endpoint and
-    systemd show this text.
+    `not_ready_reason` says why the node does not serve yet, and is '' once it does. The /ready
+    endpoint and systemd show this text.
 
     :param network: carries the engine's messages to the other nodes.
     :param now_ms: Unix time in milliseconds.
@@ -67,7 +67,7 @@ class Node:
     ) -> None:
         self.settings = settings
         self.on_failure = on_failure
-        self.reason = "starting"
+        self.not_ready_reason = "starting"
         self.data_dir = Path(settings.node.data_dir)
         self.metrics = Metrics(version=__version__, node=settings.node.name)
         self.clocks = make_clocks(settings, now_ms, lambda: self.state)
@@ -84,7 +84,7 @@ class Node:
             before_snapshot=self.audit.flush_through,
         )
         self.consensus: Consensus = MeteredConsensus(self.engine, self.metrics)
-        self.presence = NodeRegistration(
+        self.registration = NodeRegistration(
             settings,
             self.engine,
             self.consensus,
@@ -109,18 +109,18 @@ class Node:
         )
 
     @property
-    def reason(self) -> str:
+    def not_ready_reason(self) -> str:
         """The reason why the node does not serve, or ''."""
-        return self._reason
+        return self._not_ready_reason
 
-    @reason.setter
-    def reason(self, reason: str) -> None:
-        self._reason = reason
+    @not_ready_reason.setter
+    def not_ready_reason(self, reason: str) -> None:
+        self._not_ready_reason = reason
         notify(f"STATUS={reason or 'serving'}")
 
     def report_waiting(self, reason: str) -> None:
         """Report what startup is waiting for."""
-        self.reason = reason
+        self.not_ready_reason = reason
 
     def _name_of(self, member_id: int) -> str:
         member = self.machine.state.member_by_id(member_id)
@@ -131,14 +131,14 @@ class Node:
 
         :raises BlixardError: with a message for the operator.
         """
-        self.reason = "recovering the state"
+        self.not_ready_reason = "recovering the state"
         await in_thread(partial(open_audit_log, self.audit))
         await self.consensus.start()
         self._audit_writer.start()
 
     async def wait_for_state(self) -> None:
         """Bootstrap a cluster if the node is new, or wait for the state if it has just joined."""
-        await self.presence.obtain_state(self.report_waiting)
+        await self.registration.obtain_state(self.report_waiting)
 
     async def wait_for_membership(self) -> None:
         """Wait until the bootstrapping node is in the members table, so that hosts can join.
@@ -147,7 +147,7 @@ class Node:
         still serve requests.
         """
         with suppress(TimeoutError):
-            async with asyncio.timeout(ADMISSION_SECONDS):
+            async with asyncio.timeout(MEMBERSHIP_WAIT_SECONDS):
                 async for _ in self.consensus.watch():
                     if self.state.members:
                         return
@@ -175,4 +175,4 @@ class Node:
         async with AsyncExitStack() as stack:
             stack.push_async_callback(self._audit_writer.close)
             stack.push_async_callback(self.consensus.stop)
-            stack.push_async_callback(self.presence.close)
+            stack.push_async_callback(self.registration.close)

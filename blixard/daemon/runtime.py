@@ -87,7 +87,7 @@ class NodeRuntime:
     `vm_loops` is None until the hypervisor is available.
 
     :param node: a node that has the cluster state.
-    :param moves: joins or leaves a cluster.
+    :param cluster_switch: joins or leaves a cluster.
     """
 
     def __init__(
@@ -99,7 +99,7 @@ class NodeRuntime:
         secrets: SecretBox,
         certificates: Certificates,
         ca_sha256: str,
-        moves: ClusterSwitch,
+        cluster_switch: ClusterSwitch,
     ) -> None:
         settings, name, on_failure = node.settings, node.settings.node.name, node.on_failure
         self.node, self.peers, self._membership = node, peers, membership
@@ -143,7 +143,7 @@ class NodeRuntime:
                 issuer=Issuer(node.data_dir / "pki"),
                 certificates=certificates,
                 peers=peers,
-                cluster_switch=moves,
+                cluster_switch=cluster_switch,
                 check_reachable=_check_reachable,
             ),
             image_ports=ImagePorts(
@@ -169,8 +169,8 @@ class NodeRuntime:
         self.pipeline = Pipeline(
             self.node_ctx,
             metrics=node.metrics,
-            readiness=lambda: node.reason or node.engine.follow_error,
-            can_lead=lambda: self._cluster_loops_started and node.reason != STOPPING,
+            readiness=lambda: node.not_ready_reason or node.engine.follow_error,
+            can_lead=lambda: self._cluster_loops_started and node.not_ready_reason != STOPPING,
             before_metrics=self._update_metrics,
             user_name=host.user_name,
             rates=RateLimiter(settings.limits.calls_per_second, settings.limits.calls_at_once),
@@ -222,7 +222,7 @@ class NodeRuntime:
         scrubs: list[asyncio.Task[None]] = []
         self._cleanup.push_async_callback(cancel_tasks, scrubs)
         self._cleanup.push_async_callback(backend.close)
-        await node.presence.register(await build_node_record(node.settings, backend, address))
+        await node.registration.register(await build_node_record(node.settings, backend, address))
         # Take a baseline, so that the metrics count only migrations that end from now on.
         self._update_gauges()
         self.vm_loops = VmLoops(
@@ -230,7 +230,7 @@ class NodeRuntime:
             backend,
             self.peers,
             images=node_ctx.images,
-            copies=node_ctx.image_ports.image_replicas,
+            image_replicas=node_ctx.image_ports.image_replicas,
             secrets=node_ctx.secrets,
         )
         self._cleanup.push_async_callback(self.vm_loops.close)
@@ -245,7 +245,7 @@ class NodeRuntime:
 
     async def close(self) -> None:
         """Stop all loops, even if one fails. Work in progress finishes; guests keep running."""
-        self.node.reason = STOPPING
+        self.node.not_ready_reason = STOPPING
         async with self._cleanup as stack:
             for loop in (self._image_loop, self.cluster_loops, self._schedule_loop):
                 stack.push_async_callback(loop.close)
@@ -254,7 +254,7 @@ class NodeRuntime:
         if self.vm_loops is None:
             raise BlixardError(
                 Code.UNAVAILABLE,
-                f"not ready: {self.node.reason}",
+                f"not ready: {self.node.not_ready_reason}",
                 retry_after=1.0,
                 reason=Reason.NOT_READY,
             )

@@ -53,13 +53,13 @@ class Daemon:
         self._network = DeferredNetwork()
         self._node = Node(settings, self._network)
         self.cluster_switch = ClusterSwitcher(self._node)
-        self._moves = (
+        self._cluster_switch_port = (
             EtcdClusterSwitch() if settings.consensus.engine == "etcd" else self.cluster_switch
         )
         self._startup_gate = StartupGate(
-            reason=lambda: self._node.reason,
+            reason=lambda: self._node.not_ready_reason,
             is_awaiting_state=lambda: self._connected and not self._node.state.cluster_id,
-            cluster_switch=self._moves,
+            cluster_switch=self._cluster_switch_port,
             user_name=host.user_name,
         )
         self._listeners = Listeners(settings, self._startup_gate, self._node.metrics)
@@ -80,7 +80,7 @@ class Daemon:
     @property
     def not_ready_reason(self) -> str:
         """The reason why the node does not serve yet, or ''."""
-        return self._node.reason
+        return self._node.not_ready_reason
 
     async def start(self) -> None:
         """Listen, recover the state, connect to the hypervisor, register the node, and serve.
@@ -100,7 +100,7 @@ class Daemon:
         runtime = await self._serve(peers, credentials)
         await runtime.start_local_loops(await self._open_backend(), self._listeners.address)
         await node.wait_for_membership()
-        node.reason = ""
+        node.not_ready_reason = ""
         self._start_tasks(runtime)
         _log.info("ready", node=self.settings.node.name, **self.addresses)
 
@@ -110,7 +110,7 @@ class Daemon:
         The listeners close before the components that serve their calls. The peer connections
         close last, because a leader needs them to transfer leadership.
         """
-        self._node.reason = STOPPING
+        self._node.not_ready_reason = STOPPING
         async with self._stop_last as stack:
             stack.push_async_callback(self._node.close)
             if self.runtime is not None:
@@ -126,38 +126,38 @@ class Daemon:
         self._stop_last.push_async_callback(peers.close)
         await peers.open(self._network)
         peers.on_removal.append(self._listeners.disconnect_member)
-        await self._listeners.open(credentials, peers.admission(), peers.wire.serve_stream)
+        await self._listeners.open(credentials, peers.admission(), peers.grpc_network.serve_stream)
         self._connected = True
         return peers
 
-    async def _serve(self, members: PeerConnections, credentials: NodeCredentials) -> NodeRuntime:
+    async def _serve(self, peers: PeerConnections, credentials: NodeCredentials) -> NodeRuntime:
         """Build the runtime, route calls to it, and start what needs no hypervisor."""
         node = self._node
         renewer = CertificateRenewer(
             credentials,
             self._load_credentials,
-            partial(self._update_credentials, members),
-            request_from_voter=partial(self._request_certificate, members),
-            is_voter=members.is_voter,
+            partial(self._update_credentials, peers),
+            request_from_voter=partial(self._request_certificate, peers),
+            is_voter=peers.is_voter,
             now_ms=node.clocks.now_ms,
             on_failure=node.on_failure,
         )
         self._stop_first.push_async_callback(renewer.close)
-        members.on_address_change.append(lambda address: renewer.wake())
+        peers.on_address_change.append(lambda address: renewer.wake())
         runtime = self.runtime = NodeRuntime(
             node,
-            members,
+            peers,
             membership=node.engine,
             secrets=await open_secrets(node),
             certificates=renewer,
             ca_sha256=credentials.ca_fingerprint,
-            moves=self._moves,
+            cluster_switch=self._cluster_switch_port,
         )
         self._stop_first.callback(runtime.pipeline.shutdown.stop)
-        members.on_address_change.append(runtime.cluster_loops.members.set_address)
-        members.wire.addresses.on_unregistered = runtime.cluster_loops.members.wake
+        peers.on_address_change.append(runtime.cluster_loops.members.set_address)
+        peers.grpc_network.addresses.on_unregistered = runtime.cluster_loops.members.wake
         await runtime.open()
-        self._startup_gate.serve(members.build_router(runtime.pipeline))
+        self._startup_gate.serve(peers.build_router(runtime.pipeline))
         renewer.start()
         runtime.start_cluster_loops()
         return runtime
@@ -178,10 +178,10 @@ class Daemon:
             task = spawn(work, name="announcement", on_failure=log_failure)
             self._stop_first.push_async_callback(cancel_tasks, [task])
 
-    def _update_credentials(self, members: PeerConnections, credentials: NodeCredentials) -> None:
+    def _update_credentials(self, peers: PeerConnections, credentials: NodeCredentials) -> None:
         """Present a new certificate to clients and peers."""
         self._listeners.update_credentials(credentials)
-        members.update_credentials(credentials)
+        peers.update_credentials(credentials)
 
     def _certificate_names(self) -> tuple[str, ...]:
         """Return the names by which members and clients reach this node, without duplicates."""
@@ -194,13 +194,13 @@ class Daemon:
         )
         return tuple(dict.fromkeys((*host.host_names(), *configured)))
 
-    async def _request_certificate(self, members: PeerConnections) -> NodeCredentials:
+    async def _request_certificate(self, peers: PeerConnections) -> NodeCredentials:
         """Request a certificate from a voter, because this node cannot issue it."""
         return await renew_via_voter(
             self._data_dir / "pki",
             identity=self._node.identity,
             names=self._certificate_names(),
-            call_voter=members.request_certificate,
+            call_voter=peers.request_certificate,
         )
 
     def _load_credentials(self, *, force_new: bool = False) -> NodeCredentials:
@@ -218,7 +218,7 @@ class Daemon:
 
     async def _open_backend(self) -> Backend:
         """Open the backend. If the hypervisor is not up yet, wait and report that in /ready."""
-        self._node.reason = "detecting the accelerator"
+        self._node.not_ready_reason = "detecting the accelerator"
         owner = f"{self._node.state.cluster_id}.{self.settings.node.name}"
         backend = await make_backend(
             self.settings, owner=owner, is_clock_trusted=lambda: self._node.clocks.is_trusted
@@ -229,9 +229,9 @@ class Daemon:
             except BlixardError as error:
                 if error.code is not Code.UNAVAILABLE:
                     raise
-                if self._node.reason != str(error):
+                if self._node.not_ready_reason != str(error):
                     _log.warning("waiting for the hypervisor", error=str(error))
-                self._node.reason = str(error)
+                self._node.not_ready_reason = str(error)
                 await asyncio.sleep(HYPERVISOR_RETRY_SECONDS)
             else:
                 return backend

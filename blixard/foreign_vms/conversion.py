@@ -45,10 +45,10 @@ def name_for(machine: Machine) -> str:
     return name
 
 
-def spec_for(machine: Machine, name: str, used_names: Container[str]) -> VmSpec:
+def spec_for(machine: Machine, name: str, used_macs: Container[str]) -> VmSpec:
     """Return the spec, without an image. Each disk but the boot disk becomes a volume.
 
-    :param used_names: the MAC addresses that other VMs already use.
+    :param used_macs: the MAC addresses that other VMs already use.
     """
     # A disconnected NIC is left out, because Blixard has no link-down state for a NIC. Connecting
     # the NIC instead could put a standby VM on the same network as the active VM.
@@ -69,7 +69,7 @@ def spec_for(machine: Machine, name: str, used_names: Container[str]) -> VmSpec:
         labels=_labels(machine.tags),
         autostart=Autostart.ALWAYS if machine.autostart else Autostart.PREVIOUS,
         nics=tuple(
-            NicSpec(mac="" if mac in used_names or mac in macs[:position] else mac)
+            NicSpec(mac="" if mac in used_macs or mac in macs[:position] else mac)
             for position, mac in enumerate(macs)
         ),
         disks=tuple(

@@ -22,7 +22,7 @@ from blixard.fileio.sync import sync_directory
 from blixard.images.blobs import incoming_files, manifests
 from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.layout import Layout, check_sha256, set_marker
-from blixard.images.blobs.leases import ImageLocks
+from blixard.images.blobs.locks import ImageLocks
 from blixard.images.blobs.space import Reservation
 from blixard.images.blobs.stored import StoredImage, read
 from blixard.images.blobs.usage import StoreSpace

@@ -60,11 +60,11 @@ class ReplicationMetrics:
             registry=registry,
         )
 
-    def set_vms(self, late: Collection[bool], ages: Collection[int]) -> None:
+    def set_vms(self, late: Collection[bool], lag_seconds: Collection[int]) -> None:
         """Set the gauges from each replicated VM's late flag and replication lag in seconds."""
         self._vms.labels("late").set(sum(late))
         self._vms.labels("in_time").set(len(late) - sum(late))
-        self._lag.set(max(ages, default=0))
+        self._lag.set(max(lag_seconds, default=0))
 
     def count_attempt(self, sent_bytes: int, completed: bool) -> None:
         """Count a replication attempt, the bytes it sent and whether it completed."""

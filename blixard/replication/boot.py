@@ -22,13 +22,13 @@ def digest(data: bytes) -> str:
     return blake3(data).hexdigest()
 
 
-def read(directory: Path, point: ReplicaCheckpoint) -> BootState:
+def read(directory: Path, checkpoint: ReplicaCheckpoint) -> BootState:
     """Read a checkpoint's boot state.
 
     :raises ReplicaDamagedError: if it does not match its digest.
     """
-    path = directory / point.boot_file
+    path = directory / checkpoint.boot_file
     data = path.read_bytes()
-    if digest(data) != point.boot:
+    if digest(data) != checkpoint.boot:
         raise ReplicaDamagedError(path, "does not match its checksum")
     return msgspec.msgpack.decode(zlib.decompress(data), type=BootState)

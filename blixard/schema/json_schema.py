@@ -47,14 +47,14 @@ def components(
     requests: Iterable[type[Value]],
     replies: Iterable[type[Value]],
     rules: Rules,
-    always: Collection[tuple[str, str]],
+    never_none: Collection[tuple[str, str]],
 ) -> dict[str, Json]:
     """Return the schemas of all Structs and enums reachable from these types, sorted by name.
 
     A Struct used in both directions is named ``<Name>`` in replies and ``<Name>Input`` in requests.
 
-    :param always: reply fields, keyed as in `Rules`, that are never None although their type allows
-        None.
+    :param never_none: reply fields, keyed as in `Rules`, that are never None although their type
+        allows None.
     """
     request_types, reply_types = _reachable_types(requests), _reachable_types(replies)
     shared = frozenset(
@@ -63,7 +63,7 @@ def components(
     schemas: dict[str, Json] = {}
     for cls in reply_types:
         schemas[cls.__name__] = (
-            _reply_schema(cls, always) if issubclass(cls, Value) else _enum_schema(cls)
+            _reply_schema(cls, never_none) if issubclass(cls, Value) else _enum_schema(cls)
         )
     for cls in request_types:
         if issubclass(cls, Value):
@@ -102,9 +102,9 @@ def _enum_schema(cls: type) -> Json:
     return {**_description(cls), "type": "string", "enum": [member.value for member in cls]}
 
 
-def _reply_schema(cls: type[Value], always: Collection[tuple[str, str]]) -> Json:
+def _reply_schema(cls: type[Value], never_none: Collection[tuple[str, str]]) -> Json:
     hints = {
-        name: _without_none(hint) if (cls.__name__, name) in always else hint
+        name: _without_none(hint) if (cls.__name__, name) in never_none else hint
         for name, hint in typing.get_type_hints(cls).items()
     }
     proto_fields = descriptor(cls.__name__).fields_by_name

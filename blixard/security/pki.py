@@ -40,11 +40,11 @@ NODE_FILE = "node.pem"
 
 
 class _NodeFile(msgspec.Struct, frozen=True):
-    """The content of ``node.pem``. `others` are the certificates after the node's own."""
+    """The content of ``node.pem``. `chain` are the certificates after the node's own."""
 
     certificate: x509.Certificate
     key: PrivateKey
-    others: list[x509.Certificate]
+    chain: list[x509.Certificate]
 
 
 class NodeCredentials(msgspec.Struct, frozen=True, kw_only=True):
@@ -243,7 +243,7 @@ def _renewal_reason(
         return "the current certificate was not issued by this CA"
     if names_of(certificate) != tuple(names):
         return "the host names or addresses changed"
-    if current.others != [ca]:
+    if current.chain != [ca]:
         return "the CA certificate is missing from the certificate file"
     not_before, not_after = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     if now < not_before:

@@ -503,7 +503,7 @@ async def check_authorization(empty: InProcessNode, key: str, role: Role) -> Non
 
 
 async def test_node_that_is_not_ready_gives_the_reason(empty: InProcessNode) -> None:
-    empty.node.reason = "recovering the state"
+    empty.node.not_ready_reason = "recovering the state"
     for method in METHODS:
         if (
             has_permission(Role.ADMIN, Permission(method.permission))

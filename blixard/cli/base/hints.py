@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from blixard.client.address import Address
 
 
-_OF_THE_VM = {"name", "new_name"}
+_VM_NAME_FIELDS = {"name", "new_name"}
 """The last components of the field paths that can name an existing VM."""
 
 
@@ -30,7 +30,7 @@ async def hint_for(session: Session, error: BlixardError) -> str:
     if error.field == "snapshot" and session.vm:
         return f"blixard vm snapshot list {session.vm}"
     if error.code is Code.NOT_FOUND:
-        return await _not_found(session, error)
+        return await _not_found_hint(session, error)
     if error.field == "agent":
         return (
             "see docs/operations/troubleshooting.md, Guest agent; "
@@ -38,7 +38,7 @@ async def hint_for(session: Session, error: BlixardError) -> str:
         )
     if error.code is Code.ALREADY_EXISTS and error.field == "path":
         return "--force replaces the file"
-    if error.code is Code.ALREADY_EXISTS and session.vm and field_name in _OF_THE_VM:
+    if error.code is Code.ALREADY_EXISTS and session.vm and field_name in _VM_NAME_FIELDS:
         return f"blixard vm show {session.new_name or session.vm}"
     if error.code is Code.FAILED_PRECONDITION and error.field == "force" and session.vm:
         return f"blixard vm stop {session.vm}, or add --force"
@@ -62,20 +62,20 @@ async def hint_for(session: Session, error: BlixardError) -> str:
     if error.field == "node":
         return "blixard cluster status"
     if error.field == "token":
-        return _HOW_TO_GET_IN
+        return _AUTHENTICATION_HINT
     if exit_code(error) in {UNREACHABLE, DENIED}:
-        return reaching(error, session.client.addresses)
+        return connection_hint(error, session.client.addresses)
     return ""
 
 
-def reaching(error: BlixardError, addresses: Sequence[Address]) -> str:
+def connection_hint(error: BlixardError, addresses: Sequence[Address]) -> str:
     """Return the hint for an unreachable daemon, or for a caller that the daemon rejects."""
     if error.field == "endpoint" or not addresses:
         return ""  # the transport's message already explains the problem
     if error.reason in _ACCESS_BY_REASON:
         return _ACCESS_BY_REASON[error.reason]
     if error.code is Code.UNAUTHENTICATED:
-        return _HOW_TO_GET_IN
+        return _AUTHENTICATION_HINT
     if not isinstance(error, Unreachable):
         return ""  # a daemon responded, so its message already explains the problem
     address = addresses[0]
@@ -89,7 +89,7 @@ def reaching(error: BlixardError, addresses: Sequence[Address]) -> str:
     return f"is blixardd running on {address.host}, and is port {address.port} open?"
 
 
-_HOW_TO_GET_IN = (
+_AUTHENTICATION_HINT = (
     "on a node: sudo blixard token create --name NAME --role operator; "
     "then set BLIXARD_TOKEN to the token that it prints"
 )
@@ -143,15 +143,15 @@ _LISTINGS = {
 """Maps the last component of a field path to the command that lists valid names."""
 
 
-_NAMES = {"name", "vm_name", "image", "clone_of", "new_name"}
+_NAME_FIELDS = {"name", "vm_name", "image", "clone_of", "new_name"}
 """The last components of the field paths that name a VM, an image or a member."""
 
 
-async def _not_found(session: Session, error: BlixardError) -> str:
+async def _not_found_hint(session: Session, error: BlixardError) -> str:
     field_name = error.field.rpartition(".")[2]
     if field_name in _LISTINGS:
         return _LISTINGS[field_name]
-    if field_name not in _NAMES:
+    if field_name not in _NAME_FIELDS:
         return ""  # for example a file, a URL, or a program in the guest
     if session.member:
         return "blixard cluster status"
@@ -172,11 +172,11 @@ async def _not_found(session: Session, error: BlixardError) -> str:
         return listing  # report the original error, not the failure of this lookup
     if wanted in names:
         return ""  # the name exists, and the message explains the problem
-    similar = closest(wanted, names)
+    similar = closest_name(wanted, names)
     return f"did you mean {similar}? ({listing})" if similar else listing
 
 
-def closest(wanted: str, names: Iterable[str]) -> str:
+def closest_name(wanted: str, names: Iterable[str]) -> str:
     """Return the name most similar to `wanted`, or '' if none is similar."""
     from difflib import get_close_matches  # noqa: PLC0415 - needed only after an error
 

@@ -36,10 +36,10 @@ class _Definition(NamedTuple):
     """A command's coroutine, and the arguments of its `command` decorator."""
 
     body: Callable[..., Awaitable[None]]
-    asks: str
-    asks_with: str
+    prompt: str
+    prompt_if: str
     validate: Callable[[Mapping[str, Any]], object] | None
-    resolves: Callable[[Session, dict[str, Any]], Awaitable[None]] | None
+    resolve_arguments: Callable[[Session, dict[str, Any]], Awaitable[None]] | None
     watchable: bool
     option_groups: OptionGroups
 
@@ -111,12 +111,12 @@ def _run(definition: _Definition, settings: Settings, given: Mapping[str, Any]) 
         definition.validate(arguments)
     if definition.watchable and (interval := watch.take_interval(arguments)):
         body = partial(watch.repeat, body, interval)
-    if definition.asks:
+    if definition.prompt:
         yes = arguments.pop("yes") or given.get("dry_run")
-        yes = yes or not given.get(definition.asks_with, True)
-        if definition.resolves is not None and not yes:
-            run_command(settings, definition.resolves, {"arguments": arguments})
-        confirm(_format_prompt(definition.asks, arguments), yes=bool(yes))
+        yes = yes or not given.get(definition.prompt_if, True)
+        if definition.resolve_arguments is not None and not yes:
+            run_command(settings, definition.resolve_arguments, {"arguments": arguments})
+        confirm(_format_prompt(definition.prompt, arguments), yes=bool(yes))
     for warning in () if settings.quiet else pairs.warnings(given):
         sys.stderr.write(f"blixard: warning: {warning}\n")
     run_command(settings, body, arguments)
@@ -140,7 +140,10 @@ def _signature(definition: _Definition) -> inspect.Signature:
             label_index,
             parameters[label_index - 1].replace(name=pairs.LABELS, annotation=pairs.Labels),
         )
-    extra = [*([_YES_OPTION] if definition.asks else []), *(_WATCH if definition.watchable else ())]
+    extra = [
+        *([_YES_OPTION] if definition.prompt else []),
+        *(_WATCH if definition.watchable else ()),
+    ]
     context = inspect.Parameter("ctx", _POSITIONAL, annotation=typer.Context)
     return signature.replace(
         parameters=[context, *parameters, *extra, *_SHARED_OPTIONS], return_annotation=None

@@ -13,7 +13,7 @@ def check_accelerator(facts: Facts) -> Iterator[Finding]:
     The daemon chooses its accelerator once, at startup, and KVM may have been unavailable then.
     """
     used = facts.daemon.accelerator
-    if not used or facts.wanted.backend != "libvirt":
+    if not used or facts.requirements.backend != "libvirt":
         return
     if used == "tcg" and facts.kvm.runs_guest:
         yield Finding(

@@ -108,7 +108,7 @@ def check_qemu(facts: Facts) -> Iterator[Finding]:
         yield _ok("qemu-img", facts.software.qemu_img)
     else:
         yield _fail("qemu-img", "qemu-img is not installed", "apt-get install qemu-utils")
-    if not facts.software.confiners:
+    if not facts.software.has_sandbox_tools:
         yield _fail("qemu-img", "setpriv or prlimit is not installed", "apt-get install util-linux")
     if not facts.software.xz:
         yield _warn(
@@ -122,7 +122,7 @@ def check_qemu(facts: Facts) -> Iterator[Finding]:
             "the user blixard-img does not exist: qemu-img runs under an unnamed user ID",
             "systemd-sysusers packaging/sysusers.d/blixard.conf; systemctl restart blixardd",
         )
-    if facts.wanted.backend != "libvirt":
+    if facts.requirements.backend != "libvirt":
         return
     if facts.software.qemu:
         yield _ok("qemu", facts.software.qemu)
@@ -134,8 +134,8 @@ def check_qemu(facts: Facts) -> Iterator[Finding]:
 
 def check_libvirt(facts: Facts) -> Iterator[Finding]:
     """Check libvirt's Python bindings, daemon and hypervisor."""
-    if facts.wanted.backend != "libvirt":
-        yield _ok("libvirt", f"not needed: vm.backend is {facts.wanted.backend}")
+    if facts.requirements.backend != "libvirt":
+        yield _ok("libvirt", f"not needed: vm.backend is {facts.requirements.backend}")
     elif facts.software.libvirt:
         hypervisor = facts.software.hypervisor
         yield _ok("libvirt", f"libvirt {facts.software.libvirt}, {hypervisor}")
@@ -144,20 +144,20 @@ def check_libvirt(facts: Facts) -> Iterator[Finding]:
     elif facts.access.is_root:
         yield _fail(
             "libvirt",
-            f"{facts.wanted.libvirt_uri}: {facts.software.libvirt_problem}",
+            f"{facts.requirements.libvirt_uri}: {facts.software.libvirt_problem}",
             "apt-get install libvirt-daemon-system; systemctl enable --now libvirtd",
         )
     else:
         yield _warn(
             "libvirt",
-            f"{facts.wanted.libvirt_uri}: {facts.software.libvirt_problem}",
+            f"{facts.requirements.libvirt_uri}: {facts.software.libvirt_problem}",
             "blixardd runs as root: run blixard doctor as root too, or join the group libvirt",
         )
 
 
 def check_uefi(facts: Facts) -> Iterator[Finding]:
     """Check for UEFI firmware, which only VMs with firmware=uefi need."""
-    if facts.wanted.backend != "libvirt":
+    if facts.requirements.backend != "libvirt":
         return
     if facts.software.uefi:
         yield _ok("uefi", "UEFI firmware is installed")
@@ -171,7 +171,7 @@ def check_uefi(facts: Facts) -> Iterator[Finding]:
 
 def check_tpm(facts: Facts) -> Iterator[Finding]:
     """Check for swtpm, which only VMs with a TPM, such as Windows 11, need."""
-    if facts.wanted.backend != "libvirt":
+    if facts.requirements.backend != "libvirt":
         return
     if facts.software.swtpm:
         yield _ok("tpm", "swtpm is installed")
@@ -186,10 +186,10 @@ def check_tpm(facts: Facts) -> Iterator[Finding]:
 
 def check_kvm(facts: Facts) -> Iterator[Finding]:
     """Check that guests run on KVM. Without KVM they are emulated, which works but is slow."""
-    if facts.wanted.backend != "libvirt" or facts.wanted.accelerator == "tcg":
+    if facts.requirements.backend != "libvirt" or facts.requirements.accelerator == "tcg":
         yield _ok("kvm", "not required by the configuration")
         return
-    report_problem = _fail if facts.wanted.accelerator == "kvm" else _warn
+    report_problem = _fail if facts.requirements.accelerator == "kvm" else _warn
     if facts.kvm.runs_guest:
         yield _ok("kvm", "a test guest ran on KVM")
     elif facts.kvm.device.mode is None and not facts.kvm.cpu_flag:
@@ -225,7 +225,7 @@ def check_kvm(facts: Facts) -> Iterator[Finding]:
 def check_kvm_device(facts: Facts) -> Iterator[Finding]:
     """Check the permissions of /dev/kvm, which QEMU's own user opens through a group."""
     device = facts.kvm.device
-    if device.mode is None or facts.wanted.backend != "libvirt":
+    if device.mode is None or facts.requirements.backend != "libvirt":
         return
     description = f"/dev/kvm is {device.mode:04o} {device.owner}:{device.group}"
     group_has_access = device.group != "root" and device.mode & _GROUP
@@ -317,7 +317,7 @@ def check_ports(facts: Facts) -> Iterator[Finding]:
         if not port.listening:
             where = "not in use" if not facts.daemon.version else "free; opened on first use"
             yield _ok("port", f"{port.number} ({port.setting}): {where}")
-        elif port.ours or (not port.process and facts.daemon.version):
+        elif port.is_blixard or (not port.process and facts.daemon.version):
             yield _ok("port", f"{port.number} ({port.setting}): blixardd")
         else:
             yield _fail(
@@ -361,7 +361,7 @@ def check_direct_io(facts: Facts) -> Iterator[Finding]:
     if facts.storage.direct_io is None:
         yield _warn(
             "direct-io",
-            f"not tested: {facts.storage.looked_at} is not writable",
+            f"not tested: {facts.storage.checked_path} is not writable",
             "run blixard doctor as root",
         )
     elif facts.storage.direct_io:
@@ -399,7 +399,7 @@ def check_certificate(facts: Facts) -> Iterator[Finding]:
 
 def check_hook(facts: Facts) -> Iterator[Finding]:
     """Check for the libvirt hook that decides which guests may start on this host."""
-    if facts.wanted.backend != "libvirt":
+    if facts.requirements.backend != "libvirt":
         return
     if facts.system.hook:
         yield _ok("hook", "the libvirt hook checks run permits before a guest starts")
@@ -426,7 +426,7 @@ def check_autostart(facts: Facts) -> Iterator[Finding]:
             f"the unit blixardd is {facts.system.node_unit}: it will not start at boot",
             "systemctl enable blixardd",
         )
-    if facts.wanted.backend == "libvirt" and facts.system.guests_unit != "enabled":
+    if facts.requirements.backend == "libvirt" and facts.system.guests_unit != "enabled":
         yield _warn(
             "libvirt-guests",
             f"the unit libvirt-guests is {facts.system.guests_unit}: a host shutdown powers "
@@ -455,5 +455,5 @@ def check_confinement(facts: Facts) -> Iterator[Finding]:
 
 def check_guest_logs(facts: Facts) -> Iterator[Finding]:
     """Check that the size of guests' serial logs is limited."""
-    if facts.wanted.backend == "libvirt":
+    if facts.requirements.backend == "libvirt":
         yield from check_log_settings(facts.guest_logs)

@@ -85,7 +85,7 @@ async def gather_facts(session: Session, path: Path, *, probe: bool) -> Facts:
     port_numbers = {key: int(address.rpartition(":")[2]) for key, address in binds.items()}
     return Facts(
         now=datetime.now(UTC),
-        wanted=requirements,
+        requirements=requirements,
         config=config,
         software=await asyncio.to_thread(gather.software, requirements.libvirt_uri),
         kvm=await asyncio.to_thread(

@@ -50,7 +50,7 @@ class Software:
     qemu: str = ""
     qemu_img: str = ""
     xz: bool = True
-    confiners: bool = True  # setpriv and prlimit, which qemu-img is run through
+    has_sandbox_tools: bool = True  # setpriv and prlimit, which qemu-img is run through
     image_user: bool = True
     libvirt: str = ""
     hypervisor: str = ""
@@ -106,7 +106,7 @@ class Port:
     number: int
     listening: bool = False
     process: str = ""  # name and PID; '' if not visible to the caller
-    ours: bool = False
+    is_blixard: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -114,7 +114,7 @@ class Storage:
     """The file system of the data directory, or of its nearest existing parent."""
 
     path: str
-    looked_at: str
+    checked_path: str
     filesystem: str
     free_bytes: int
     total_bytes: int
@@ -199,7 +199,7 @@ class Facts:
     """All inputs of the checks."""
 
     now: datetime
-    wanted: Requirements
+    requirements: Requirements
     config: Config
     software: Software
     kvm: Kvm

@@ -84,7 +84,7 @@ def software(libvirt_uri: str) -> Software:
         blixard=blixard.__version__,
         qemu=_first_line("qemu-system-x86_64", "--version"),
         qemu_img=_first_line("qemu-img", "--version"),
-        confiners=all(shutil.which(program) for program in SANDBOX_TOOLS),
+        has_sandbox_tools=all(shutil.which(program) for program in SANDBOX_TOOLS),
         image_user=_user_exists(IMAGE_USER),
         xz=shutil.which("xz") is not None,
         libvirt=libvirt,
@@ -172,7 +172,7 @@ def storage(data_dir: str) -> Storage:
     usage = os.statvfs(directory)
     return Storage(
         path=data_dir,
-        looked_at=str(directory),
+        checked_path=str(directory),
         filesystem=filesystem_of(str(directory), Path("/proc/self/mountinfo").read_text()),
         free_bytes=usage.f_bavail * usage.f_frsize,
         total_bytes=usage.f_blocks * usage.f_frsize,

@@ -22,7 +22,7 @@ _BLIXARD_PROGRAMS = (
 class _Process(NamedTuple):
     pid: int
     name: str
-    ours: bool
+    is_blixard: bool
 
 
 def ports(configured: Mapping[str, int], *, proc: Path = Path("/proc")) -> tuple[Port, ...]:
@@ -47,7 +47,7 @@ def _port_facts(
         number=number,
         listening=bool(inodes),
         process=f"{processes[0].name} (pid {processes[0].pid})" if processes else "",
-        ours=any(process.ours for process in processes),
+        is_blixard=any(process.is_blixard for process in processes),
     )
 
 

@@ -32,7 +32,7 @@ def network_facts(settings: Settings, interfaces: Path = Path("/sys/class/net"))
 
 def check_networks(facts: Facts) -> Iterator[Finding]:
     """Check the prerequisites of network nat, and the configured bridges."""
-    if facts.wanted.backend != "libvirt":
+    if facts.requirements.backend != "libvirt":
         return
     networks, problem, remedy = facts.networks, "", ""
     if not networks.dnsmasq:

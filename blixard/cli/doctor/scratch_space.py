@@ -29,7 +29,7 @@ def check_scratch_space(facts: Facts) -> Iterator[Finding]:
     The directory is often on a small root file system, separate from the VMs' disks.
     """
     free = facts.scratch_free_bytes
-    if free is None or facts.wanted.backend != "libvirt":
+    if free is None or facts.requirements.backend != "libvirt":
         return
     shown = f"{DIRECTORY}: {free / (1 << 30):.1f} GiB free"
     if free >= LOW_BYTES:

@@ -7,6 +7,7 @@ files.
 
 from __future__ import annotations
 
+from functools import partial
 import base64
 import binascii
 import logging
@@ -124,9 +125,8 @@ def _authenticate(transport: Transport, route: Route) -> None:
         for key in _candidate_keys(route, agent.keys, locked):
             tried.append(f"{key.get_name()} {fingerprint(key.asbytes())}")
             try:
-                further_methods = translated(
-                    route, lambda key=key: transport.auth_publickey(route.user, key)
-                )  # type: ignore[misc]
+                authenticate = partial(transport.auth_publickey, route.user, key)
+                further_methods = translated(route, authenticate)
             except paramiko.BadAuthenticationType:
                 break
             except paramiko.AuthenticationException:

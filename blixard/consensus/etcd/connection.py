@@ -91,7 +91,7 @@ class Connection:
             try:
                 return await stub(request, timeout=_CALL_SECONDS, metadata=_metadata(token))
             except grpc.aio.AioRpcError as error:
-                if not self._is_token_expired(error, token):
+                if not self._discard_token_if_expired(error, token):
                     raise self._handle_failure(error, endpoint_index) from error
 
     async def stream(
@@ -114,7 +114,7 @@ class Connection:
                 yield reply
             raise UncertainOutcome(f"etcd at {self.endpoint} ended the stream")
         except grpc.aio.AioRpcError as error:
-            self._is_token_expired(error, token)
+            self._discard_token_if_expired(error, token)
             raise self._handle_failure(error, endpoint_index) from error
         except asyncio.InvalidStateError as error:
             # The stream ended before the request was written.
@@ -191,7 +191,7 @@ class Connection:
             raise self._handle_failure(error, endpoint_index) from error
         return str(reply.token)
 
-    def _is_token_expired(self, error: Any, token: str) -> bool:
+    def _discard_token_if_expired(self, error: Any, token: str) -> bool:
         """Return whether the auth token has expired. If so, the next call requests a new token."""
         if not token or not any(words in str(error.details()) for words in _EXPIRED_TOKEN_MESSAGES):
             return False

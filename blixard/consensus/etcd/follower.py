@@ -108,7 +108,7 @@ class Follower:
         await self._replay(last, revision)
         self._revision = revision
         self._outbox.mark_applied(revision)
-        self._outbox.sync_offer(offer_items)
+        self._outbox.update_from_offer_key(offer_items)
 
     async def _restore(self, pointer: SnapshotPointer, revision: int) -> None:
         if pointer.index <= self._applied.value:

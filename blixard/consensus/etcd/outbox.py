@@ -102,7 +102,7 @@ class Outbox:
             self._current = CommandBatch(self.origin, self._number, payloads)
         return self._current
 
-    def sync_offer(self, items: Sequence[Item]) -> None:
+    def update_from_offer_key(self, items: Sequence[Item]) -> None:
         """Update the state from a read of this node's offer key."""
         if not items:
             self.revision, self.offered = 0, False

@@ -72,7 +72,7 @@ class Sender:
         if outcome is not None and outcome.succeeded:
             self._outbox.mark_offered(outcome.revision)
         elif outcome is not None:
-            self._outbox.sync_offer(outcome.reads[0].items)
+            self._outbox.update_from_offer_key(outcome.reads[0].items)
         return True
 
     async def _append(
@@ -130,7 +130,7 @@ class Sender:
             if offer.items and offer.items[0].key != self._key:
                 term.record_offer(offer.items[0])
             else:
-                self._outbox.sync_offer(offer.items)
+                self._outbox.update_from_offer_key(offer.items)
 
     def _select_batches(self, term: AppenderTerm, own_batch: CommandBatch | None) -> list[_Offer]:
         """Return this node's batch and as many offered batches as fit in the same etcd value."""
@@ -186,7 +186,7 @@ class Sender:
             (own_batch.origin, own_batch.number)
         ]:
             return False
-        self._outbox.sync_offer(items)
+        self._outbox.update_from_offer_key(items)
         return True
 
     def _parse_head(self, result: m.RangeResult) -> tuple[int, int]:

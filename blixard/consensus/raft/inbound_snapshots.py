@@ -42,7 +42,7 @@ class InboundSnapshots:
             )
         self._is_receiving = True
         try:
-            receiver = await self.run(lambda: self._store.receive_snapshot(offer))
+            receiver = await self.run(lambda: self._store.receive(offer))
         except BaseException:
             self.release()
             raise

@@ -57,7 +57,7 @@ class Store(LogStorage, Protocol):
         """Make the applied state durable."""
         ...
 
-    def receive_snapshot(self, offer: SnapshotOffer) -> SnapshotReceiver:
+    def receive(self, offer: SnapshotOffer) -> SnapshotReceiver:
         """Start receiving a snapshot that a leader offers."""
         ...
 

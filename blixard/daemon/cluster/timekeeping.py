@@ -26,7 +26,7 @@ def monotonic_seconds() -> float:
 
 
 def make_clocks(
-    settings: Settings, own_ms: Callable[[], int], state: Callable[[], ClusterState]
+    settings: Settings, local_now_ms: Callable[[], int], state: Callable[[], ClusterState]
 ) -> Clocks:
     """Create the tracker of the members' clocks, which initially knows only the local clock.
 
@@ -41,7 +41,7 @@ def make_clocks(
 
     return Clocks(
         name,
-        own_ms,
+        local_now_ms,
         monotonic=monotonic_seconds,
         voters=lambda: {member.id for member in state().voters()},
         local_id=local_id,

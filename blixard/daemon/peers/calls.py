@@ -37,7 +37,7 @@ class PeerCalls:
     :param grpc: the gRPC peer transport, present in every mode because Raft needs it to start.
     :param address: this node's peer address, ``HOST:PORT``.
     :param address_of: maps a member ID to ``HOST:PORT``, or to '' if unknown.
-    :param name: maps a member ID to the member's name.
+    :param name_of: maps a member ID to the member's name.
     """
 
     def __init__(
@@ -50,7 +50,7 @@ class PeerCalls:
         incarnation: int,
         address: str,
         address_of: Callable[[int], str],
-        name: Callable[[int], str],
+        name_of: Callable[[int], str],
         metrics: TransportMetrics,
     ) -> None:
         self._identity = identity
@@ -71,7 +71,7 @@ class PeerCalls:
                 address=address,
                 find_address=address_of,
             )
-        self.peers = PeerRouter(rules, transports, name_of=name, metrics=metrics)
+        self.peers = PeerRouter(rules, transports, name_of=name_of, metrics=metrics)
         if self._quic is not None and rules.raft_transport is not RaftTransport.ALWAYS_GRPC:
             streams_by_kind: dict[TransportKind, PeerStreams] = {
                 TransportKind.GRPC: grpc.streams,

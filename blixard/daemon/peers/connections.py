@@ -98,15 +98,15 @@ class PeerConnections:
     callbacks receive this node's new `address` when it changes.
 
     :param node: a node whose engine has started.
-    :param first_members: the members that a newly joined node contacts until it has the state.
+    :param initial_members: the members that a newly joined node contacts until it has the state.
     """
 
     def __init__(
-        self, node: Node, credentials: NodeCredentials, first_members: Iterable[MemberAddress]
+        self, node: Node, credentials: NodeCredentials, initial_members: Iterable[MemberAddress]
     ) -> None:
         self._node = node
         settings = self._settings = node.settings
-        self._initial_addresses = {member.id: member.address for member in first_members}
+        self._initial_addresses = {member.id: member.address for member in initial_members}
         # Read the identity and the incarnation now, because a stopped engine no longer provides
         # them. These connections close after the engine, since a leader that stops needs them to
         # transfer leadership.
@@ -115,7 +115,7 @@ class PeerConnections:
         self.on_removal: list[Callable[[int], None]] = []
         self.on_address_change: list[Callable[[str], None]] = []
         self.address = member_address(settings.cluster, *filter(None, [self._any_peer_host()]))
-        self.wire = PeerNetwork(
+        self.grpc_network = PeerNetwork(
             self._identity,
             credentials,
             PeerCallbacks(
@@ -129,11 +129,11 @@ class PeerConnections:
             settings.transport,
             self._identity,
             credentials,
-            grpc=self.wire,
+            grpc=self.grpc_network,
             incarnation=self._incarnation,
             address=self.address,
-            address_of=self.wire.addresses.find,
-            name=self._name_of,
+            address_of=self.grpc_network.addresses.find,
+            name_of=self._name_of,
             metrics=node.metrics.transports,
         )
         self._tunnels = MigrationTunnels(
@@ -147,15 +147,17 @@ class PeerConnections:
         self.tunnels: Tunnels = self._tunnels
         # Replication always uses the gRPC streams; Raft uses those that the strategy selects.
         replication = TunnelReplicationTransport(
-            self.wire.streams, self._tunnels, lambda: node.state
+            self.grpc_network.streams, self._tunnels, lambda: node.state
         )
-        self.wire.streams = self._calls.streams
-        self.wire.serve_replication(replication.serve_request)
+        self.grpc_network.streams = self._calls.streams
+        self.grpc_network.serve_replication(replication.serve_request)
         self.replication_transport: ReplicationTransport = replication
         sharing = settings.p2p.enable_image_sharing
         images = self._images = self._image_sharing(credentials) if sharing else None
         self.image_transfers: ImageMover = DisabledMover() if images is None else images.transfers
-        self.wire.serve_images(refuse_image_request if images is None else images.serve_request)
+        self.grpc_network.serve_images(
+            refuse_image_request if images is None else images.serve_request
+        )
 
     def _image_sharing(self, credentials: NodeCredentials) -> ImageSharing:
         return ImageSharing(
@@ -173,8 +175,8 @@ class PeerConnections:
 
         :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.
         """
-        await self.wire.listen(self._settings.cluster.bind_address, self._node.engine)
-        network.delegate = self.wire
+        await self.grpc_network.listen(self._settings.cluster.bind_address, self._node.engine)
+        network.delegate = self.grpc_network
         self._spawn(self._watch_removals(), "removed members")
         self._spawn(self._watch_own_address(), "this host's address")
         if not self._node.engine.identity.agent:  # an agent contacts the members anyway
@@ -190,7 +192,7 @@ class PeerConnections:
             member_id_of=self._member_id_of,
             peers=self._calls.peers,
         )
-        self.wire.serve(router)
+        self.grpc_network.serve(router)
         watch = self._node.consensus.watch
         self._spawn(pipeline.import_tracker.watch_deletions(watch), "deleted images")
         self._spawn(pipeline.sessions.watch_revocations(watch), "revoked tokens")
@@ -237,11 +239,11 @@ class PeerConnections:
         _log.info(
             "received a new address for a node", member=self._name_of(member), address=address
         )
-        self.wire.record_address(member, address)
+        self.grpc_network.record_address(member, address)
 
     def changed_addresses(self) -> Mapping[int, str]:
         """Return the peer addresses that differ from the members table, by member ID."""
-        return self.wire.addresses.unregistered_addresses()
+        return self.grpc_network.addresses.unregistered_addresses()
 
     def admission(self) -> Admission:
         """Return the authenticator for members that call over another transport than gRPC."""
@@ -263,7 +265,7 @@ class PeerConnections:
 
     def update_credentials(self, credentials: NodeCredentials) -> None:
         """Use a new certificate on new connections."""
-        self.wire.present(credentials)
+        self.grpc_network.present(credentials)
         self._calls.update_credentials(credentials)
         if self._images is not None:
             self._spawn(
@@ -281,7 +283,7 @@ class PeerConnections:
         if self._images is not None:
             await self._images.transfers.close()
         await self._calls.close()
-        await self.wire.close()
+        await self.grpc_network.close()
 
     def _spawn(self, work: Coroutine[Any, Any, None], name: str) -> None:
         self._tasks.append(spawn(work, name=name, on_failure=self._node.on_failure))
@@ -335,7 +337,7 @@ class PeerConnections:
                     raft_members = [
                         member.id for member in members if member.role is not MemberRole.AGENT
                     ]
-                    self.wire.connect_to(
+                    self.grpc_network.connect_to(
                         [
                             member_id
                             for member_id in raft_members or self._initial_addresses
@@ -351,7 +353,7 @@ class PeerConnections:
         ):
             _log.info("this host's address changed", before=self.address, now=address)
             self.address = address
-            self.wire.advertise(address)
+            self.grpc_network.advertise(address)
             self._calls.set_address(address)
             for callback in self.on_address_change:
                 callback(address)
@@ -362,7 +364,7 @@ class PeerConnections:
         async for _ in self._node.consensus.watch(lambda: (self._node.state.removed_members,)):
             after = self._node.state.removed_members
             for member_id in set(after) - set(before):
-                await self.wire.forget(member_id)
+                await self.grpc_network.forget(member_id)
                 await self._calls.disconnect_member(member_id)
                 if self._images is not None:
                     await self._images.disconnect_member(member_id)

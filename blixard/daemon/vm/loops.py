@@ -52,7 +52,7 @@ class VmLoops:
         peers: PeerPorts,
         *,
         images: ImageStore,
-        copies: ImageReplicas,
+        image_replicas: ImageReplicas,
         secrets: SecretBox,
     ) -> None:
         settings, data_dir, on_failure = node.settings, node.data_dir, node.on_failure
@@ -65,7 +65,7 @@ class VmLoops:
             read_index=node.consensus.read_index,
             propose=node.propose,
             files=layout.vm,
-            images=copies,
+            images=image_replicas,
             user_data=partial(_user_data, secrets),
             backend=backend,
             volumes=VolumeFiles(backend, layout.volume),
@@ -87,7 +87,7 @@ class VmLoops:
         self._migrations = MigrationLoop(
             MigrationPorts(
                 vms=ports,
-                guests=ports.backend,
+                migration_backend=ports.backend,
                 call_peer=peers.call_peer,
                 tunnels=peers.tunnels,
                 permits=ports.permits,

@@ -85,7 +85,7 @@ class SocketLink:
                 sent.bytes + len(body), sent.seconds + time.monotonic() - started_at
             )
 
-    def receive_snapshot(self) -> tuple[bytes, memoryview] | None:
+    def receive(self) -> tuple[bytes, memoryview] | None:
         """Return the next frame's header and body, or None if the peer has closed cleanly.
 
         The body is valid only until the next call, which reuses the buffer.

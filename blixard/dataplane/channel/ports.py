@@ -46,7 +46,7 @@ class Link(Protocol):
         """
         ...
 
-    def receive_snapshot(self) -> tuple[bytes, memoryview] | None:
+    def receive(self) -> tuple[bytes, memoryview] | None:
         """Return the next frame's header and body, or None if the peer has closed cleanly.
 
         The body is valid until the next call.

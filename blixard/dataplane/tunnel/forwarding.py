@@ -76,7 +76,7 @@ def _read(local: socket.socket, buffer: memoryview) -> int:
 def _receive(local: socket.socket, link: Link, counter: ByteCounter) -> bool:
     """Copy from the link to the local socket; return False if the link ends before a half-close."""
     try:
-        while (frame := link.receive_snapshot()) is not None:
+        while (frame := link.receive()) is not None:
             if not frame[1]:
                 with suppress(OSError):  # already closed
                     local.shutdown(socket.SHUT_WR)

@@ -54,7 +54,7 @@ class Tunnel:
         with self.track(heartbeat):
             start_thread("pulse", self._send_heartbeats, heartbeat)
             try:
-                while (frame := heartbeat.receive_snapshot()) is not None:
+                while (frame := heartbeat.receive()) is not None:
                     self._last_frame_at = time.monotonic()
                     self._first_frame.set()
                     if frame[0] == _END_MESSAGE:
@@ -85,21 +85,21 @@ class Tunnel:
             self._heartbeat.send(message_name.encode(), payload)
 
     @contextmanager
-    def track(self, *held: socket.socket | SocketLink) -> Iterator[None]:
+    def track(self, *connections: socket.socket | SocketLink) -> Iterator[None]:
         """Track connections for the duration of the block, and close them when the block exits.
 
         The connections are cut as soon as the tunnel ends, or immediately if it has already ended.
         """
         with self._lock:
-            self._connections.update(held)
+            self._connections.update(connections)
         if self.has_ended:
             self._close_connections()
         try:
             yield
         finally:
             with self._lock:
-                self._connections.difference_update(held)
-            for connection in held:
+                self._connections.difference_update(connections)
+            for connection in connections:
                 connection.close()
 
     def end(self, reason: str) -> None:

@@ -78,8 +78,8 @@ def check_snapshot_name(name: str) -> str:
     return name
 
 
-def check_request_number(order: int) -> int:
+def check_request_number(request_number: int) -> int:
     """Return the request number. Raise INVALID_ARGUMENT unless it is positive."""
-    if order < 1:
-        raise invalid("order", f"{order} must be at least 1")
-    return order
+    if request_number < 1:
+        raise invalid("order", f"{request_number} must be at least 1")
+    return request_number

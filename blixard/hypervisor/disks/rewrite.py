@@ -41,25 +41,25 @@ async def extract(
     on_progress: ProgressCallback,
     *,
     snapshot: str,
-    base_path: Overlay | None,
+    overlay: Overlay | None,
 ) -> bool:
     """Write the content of a snapshot in `copy` ('' for the current state) to `target`.
 
     `target` contains no snapshots. `copy` is deleted on success. Returns False if cancelled.
 
-    :param base_path: for a root disk, the overlay that names the base image of both files; None for
+    :param overlay: for a root disk, the overlay that names the base image of both files; None for
         a volume.
     :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full; FAILED_PRECONDITION with
         qemu-img's message.
     """
     async with AsyncExitStack() as stack:
-        size, source_fd, target_fd = await _open_files(stack, copy, target, base_path)
+        size, source_fd, target_fd = await _open_files(stack, copy, target, overlay)
         arguments = ["convert", "-q", "-n", "-O", "qcow2"]
         fds, base = [source_fd, target_fd], None
-        if base_path is not None:
-            fds.append(await stack.enter_async_context(_open_read_only(base_path.base_path)))
-            base = _block_node(fds[-1], base_path.base_format)
-            arguments += ["-B", fd_path(fds[-1]), "-F", base_path.base_format]
+        if overlay is not None:
+            fds.append(await stack.enter_async_context(_open_read_only(overlay.base_path)))
+            base = _block_node(fds[-1], overlay.base_format)
+            arguments += ["-B", fd_path(fds[-1]), "-F", overlay.base_format]
         if snapshot:
             arguments += ["-l", f"snapshot.name={snapshot}"]
         arguments += [
@@ -71,42 +71,38 @@ async def extract(
     return True
 
 
-async def create_thin_overlay(
-    copy: Path, base_path: Overlay, on_progress: ProgressCallback
-) -> bool:
+async def create_thin_overlay(copy: Path, overlay: Overlay, on_progress: ProgressCallback) -> bool:
     """Create a root disk that stores the differences between standalone `copy` and the base.
 
     `copy` is deleted on success. Returns False if cancelled, and raises the same errors as
     `extract`.
     """
-    target = Path(base_path.path)
+    target = Path(overlay.path)
     async with AsyncExitStack() as stack:
-        size, source_fd, target_fd = await _open_files(stack, copy, target, base_path)
-        base = await stack.enter_async_context(_open_read_only(base_path.base_path))
+        size, source_fd, target_fd = await _open_files(stack, copy, target, overlay)
+        base = await stack.enter_async_context(_open_read_only(overlay.base_path))
         # The new, empty overlay is opened with `copy` as its backing file, and so has the same
         # content. A safe rebase onto the base image preserves that content by writing the
         # differences into the overlay.
         overlay_name = _json_filename(
             _block_node(target_fd, "qcow2", _block_node(source_fd, "qcow2"))
         )
-        arguments = ["rebase", "-q", "-b", fd_path(base), "-F", base_path.base_format, overlay_name]
+        arguments = ["rebase", "-q", "-b", fd_path(base), "-F", overlay.base_format, overlay_name]
         if not await _run(arguments, [source_fd, target_fd, base], size, on_progress):
             return False
-    await rebase_qcow2(partial_path(target), base_path.base_path, base_path.base_format)
+    await rebase_qcow2(partial_path(target), overlay.base_path, overlay.base_format)
     await in_thread(lambda: _finish(copy, target))
     return True
 
 
 async def _open_files(
-    stack: AsyncExitStack, copy: Path, target: Path, base_path: Overlay | None
+    stack: AsyncExitStack, copy: Path, target: Path, overlay: Overlay | None
 ) -> tuple[int, int, int]:
     """Return the virtual size, and descriptors of the copy and of a new disk of that size."""
     header = await asyncio.to_thread(read_header, copy)
     if header is None:
         raise BlixardError(Code.CONFLICT, f"{copy} was removed while a disk was being copied")
-    base = (
-        () if base_path is None else ("-u", "-F", base_path.base_format, "-b", base_path.base_path)
-    )
+    base = () if overlay is None else ("-u", "-F", overlay.base_format, "-b", overlay.base_path)
     await create_qcow2(partial_path(target), header.size_bytes, *base)
     source_fd = await stack.enter_async_context(lend_to_sandbox(copy, image_sandbox()))
     target_fd = await stack.enter_async_context(

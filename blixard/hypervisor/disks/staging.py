@@ -26,7 +26,7 @@ from blixard.hypervisor.host.layout import Layout, VmFiles
 
 STALE_SECONDS = 600.0
 """The age after which the Raft command that creates the restored VM can no longer be applied."""
-_PREFIX, _VOLUME, _MARK = "restoring-", "volume-", "restored"
+_PREFIX, _VOLUME, _COMPLETE_MARKER = "restoring-", "volume-", "restored"
 
 
 class Staging:
@@ -54,7 +54,7 @@ class Staging:
         """Rename the volumes into place and mark the staging directory as complete."""
         for uuid in self._volumes(self.files):
             commit_partial(self._layout.volume(uuid))
-        write_private(self.files.directory / _MARK, self.id.encode())
+        write_private(self.files.directory / _COMPLETE_MARKER, self.id.encode())
 
     def discard(self, keep_uuids: Collection[str] = ()) -> None:
         """Remove all staged files, except the volumes whose UUIDs are in `keep_uuids`."""
@@ -65,7 +65,7 @@ class Staging:
 
     def is_awaiting_handover(self) -> bool:
         """Return whether the files are complete but not yet handed over to the VM."""
-        return (self.files.directory / _MARK).exists()
+        return (self.files.directory / _COMPLETE_MARKER).exists()
 
     def hand_over(self, vm_files: VmFiles) -> None:
         """Rename the staging directory to the directory of a VM that has no files yet."""
@@ -76,7 +76,7 @@ class Staging:
 
     def was_handed_over(self, vm_files: VmFiles) -> bool:
         """Return whether the VM's directory came from this restore."""
-        marker = vm_files.directory / _MARK
+        marker = vm_files.directory / _COMPLETE_MARKER
         return marker.exists() and marker.read_bytes() == self.id.encode()
 
     def _volume_marker(self, uuid: str) -> Path:
@@ -95,7 +95,7 @@ def find_stale(vms: Path) -> list[Staging]:
         try:
             # The marker is written before the command that creates the VM is proposed. A directory
             # without the marker therefore belongs to no VM.
-            age = time.time() - (path / _MARK).stat().st_mtime
+            age = time.time() - (path / _COMPLETE_MARKER).stat().st_mtime
         except FileNotFoundError:
             age = STALE_SECONDS
         if age >= STALE_SECONDS:

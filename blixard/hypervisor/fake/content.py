@@ -63,9 +63,12 @@ class DiskContent:
         """The current position in the write log."""
         return LogPosition(len(self._body), zlib.crc32(self._body))
 
-    def is_continuation_of(self, mark: LogPosition) -> bool:
-        """Return whether this disk results from the disk at `mark` by further writes only."""
-        return len(self._body) >= mark.length and zlib.crc32(self._body[: mark.length]) == mark.crc
+    def is_continuation_of(self, position: LogPosition) -> bool:
+        """Return whether this disk results from the disk at `position` by further writes only."""
+        return (
+            len(self._body) >= position.length
+            and zlib.crc32(self._body[: position.length]) == position.crc
+        )
 
     def written_extents(self, since: LogPosition | None = None) -> list[Extent]:
         """Return the blocks written after `since`, or all written blocks if `since` is None."""

@@ -116,9 +116,9 @@ def translate_os_error(error: OSError, action: str) -> BlixardError:
 
 
 @contextmanager
-def file_errors(doing: str) -> Iterator[None]:
+def file_errors(action: str) -> Iterator[None]:
     """Translate an OSError in the block with `translate_os_error`."""
     try:
         yield
     except OSError as error:
-        raise translate_os_error(error, doing) from error
+        raise translate_os_error(error, action) from error

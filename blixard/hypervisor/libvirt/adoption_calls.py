@@ -35,7 +35,7 @@ class AdoptionCalls:
         self, is_orphaned: OrphanPredicate = never_orphaned
     ) -> tuple[ForeignDomain, ...]:
         query = partial(foreign.list_foreign, owner=self.client.owner, is_orphaned=is_orphaned)
-        return await self.client.guests.call("list foreign domains", query)
+        return await self.client.guest_pool.call("list foreign domains", query)
 
     async def describe_foreign(
         self, name: str, is_orphaned: OrphanPredicate = never_orphaned
@@ -43,7 +43,7 @@ class AdoptionCalls:
         query = partial(
             foreign.describe, name=name, owner=self.client.owner, is_orphaned=is_orphaned
         )
-        return await self.client.guests.call(f"inspect domain {name}", query)
+        return await self.client.guest_pool.call(f"inspect domain {name}", query)
 
     async def read_tpm_state(self, uuid: str) -> bytes:
         file = tpm_state.state_path(check_uuid(uuid), self.client.tpm_state_directory)
@@ -78,7 +78,7 @@ class AdoptionCalls:
         remove = partial(
             foreign.discard, name=name, owner=self.client.owner, is_orphaned=is_orphaned
         )
-        directory = await self.client.guests.call(f"remove domain {name}", remove)
+        directory = await self.client.guest_pool.call(f"remove domain {name}", remove)
         await asyncio.to_thread(
             tpm_state.remove, Path(directory).name, self.client.tpm_state_directory
         )

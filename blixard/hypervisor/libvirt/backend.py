@@ -80,9 +80,9 @@ class LibvirtBackend:
         self._agents = LibvirtAgents(uri, owner, timeout_seconds=call_timeout_seconds)
         self._monitor = DomainMonitor(client, self._agents, accelerator, networks, clock_trusted)
         self._listeners = MigrationListeners()
-        self.jobs = BackupJobs(connection, client.guests, client.serial, owner, directory)
+        self.jobs = BackupJobs(connection, client.guest_pool, client.serial, owner, directory)
         self.reader_lock = self.jobs.reader_lock
-        shared = (self.jobs, client.guests, client.serial, owner)
+        shared = (self.jobs, client.guest_pool, client.serial, owner)
         exports = CheckpointExports(
             *shared, lambda uuid: tpm_state.state_path(uuid, client.tpm_state_directory)
         )
@@ -160,7 +160,7 @@ class LibvirtBackend:
 
     def _bind_host(self, host: HostCalls, adoption: AdoptionCalls) -> None:
         self.facts = host.facts
-        self.set_dns_names = host.name_guests
+        self.set_dns_names = host.set_dns_names
         self.list_foreign = adoption.list_foreign
         self.describe_foreign = adoption.describe_foreign
         self.read_tpm_state = adoption.read_tpm_state

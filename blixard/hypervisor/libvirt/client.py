@@ -52,19 +52,19 @@ class LibvirtClient:
         self.tpm_state_directory = directory / "swtpm"
         self.serial = KeyedQueue()
         pool = partial(DedicatedPool, uri, timeout_seconds=timeout_seconds)
-        self.guests = pool("libvirt-guest", GUEST_CALLS_MAX)
-        self.ends = pool("libvirt-end", STOP_CALLS_MAX)
-        self.memories = pool("libvirt-memory", MEMORY_CALLS_MAX)
+        self.guest_pool = pool("libvirt-guest", GUEST_CALLS_MAX)
+        self.stop_pool = pool("libvirt-end", STOP_CALLS_MAX)
+        self.memory_pool = pool("libvirt-memory", MEMORY_CALLS_MAX)
 
     async def open(self) -> None:
         """Connect to libvirtd. Raises UNAVAILABLE on failure."""
         await self.connection.open()
-        for pool in (self.guests, self.ends, self.memories):
+        for pool in (self.guest_pool, self.stop_pool, self.memory_pool):
             pool.open()
 
     async def close(self) -> None:
         """Disconnect, without waiting for running calls."""
-        for pool in (self.guests, self.ends, self.memories):
+        for pool in (self.guest_pool, self.stop_pool, self.memory_pool):
             pool.close()
         await self.connection.close()
 

@@ -38,7 +38,7 @@ class ConsoleCalls:
         handoff = DescriptorHandoff()
         connect_display = partial(open_display, uuid=uuid, owner=self.client.owner, handoff=handoff)
         try:
-            await self.client.guests.call(f"open the display of domain {uuid}", connect_display)
+            await self.client.guest_pool.call(f"open the display of domain {uuid}", connect_display)
             return await LibvirtDisplay.from_descriptor(handoff.take())
         finally:
             handoff.abandon()

@@ -169,7 +169,7 @@ class DefinitionCache:
         uuid = domain.UUIDString()
         cached = self._cache.get((uuid, live))
         cached = cached or Definition(
-            uuid=uuid, name="", revision=0, directory="", owner="", cards=()
+            uuid=uuid, name="", revision=0, directory="", owner="", nics=()
         )
         _, max_kib, memory_kib, vcpus, _ = domain.info()
         return replace(

@@ -23,7 +23,7 @@ class DiskCalls:
     """Grows root disks, and creates, grows and removes volumes."""
 
     client: LibvirtClient
-    readings: CheckpointExports
+    exports: CheckpointExports
 
     async def grow_disk(self, uuid: str, size_bytes: int) -> None:
         check_uuid(uuid)
@@ -49,7 +49,7 @@ class DiskCalls:
             await run_uninterrupted(self._grow_volume(file, size_bytes, uuid))
 
     async def remove_volume(self, path: str) -> None:
-        await self.readings.before_writing(path)
+        await self.exports.before_writing(path)
         await asyncio.to_thread(volume_files.remove_volume, Path(check_path("path", path)))
 
     async def _grow_disk(self, uuid: str, size_bytes: int) -> None:
@@ -58,11 +58,11 @@ class DiskCalls:
         is_smaller = partial(
             domains.is_disk_smaller, uuid=uuid, owner=self.client.owner, size_bytes=size_bytes
         )
-        if not await self.client.guests.call(operation, is_smaller):
+        if not await self.client.guest_pool.call(operation, is_smaller):
             return
-        await self.readings.before_disk_change(uuid, "a disk is being resized")
-        await saved_memory.erase(self.client.guests, uuid, self.client.owner)
-        if path := await self.client.guests.call(operation, grow):
+        await self.exports.before_disk_change(uuid, "a disk is being resized")
+        await saved_memory.erase(self.client.guest_pool, uuid, self.client.owner)
+        if path := await self.client.guest_pool.call(operation, grow):
             await grow_overlay(Path(path), size_bytes)
 
     async def _grow_volume(self, path: Path, size_bytes: int, uuid: str) -> None:
@@ -70,8 +70,8 @@ class DiskCalls:
             return
         if uuid:
             try:
-                await self.readings.before_disk_change(uuid, "a disk is being resized")
-                await saved_memory.erase(self.client.guests, uuid, self.client.owner, str(path))
+                await self.exports.before_disk_change(uuid, "a disk is being resized")
+                await saved_memory.erase(self.client.guest_pool, uuid, self.client.owner, str(path))
             except BlixardError as error:
                 if error.code is not Code.NOT_FOUND:
                     raise
@@ -82,8 +82,8 @@ class DiskCalls:
                 path=str(path),
                 size_bytes=size_bytes,
             )
-            if await self.client.guests.call(f"grow the volume {path}", grow):
+            if await self.client.guest_pool.call(f"grow the volume {path}", grow):
                 return
-        await self.readings.before_writing(str(path))
+        await self.exports.before_writing(str(path))
         await bitmap_files.drop(path, bitmap_files.is_inconsistent)
         await grow_overlay(path, size_bytes)

@@ -41,7 +41,7 @@ class DomainCalls:
     client: LibvirtClient
     monitor: DomainMonitor
     jobs: BackupJobs
-    readings: CheckpointExports
+    exports: CheckpointExports
     listeners: MigrationListeners
     accelerator: Accelerator
     networks: NetworkTable
@@ -50,17 +50,17 @@ class DomainCalls:
         check_domain(domain, self.networks.names)
         await self.client.serial.run(domain.uuid, self.define_unlocked(domain))
 
-    async def define_unlocked(self, domain: Domain, known: str = "") -> None:
+    async def define_unlocked(self, domain: Domain, source_xml: str = "") -> None:
         """Define a domain without taking its lock.
 
-        :param known: the domain's definition on the source of an offline migration.
+        :param source_xml: the domain's definition on the source of an offline migration.
         """
-        name = await self.client.guests.call(
+        name = await self.client.guest_pool.call(
             "check for domain name conflicts",
             partial(lookup.check_identity, domain=domain, owner=self.client.owner),
         )
         domain = replace(domain, name=name)
-        await self.readings.before_volume_change(domain, running=False)
+        await self.exports.before_volume_change(domain, running=False)
         async with prepare_storage(domain, ensure_overlay):
             await asyncio.to_thread(tpm_state.prepare, domain, self.client.tpm_state_directory)
             cache = await _cache_mode(domain)
@@ -71,9 +71,9 @@ class DomainCalls:
                 xml=xml,
                 owner=self.client.owner,
                 network=self.networks.nat_name,
-                source_xml=known,
+                source_xml=source_xml,
             )
-            await self.client.guests.call(f"define domain {domain.uuid}", define)
+            await self.client.guest_pool.call(f"define domain {domain.uuid}", define)
         self.monitor.add(domain.uuid)
         self.monitor.watch_addresses(domain)
 
@@ -89,14 +89,16 @@ class DomainCalls:
         )
 
         async def update_locked() -> None:
-            await self.readings.before_volume_change(domain, running=True)
-            await self.client.guests.call(f"update domain {domain.uuid}", call)
+            await self.exports.before_volume_change(domain, running=True)
+            await self.client.guest_pool.call(f"update domain {domain.uuid}", call)
 
         await self.client.serial.run(domain.uuid, update_locked())
 
     async def rename(self, uuid: str, name: str) -> None:
         call = partial(names.rename, name=check_name(name))
-        await self.client.call_serialized(self.client.guests, f"rename domain {uuid}", uuid, call)
+        await self.client.call_serialized(
+            self.client.guest_pool, f"rename domain {uuid}", uuid, call
+        )
 
     async def undefine(self, uuid: str, directory: str) -> None:
         check_uuid(uuid)
@@ -105,8 +107,8 @@ class DomainCalls:
 
     async def _undefine(self, uuid: str, directory: str) -> None:
         await self.listeners.close(uuid)
-        await self.readings.release_files(uuid, "the domain is being removed")
-        await self.client.ends.call(
+        await self.exports.release_files(uuid, "the domain is being removed")
+        await self.client.stop_pool.call(
             f"undefine domain {uuid}",
             partial(
                 domains.undefine,

@@ -48,7 +48,7 @@ class HostCalls:
             mtus=mtus,
         )
 
-    async def name_guests(self, names: Mapping[str, str]) -> None:
+    async def set_dns_names(self, names: Mapping[str, str]) -> None:
         check_dns_names(names)
         update = partial(
             set_dns_names, name=self.networks.nat_name, owner=self.client.owner, names=names

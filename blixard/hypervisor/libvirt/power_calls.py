@@ -28,7 +28,7 @@ class PowerCalls:
 
     client: LibvirtClient
     monitor: DomainMonitor
-    readings: CheckpointExports
+    exports: CheckpointExports
     networks: NetworkTable
 
     async def start(self, uuid: str) -> None:
@@ -37,8 +37,8 @@ class PowerCalls:
         )
 
         async def start_locked() -> None:
-            await self.readings.release_files(uuid, "the guest is starting")
-            await self.client.guests.call(f"start domain {uuid}", boot)
+            await self.exports.release_files(uuid, "the guest is starting")
+            await self.client.guest_pool.call(f"start domain {uuid}", boot)
 
         await self.client.serial.run(uuid, start_locked())
 
@@ -46,7 +46,11 @@ class PowerCalls:
         operation = f"shut down domain {uuid}"
         try:
             await self.client.call_serialized(
-                self.client.guests, operation, uuid, domains.shutdown, seconds=POWER_BUTTON_SECONDS
+                self.client.guest_pool,
+                operation,
+                uuid,
+                domains.shutdown,
+                seconds=POWER_BUTTON_SECONDS,
             )
         except BlixardError as error:
             # Treat a hung QEMU as a guest that ignores the button, so that callers do not wait.
@@ -56,24 +60,24 @@ class PowerCalls:
 
     async def destroy(self, uuid: str) -> None:
         await self.client.call_serialized(
-            self.client.ends, f"destroy domain {uuid}", uuid, domains.destroy
+            self.client.stop_pool, f"destroy domain {uuid}", uuid, domains.destroy
         )
         # Otherwise the next boot would inherit the guest agent's state.
         self.monitor.forget_agent(uuid)
 
     async def pause(self, uuid: str) -> None:
         await self.client.call_serialized(
-            self.client.guests, f"pause domain {uuid}", uuid, domains.pause
+            self.client.guest_pool, f"pause domain {uuid}", uuid, domains.pause
         )
 
     async def resume(self, uuid: str) -> None:
         await self.client.call_serialized(
-            self.client.guests, f"resume domain {uuid}", uuid, domains.resume
+            self.client.guest_pool, f"resume domain {uuid}", uuid, domains.resume
         )
 
     async def reset(self, uuid: str) -> None:
         await self.client.call_serialized(
-            self.client.guests, f"reset domain {uuid}", uuid, domains.reset
+            self.client.guest_pool, f"reset domain {uuid}", uuid, domains.reset
         )
 
     async def _is_qemu_busy(self, uuid: str) -> bool:

@@ -98,14 +98,18 @@ class ChunkIndex:
     def __init__(self, manifest: Manifest) -> None:
         self.kind = manifest.kind
         self._manifest = manifest
-        self._first: dict[int, int] = {}  # digest prefix -> the last chunk with that prefix
-        self._next: dict[int, int] = {}  # chunk -> the previous chunk with the same prefix
+        self._last_by_prefix: dict[
+            int, int
+        ] = {}  # digest prefix -> the last chunk with that prefix
+        self._previous_chunk: dict[
+            int, int
+        ] = {}  # chunk -> the previous chunk with the same prefix
         for index in range(manifest.count):
             if not manifest.is_zero(index):
                 key = _key(manifest.digest_at(index))
-                if key in self._first:
-                    self._next[index] = self._first[key]
-                self._first[key] = index
+                if key in self._last_by_prefix:
+                    self._previous_chunk[index] = self._last_by_prefix[key]
+                self._last_by_prefix[key] = index
 
     def find_in_image(self, source: Manifest) -> Iterator[tuple[int, int]]:
         """Yield ``(index, source_index)`` for each chunk that the image `source` also contains."""
@@ -119,15 +123,17 @@ class ChunkIndex:
         repeated = set[int]()
         for source_index, digest in digests:
             key = _key(digest)
-            index = self._first.get(key)
-            if index in self._next:  # handle a repeated digest once, to avoid quadratic time
+            index = self._last_by_prefix.get(key)
+            if (
+                index in self._previous_chunk
+            ):  # handle a repeated digest once, to avoid quadratic time
                 if key in repeated:
                     continue
                 repeated.add(key)
             while index is not None:
                 if self._manifest.digest_at(index) == digest:
                     yield index, source_index
-                index = self._next.get(index)
+                index = self._previous_chunk.get(index)
 
 
 def _key(digest: bytes) -> int:

@@ -106,12 +106,12 @@ def _source_spec(disk: SourceDisk) -> str:
     )
 
 
-def _conversion_error(form: SourceFormat, ended: RunResult) -> Exception:
-    stderr = ended.stderr.decode("utf-8", "replace")
+def _conversion_error(form: SourceFormat, result: RunResult) -> Exception:
+    stderr = result.stderr.decode("utf-8", "replace")
     # Log the output but do not return it to the caller, because QEMU may quote from the untrusted
     # file.
-    _log.warning("qemu-img failed to convert an image", status=ended.status, said=stderr[-2000:])
-    if (os_error := ended.as_os_error()) is not None:
+    _log.warning("qemu-img failed to convert an image", status=result.status, said=stderr[-2000:])
+    if (os_error := result.as_os_error()) is not None:
         return os_error
     if form is SourceFormat.VHDX and "log that needs to be replayed" in stderr:
         return invalid(

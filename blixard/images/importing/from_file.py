@@ -50,9 +50,9 @@ class FileCopy:
     position changes. The descriptor remains owned by the caller.
     """
 
-    def __init__(self, fd: int, importer: ImageWriter) -> None:
+    def __init__(self, fd: int, writer: ImageWriter) -> None:
         self._fd = fd
-        self._importer = importer
+        self._writer = writer
         self._initial_stat = os.fstat(fd)
         self._data_end = 0  # the end of the current data extent
         os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_SEQUENTIAL)
@@ -65,7 +65,7 @@ class FileCopy:
     @property
     def is_done(self) -> bool:
         """Whether every byte has been copied."""
-        return self._importer.size >= self.size
+        return self._writer.size >= self.size
 
     def step(self) -> None:
         """Copy up to `SLICE_BYTES` more bytes.
@@ -73,19 +73,19 @@ class FileCopy:
         :raises BlixardError: FAILED_PRECONDITION if the source has shrunk.
         :raises OSError: from the source or the destination.
         """
-        stop = min(self._importer.size + SLICE_BYTES, self.size)
-        while (offset := self._importer.size) < stop:
+        stop = min(self._writer.size + SLICE_BYTES, self.size)
+        while (offset := self._writer.size) < stop:
             if offset >= self._data_end:
                 data = min(next_data(self._fd, offset, self.size), stop)
                 if data > offset:
-                    self._importer.feed_zeros(data - offset)
+                    self._writer.feed_zeros(data - offset)
                     continue
                 self._data_end = data_end(self._fd, offset, self.size)
-            view = self._importer.get_buffer()[: min(stop, self._data_end) - offset]
+            view = self._writer.get_buffer()[: min(stop, self._data_end) - offset]
             count = os.preadv(self._fd, [view], offset)
             if not count:
                 raise _source_changed_error(self._initial_stat, os.fstat(self._fd))
-            self._importer.buffer_filled(count)
+            self._writer.buffer_filled(count)
 
     def check_unchanged(self) -> None:
         """Raise BlixardError if the source has changed since the copy began."""

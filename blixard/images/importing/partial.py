@@ -56,7 +56,7 @@ class PartialFile:
             if resume_state is not None:
                 resume_state.drop()
             self.path, self._fd = _create_locked(layout.partial)
-        self.importer = ImageWriter(self._fd, with_sha512=with_sha512, kind=kind)
+        self.writer = ImageWriter(self._fd, with_sha512=with_sha512, kind=kind)
 
     @property
     def fd(self) -> int:
@@ -95,7 +95,7 @@ class PartialFile:
         # through that link, and a stored image must never change.
         self.drop_prefix()
         self._resume_state = None
-        return publish(self._layout, self.path, self._fd, image, self.importer.manifest)
+        return publish(self._layout, self.path, self._fd, image, self.writer.manifest)
 
     def save_prefix(self, saved_prefix: SavedPrefix) -> None:
         """Save the file's prefix so that it survives `discard` and the exit of this process."""
@@ -110,7 +110,7 @@ class PartialFile:
     def discard(self) -> None:
         """Close the file and remove its temporary name, if that name still exists."""
         try:
-            self.importer.close()
+            self.writer.close()
             with suppress(FileNotFoundError):  # the file was renamed over a damaged image
                 self.path.unlink()
         finally:

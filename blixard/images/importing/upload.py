@@ -105,7 +105,7 @@ class Upload:
             raise
 
     async def _write(self, data: bytes) -> None:
-        importer = self._partial.importer
+        importer = self._partial.writer
         total = importer.size + len(data)
         if self._size is not None and total > self._size:
             raise invalid(
@@ -133,7 +133,7 @@ class Upload:
 
         :raises BlixardError: FAILED_PRECONDITION if the prefix no longer matches `saved_prefix`.
         """
-        importer = self._partial.importer
+        importer = self._partial.writer
         importer.present_bytes = self._saved_bytes = saved_prefix.size_bytes
         self._reservation.reserved_bytes += saved_prefix.size_bytes
         self._header = bytes(HEADER_BYTES)  # the earlier upload has checked the header
@@ -149,7 +149,7 @@ class Upload:
         :raises BlixardError: FAILED_PRECONDITION, field ``source``, if the file changes meanwhile.
         """
         self._check_open()
-        copy = FileCopy(fd, self._partial.importer)
+        copy = FileCopy(fd, self._partial.writer)
         with storage_errors(self._space.root, "copy an image"):
             while not copy.is_done:
                 allocated = await in_thread(lambda: self._step(copy))
@@ -158,7 +158,7 @@ class Upload:
                     # The data takes more space here than on the source's file system.
                     await self._space.reserve(self._reservation, excess, wanted_bytes=GROWTH_BYTES)
                 if progress is not None:
-                    progress(self._partial.importer.size, copy.size)
+                    progress(self._partial.writer.size, copy.size)
             await in_thread(copy.check_unchanged)
 
     def lend_to_sandbox(self) -> int:
@@ -180,7 +180,7 @@ class Upload:
 
         def take_back() -> int:
             fd = self._partial.make_readable()
-            self._partial.importer.present_bytes = os.fstat(fd).st_size
+            self._partial.writer.present_bytes = os.fstat(fd).st_size
             return fd
 
         with storage_errors(self._space.root, "store an image"):
@@ -265,7 +265,7 @@ class Upload:
 
     async def _publish(self) -> StoredImage:
         partial = self._partial
-        received_bytes = partial.importer.size
+        received_bytes = partial.writer.size
         if self._size is not None and received_bytes < self._size:
             raise invalid(
                 "size",
@@ -275,9 +275,9 @@ class Upload:
 
         with storage_errors(self._space.root, "store an image", needed_bytes=received_bytes):
             if self._is_resumable:  # record the prefix now: `finish` may leave the end unaligned
-                self._last_sync_point = await in_thread(partial.importer.sync_point)
-            sha256 = await in_thread(partial.importer.finish)
-            source = SourceFile(sha256=sha256, sha512=partial.importer.sha512)
+                self._last_sync_point = await in_thread(partial.writer.sync_point)
+            sha256 = await in_thread(partial.writer.finish)
+            source = SourceFile(sha256=sha256, sha512=partial.writer.sha512)
             options, form = self._options, containers.SourceFormat.RAW
             if options is not None:
                 form = await in_thread(
@@ -307,7 +307,7 @@ class Upload:
     def _save_prefix(self) -> bool:
         """Save the received data for resuming; return False if there is too little to save."""
         assert self._options is not None
-        size, sha256 = self._last_sync_point or self._partial.importer.sync_point()
+        size, sha256 = self._last_sync_point or self._partial.writer.sync_point()
         if size < RESUMED_BYTES_MIN:
             return False
         etag = self._options.etag

@@ -139,11 +139,11 @@ class Downloader:
         return data
 
     async def _receive_with_deadline(
-        self, start: URL, headers: Mapping[str, str], transfer: _Download
+        self, start: URL, headers: Mapping[str, str], download: _Download
     ) -> None:
         try:
             async with asyncio.timeout(self._limits.total_seconds):
-                await self._receive(start, headers, transfer)
+                await self._receive(start, headers, download)
         except TimeoutError as error:
             raise BlixardError(
                 Code.DEADLINE_EXCEEDED,
@@ -151,33 +151,33 @@ class Downloader:
                 field="url",
             ) from error
 
-    async def _receive(self, start: URL, headers: Mapping[str, str], transfer: _Download) -> None:
+    async def _receive(self, start: URL, headers: Mapping[str, str], download: _Download) -> None:
         """Receive the complete file, reconnecting when a connection breaks."""
         failures = restarts = 0
         while True:
-            before = transfer.position.offset
+            before = download.position.offset
             try:
-                async with self._open_response(start, headers, transfer.position) as (
+                async with self._open_response(start, headers, download.position) as (
                     reply,
                     outcome,
                 ):
                     if isinstance(outcome, Body):
-                        await transfer.write_body(outcome.position, reply)
+                        await download.write_body(outcome.position, reply)
                         return
                     problem = outcome
             except DownloadInterruptedError as error:
                 problem = Retry(reason=str(error), restart=error.restart)
             if problem.restart:
                 restarts += 1
-                await transfer.restart()
+                await download.restart()
             # Any progress resets the count, so only `total_seconds` stops a server that sends one
             # byte per connection.
-            failures = 0 if transfer.position.offset > before else failures + 1
+            failures = 0 if download.position.offset > before else failures + 1
             if failures > self._limits.failures or restarts > self._limits.restarts:
                 raise BlixardError(
                     Code.FAILED_PRECONDITION,
                     f"{redact_url(start)}: {problem.reason}; gave up after "
-                    f"{transfer.position.offset} bytes",
+                    f"{download.position.offset} bytes",
                     field="url",
                 )
             pause = self._backoff_seconds(failures)
@@ -185,7 +185,7 @@ class Downloader:
                 "image download interrupted, retrying",
                 url=redact_url(start),
                 reason=problem.reason,
-                offset=transfer.position.offset,
+                offset=download.position.offset,
                 pause_seconds=round(pause, 1),
             )
             await asyncio.sleep(pause)

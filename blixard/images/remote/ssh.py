@@ -50,14 +50,14 @@ class SftpClient:
 
     def __init__(
         self,
-        access: SftpCredentials,
+        credentials: SftpCredentials,
         *,
         allowed: tuple[Network, ...],
         resolve: Resolver,
         connect_seconds: float,
         idle_seconds: float,
     ) -> None:
-        self._access = access
+        self._credentials = credentials
         self._allowed = allowed
         self._resolve = resolve
         self._connect_seconds = connect_seconds
@@ -116,7 +116,7 @@ class SftpClient:
         self, host: str, port: int
     ) -> tuple[Callable[..., SftpFile], Key, KnownKeys]:
         """Load the SSH code, the private key and the host's known keys, before any network use."""
-        known_file, key_file = self._access.known_hosts_file, self._access.key_file
+        known_file, key_file = self._credentials.known_hosts_file, self._credentials.key_file
         if known_file is None or key_file is None:
             raise _credentials_error(
                 "sftp needs the settings images.sftp_known_hosts_file and images.sftp_key_file"

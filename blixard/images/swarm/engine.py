@@ -95,7 +95,7 @@ class Swarm:
                 return
             self._links.add(link)
         try:
-            frame = link.receive_snapshot()
+            frame = link.receive()
             if frame is not None and isinstance(begin := m.decode_from_fetcher(frame[0]), m.Begin):
                 self._serve(link, sha256, begin)
         except LinkBrokenError:

@@ -340,7 +340,7 @@ class ImageFetch:
         self._progress.reused_bytes = reused_bytes
 
     def _receive_loop(self, state: _FetchState, node: str, neighbour: NeighbourLink) -> None:
-        while (frame := neighbour.link.receive_snapshot()) is not None:
+        while (frame := neighbour.link.receive()) is not None:
             news: tuple[int, ...] = ()
             match m.decode_from_server(frame[0]):
                 case m.PieceData(news=news) | m.Patches(news=news) as message:

@@ -32,7 +32,7 @@ def receive_manifest(link: Link, order: FetchOrder) -> Manifest:
     """
     # The limit is doubled because compression can add overhead.
     compressed, max_bytes = bytearray(), 2 * max_manifest_bytes(order.size_bytes)
-    while (frame := link.receive_snapshot()) is not None:
+    while (frame := link.receive()) is not None:
         part = m.decode_from_server(frame[0])
         if isinstance(part, m.Refuse):
             raise LinkBrokenError(part.printable_reason)

@@ -54,7 +54,7 @@ class PatchEncoder:
         self._clusters: CompressedClusters | None = None
         self._reader_bases: tuple[str, ...] = ()
         self._can_recompress = False
-        self._saves_bandwidth = False
+        self._always_patch = False
         self._bandwidth = BandwidthEstimator()
         self._pieces_to_skip = 0
         self._pieces_skipped = 0
@@ -64,7 +64,7 @@ class PatchEncoder:
         """Record the reader's base images and preferences."""
         self._reader_bases = message.images
         self._can_recompress = message.packer == zlib_fingerprint()
-        self._saves_bandwidth = message.sparing
+        self._always_patch = message.sparing
 
     def update_bandwidth(self, stats: SendStats) -> None:
         """Update the estimate of the link speed. Call this before each piece."""
@@ -107,7 +107,7 @@ class PatchEncoder:
             self._base.shared.release()
 
     def _is_slower_than(self, bytes_per_second: int) -> bool:
-        return self._saves_bandwidth or self._bandwidth.bytes_per_second < bytes_per_second
+        return self._always_patch or self._bandwidth.bytes_per_second < bytes_per_second
 
     def _open_base(self) -> None:
         """Open a base image that the reader has, and check whether recompression can be used."""

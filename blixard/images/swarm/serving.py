@@ -66,7 +66,7 @@ class ReaderSession:
         sender = threading.Thread(target=self._send_loop, name=f"serve-{self._link.peer}")
         sender.start()
         try:
-            while (frame := self._link.receive_snapshot()) is not None:
+            while (frame := self._link.receive()) is not None:
                 self._handle(m.decode_from_fetcher(frame[0]))
         finally:
             with self._changed:

@@ -384,7 +384,7 @@ class _BackupJob:
         backup = replace(backup, written_bytes=chunks.written_bytes + manifest_bytes)
         path = store.directory.manifest_path(manifest.label_of(backup))
         assert store.lease is not None
-        store.report_progress()
+        store.heartbeat_or_abort()
         store.lease.publish(path, [manifest.encode_manifest(Manifest(backup, body))])
         return backup
 

@@ -92,11 +92,11 @@ def has_new_power_request(boot: BootRecord, vm: VmRecord) -> bool:
     return vm.power_generation != boot.due[vm.uuid]
 
 
-def without_vms(boot: BootRecord, settled: Collection[str]) -> BootRecord:
+def without_vms(boot: BootRecord, uuids: Collection[str]) -> BootRecord:
     """Return `boot` without the given VMs."""
-    if not settled:
+    if not uuids:
         return boot
-    return BootRecord(id=boot.id, due={u: n for u, n in boot.due.items() if u not in settled})
+    return BootRecord(id=boot.id, due={u: n for u, n in boot.due.items() if u not in uuids})
 
 
 class NextStarts(NamedTuple):

@@ -71,7 +71,7 @@ class AutostartLoop:
         self._start_reconciling = start_reconciling
         self._wake_vm = wake_vm
         self._on_failure = on_failure
-        self._since: dict[tuple[str, bool], float] = {}
+        self._first_seen: dict[tuple[str, bool], float] = {}
         self._task: asyncio.Task[None] | None = None
 
     def start(self) -> None:
@@ -143,7 +143,7 @@ class AutostartLoop:
             _log.warning("failed to autostart VMs, retrying", error=str(error))
             return boot, RETRY_SECONDS
         next_starts = plan_next_starts(
-            remaining, self._vms(remaining.due).values(), self._since, self._now()
+            remaining, self._vms(remaining.due).values(), self._first_seen, self._now()
         )
         remaining = without_vms(remaining, {vm.uuid for vm in next_starts.vms})
         await self._save_record(remaining, boot)

@@ -134,8 +134,8 @@ class _Participant:
         self._failures = 0
         self.target = MigrationTarget(ports)
         self._task = spawn(self._run(), name=f"operation {operation_id}", on_failure=on_failure)
-        self._warm_up_task = spawn(
-            self._warm_up(), name=f"operation {operation_id}", on_failure=on_failure
+        self._prestart_task = spawn(
+            self._prestart_tunnel(), name=f"operation {operation_id}", on_failure=on_failure
         )
 
     @property
@@ -158,14 +158,14 @@ class _Participant:
 
     async def close(self) -> None:
         """Stop between steps."""
-        tasks = {self._task, self._warm_up_task}
+        tasks = {self._task, self._prestart_task}
         for task in tasks:
             task.cancel()
         await asyncio.wait(tasks)
         await self.target.close()
         self._release_slot()
 
-    async def _warm_up(self) -> None:
+    async def _prestart_tunnel(self) -> None:
         """Start the process that tunnels the migration's data while the target prepares."""
         operation, _ = self._current_records()
         if operation is not None and operation.state is OperationState.PREPARING:

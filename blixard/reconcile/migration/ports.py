@@ -38,15 +38,15 @@ class PeerCaller(Protocol):
 class MigrationPorts:
     """The dependencies of the migration loop.
 
-    `vms` holds the VM loop's dependencies, and `guests` is the hypervisor's migration interface.
-    `concurrency` limits concurrent incoming migrations. `cluster_concurrency` makes an incoming
-    migration wait while that many older ones are active in the cluster. `mib_per_second` limits the
-    bandwidth. For `cluster_concurrency` and `mib_per_second`, 0 means unlimited.
+    `vms` holds the VM loop's dependencies, and `migration_backend` is the hypervisor's migration
+    interface. `concurrency` limits concurrent incoming migrations. `cluster_concurrency` makes an
+    incoming migration wait while that many older ones are active in the cluster. `mib_per_second`
+    limits the bandwidth. For `cluster_concurrency` and `mib_per_second`, 0 means unlimited.
     `stop_timeout_seconds` is how long a guest may take to shut down for a migration with restart.
     """
 
     vms: ReconcilePorts
-    guests: MigrationBackend
+    migration_backend: MigrationBackend
     call_peer: PeerCaller
     tunnels: Tunnels
     permits: Permits

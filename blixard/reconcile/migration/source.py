@@ -153,12 +153,12 @@ class MigrationSource:
         """
         uuid = self._vm.uuid
         try:
-            return await self._ports.guests.reclaim_guest(uuid)
+            return await self._ports.migration_backend.reclaim_guest(uuid)
         except BlixardError:
             if not is_forced_off(self._latest_vm()):
                 raise
         await self._ports.vms.backend.destroy(uuid)
-        return await self._ports.guests.reclaim_guest(uuid)
+        return await self._ports.migration_backend.reclaim_guest(uuid)
 
     async def _request_offer(self) -> TargetOffer:
         request = r.AdmitMigrationRequest(id=self._operation.id)
@@ -211,7 +211,7 @@ class MigrationSource:
             sent = False
             with suppress(TimeoutError):
                 async with limit:
-                    sent = await self._ports.guests.send(
+                    sent = await self._ports.migration_backend.send(
                         self._vm.uuid,
                         offer.berth,
                         offer.sockets,
@@ -290,7 +290,7 @@ class MigrationSource:
                 # Repeat, because the hypervisor ignores an abort before the transfer has begun.
                 while True:
                     with suppress(BlixardError):
-                        await self._ports.guests.abort_migration(self._vm.uuid)
+                        await self._ports.migration_backend.abort_migration(self._vm.uuid)
                     await asyncio.sleep(ABORT_RETRY_SECONDS)
         _log.warning(
             "migration abort had no effect, closing the tunnel", operation=self._operation.id
@@ -317,7 +317,7 @@ class MigrationSource:
                 # switchover could stay forbidden forever.
                 with suppress(BlixardError):
                     limits = self._limits(may_switch=has_leader)
-                    await self._ports.guests.set_migration_limits(self._vm.uuid, limits)
+                    await self._ports.migration_backend.set_migration_limits(self._vm.uuid, limits)
                     had_leader = has_leader
 
     async def _has_leader(self) -> bool:

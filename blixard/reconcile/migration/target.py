@@ -73,7 +73,9 @@ class MigrationTarget:
         self._ports.permits.add_migration_ticket(vm.uuid, operation.id)
         domain = replace(domain, name=await available_name(vms.backend, vm))
         sockets, live = socket_paths(domain.name, operation.id), operation.way is MigrationWay.LIVE
-        self._layout = await self._ports.guests.receive(domain, sizes, sockets, live=live)
+        self._layout = await self._ports.migration_backend.receive(
+            domain, sizes, sockets, live=live
+        )
         await advance_migration(self._ports, operation, OperationState.TRANSFERRING)
 
     async def admit(self, operation: OperationRecord) -> bytes:
@@ -95,7 +97,7 @@ class MigrationTarget:
 
     async def report_arrival(self, operation: OperationRecord) -> None:
         """Report that the guest has fully arrived, if its run permit does not follow promptly."""
-        guests = self._ports.guests
+        guests = self._ports.migration_backend
         if operation.arrived is True or not await guests.has_arrived(operation.vm, persist=False):
             return
         with suppress(TimeoutError):

@@ -164,11 +164,11 @@ class Replicator:
         wake_at = self._start_due_updates(vm)
         if not nodes:
             # End the chains first. Once the report lists no replica, this replicator may be closed.
-            await self._end_chains(vm, nodes)
+            await self._delete_unused_chains(vm, nodes)
         wake_at = min(
             wake_at, await self._report(vm, [self._latest_record(vm, node, size) for node in nodes])
         )
-        await self._end_chains(vm, nodes)
+        await self._delete_unused_chains(vm, nodes)
         return wake_at
 
     def _latest_record(self, vm: VmRecord, node: str, size_bytes: int = 0) -> StandbyRecord:
@@ -338,7 +338,7 @@ class Replicator:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _end_chains(self, vm: VmRecord, nodes: tuple[str, ...]) -> None:
+    async def _delete_unused_chains(self, vm: VmRecord, nodes: tuple[str, ...]) -> None:
         """Delete the checkpoint chains of nodes that no longer store a replica.
 
         Each replica node has its own chain of checkpoints, and each chain costs the guest a dirty
@@ -367,20 +367,20 @@ class Replicator:
 
 
 def _with_checkpoint(
-    replica: StandbyRecord, point: ReplicaCheckpoint | None, size_bytes: int
+    replica: StandbyRecord, checkpoint: ReplicaCheckpoint | None, size_bytes: int
 ) -> StandbyRecord:
     """Return the replica's record, updated with the checkpoint that its node reports."""
-    if point is None:
+    if checkpoint is None:
         return StandbyRecord(node=replica.node, size_bytes=replica.size_bytes, error=replica.error)
-    if point.checkpoint == replica.checkpoint:
+    if checkpoint.checkpoint == replica.checkpoint:
         return replica
     return StandbyRecord(
         node=replica.node,
-        checkpoint=point.checkpoint,
-        taken_at_ms=point.taken_at_ms,
-        epoch=point.epoch,
+        checkpoint=checkpoint.checkpoint,
+        taken_at_ms=checkpoint.taken_at_ms,
+        epoch=checkpoint.epoch,
         size_bytes=size_bytes,
-        volumes=point.volumes,
+        volumes=checkpoint.volumes,
         error=replica.error,
     )
 

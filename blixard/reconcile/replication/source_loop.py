@@ -129,7 +129,7 @@ class ReplicationSourceLoop:
                 if observed is None or observed.state is not DomainState.RUNNING:
                     return
                 await backend.shutdown(uuid)
-                while await self._is_on(uuid):
+                while await self._is_guest_on(uuid):
                     await wakeup.wait()
                     wakeup.clear()
         except (TimeoutError, BlixardError) as error:
@@ -140,7 +140,7 @@ class ReplicationSourceLoop:
                 or f"the guest is still running after {GUEST_SHUTDOWN_SECONDS:g} s",
             )
 
-    async def _is_on(self, uuid: str) -> bool:
+    async def _is_guest_on(self, uuid: str) -> bool:
         observed = await self._ports.vms.backend.observe(uuid)
         return observed is not None and not is_off(observed)
 

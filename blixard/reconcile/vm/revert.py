@@ -53,16 +53,16 @@ def is_reverted(record: VmRecord, observed: Observation | None) -> bool:
 
 
 async def execute_revert_step(
-    step: Step, backend: Backend, record: VmRecord, order: RevertOrder
+    step: Step, backend: Backend, record: VmRecord, revert: RevertOrder
 ) -> None:
     """Execute the step MARK_REVERT or REVERT."""
     if step is Step.MARK_REVERT:
         await backend.record_revert(record.uuid, record.power_generation)
         return
     run = None
-    if order.memory:
+    if revert.memory:
         run = record.power is Power.RUNNING
-    await backend.snapshot_revert(record.uuid, order.snapshot, run=run)
+    await backend.snapshot_revert(record.uuid, revert.snapshot, run=run)
 
 
 def marked_report(record: VmRecord, observed: Observation, console_offset: int) -> VmReport:

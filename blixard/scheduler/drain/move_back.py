@@ -29,13 +29,13 @@ from blixard.state.liveness import unreachable_reason
 from blixard.state.placement.cordons import cordon_message, lift_cordon
 
 
-def vms_to_return(state: ClusterState, node: str, which: Returning) -> list[VmRecord]:
+def vms_to_return(state: ClusterState, node: str, selection: Returning) -> list[VmRecord]:
     """Return the VMs to migrate back, first those whose home is `node`.
 
     Each record shows the VM as it will be once its pending changes are done.
     """
     by_uuid = {vm.uuid: vm for vm in state.vms.values() if vm.home == node}
-    if which is Returning.ALL:
+    if selection is Returning.ALL:
         drains = (
             drain
             for drain in reversed(state.operations_sorted())

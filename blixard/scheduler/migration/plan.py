@@ -39,7 +39,7 @@ from blixard.state.nodes.clock_skew import clock_skew_error
 from blixard.state.placement.affinity import pending_batch_vms
 from blixard.state.vm.clones import OFF_STATES
 from blixard.state.vm.disk_damage import known_damage
-from blixard.state.vm.permits import busy_reason
+from blixard.state.vm.permits import busy_error_reason
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -203,21 +203,21 @@ def _resolve_target(
 
 
 def _override_objections(
-    vm: VmRecord, raised: Iterable[Objection], *, force: bool
+    vm: VmRecord, objections: Iterable[Objection], *, force: bool
 ) -> tuple[str, ...]:
     """Return notes on overridden objections.
 
     :raises BlixardError: for any other objection.
     """
     overridden = []
-    for objection in raised:
+    for objection in objections:
         if objection.is_hard or not force:
             force_hint = "" if objection.is_hard else "; force overrides that"
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"{objection.reason}{force_hint}",
                 field=objection.field,
-                reason=busy_reason(vm) or _error_reason(objection),
+                reason=busy_error_reason(vm) or _error_reason(objection),
             )
         overridden.append(f"overridden: {objection.reason}")
     return tuple(overridden)

@@ -18,7 +18,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
 from blixard.state.liveness import unreachable_reason
 from blixard.state.vm.clones import OFF_STATES, cloning_blocker, plain_copy_blocker
-from blixard.state.vm.permits import busy_message, busy_reason
+from blixard.state.vm.permits import busy_error_reason, busy_message
 from blixard.state.vm.snapshots import find_snapshot
 
 
@@ -85,7 +85,7 @@ def _plan_disk_copy(
             Code.FAILED_PRECONDITION,
             busy_message(state, source),
             field="clone_of",
-            reason=busy_reason(source),
+            reason=busy_error_reason(source),
         )
     plain_blocker = plain_copy_blocker(source)
     if not plain_blocker and not desired.from_snapshot:

@@ -98,7 +98,7 @@ _NO_TRANSFER = TenantTransfer((), ())
 _START = _PowerChange("start", Power.RUNNING)
 _STOP = _PowerChange("stop", Power.STOPPED)
 _PAUSE = _PowerChange("pause", Power.PAUSED)
-_CONTINUE = _PowerChange("resume", Power.RUNNING)
+_START_PAUSED = _PowerChange("resume", Power.RUNNING)
 _RESUME = _PowerChange("resume", Power.RUNNING, PowerAction.RESUME)
 _RESTART = _PowerChange("restart", Power.RUNNING, PowerAction.RESTART)
 _RESET = _PowerChange("reset", Power.RUNNING, PowerAction.RESET)
@@ -362,7 +362,7 @@ def _power_change(record: VmRecord, desired: DesiredVm) -> _PowerChange | None:
             raise _not_running_error(record, "paused")
         return _PAUSE
     if desired.state is DesiredState.STARTED:
-        return {Power.STOPPED: _START, Power.PAUSED: _CONTINUE}.get(current_power)
+        return {Power.STOPPED: _START, Power.PAUSED: _START_PAUSED}.get(current_power)
     if desired.state is DesiredState.STOPPED:
         escalates = record.state is VmState.STOPPING and desired.force and not record.stop_force
         is_unknown = record.state is VmState.UNKNOWN

@@ -98,13 +98,13 @@ def authorization_key(backup: VmBackup) -> VmBackupKey:
     return backup.uuid, backup_resource(backup)
 
 
-def with_unreadable(found: BackupListing, store: str) -> list[VmBackup]:
+def with_unreadable(listing: BackupListing, store: str) -> list[VmBackup]:
     """Return all backups found. An unreadable backup has only the fields from its file name."""
     unreadable = (
         VmBackup(id=label.id, name=label.name, uuid=label.uuid, store=store)
-        for label in found.unreadable
+        for label in listing.unreadable
     )
-    return [*found.backups, *unreadable]
+    return [*listing.backups, *unreadable]
 
 
 def check_local_node(ctx: CallContext) -> None:

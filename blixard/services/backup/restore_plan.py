@@ -211,7 +211,7 @@ class RestorePlan:
                 Code.FAILED_PRECONDITION,
                 reason,
                 field="replace",
-                reason=rules.replace_reason(current),
+                reason=rules.replace_error_reason(current),
             )
         if current.node != self._ctx.node_ctx.node:
             message = f"VM {current.name} has migrated to {current.node}: try again"

@@ -22,8 +22,8 @@ from blixard.services.base.resources import backup_resource, resource_of
 class SchedulePolicies:
     """Implements `blixard.reconcile.backup.ports.ScheduleAuthorizer`."""
 
-    def __init__(self, node_ctx: NodeContext, judge: Authorizer) -> None:
-        self._node_ctx, self._judge = node_ctx, judge
+    def __init__(self, node_ctx: NodeContext, authorizer: Authorizer) -> None:
+        self._node_ctx, self._authorizer = node_ctx, authorizer
 
     async def check_backup(self, schedule: ScheduleRecord, vm: VmRecord) -> None:
         """Raise PERMISSION_DENIED if a policy forbids the schedule's author to back up the VM."""
@@ -55,9 +55,11 @@ class SchedulePolicies:
         """Return and audit an error if a policy forbids the schedule's author to use a method."""
         node_ctx, author = self._node_ctx, author_of(schedule)
         state = node_ctx.state
-        if self._judge.needs_compile(state):
-            await self._judge.prepare(state)
-        if author is None or not (policy := self._judge.denying_policy(state, author, method, vm)):
+        if self._authorizer.needs_compile(state):
+            await self._authorizer.prepare(state)
+        if author is None or not (
+            policy := self._authorizer.denying_policy(state, author, method, vm)
+        ):
             return None
         node_ctx.audit.record_denial(
             AuditEvent(

@@ -155,10 +155,10 @@ def require_image(state: ClusterState, name: str, version: str) -> ImageRecord:
 
 
 def _check_selectors(
-    state: ClusterState, on: tuple[str, ...], field: str = "on"
+    state: ClusterState, selectors: tuple[str, ...], field: str = "on"
 ) -> tuple[str, ...]:
     """Return the selectors after checking that named nodes exist. A label may match no node yet."""
-    for selector in on:
+    for selector in selectors:
         is_valid = (
             "=" in selector
             or selector == "*"
@@ -171,15 +171,15 @@ def _check_selectors(
                 f"there is no node {selector} (nodes: {names}); to select by label, use KEY=VALUE",
                 field=field,
             )
-    return on
+    return selectors
 
 
 def _check_can_fetch(
-    state: ClusterState, image: ImageRecord, on: tuple[str, ...], field: str = "on"
+    state: ClusterState, image: ImageRecord, selectors: tuple[str, ...], field: str = "on"
 ) -> tuple[str, ...]:
     """Like `_check_selectors`, but also reject a named node that cannot fetch the image."""
     source_nodes = source_nodes_of_record(state, image)
-    for selector in _check_selectors(state, on, field):
+    for selector in _check_selectors(state, selectors, field):
         if (
             selector in state.nodes
             and selector not in source_nodes
@@ -191,4 +191,4 @@ def _check_can_fetch(
                 "node",
                 field=field,
             )
-    return on
+    return selectors

@@ -145,11 +145,11 @@ class ArchiveReader:
     async def _read_small_member(self, name: str, limit: int) -> bytes:
         return await self.read_member(*await self._expect_header(name), limit)
 
-    async def _expect_header(self, *due: str) -> tuple[str, int]:
-        name, size = read_header(await self._read_exactly(BLOCK_BYTES, " or ".join(due)))
-        if name not in due:
+    async def _expect_header(self, *expected_names: str) -> tuple[str, int]:
+        name, size = read_header(await self._read_exactly(BLOCK_BYTES, " or ".join(expected_names)))
+        if name not in expected_names:
             printable = shown(name.encode("utf-8", "replace").decode())
-            raise refused(f"contains {printable} where {' or '.join(due)} is expected")
+            raise refused(f"contains {printable} where {' or '.join(expected_names)} is expected")
         return name, size
 
     async def _skip_padding(self, size: int) -> None:

@@ -33,7 +33,7 @@ from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.services.images.progress import TaskResult, run_with_progress
 from blixard.state.vm.clones import OFF_STATES, disk_in_use_blocker
-from blixard.state.vm.permits import busy_message, busy_reason
+from blixard.state.vm.permits import busy_error_reason, busy_message
 
 
 async def export_vm(ctx: CallContext, request: r.ExportVmRequest) -> AsyncIterator[r.VmArchivePart]:
@@ -47,7 +47,7 @@ async def export_vm(ctx: CallContext, request: r.ExportVmRequest) -> AsyncIterat
     record = node_ctx.vm(request.name)
     if reason := busy_message(node_ctx.state, record) or disk_in_use_blocker(record):
         raise BlixardError(
-            Code.FAILED_PRECONDITION, reason, field="name", reason=busy_reason(record)
+            Code.FAILED_PRECONDITION, reason, field="name", reason=busy_error_reason(record)
         )
     async with scratch_file(node_ctx) as file:
         items = run_with_progress(

@@ -20,10 +20,10 @@ SIZE_MAX = 2**63 - 1
 """The maximum for sizes and offsets, because OpenAPI has no unsigned integers."""
 
 
-def required(missing: str, rule: Rule = NO_RULE, **least: int) -> Rule:
+def required(missing: str, rule: Rule = NO_RULE, **minimum_keywords: int) -> Rule:
     """Return the rule for a required field. `missing` describes the expected value.
 
-    :param least: the JSON Schema keyword that requires a non-empty string or list.
+    :param minimum_keywords: the JSON Schema keyword that requires a non-empty string or list.
     """
 
     def check(value: Any, field: str) -> None:
@@ -31,7 +31,7 @@ def required(missing: str, rule: Rule = NO_RULE, **least: int) -> Rule:
             raise invalid(field, f"missing: {missing}")
         rule.check(value, field)
 
-    return Rule(check, {**least, **rule.keywords}, required=True)
+    return Rule(check, {**minimum_keywords, **rule.keywords}, required=True)
 
 
 def seconds(maximum: int) -> Rule:

@@ -38,9 +38,9 @@ def replace_blocker(state: ClusterState, vm: VmRecord) -> str:
     return ""
 
 
-def replace_reason(vm: VmRecord) -> str:
+def replace_error_reason(vm: VmRecord) -> str:
     """Return the error reason that belongs to the message of `replace_blocker`, or ''."""
-    return permits.busy_reason(vm) or (
+    return permits.busy_error_reason(vm) or (
         "" if vm.state in clones.OFF_STATES else Reason.VM_NOT_STOPPED
     )
 
@@ -97,7 +97,9 @@ def remove_replaced_vm(state: ClusterState, body: c.ImportVm) -> ClusterState:
     if old is None or (old.revision, old.node) != (restoring.revision, body.vm.node):
         raise Refused(Code.CONFLICT, f"VM {body.vm.name} was changed concurrently")
     if reason := replace_blocker(state, old):
-        raise Refused(Code.FAILED_PRECONDITION, reason, field="replace", reason=replace_reason(old))
+        raise Refused(
+            Code.FAILED_PRECONDITION, reason, field="replace", reason=replace_error_reason(old)
+        )
     return without_vm(state, old, restoring.volumes)
 
 

@@ -79,7 +79,7 @@ def begin(state: ClusterState, command: c.Command, body: c.BeginMigration) -> Ru
         )
     if reason := migration_blocker(state, vm, new.target):
         raise Refused(
-            Code.FAILED_PRECONDITION, reason, field="name", reason=permits.busy_reason(vm)
+            Code.FAILED_PRECONDITION, reason, field="name", reason=permits.busy_error_reason(vm)
         )
     if body.forced is not True:
         pending_vms = affinity.pending_batch_vms(state, new.part_of)

@@ -24,15 +24,15 @@ NAMES_SHOWN = 5
 
 
 def describe_data_loss(
-    state: ClusterState, node: str, last_replicas: Mapping[str, str] | None = None
+    state: ClusterState, node: str, last_replica_reasons: Mapping[str, str] | None = None
 ) -> str:
     """Return a description of the data that only this node has, or '' if there is none.
 
-    :param last_replicas: replaces the result of `vms_with_last_replica_on`, if the caller knows
-        more than the state.
+    :param last_replica_reasons: replaces the result of `vms_with_last_replica_on`, if the caller
+        knows more than the state.
     """
-    if last_replicas is None:
-        last_replicas = (
+    if last_replica_reasons is None:
+        last_replica_reasons = (
             vms_with_last_replica_on(state, node) if state.level >= INTEGRITY_LEVEL else {}
         )
     after_failover = failover.fail_over_removed_node(state, node)
@@ -55,8 +55,8 @@ def describe_data_loss(
             "replication "
             "(these VMs would fail over to their replicas and stay stopped)"
         )
-    if last_replicas:
-        names = [f"VM {name} ({reason})" for name, reason in sorted(last_replicas.items())]
+    if last_replica_reasons:
+        names = [f"VM {name} ({reason})" for name, reason in sorted(last_replica_reasons.items())]
         descriptions.append(f"what may be the last copy of {_join_truncated(names)}")
     return "; ".join(descriptions)
 

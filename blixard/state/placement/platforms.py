@@ -22,14 +22,17 @@ def put(state: ClusterState, command: c.Command, body: c.PutPlatform) -> tuple[C
 
 
 def ensure_for_new_vm(
-    state: ClusterState, command: c.Command, first: Platform | UnsetType, number: int | UnsetType
+    state: ClusterState,
+    command: c.Command,
+    first_platform: Platform | UnsetType,
+    number: int | UnsetType,
 ) -> ClusterState:
-    """Check that a new VM's CPU baseline exists, after adding `first` if it is given.
+    """Check that a new VM's CPU baseline exists, after adding `first_platform` if it is given.
 
-    :param first: the cluster's first baseline, which is added together with a VM.
+    :param first_platform: the cluster's first baseline, which is added together with a VM.
     """
-    if first is not UNSET:
-        state, _ = put(state, command, c.PutPlatform(platform=first))
+    if first_platform is not UNSET:
+        state, _ = put(state, command, c.PutPlatform(platform=first_platform))
     check_exists(state, number)
     return state
 

@@ -39,7 +39,7 @@ def has_equal_replica(state: ClusterState, vm: VmRecord, node: str) -> bool:
     )
 
 
-def source_doubt_reason(state: ClusterState, vm: VmRecord) -> str:
+def disks_at_risk_reason(state: ClusterState, vm: VmRecord) -> str:
     """Return why the disks on the VM's own node may be lost, or '' if nothing suggests it."""
     if unreachable := unreachable_reason(state, vm.node):
         return unreachable
@@ -63,12 +63,12 @@ def vms_with_last_replica_on(state: ClusterState, node: str) -> dict[str, str]:
     reasons = {
         vm.name: reason
         for vm in vms_replicated_on(state, node)
-        if not has_equal_replica(state, vm, node) and (reason := source_doubt_reason(state, vm))
+        if not has_equal_replica(state, vm, node) and (reason := disks_at_risk_reason(state, vm))
     }
     for old in state.old_disks.values():
         vm = state.vms.get(old.vm)
         if vm is None or vm.node == node or old.node != node or old.deleting or vm.deleting:
             continue
         if vm.recovering:
-            reasons[vm.name] = source_doubt_reason(state, vm)
+            reasons[vm.name] = disks_at_risk_reason(state, vm)
     return reasons

@@ -54,7 +54,7 @@ def busy_message(state: ClusterState, vm: VmRecord) -> str:
     )
 
 
-def busy_reason(vm: VmRecord) -> str:
+def busy_error_reason(vm: VmRecord) -> str:
     """Return the machine-readable error reason that accompanies `busy_message`, or ''."""
     return "" if vm.moving is UNSET else Reason.VM_MIGRATING
 
@@ -65,4 +65,4 @@ def check_idle(state: ClusterState, vm: VmRecord) -> None:
     :raises Refused: FAILED_PRECONDITION during a failover, restore or migration.
     """
     if reason := busy_message(state, vm):
-        raise Refused(Code.FAILED_PRECONDITION, reason, field="name", reason=busy_reason(vm))
+        raise Refused(Code.FAILED_PRECONDITION, reason, field="name", reason=busy_error_reason(vm))

@@ -203,7 +203,7 @@ class ServerCall:
                 self._flush()
                 raise
             last = self._trailers_for(self._rejection)
-        self._session.send_trailers(self._stream, last, at_once=self._write_blocked)
+        self._session.send_trailers(self._stream, last, discard_queued=self._write_blocked)
         self._flush()
 
     async def _run_to_trailers(self) -> Headers:

@@ -168,7 +168,7 @@ class Handler:
         message: Value,
         body: AsyncGenerator[bytes, None] | None = None,
         inputs: AsyncGenerator[Value, None] | None = None,
-        accepted: Callable[[], None] | None = None,
+        on_accepted: Callable[[], None] | None = None,
     ) -> Call:
         address = request.remote or ""
         if address and self._proxies:
@@ -186,7 +186,7 @@ class Handler:
             body=body,
             inputs=inputs,
             address=address,
-            on_accepted=accepted,
+            on_accepted=on_accepted,
         )
 
     async def _serve_unary(
@@ -212,7 +212,7 @@ class Handler:
         keepalive = StreamKeepalive(
             method, self._limits, lines.begin, lambda item: lines.write(msgspec.json.encode(item))
         )
-        call = self._build_call(request, method, principal, message, accepted=keepalive.start)
+        call = self._build_call(request, method, principal, message, on_accepted=keepalive.start)
         try:
             async with aclosing(keepalive), aclosing(run_stream(self._dispatcher, call)) as items:
                 async for item in items:

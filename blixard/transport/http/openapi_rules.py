@@ -21,15 +21,15 @@ from blixard.services.validation.schedules import RETENTION
 from blixard.services.validation.schedules import SPEC as SCHEDULE
 
 
-def _with_help(rule: Rule, row: Field) -> Rule:
-    return rule._replace(keywords={**rule.keywords, "description": _help(row)})
+def _with_help(rule: Rule, field: Field) -> Rule:
+    return rule._replace(keywords={**rule.keywords, "description": _help(field)})
 
 
-def _help(row: Field) -> str:
-    parts = [row.help]
-    if row.unit:
-        parts.append(f"Unit: {row.unit}.")
-    default = row.default_text or ("" if row.default in (None, "") else str(row.default))
+def _help(field: Field) -> str:
+    parts = [field.help]
+    if field.unit:
+        parts.append(f"Unit: {field.unit}.")
+    default = field.default_text or ("" if field.default in (None, "") else str(field.default))
     if default:
         parts.append(f"Default: {default}.")
     return " ".join(parts)

@@ -111,7 +111,7 @@ class _Call:
     def __init__(self, connections: ConnectionPool, method: Method, seconds: float | None) -> None:
         self._connections = connections
         self._method = method
-        self._flow = FramedStream(FrameParser(), self._on_reset)
+        self._framed = FramedStream(FrameParser(), self._on_reset)
         self._sender: InputSender[Any] | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._deadline: float | None = None
@@ -133,7 +133,7 @@ class _Call:
         if self._timer is not None:
             self._timer.cancel()
         if self._started:
-            self._flow.abandon()
+            self._framed.abandon()
         if self._sender is not None:
             await self._sender.close()
             if self._sender.error is not None and isinstance(error, BlixardError):
@@ -143,24 +143,24 @@ class _Call:
         """Connect if needed, and send the request."""
         data = framing.encode_opening(head, _encode_request(request))
         alpn = ALPNS.get(self._method.service, _ANY_ALPN)
-        if not self._connections.try_open(alpn, self._flow):
+        if not self._connections.try_open(alpn, self._framed):
             try:
                 async with asyncio.timeout_at(self._deadline):
-                    await self._connections.open(alpn, self._flow)
+                    await self._connections.open(alpn, self._framed)
             except TimeoutError as error:
                 raise self._deadline_error() from error
         self._started = True
         if has_more:
-            await self._flow.send(data)
+            await self._framed.send(data)
         else:
-            self._flow.end(data)
+            self._framed.end(data)
 
     async def next_reply(self) -> Value | None:
         """Return the next reply, or None after the last.
 
         :raises BlixardError: on failure.
         """
-        frame = await self._flow.read_frame()
+        frame = await self._framed.read_frame()
         if frame is None:
             return None
         if frame[0] == FrameKind.ERROR:
@@ -184,21 +184,21 @@ class _Call:
 
     async def _write(self, data: bytes) -> None:
         try:
-            await self._flow.send(data)
+            await self._framed.send(data)
         except BlixardError as error:
             raise CallEnded from error
 
     async def _finish(self) -> None:
-        self._flow.end()
+        self._framed.end()
 
     async def _abort(self) -> None:
-        self._flow.fail(BlixardError(Code.INTERNAL, "failed to read the call's input"))
+        self._framed.fail(BlixardError(Code.INTERNAL, "failed to read the call's input"))
 
     def _on_reset(self, code: int) -> None:
-        self._flow.fail(unavailable(self._connections.target, "the connection was lost"))
+        self._framed.fail(unavailable(self._connections.target, "the connection was lost"))
 
     def _on_deadline(self) -> None:
-        self._flow.fail(self._deadline_error())
+        self._framed.fail(self._deadline_error())
 
     def _deadline_error(self) -> BlixardError:
         return BlixardError(

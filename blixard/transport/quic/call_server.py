@@ -100,10 +100,10 @@ class CallServer:
         """Wait until no call is in progress."""
         await self._task_pool.wait_idle()
 
-    async def _serve(self, flow: FramedStream, identify: Identify, alpn: str) -> None:
+    async def _serve(self, framed: FramedStream, identify: Identify, alpn: str) -> None:
         """Serve one call, from its head to the end of its response."""
         try:
-            head = await self._read_head(flow)
+            head = await self._read_head(framed)
             known_method = BY_KEY.get(head.method)
             with observe_call(
                 self._observer,
@@ -117,37 +117,37 @@ class CallServer:
                         "method", f"{method.key} requires the ALPN protocol {ALPNS[method.service]}"
                     )
                 request = convert.decode(
-                    method.request, await self._expect_frame(flow, FrameKind.MESSAGE)
+                    method.request, await self._expect_frame(framed, FrameKind.MESSAGE)
                 )
                 await self._send_replies(
-                    flow, self._build_call(flow, method, head, origin, request)
+                    framed, self._build_call(framed, method, head, origin, request)
                 )
         except BlixardError as error:
-            flow.end(framing.encode_error(error))
+            framed.end(framing.encode_error(error))
         except ConnectionError:
             _log.info("disconnected a caller that stopped reading", wire=TRANSPORT_NAME)
         except Exception:
             _log.exception("unexpected error while serving a QUIC call")
             message = "the call failed with an internal error: see the daemon's log"
-            flow.end(framing.encode_error(BlixardError(Code.INTERNAL, message)))
+            framed.end(framing.encode_error(BlixardError(Code.INTERNAL, message)))
         finally:
-            flow.discard_input()
+            framed.discard_input()
 
-    async def _send_replies(self, flow: FramedStream, call: Call) -> None:
+    async def _send_replies(self, framed: FramedStream, call: Call) -> None:
         if call.method.kind in {Kind.UNARY, Kind.UPLOAD}:
             reply = convert.encode(await run_unary(self._dispatcher, call))
-            await flow.send_last(
+            await framed.send_last(
                 framing.encode_message(reply), timeout_seconds=self._limits.write_seconds
             )
             return
         async with aclosing(run_stream(self._dispatcher, call)) as items:
             async for item in items:
                 data = framing.encode_message(convert.encode(item))
-                await flow.send(data, timeout_seconds=self._limits.write_seconds)
-        await flow.send_last(timeout_seconds=self._limits.write_seconds)
+                await framed.send(data, timeout_seconds=self._limits.write_seconds)
+        await framed.send_last(timeout_seconds=self._limits.write_seconds)
 
     def _build_call(
-        self, flow: FramedStream, method: Method, head: Head, origin: Origin, request: Value
+        self, framed: FramedStream, method: Method, head: Head, origin: Origin, request: Value
     ) -> Call:
         is_bidirectional = method.kind is Kind.BIDIRECTIONAL
         return Call(
@@ -160,28 +160,28 @@ class CallServer:
             request_id=head.request_id,
             caller=head.caller,
             deadline=deadline_after(head.seconds),
-            body=_CallerInput(partial(self._read_part, flow))
+            body=_CallerInput(partial(self._read_part, framed))
             if method.kind is Kind.UPLOAD
             else None,
-            inputs=_CallerInput(partial(_read_item, flow, method)) if is_bidirectional else None,
+            inputs=_CallerInput(partial(_read_item, framed, method)) if is_bidirectional else None,
         )
 
-    async def _read_head(self, flow: FramedStream) -> Head:
+    async def _read_head(self, framed: FramedStream) -> Head:
         try:
-            return framing.decode_head(await self._expect_frame(flow, FrameKind.HEAD))
+            return framing.decode_head(await self._expect_frame(framed, FrameKind.HEAD))
         except BlixardError as error:
             self._observer(TRANSPORT_NAME, UNKNOWN, error.code.value, 0.0)
             raise
 
-    async def _expect_frame(self, flow: FramedStream, kind: FrameKind) -> bytes:
+    async def _expect_frame(self, framed: FramedStream, kind: FrameKind) -> bytes:
         """Return the content of the next frame, which must be of the given kind."""
-        frame = flow.poll_frame() or await self._with_read_timeout(flow.read_frame())
+        frame = framed.poll_frame() or await self._with_read_timeout(framed.read_frame())
         if frame is None or frame[0] != kind:
             raise invalid("frame", f"expected a {kind.name.lower()} frame")
         return frame[1]
 
-    async def _read_part(self, flow: FramedStream) -> bytes | None:
-        return await self._with_read_timeout(flow.read_raw())
+    async def _read_part(self, framed: FramedStream) -> bytes | None:
+        return await self._with_read_timeout(framed.read_raw())
 
     async def _with_read_timeout(self, read: Coroutine[Any, Any, T]) -> T:
         """Await input from the caller within the read timeout."""
@@ -208,10 +208,10 @@ class _CallerInput(AsyncIterator[T]):
         return item
 
 
-async def _read_item(flow: FramedStream, method: Method) -> Value | None:
+async def _read_item(framed: FramedStream, method: Method) -> Value | None:
     # A bidirectional call has no read timeout.
-    flow.release_frames()
-    frame = await flow.read_frame()
+    framed.release_frames()
+    frame = await framed.read_frame()
     if frame is None:
         return None
     if frame[0] != FrameKind.MESSAGE:

@@ -26,24 +26,24 @@ class ConnectionPool:
         host = f"[{address.host}]" if ":" in address.host else address.host
         self.target = f"{host}:{address.port}"
 
-    def try_open(self, alpn: str, flow: FramedStream) -> bool:
-        """Open a stream for `flow` on an existing connection. Return False if there is none."""
+    def try_open(self, alpn: str, framed: FramedStream) -> bool:
+        """Open a stream for `framed` on an existing connection. Return False if there is none."""
         connection = self._by_alpn.get(alpn)
         if connection is None:
             return False
         try:
-            flow.stream = connection.open(flow)
+            framed.stream = connection.open(framed)
         except BlixardError:  # the connection has ended
             del self._by_alpn[alpn]
             return False
         return True
 
-    async def open(self, alpn: str, flow: FramedStream) -> None:
-        """Open a stream for `flow`.
+    async def open(self, alpn: str, framed: FramedStream) -> None:
+        """Open a stream for `framed`.
 
         :raises NotSent: if connecting fails. The code is that of the error from `Engine.connect`.
         """
-        while not self.try_open(alpn, flow):
+        while not self.try_open(alpn, framed):
             task = self._connecting.get(alpn)
             if task is None:
                 task = spawn(self._connect(alpn), name=f"connect {alpn}", on_failure=_ignore_error)

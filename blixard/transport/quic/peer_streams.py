@@ -51,7 +51,7 @@ class QuicPeerStream:
         self._connections = connections
         self._head = head
         self._is_current = is_current
-        self._flow = _NotifyingStream(FrameParser(), self._on_reset, on_end)
+        self._framed = _NotifyingStream(FrameParser(), self._on_reset, on_end)
         self._started = False
 
     @property
@@ -67,39 +67,39 @@ class QuicPeerStream:
     async def wait_accepted(self) -> None:
         """Wait until the peer admits this node."""
         alpn = _ALPN_BY_PURPOSE.get(self._head.method, ALPN)
-        if not self._connections.try_open(alpn, self._flow):
-            await self._connections.open(alpn, self._flow)
+        if not self._connections.try_open(alpn, self._framed):
+            await self._connections.open(alpn, self._framed)
         self._started = True
-        await self._flow.send(framing.encode_opening(self._head, b""))
+        await self._framed.send(framing.encode_opening(self._head, b""))
         await self.read()
 
     async def read(self) -> bytes:
         """Return the next frame. Raises a BlixardError if the stream has ended."""
-        return self._frame_content(await self._flow.read_frame())
+        return self._frame_content(await self._framed.read_frame())
 
     async def write(self, frame: bytes) -> None:
         """Send a frame and wait for buffer space."""
         self.check()
-        await self._flow.send(framing.encode_message(frame))
+        await self._framed.send(framing.encode_message(frame))
 
     def check(self) -> None:
         """Raise the error that ended the stream, if the stream has ended."""
-        if self._flow.error is not None:
-            raise self._flow.error
-        if self._flow.ended:
-            self._frame_content(self._flow.poll_frame())
+        if self._framed.error is not None:
+            raise self._framed.error
+        if self._framed.ended:
+            self._frame_content(self._framed.poll_frame())
             raise unavailable(self.target, "the peer stream has ended")
 
     async def finish(self) -> None:
         """Stop sending, and wait until the peer has read everything."""
-        self._flow.end()
-        while (frame := await self._flow.read_frame()) is not None:
+        self._framed.end()
+        while (frame := await self._framed.read_frame()) is not None:
             self._frame_content(frame)
 
     def close(self) -> None:
         """Close the stream."""
         if self._started:
-            self._flow.abandon()
+            self._framed.abandon()
 
     def _frame_content(self, frame: tuple[int, bytes] | None) -> bytes:
         if frame is None:
@@ -109,7 +109,7 @@ class QuicPeerStream:
         return frame[1]
 
     def _on_reset(self, code: int) -> None:
-        self._flow.fail(unavailable(self.target, "the connection was lost"))
+        self._framed.fail(unavailable(self.target, "the connection was lost"))
 
 
 class _NotifyingStream(FramedStream):
@@ -169,34 +169,34 @@ class PeerStreamServer:
             connection.close(reason="the node is shutting down")
 
     async def _serve(
-        self, flow: FramedStream, member: int, identify: Callable[[Head], object]
+        self, framed: FramedStream, member: int, identify: Callable[[Head], object]
     ) -> None:
         try:
-            first = await flow.read_frame()
+            first = await framed.read_frame()
             if first is None or first[0] != FrameKind.HEAD:
                 raise invalid("frame", "expected a head frame")
             head = framing.decode_head(first[1])
             identify(replace(head, authorization=""))  # a token cannot replace a node's identity
             if head.method not in PURPOSES:
                 raise BlixardError(Code.UNSUPPORTED, f"unknown peer stream purpose {head.method!r}")
-            await flow.read_frame()  # the empty request
+            await framed.read_frame()  # the empty request
 
             async def write(item: bytes) -> None:
-                await flow.send(framing.encode_message(item))
+                await framed.send(framing.encode_message(item))
 
-            await self._serve_stream(member, head.method, head.caller, _read_frames(flow), write)
-            flow.end()
+            await self._serve_stream(member, head.method, head.caller, _read_frames(framed), write)
+            framed.end()
         except BlixardError as error:
-            flow.end(framing.encode_error(error))
+            framed.end(framing.encode_error(error))
         except Exception:
             _log.exception("unexpected error while serving a peer stream")
             message = "the peer stream failed with an internal error: see the daemon's log"
-            flow.end(framing.encode_error(BlixardError(Code.INTERNAL, message)))
-        flow.discard_input()
+            framed.end(framing.encode_error(BlixardError(Code.INTERNAL, message)))
+        framed.discard_input()
 
 
-async def _read_frames(flow: FramedStream) -> AsyncIterator[bytes]:
-    while (frame := await flow.read_frame()) is not None:
+async def _read_frames(framed: FramedStream) -> AsyncIterator[bytes]:
+    while (frame := await framed.read_frame()) is not None:
         yield frame[1]
 
 

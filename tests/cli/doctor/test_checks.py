@@ -35,7 +35,7 @@ DEVICE = PathFacts(path="/dev/kvm", mode=0o660, owner="root", group="kvm", usabl
 SOCKET = PathFacts(path="/run/b/api.sock", mode=0o660, owner="root", group="blixard", usable=True)
 GOOD = Facts(
     now=NOW,
-    wanted=Requirements(backend="libvirt", accelerator="auto", libvirt_uri="qemu:///system"),
+    requirements=Requirements(backend="libvirt", accelerator="auto", libvirt_uri="qemu:///system"),
     config=Config(path="/etc/b.toml", present=True),
     software=Software(
         python=(3, 11, 2),
@@ -58,10 +58,12 @@ GOOD = Facts(
         sockets=(SOCKET,),
     ),
     daemon=Daemon(endpoint="unix:///run/b/api.sock", version="1", healthy=True),
-    ports=(Port(setting="transport.http.bind_address", number=8001, listening=True, ours=True),),
+    ports=(
+        Port(setting="transport.http.bind_address", number=8001, listening=True, is_blixard=True),
+    ),
     storage=Storage(
         path="/var/lib/b",
-        looked_at="/var/lib/b",
+        checked_path="/var/lib/b",
         filesystem="ext4",
         free_bytes=100 << 30,
         total_bytes=200 << 30,
@@ -101,7 +103,7 @@ def test_healthy_host_has_no_findings() -> None:
         (changed("software", qemu=""), "qemu", "FAIL", "not installed", "qemu-system-x86"),
         (changed("software", qemu_img=""), "qemu-img", "FAIL", "not installed", "qemu-utils"),
         (changed("software", xz=False), "xz", "WARN", "one core", "xz-utils"),
-        (changed("software", confiners=False), "qemu-img", "FAIL", "setpriv", "util-linux"),
+        (changed("software", has_sandbox_tools=False), "qemu-img", "FAIL", "setpriv", "util-linux"),
         (changed("software", image_user=False), "qemu-img", "WARN", "blixard-img", "sysusers"),
         (
             changed("software", libvirt="", libvirt_problem="the Python bindings are missing"),
@@ -288,7 +290,9 @@ def test_each_fault_produces_exactly_one_finding(
 def test_kvm_failure_is_fatal_if_kvm_is_required() -> None:
     facts = replace(
         changed("kvm", runs_guest=False),
-        wanted=Requirements(backend="libvirt", accelerator="kvm", libvirt_uri="qemu:///system"),
+        requirements=Requirements(
+            backend="libvirt", accelerator="kvm", libvirt_uri="qemu:///system"
+        ),
     )
     assert [finding.level for finding in checks.check_kvm(facts)] == [Level.FAIL]
 
@@ -304,7 +308,7 @@ def test_libvirt_failure_is_fatal_for_root() -> None:
 def test_the_fake_backend_needs_no_libvirt_and_no_kvm() -> None:
     facts = replace(
         changed("software", libvirt="", qemu="", libvirt_problem="missing"),
-        wanted=Requirements(backend="fake", accelerator="auto", libvirt_uri=""),
+        requirements=Requirements(backend="fake", accelerator="auto", libvirt_uri=""),
         kvm=Kvm(device=PathFacts(path="/dev/kvm", mode=0o600), cpu_flag=False),
         system=replace(GOOD.system, guests_unit="disabled"),
     )

@@ -50,7 +50,7 @@ def test_listener_of_a_port_and_its_process() -> None:
         (found,) = listeners.ports({"transport.http.bind_address": taken})
     assert found.listening
     assert f"(pid {os.getpid()})" in found.process
-    assert not found.ours
+    assert not found.is_blixard
     (free,) = listeners.ports({"transport.http.bind_address": taken})
     assert (free.listening, free.process) == (False, "")
     assert listeners.ports({"transport.http.bind_address": 0}) == ()
@@ -76,7 +76,7 @@ def test_path_facts_have_the_mode_and_owner(tmp_path: Path) -> None:
 
 def test_storage_of_a_missing_directory_uses_its_nearest_parent(tmp_path: Path) -> None:
     found = gather.storage(str(tmp_path / "a" / "b"))
-    assert found.looked_at == str(tmp_path)
+    assert found.checked_path == str(tmp_path)
     assert 0 < found.free_bytes <= found.total_bytes
     assert found.direct_io is not None
     assert list(tmp_path.iterdir()) == []

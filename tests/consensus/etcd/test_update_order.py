@@ -40,7 +40,7 @@ async def test_outbox_ignores_a_stale_read_of_an_appended_batch() -> None:
     outbox.resolve(1, ["done"], 6)
     assert await first == "done"
     second = outbox.put(b"two")
-    outbox.sync_offer([offer_item(5, 1, b"one")])  # read before the append was seen
+    outbox.update_from_offer_key([offer_item(5, 1, b"one")])  # read before the append was seen
     outbox.mark_offered(5)
     assert not outbox.offered
     assert outbox.current_batch() == CommandBatch("b", 2, (b"two",))

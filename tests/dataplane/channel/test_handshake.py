@@ -55,7 +55,7 @@ class EchoNode:
         self.listener.start()
 
     def _serve(self, link: SocketLink, sha256: str) -> None:
-        while (frame := link.receive_snapshot()) is not None:
+        while (frame := link.receive()) is not None:
             link.send(f"{link.peer} {sha256}".encode(), frame[1])
         link.close()
 
@@ -82,7 +82,7 @@ def test_ticket_opens_a_data_channel(n1: EchoNode) -> None:
     ticket = n1.tickets.issue(peer(2), IMAGE)
     link = dial(*n1.address, peer(1), subject=IMAGE, ticket=ticket, context=contexts(2).client)
     link.send(b"", b"bytes" * 100_000)
-    frame = link.receive_snapshot()
+    frame = link.receive()
     assert frame is not None
     assert (frame[0].decode(), bytes(frame[1])) == (f"n2 {IMAGE}", b"bytes" * 100_000)
     assert (link.peer, link.carrier) == ("n1", Carrier.LANE)

@@ -72,7 +72,7 @@ def test_frames_arrive_complete_and_in_order(links: tuple[Link, Link]) -> None:
         sent = [senders.submit(send_all, link) for link in links]
         for link in links:
             for expected in frames:
-                frame = link.receive_snapshot()
+                frame = link.receive()
                 assert frame is not None
                 assert (frame[0], bytes(frame[1])) == expected
     for future in sent:
@@ -84,9 +84,9 @@ def test_send_stats_count_the_bytes_sent(links: tuple[Link, Link]) -> None:
     before = a.send_stats()
     for _ in range(3):
         a.send(b"", b"x" * 100_000)
-        b.receive_snapshot()
+        b.receive()
     b.send(b"thanks", b"")
-    a.receive_snapshot()
+    a.receive()
     after = a.send_stats()
     assert 300_000 <= after.bytes - before.bytes < 310_000
     assert after.seconds >= before.seconds  # TCP measures time in steps of several milliseconds
@@ -110,10 +110,10 @@ def test_sent_frames_arrive_before_the_close(links: tuple[Link, Link]) -> None:
     a, b = links
     a.send(b"last words", b"x" * 1000)
     a.close()
-    frame = b.receive_snapshot()
+    frame = b.receive()
     assert frame is not None
     assert frame[0] == b"last words"
-    assert b.receive_snapshot() is None
+    assert b.receive() is None
 
 
 @pytest.mark.parametrize("partial_frame", [b"", b"\0\0", struct.pack(">II", 5, 0) + b"abc"])
@@ -122,7 +122,7 @@ def test_abrupt_disconnect_is_an_error(pair: Pair, partial_frame: bytes) -> None
     pair[1].sendall(partial_frame)
     pair[1].close()
     with pytest.raises(LinkBrokenError, match="the connection to b failed"):
-        link.receive_snapshot()
+        link.receive()
     link.close()
 
 
@@ -133,7 +133,7 @@ def test_a_frame_that_is_too_large_is_refused(pair: Pair, lengths: tuple[int, in
     link = SocketLink(pair[0], "b", Carrier.LANE)
     pair[1].sendall(struct.pack(">II", *lengths))
     with pytest.raises(LinkBrokenError, match="b sent an invalid frame"):
-        link.receive_snapshot()
+        link.receive()
     for header, body in [(MAX_HEADER_BYTES + 1, 0), (0, MAX_BODY_BYTES + 1)]:
         with pytest.raises(ValueError, match="the frame is too large"):
             link.send(bytes(header), bytes(body))
@@ -154,7 +154,7 @@ def test_close_wakes_blocked_threads(links: tuple[Link, Link]) -> None:
 
     with ThreadPoolExecutor(2) as threads:
         waiting: list[Future[object]] = [
-            threads.submit(a.receive_snapshot),
+            threads.submit(a.receive),
             threads.submit(send_without_end),
         ]
         while sent.acquire(timeout=0.2):
@@ -167,7 +167,7 @@ def test_close_wakes_blocked_threads(links: tuple[Link, Link]) -> None:
     assert time.monotonic() - started < 60, "close waited for the peer"
     a.close()
     with pytest.raises(LinkBrokenError, match="was closed"):
-        a.receive_snapshot()
+        a.receive()
     with pytest.raises(LinkBrokenError, match="was closed"):
         a.send(b"")
 
@@ -194,7 +194,7 @@ def test_frame_split_across_partial_tls_records_arrives() -> None:
         )
         body = random.Random(1).randbytes(60_000)
         links[0].send(b"header", body)
-        received = pool.submit(links[1].receive_snapshot)
+        received = pool.submit(links[1].receive)
         try:
             assert received.result(10) == (b"header", body)
         finally:

@@ -225,21 +225,21 @@ async def test_mover_killed_while_storing_an_image_does_not_block_the_next(
 
 
 def _endless_manifest(link: Link, sha256: str) -> None:
-    link.receive_snapshot()
+    link.receive()
     with suppress(LinkBrokenError):
         while True:
             link.send(m_swarm.encode(m_swarm.ManifestPart("0" * 64, 1 << 40)), bytes(1 << 20))
 
 
 def _impossible_reader(link: Link, sha256: str) -> None:
-    frame = link.receive_snapshot()
+    frame = link.receive()
     assert frame is not None
     begin = m_swarm.decode_from_fetcher(frame[0])
     assert isinstance(begin, m_swarm.Begin)
     with suppress(LinkBrokenError):
         if not begin.manifest:
             link.send(m_swarm.encode(m_swarm.Readers(("n" * 250_000,))))
-            link.receive_snapshot()
+            link.receive()
     link.close()
 
 
@@ -315,7 +315,7 @@ async def test_unresponsive_peer_does_not_delay_cancel_or_close(
 
 
 def _long_refusal(link: Link, sha256: str) -> None:
-    link.receive_snapshot()
+    link.receive()
     with suppress(LinkBrokenError):
         link.send(m_swarm.encode(m_swarm.Refuse("\x1b[2Jno " * 30_000)))
     link.close()

@@ -90,9 +90,9 @@ class Corrupting:
         self.send_stats = link.send_stats
         self.close = link.close
 
-    def receive_snapshot(self) -> tuple[bytes, memoryview] | None:
+    def receive(self) -> tuple[bytes, memoryview] | None:
         """Return the next frame, corrupted."""
-        frame = self._link.receive_snapshot()
+        frame = self._link.receive()
         if frame is not None and frame[1]:
             self._bodies += 1
             if self._bodies > 2:

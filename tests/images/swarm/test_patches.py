@@ -143,9 +143,9 @@ class TamperingLink:
         self.send_stats = link.send_stats
         self.close = link.close
 
-    def receive_snapshot(self) -> tuple[bytes, memoryview] | None:
+    def receive(self) -> tuple[bytes, memoryview] | None:
         """Return the next frame, modified."""
-        frame = self._link.receive_snapshot()
+        frame = self._link.receive()
         if frame is not None and isinstance(output := m.decode_from_server(frame[0]), m.Patches):
             return m.encode(structs.replace(output, **self._change)), frame[1]
         return frame

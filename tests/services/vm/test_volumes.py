@@ -369,7 +369,7 @@ async def test_restarted_node_completes_pending_volume_changes(node: InProcessNo
     await create(node, "grows")
     await node.stop()
     await node.start(serve=False)
-    node.node.reason = ""
+    node.node.not_ready_reason = ""
     await delete(node, "gone")
     await resize(node, 16, "grows")
     await node.call("VolumeService/CreateVolume", r.CreateVolumeRequest(name="data", size_mib=8))

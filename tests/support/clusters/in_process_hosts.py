@@ -222,7 +222,7 @@ class Host:
         self.vm_locks = ports.vm_locks
         moving = MigrationPorts(
             vms=ports,
-            guests=self.backend,
+            migration_backend=self.backend,
             call_peer=self.ask,
             tunnels=self.tunnels,
             permits=self.permits,

@@ -105,7 +105,7 @@ class InProcessNode:
             secrets=await open_secrets(self.node),
             certificates=NoCertificates(),
             ca_sha256="ca",
-            moves=NoClusterSwitch(),
+            cluster_switch=NoClusterSwitch(),
         )
         await self.runtime.open()
         self.pipeline = self.runtime.pipeline
@@ -126,7 +126,7 @@ class InProcessNode:
     async def start_local_loops(self) -> None:
         """Manage VMs and serve calls, after a start without `serve`."""
         await self.runtime.start_local_loops(self.backend, "127.0.0.1:1")
-        self.node.reason = ""
+        self.node.not_ready_reason = ""
 
     async def stop(self) -> None:
         try:

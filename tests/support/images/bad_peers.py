@@ -59,7 +59,7 @@ class TamperingLink:
     def __init__(self, link: Link, on_piece: Callable[[int, bytearray], bytes]) -> None:
         self.peer = link.peer
         self.carrier = link.carrier
-        self.receive_snapshot = link.receive_snapshot
+        self.receive = link.receive
         self.send_stats = link.send_stats
         self.close = link.close
         self._link = link
@@ -127,9 +127,9 @@ def announce_without_sending(root: Path) -> ServeFunction:
     def serve(link: Link, sha256: str) -> None:
         stored = open_stored(root, sha256)
         stored.close()
-        link.receive_snapshot()
+        link.receive()
         link.send(m.encode(m.HavePieces(tuple(range(PieceLayout(stored.manifest).count)))))
-        while link.receive_snapshot() is not None:
+        while link.receive() is not None:
             pass
 
     return serve

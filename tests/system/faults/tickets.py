@@ -108,7 +108,7 @@ async def _check_accepted(env: DualCluster, bearer: str, offer: ChannelOffer) ->
     link = await _open(env, bearer, offer)
     try:
         link.send(m.encode(m.Begin(True, Priority.PREFETCH, 0, 1)))
-        frame = await asyncio.to_thread(link.receive_snapshot)
+        frame = await asyncio.to_thread(link.receive)
         require(frame is not None and len(frame[1]) > 0, "no manifest arrived")
     finally:
         await asyncio.to_thread(link.close)

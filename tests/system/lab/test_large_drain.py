@@ -47,7 +47,7 @@ def test_the_next_replica_and_backup_are_incremental_and_correct(
         env.cluster_client,
     )
     try:
-        vm.make()
+        vm.create()
         vm.write(2)
         assert client.backup_vm(vm.name).incremental
         replica_node, replica_files = vm.replica_host.name, vm.replica_files()

@@ -74,10 +74,10 @@ def change_role(directory: Path, *, agent: bool) -> None:
         write_identity(directory, msgspec.structs.replace(identity, agent=agent), log_id)
 
 
-def check_identity(directory: Path, found: Identity, expected: Identity) -> None:
+def check_identity(directory: Path, stored: Identity, expected: Identity) -> None:
     """Raise FAILED_PRECONDITION if the directory belongs to another member."""
     for field in Identity.__struct_fields__:
-        actual, wanted = getattr(found, field), getattr(expected, field)
+        actual, wanted = getattr(stored, field), getattr(expected, field)
         if actual != wanted:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,

@@ -168,7 +168,7 @@ class RaftStore:
         """Return the newest snapshot. Its data is an encoded `SnapshotRef`, not the state.
 
         The driver sends the bytes of `newest_snapshot` separately. The recipient stores them with
-        `receive_snapshot` before it passes the message to its core.
+        `receive` before it passes the message to its core.
         """
         newest = self.newest_snapshot
         if newest is None:
@@ -196,7 +196,7 @@ class RaftStore:
     ) -> None:
         """Store the contents of a `Ready` durably, with one fdatasync of the log.
 
-        ``snapshot``, which must have been stored by `receive_snapshot`, replaces the log first.
+        ``snapshot``, which must have been stored by `receive`, replaces the log first.
         ``entries`` then replace existing entries from their first index onwards; entries that a
         snapshot covers are skipped. Without ``must_sync``, a change of only the commit index is not
         synced.
@@ -270,7 +270,7 @@ class RaftStore:
                 "snapshot"
             )
 
-    def receive_snapshot(self, offer: SnapshotOffer) -> SnapshotReceiver:
+    def receive(self, offer: SnapshotOffer) -> SnapshotReceiver:
         """Start or resume receiving the snapshot that a leader offers.
 
         Partial data of another snapshot is discarded. Complete snapshots are kept because the core

@@ -352,9 +352,9 @@ def _read_cleanup_flag(domain: Any, flag_name: str = "frozen") -> bool | None:
     return None if flags is None else flags.get(flag_name) == "yes"
 
 
-def _write_cleanup_flags(domain: Any, **news: bool) -> None:
+def _write_cleanup_flags(domain: Any, **changes: bool) -> None:
     flags = (_read_cleanup_flags(domain) or {}) | {
-        flag: "yes" if value else "no" for flag, value in news.items()
+        flag: "yes" if value else "no" for flag, value in changes.items()
     }
     text = tostring(Element("copy", flags), encoding="unicode")
     domain.setMetadata(_ELEMENT, text, "blixard-copy", NAMESPACE, _LIVE)

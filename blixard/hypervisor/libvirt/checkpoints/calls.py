@@ -19,8 +19,8 @@ from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 class CheckpointCalls:
     """Takes checkpoints of domains, and reads, writes and checks disk files."""
 
-    def __init__(self, readings: CheckpointExports) -> None:
-        self._exports = readings
+    def __init__(self, exports: CheckpointExports) -> None:
+        self._exports = exports
 
     def checkpoint(
         self, uuid: str, *, chain: str, since: str = "", quiesce: bool = True

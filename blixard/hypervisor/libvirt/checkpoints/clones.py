@@ -122,7 +122,7 @@ class DiskCloner:
         ) -> bool:
             await check_unchanged()
             return await rewrite.extract(
-                scratch, copy, on_step_progress, snapshot=clone_source.snapshot, base_path=base
+                scratch, copy, on_step_progress, snapshot=clone_source.snapshot, overlay=base
             )
 
         await check_unchanged()

@@ -88,7 +88,7 @@ def start(connect: Any, /, *, uuid: str, owner: str, networks: NetworkTable) -> 
         _resume_if_paused(domain)
     elif state is not DomainState.RUNNING:
         definition = read_persistent_definition(domain)
-        prepare(connect, definition.cards, networks, owner, definition.addresses)
+        prepare(connect, definition.nics, networks, owner, definition.addresses)
         check_volumes(domain)
         with translate_firmware_errors():
             _call_idempotently(domain.create, lambda: _is_in_state(domain, DomainState.RUNNING))

@@ -9,9 +9,9 @@ SAVE_DIRECTORY = Path("/var/lib/libvirt/qemu/save")
 """The system libvirtd's directory for managed save files. libvirt has no call to read one."""
 
 
-def save_path(name: str, saves: Path = SAVE_DIRECTORY) -> Path:
+def save_path(name: str, save_directory: Path = SAVE_DIRECTORY) -> Path:
     """Return the path of the named domain's managed save file, which need not exist."""
-    return saves / f"{name}.save"
+    return save_directory / f"{name}.save"
 
 
 def is_saved(domain: Any) -> bool:

@@ -150,7 +150,7 @@ def _has_snapshots_or_checkpoints(domain: Any) -> bool:
 
 def _macs(*definitions: Definition | None) -> tuple[str, ...]:
     present = (definition for definition in definitions if definition is not None)
-    return tuple(sorted({nic.mac for definition in present for nic in definition.cards}))
+    return tuple(sorted({nic.mac for definition in present for nic in definition.nics}))
 
 
 def disk_size(definition: Definition) -> int | None:

@@ -239,7 +239,7 @@ class LibvirtAgentSession:
             definition = read_definition(self._domain.XMLDesc())
         except libvirt.libvirtError as error:
             raise self._translate_error(error, INTERFACES_COMMAND) from error
-        macs = {nic.mac for nic in definition.cards} if definition else set()
+        macs = {nic.mac for nic in definition.nics} if definition else set()
         interfaces = parse_reply(self.name, INTERFACES_COMMAND, reply, list[Interface])
         return valid_addresses(nic_addresses(interfaces, macs))
 

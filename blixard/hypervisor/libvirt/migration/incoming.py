@@ -72,7 +72,7 @@ class IncomingMigrations:
         query = partial(migration.has_arrived, uuid=uuid, owner=self.client.owner, persist=persist)
         if (receiver := self.listeners.offline.get(uuid)) is not None and not receiver.is_complete:
             return False
-        return await self.client.guests.call(f"look up domain {uuid}", query)
+        return await self.client.guest_pool.call(f"look up domain {uuid}", query)
 
     async def _receive(
         self,
@@ -94,7 +94,7 @@ class IncomingMigrations:
             owner=self.client.owner,
             network=self.networks.nat_name,
         )
-        await self.client.ends.call(f"remove the leftovers of domain {domain.uuid}", remove)
+        await self.client.stop_pool.call(f"remove the leftovers of domain {domain.uuid}", remove)
         await remove_storage(domain.directory)
         await asyncio.to_thread(tpm_state.remove, domain.uuid, self.client.tpm_state_directory)
         await asyncio.to_thread(tpm_state.prepare, domain, self.client.tpm_state_directory)
@@ -106,7 +106,7 @@ class IncomingMigrations:
             owner=self.client.owner,
             addresses=dhcp_reservations(domain.nics),
         )
-        await self.client.guests.call("prepare the networks", prepare_networks)
+        await self.client.guest_pool.call("prepare the networks", prepare_networks)
         self.monitor.set_macs(domain.uuid, nics)
         layout = TargetLayout(
             name=domain.name,
@@ -204,7 +204,7 @@ class IncomingMigrations:
                 offline_files.undefine_keeping_files, uuid=domain.uuid, owner=self.client.owner
             )
             with suppress(BlixardError):  # the domain may not be defined yet
-                await self.client.guests.call(f"undefine domain {domain.uuid}", undefine)
+                await self.client.guest_pool.call(f"undefine domain {domain.uuid}", undefine)
             raise
 
     async def _restore_snapshots_and_memory(
@@ -215,14 +215,14 @@ class IncomingMigrations:
         snapshots = partial(
             offline_files.define_snapshots, uuid=uuid, owner=self.client.owner, metadata=metadata
         )
-        await self.client.guests.call(f"define the snapshots of domain {uuid}", snapshots)
+        await self.client.guest_pool.call(f"define the snapshots of domain {uuid}", snapshots)
         memory = offline_files.target_path(offline_files.MEMORY_FILE, domain)
         if await asyncio.to_thread(memory.exists):
             await asyncio.to_thread(
                 shutil.move, memory, save_path(domain.name, self.client.save_directory)
             )
             relocate = partial(offline_files.relocate_saved_memory, name=domain.name, layout=layout)
-            await self.client.guests.call(
+            await self.client.guest_pool.call(
                 f"update the saved memory of domain {uuid} for this host", relocate
             )
 

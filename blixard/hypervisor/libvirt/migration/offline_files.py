@@ -45,7 +45,7 @@ class DomainMetadata(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def collect_domain(
-    connect: Any, /, *, uuid: str, owner: str, layout: TargetLayout, saves: Path
+    connect: Any, /, *, uuid: str, owner: str, layout: TargetLayout, save_directory: Path
 ) -> tuple[DomainMetadata, dict[str, Path]]:
     """Return a domain's metadata, and its files under names that `target_path` accepts.
 
@@ -66,15 +66,15 @@ def collect_domain(
     root = parse_xml(xml)
     files = {f"{_DOMAIN_FILE_PREFIX}{path.name}": path for path in _domain_files(root)}
     files |= {VOLUME_PREFIX + volume_name(disk): Path(path) for path, disk in volumes(root)}
-    memory = save_path(domain.name(), saves)
+    memory = save_path(domain.name(), save_directory)
     if memory.exists():
         files[MEMORY_FILE] = memory
     return DomainMetadata(definition=xml, snapshots=snapshot_xmls, current=current), files
 
 
-def tpm_files(uuid: str, states: Path) -> dict[str, Path]:
+def tpm_files(uuid: str, state_directory: Path) -> dict[str, Path]:
     """Return the TPM state file, if any, named so that it lands in the domain's directory."""
-    state = tpm_state.state_path(uuid, states)
+    state = tpm_state.state_path(uuid, state_directory)
     return {_DOMAIN_FILE_PREFIX + VmFiles(Path()).tpm_state.name: state} if state.exists() else {}
 
 

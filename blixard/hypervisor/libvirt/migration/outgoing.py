@@ -36,9 +36,9 @@ _POLL_SECONDS = 0.2
 class OutgoingMigrations:
     """Sends domains to other hosts, and controls the migrations that are in progress."""
 
-    def __init__(self, client: LibvirtClient, readings: CheckpointExports) -> None:
+    def __init__(self, client: LibvirtClient, exports: CheckpointExports) -> None:
         self._client = client
-        self._exports = readings
+        self._exports = exports
         self._outgoing: dict[str, LiveSender | OfflineSender] = {}
 
     async def send(
@@ -80,7 +80,7 @@ class OutgoingMigrations:
             migration.live_migration_blocker, uuid=check_uuid(uuid), owner=self._client.owner
         )
         await self._check_responsive(uuid)
-        return await self._client.guests.call(f"inspect domain {uuid}", query)
+        return await self._client.guest_pool.call(f"inspect domain {uuid}", query)
 
     async def _check_responsive(self, uuid: str) -> None:
         if reason := await self._unresponsive_reason(uuid):
@@ -99,7 +99,7 @@ class OutgoingMigrations:
         on_progress: Callable[[MigrationProgress], None],
     ) -> bool:
         find_volumes = partial(offline_files.read_only_volumes, uuid=uuid, owner=self._client.owner)
-        if volumes := await self._client.guests.call(
+        if volumes := await self._client.guest_pool.call(
             f"list the read-only volumes of domain {uuid}", find_volumes
         ):
             offline_sender = OfflineSender(limits, on_progress)
@@ -107,9 +107,11 @@ class OutgoingMigrations:
             if not await self._track_outgoing(uuid, offline_sender, files):
                 return False
         find_log = partial(migration.console_log, uuid=uuid, owner=self._client.owner)
-        log = await self._client.guests.call(f"find the console log of domain {uuid}", find_log)
+        log = await self._client.guest_pool.call(f"find the console log of domain {uuid}", find_log)
         inspect = partial(migration_limits.inspect_workload, uuid=uuid, owner=self._client.owner)
-        workload = await self._client.guests.call(f"inspect the disks of domain {uuid}", inspect)
+        workload = await self._client.guest_pool.call(
+            f"inspect the disks of domain {uuid}", inspect
+        )
         sender = LiveSender(
             self._client.uri,
             uuid,
@@ -137,9 +139,9 @@ class OutgoingMigrations:
             uuid=uuid,
             owner=self._client.owner,
             layout=layout,
-            saves=self._client.save_directory,
+            save_directory=self._client.save_directory,
         )
-        metadata, files = await self._client.guests.call(
+        metadata, files = await self._client.guest_pool.call(
             f"collect the definition and files of domain {uuid}", collect
         )
         files |= await asyncio.to_thread(
@@ -150,7 +152,7 @@ class OutgoingMigrations:
             undefine = partial(
                 offline_files.undefine_keeping_files, uuid=uuid, owner=self._client.owner
             )
-            await self._client.guests.call(f"undefine domain {uuid}", undefine)
+            await self._client.guest_pool.call(f"undefine domain {uuid}", undefine)
 
         return await sender.run(
             sockets.files, files, msgspec.msgpack.encode(metadata), undefine_source
@@ -170,7 +172,7 @@ class OutgoingMigrations:
         try:
             async with asyncio.timeout(RECLAIM_TIMEOUT_SECONDS):
                 while True:
-                    is_here = await self._client.guests.call(
+                    is_here = await self._client.guest_pool.call(
                         f"reclaim domain {uuid} after a migration attempt", reclaim
                     )
                     if is_here is not None:

@@ -146,7 +146,7 @@ class LiveSender:
                 self._migration.add_done_callback(_discard_result)
                 await run_uninterrupted(self._abandon())
                 raise
-            migrated = self._await_result(self._migration)
+            migrated = self._check_result(self._migration)
             if migrated:
                 await asyncio.wait({self._start_switchover_task()}, timeout=SWITCHOVER_TASK_SECONDS)
             return migrated
@@ -244,7 +244,7 @@ class LiveSender:
             share = partial(live.share_disk_rate, mib_per_second=speed)
             await self._call_for_domain("limit the disk transfer rate of", share)
 
-    def _await_result(self, migration: asyncio.Future[None]) -> bool:
+    def _check_result(self, migration: asyncio.Future[None]) -> bool:
         try:
             migration.result()
         except libvirt.libvirtError as error:

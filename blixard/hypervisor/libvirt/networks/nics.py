@@ -112,7 +112,7 @@ def renew_leases(running: Any, live: Definition, reservations: Mapping[str, str]
     :param live: the live definition from before the update.
     :param reservations: the reserved address of each MAC.
     """
-    old_macs = {nic.mac for nic in live.cards if nic.kind == NETWORK}
+    old_macs = {nic.mac for nic in live.nics if nic.kind == NETWORK}
     changed = {
         mac
         for mac in old_macs & reservations.keys()
@@ -137,12 +137,12 @@ def guest_addresses(running: Any, live: Definition) -> Addresses:
     it comes from the host's neighbour table, and so is known only after host and guest have
     exchanged packets. The table also covers a migrated guest whose lease is on another host.
     """
-    kinds = {nic.kind for nic in live.cards}
+    kinds = {nic.kind for nic in live.nics}
     leased = _leased_addresses(running) if NETWORK in kinds else {}
-    unleased = any(nic.kind == NETWORK and nic.mac not in leased for nic in live.cards)
+    unleased = any(nic.kind == NETWORK and nic.mac not in leased for nic in live.nics)
     neighbours = _neighbours() if BRIDGE in kinds or unleased else {}
     addresses: list[str] = []
-    for nic in live.cards:
+    for nic in live.nics:
         if nic.kind == USER:
             addresses.append(USER_NETWORK_ADDRESS)
         elif nic.kind == BRIDGE:

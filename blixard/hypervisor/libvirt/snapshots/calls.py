@@ -25,7 +25,7 @@ class SnapshotCalls:
 
     client: LibvirtClient
     jobs: BackupJobs
-    readings: CheckpointExports
+    exports: CheckpointExports
     networks: NetworkTable
 
     async def snapshots(self, uuid: str) -> tuple[ObservedSnapshot, ...]:
@@ -49,7 +49,7 @@ class SnapshotCalls:
             snapshots.record_revert, request_number=check_request_number(request_number)
         )
         await self.client.call_serialized(
-            self.client.guests, f"record a snapshot revert of domain {uuid}", uuid, record
+            self.client.guest_pool, f"record a snapshot revert of domain {uuid}", uuid, record
         )
 
     async def snapshot_revert(self, uuid: str, name: str, *, run: bool | None = None) -> None:
@@ -66,10 +66,10 @@ class SnapshotCalls:
 
         async def call_locked() -> None:
             if revert_to:
-                await self.readings.before_revert(uuid, revert_to)
+                await self.exports.before_revert(uuid, revert_to)
             else:
                 await self.jobs.interrupt(uuid, "a snapshot is being taken or deleted")
-            await self.client.memories.call(
+            await self.client.memory_pool.call(
                 operation, call, timeout_seconds=snapshots.TIMEOUT_SECONDS
             )
 

@@ -93,7 +93,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     revision: int
     directory: str
     owner: str
-    cards: tuple[NicDefinition, ...]
+    nics: tuple[NicDefinition, ...]
     disk_path: str = ""
     changed: tuple[str, ...] = ()
     boot_revision: int = 0
@@ -182,7 +182,7 @@ def read_definition(xml: str) -> Definition | None:
         revision=mark.revision,
         directory=mark.directory,
         owner=mark.owner,
-        cards=read_nics(root),
+        nics=read_nics(root),
         disk_path=root_disk_path(root),
         changed=drifted_parts(element.attrib, root),
         boot_revision=mark.boot_revision,

@@ -252,15 +252,17 @@ class Session:
             if stream not in self._blocked:
                 self._ready[stream] = None
 
-    def send_trailers(self, stream: Stream, headers: Headers, *, at_once: bool = False) -> None:
+    def send_trailers(
+        self, stream: Stream, headers: Headers, *, discard_queued: bool = False
+    ) -> None:
         """Close a stream with its trailers, after all queued data has been sent.
 
-        :param at_once: discard the queued data instead.
+        :param discard_queued: discard the queued data instead.
         """
         if stream.closed:
             return
         stream.trailers = headers
-        if at_once:
+        if discard_queued:
             self._discard_output(stream)
         if stream not in self._blocked:
             self._ready[stream] = None

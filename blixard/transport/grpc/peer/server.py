@@ -126,10 +126,12 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         )
 
     @asynccontextmanager
-    async def _admit(self, context: Any, *, streams: bool) -> AsyncIterator[NodeIdentity]:
+    async def _admit(
+        self, context: Any, *, response_streaming: bool
+    ) -> AsyncIterator[NodeIdentity]:
         """Admit a node's call, and turn a BlixardError into the call's status."""
         self._handshakes.record_authenticated(context.peer())
-        if streams:
+        if response_streaming:
             await _send_headers(context)
         try:
             async with self._guard.admit_call(context) as member:
@@ -143,7 +145,7 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         serve = getattr(handler, kind)
 
         async def checked_handler(request: Any, context: Any) -> Any:
-            async with self._admit(context, streams=handler.response_streaming):
+            async with self._admit(context, response_streaming=handler.response_streaming):
                 return await serve(request, context)
 
         return handler._replace(**{kind: checked_handler})
@@ -155,7 +157,7 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
         """
 
         async def call(frames: AsyncIterator[bytes], context: Any) -> None:
-            async with self._admit(context, streams=True) as member:
+            async with self._admit(context, response_streaming=True) as member:
                 metadata = dict(context.invocation_metadata() or ())
                 address = str(metadata.get(ADDRESS_KEY, ""))
                 await self.serve_stream(member.number, purpose, address, frames, context.write)

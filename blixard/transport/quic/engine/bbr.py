@@ -86,14 +86,14 @@ class Bbr(QuicCongestionControl):
         MTU probes are longer than `datagram_size` and are not counted.
         """
 
-    def on_batch_built(self, *, all_data: bool) -> None:
+    def on_batch_built(self, *, app_limited: bool) -> None:
         """Record that a batch of packets was built and counted.
 
-        :param all_data: the sender ran out of data, so this round is application-limited and does
-            not measure the path.
+        :param app_limited: the sender ran out of data, so this round is application-limited and
+            does not measure the path.
         """
         self._reserved_bytes = 0
-        self._app_limited = self._app_limited or all_data
+        self._app_limited = self._app_limited or app_limited
 
     # aioquic's congestion controller interface.
 

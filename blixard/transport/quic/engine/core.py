@@ -105,7 +105,7 @@ class CoreConnection(DelayedAckConnection):
                 or self._pacing_at is not None
                 or free_window < self._max_datagram_size
             )
-            control.on_batch_built(all_data=not has_more_data)
+            control.on_batch_built(app_limited=not has_more_data)
         usable = self._handshake_confirmed and self._close_event is None
         if usable and self._packet_number >= self._key_update_at:
             self._key_update_at = self._packet_number + self.packets_per_key

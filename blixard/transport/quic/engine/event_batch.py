@@ -29,10 +29,10 @@ class EventBatch:
     terminated: bool = False
 
 
-def collect_events(node_ctx: CoreConnection) -> EventBatch:
+def collect_events(core: CoreConnection) -> EventBatch:
     """Remove and return the connection's pending events."""
     batch = EventBatch()
-    while (event := node_ctx.next_event()) is not None:
+    while (event := core.next_event()) is not None:
         if isinstance(event, events.StreamDataReceived):
             batch.received.setdefault(event.stream_id, []).append(event.data)
             if event.end_stream:

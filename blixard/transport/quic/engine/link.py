@@ -57,7 +57,7 @@ class Link:
 
     def __init__(
         self,
-        node_ctx: CoreConnection,
+        core: CoreConnection,
         port: DatagramPort,
         settings: Settings,
         *,
@@ -66,7 +66,7 @@ class Link:
         on_closed: Callable[[Link], None] = lambda _: None,
         on_handshake_done: Callable[[], None] = lambda: None,
     ) -> None:
-        self._core = node_ctx
+        self._core = core
         self._port = port
         self.is_client = is_client
         self._authenticate = authenticate
@@ -74,7 +74,7 @@ class Link:
         self._on_handshake_done = on_handshake_done
         self._loop = asyncio.get_running_loop()
         self._streams = StreamTable(
-            node_ctx,
+            core,
             is_client=is_client,
             write_buffer=settings.write_buffer,
             wake=self._schedule_flush,
@@ -86,9 +86,7 @@ class Link:
         self._timer_at = 0.0
         self._close_datagrams: list[tuple[bytes, Address]] = []
         self._connection_ids = (
-            {node_ctx.host_cid}
-            if is_client
-            else {node_ctx.host_cid, node_ctx.initial_destination_id}
+            {core.host_cid} if is_client else {core.host_cid, core.initial_destination_id}
         )
         self._closed_event = asyncio.Event()
         self.handshake_done: asyncio.Future[None] = self._loop.create_future()

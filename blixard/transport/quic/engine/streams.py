@@ -38,14 +38,14 @@ class StreamTable:
 
     def __init__(
         self,
-        node_ctx: CoreConnection,
+        core: CoreConnection,
         *,
         is_client: bool,
         write_buffer: int,
         wake: Callable[[], None],
         send: Callable[[], object],
     ) -> None:
-        self._core = node_ctx
+        self._core = core
         self._send = send
         self._write_buffer = write_buffer
         self._wake = wake

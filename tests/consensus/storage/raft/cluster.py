@@ -147,9 +147,7 @@ class Cluster:
         source = sender.store.newest_snapshot
         assert source is not None
         assert source.ref == ref
-        incoming = receiver.store.receive_snapshot(
-            SnapshotOffer(meta=message.snapshot.meta, ref=ref)
-        )
+        incoming = receiver.store.receive(SnapshotOffer(meta=message.snapshot.meta, ref=ref))
         for piece in source.read_raw(incoming.offset):
             incoming.write(incoming.offset, piece)
         incoming.finish()

@@ -30,7 +30,7 @@ def pieces(sent: SnapshotFile, size: int = 3000, start: int = 0) -> Iterator[tup
 
 
 def fully_received(store: RaftStore, sent: SnapshotFile) -> None:
-    receiver = store.receive_snapshot(offer_of(sent))
+    receiver = store.receive(offer_of(sent))
     for offset, piece in pieces(sent, start=receiver.offset):
         receiver.write(offset, piece)
     receiver.finish()

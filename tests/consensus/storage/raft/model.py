@@ -240,12 +240,12 @@ class Pair:
         source = self.directory.parent / "leader.snapshot"
         sent = write_snapshot(source, meta, state_after(meta.index))
         offer = SnapshotOffer(meta=meta, ref=sent.ref)
-        receiver = self.store.receive_snapshot(offer)
+        receiver = self.store.receive(offer)
         half = sent.ref.size // 2
         content = source.read_bytes()
         receiver.write(0, content[:half])
         receiver.close()
-        receiver = self.store.receive_snapshot(offer)
+        receiver = self.store.receive(offer)
         assert receiver.offset == half
         receiver.write(half, content[half:])
         receiver.finish()

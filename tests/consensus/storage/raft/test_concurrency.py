@@ -111,7 +111,7 @@ def test_read_of_a_concurrently_deleted_segment_raises_compacted(
 def received_from_leader(store: RaftStore, directory: Path) -> Snapshot:
     """Receive a newer snapshot without installing it."""
     newer = write_snapshot(directory / "leader", SnapshotMeta(50, 4, VOTERS), [b"fifty"])
-    receiver = store.receive_snapshot(SnapshotOffer(meta=newer.meta, ref=newer.ref))
+    receiver = store.receive(SnapshotOffer(meta=newer.meta, ref=newer.ref))
     receiver.write(0, newer.path.read_bytes())
     receiver.finish()
     return Snapshot(newer.meta, encode(newer.ref))

@@ -34,7 +34,7 @@ def test_new_offer_keeps_the_snapshot_that_is_being_installed(
         tmp_path / "newer.snapshot", SnapshotMeta(60, 4, META.conf_state), DATA[:9]
     )
     fully_received(store, sent)
-    second = store.receive_snapshot(offer_of(newer))
+    second = store.receive(offer_of(newer))
     second.write(0, newer.path.read_bytes()[:5000])
     store.save(HardState(4, 0, 50), (), must_sync=True, snapshot=snapshot_of(sent))
     for offset, piece in pieces(newer, start=5000):
@@ -64,7 +64,7 @@ def test_received_snapshot_survives_a_restart_until_it_is_obsolete(
     (complete,) = (root / "incoming").iterdir()
     content = complete.read_bytes()
     store = reopened(store, root)
-    assert store.receive_snapshot(offer_of(sent)).offset == sent.ref.size
+    assert store.receive(offer_of(sent)).offset == sent.ref.size
     store.save(HardState(4, 0, 50), (), must_sync=True, snapshot=snapshot_of(sent))
     # Simulate a crash between the installation and the deletion of the obsolete file.
     complete.write_bytes(content)
@@ -76,7 +76,7 @@ def test_received_snapshot_survives_a_restart_until_it_is_obsolete(
 def test_failed_directory_sync_for_a_complete_snapshot_is_fatal(
     store: RaftStore, root: Path, sent: SnapshotFile, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    receiver = store.receive_snapshot(offer_of(sent))
+    receiver = store.receive(offer_of(sent))
     receiver.write(0, sent.path.read_bytes())
     complete = snapshot_receiver.complete_path(root / "incoming", offer_of(sent))
     failed = failing(monkeypatch, "fsync", errno.EIO, where=lambda _: complete.exists())
@@ -88,13 +88,13 @@ def test_failed_directory_sync_for_a_complete_snapshot_is_fatal(
 def test_old_receiver_does_not_discard_the_data_of_a_newer_receiver(
     store: RaftStore, sent: SnapshotFile
 ) -> None:
-    first = store.receive_snapshot(offer_of(sent))
+    first = store.receive(offer_of(sent))
     other = replace(offer_of(sent), ref=SnapshotRef(sent.ref.size, bytes(32)))
-    second = store.receive_snapshot(other)
+    second = store.receive(other)
     second.write(0, b"piece")
     second.close()
     first.discard()
-    again = store.receive_snapshot(other)
+    again = store.receive(other)
     assert again.offset == 5
     again.close()
 
@@ -116,7 +116,7 @@ def test_empty_piece_after_a_complete_snapshot_changes_nothing(
 ) -> None:
     """A leader that is asked to resume at the end can send an empty piece."""
     fully_received(store, sent)
-    again = store.receive_snapshot(offer_of(sent))
+    again = store.receive(offer_of(sent))
     again.write(again.offset, b"")
     assert again.offset == sent.ref.size
     assert again.finish().ref == sent.ref
@@ -129,6 +129,6 @@ def test_corrupt_complete_snapshot_is_received_again(
     (complete,) = (root / "incoming").iterdir()
     flip(complete, 2000)
     with pytest.raises(BlixardError, match="failed verification"):
-        store.receive_snapshot(offer_of(sent)).finish()
-    assert store.receive_snapshot(offer_of(sent)).offset == 0
+        store.receive(offer_of(sent)).finish()
+    assert store.receive(offer_of(sent)).offset == 0
     fully_received(store, sent)

@@ -119,7 +119,7 @@ def test_incomplete_snapshot_cannot_be_installed(store: RaftStore, sent: Snapsho
     with pytest.raises(BlixardError, match="it is missing or incomplete") as caught:
         store.save(HardState(4, 0, 50), (), must_sync=True, snapshot=snapshot_of(sent))
     assert caught.value.code is Code.FAILED_PRECONDITION
-    receiver = store.receive_snapshot(offer_of(sent))
+    receiver = store.receive(offer_of(sent))
     receiver.write(0, sent.path.read_bytes()[:9000])
     receiver.close()
     with pytest.raises(BlixardError, match="has not been received"):
@@ -131,12 +131,12 @@ def test_transfer_resumes_after_a_disconnect_and_a_restart(
     store: RaftStore, root: Path, sent: SnapshotFile
 ) -> None:
     content = sent.path.read_bytes()
-    receiver = store.receive_snapshot(offer_of(sent))
+    receiver = store.receive(offer_of(sent))
     receiver.write(0, content[:10_000])
     receiver.close()
     receiver.close()
     store = reopened(store, root)
-    receiver = store.receive_snapshot(offer_of(sent))
+    receiver = store.receive(offer_of(sent))
     assert receiver.offset == 10_000
     for offset, piece in pieces(sent, start=10_000):
         receiver.write(offset, piece)
@@ -144,7 +144,7 @@ def test_transfer_resumes_after_a_disconnect_and_a_restart(
     receiver.close()
     # A later attempt finds the complete snapshot.
     store = reopened(store, root)
-    again = store.receive_snapshot(offer_of(sent))
+    again = store.receive(offer_of(sent))
     assert again.offset == len(content)
     assert again.finish().ref == sent.ref
     store.close()
@@ -154,11 +154,11 @@ def test_killed_receiver_resumes_from_the_synced_offset(
     store: RaftStore, sent: SnapshotFile, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(snapshot_receiver, "SYNC_BYTES", 5000)
-    receiver = store.receive_snapshot(offer_of(sent))
+    receiver = store.receive(offer_of(sent))
     for offset, piece in list(pieces(sent))[:5]:
         receiver.write(offset, piece)
     assert receiver.offset == 15_000
-    again = store.receive_snapshot(offer_of(sent))
+    again = store.receive(offer_of(sent))
     assert again.offset == 12_000
     receiver._close_file()
     again.close()
@@ -168,7 +168,7 @@ def test_killed_receiver_resumes_from_the_synced_offset(
 def test_partial_file_that_does_not_match_its_progress_is_restarted(
     store: RaftStore, root: Path, sent: SnapshotFile, change: str
 ) -> None:
-    receiver = store.receive_snapshot(offer_of(sent))
+    receiver = store.receive(offer_of(sent))
     receiver.write(0, sent.path.read_bytes()[:10_000])
     receiver.close()
     part = root / "incoming" / "incoming.part"
@@ -180,7 +180,7 @@ def test_partial_file_that_does_not_match_its_progress_is_restarted(
         part.unlink()
     else:
         flip(root / "incoming" / "progress", 9)
-    receiver = store.receive_snapshot(offer_of(sent))
+    receiver = store.receive(offer_of(sent))
     assert receiver.offset == 0
     receiver.close()
     fully_received(store, sent)
@@ -189,14 +189,14 @@ def test_partial_file_that_does_not_match_its_progress_is_restarted(
 def test_different_offer_replaces_the_partial_snapshot(
     store: RaftStore, sent: SnapshotFile
 ) -> None:
-    receiver = store.receive_snapshot(offer_of(sent))
+    receiver = store.receive(offer_of(sent))
     receiver.write(0, sent.path.read_bytes()[:10_000])
     receiver.close()
     other = replace(offer_of(sent), ref=SnapshotRef(sent.ref.size, bytes(32)))
-    second = store.receive_snapshot(other)
+    second = store.receive(other)
     assert second.offset == 0
     second.discard()
-    first = store.receive_snapshot(offer_of(sent))
+    first = store.receive(offer_of(sent))
     assert first.offset == 0
     first.close()
 
@@ -205,7 +205,7 @@ def test_missing_duplicate_or_oversized_pieces_are_rejected(
     store: RaftStore, sent: SnapshotFile
 ) -> None:
     content = sent.path.read_bytes()
-    receiver = store.receive_snapshot(offer_of(sent))
+    receiver = store.receive(offer_of(sent))
     receiver.write(0, content[:5000])
     for offset in (0, 4999, 5001, 9000):
         with pytest.raises(
@@ -236,7 +236,7 @@ def test_snapshot_that_does_not_match_the_offer_is_discarded(
     else:
         other = write_snapshot(sent.path, META, [bytes(40_000)])
         content = bytearray(other.path.read_bytes())
-    receiver = store.receive_snapshot(offer)
+    receiver = store.receive(offer)
     receiver.write(0, bytes(content))
     with pytest.raises(BlixardError, match="failed verification") as caught:
         receiver.finish()
@@ -252,7 +252,7 @@ def test_transfer_resumes_from_the_synced_offset_after_a_full_disk(
     store: RaftStore, sent: SnapshotFile, monkeypatch: pytest.MonkeyPatch, step: str
 ) -> None:
     monkeypatch.setattr(snapshot_receiver, "SYNC_BYTES", 5000)
-    receiver = store.receive_snapshot(offer_of(sent))
+    receiver = store.receive(offer_of(sent))
     content = sent.path.read_bytes()
     receiver.write(0, content[:6000])
     receiver.write(6000, content[6000:8000])
@@ -268,7 +268,7 @@ def test_transfer_resumes_from_the_synced_offset_after_a_full_disk(
 def test_a_failed_sync_ends_the_process(
     store: RaftStore, sent: SnapshotFile, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    receiver = store.receive_snapshot(offer_of(sent))
+    receiver = store.receive(offer_of(sent))
     receiver.write(0, sent.path.read_bytes())
     failing(monkeypatch, "fdatasync", errno.EIO)
     with pytest.raises(StorageError):
@@ -279,7 +279,7 @@ def test_a_failed_sync_ends_the_process(
 def test_obsolete_partial_snapshot_is_removed_at_startup(
     store: RaftStore, root: Path, sent: SnapshotFile
 ) -> None:
-    receiver = store.receive_snapshot(offer_of(sent))
+    receiver = store.receive(offer_of(sent))
     receiver.write(0, sent.path.read_bytes()[:10_000])
     receiver.close()
     put(store, entries(1, 60), commit=60)

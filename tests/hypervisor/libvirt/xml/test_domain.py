@@ -101,7 +101,7 @@ def test_definition_round_trips(domain: Domain):
         directory=domain.directory,
         owner="node-7",
         accelerator=Accelerator.KVM,
-        cards=tuple(resolve_nic(nic, BUILT_IN_ONLY) for nic in domain.nics),
+        nics=tuple(resolve_nic(nic, BUILT_IN_ONLY) for nic in domain.nics),
         addresses={nic.mac: nic.address for nic in domain.nics if nic.address},
         disk_path=domain.overlay.path,
         boot_revision=domain.revision,

@@ -67,7 +67,7 @@ def attempt(env: LabEnvironment, store: Path, cell: Cell) -> str:
     env.make_witness_leader()
     vm = VmUnderTest(env, NAMES[0 if on_first else 1])
     try:
-        vm.make()
+        vm.create()
         return _Attempt(vm, store, cell).run()
     finally:
         env.reset(None)

@@ -95,7 +95,7 @@ class Daemon:
         )
         migration_ports = MigrationPorts(
             vms=self.ports,
-            guests=cast("MigrationBackend", backend),
+            migration_backend=cast("MigrationBackend", backend),
             call_peer=self._call_peer,
             tunnels=FakeTunnels(),
             permits=permits,

@@ -67,7 +67,7 @@ def send_for(seconds: float, link: Link, flows: int = 1) -> list[float]:
                 number += 1
                 control.update_after_send(now)
                 control.on_packet_sent(packet=packet)
-                control.on_batch_built(all_data=False)
+                control.on_batch_built(app_limited=False)
                 full = (free_at - now) * link.rate > link.queue
                 if not full:
                     free_at = max(free_at, now) + DATAGRAM / link.rate

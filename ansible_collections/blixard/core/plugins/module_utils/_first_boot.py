@@ -2,14 +2,14 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Builds user-data from SSH keys, a password and packages, plus the user's own user-data. Pure.
+"""Builds user-data from SSH keys, a password and packages, plus the user's own user-data.
 
 Sources: https://docs.cloud-init.io/en/latest/explanation/format.html and
 https://docs.cloud-init.io/en/latest/reference/merging.html
 
-scripts/write-generated copies this file into the Ansible collection, so it writes YAML without a
-library. The same input must give the same bytes in every version, because a VM whose user-data
-differs counts as changed.
+This module does no I/O. scripts/write-generated copies it into the Ansible collection, which must
+not use third-party libraries, so the YAML is written by hand. The same input must give the same
+bytes in every version, because a VM whose user-data differs counts as changed.
 """
 
 from __future__ import annotations
@@ -119,4 +119,4 @@ def _yaml_list(key: str, items: Sequence[str]) -> list[str]:
 def _yaml_string(text: str) -> str:
     """Return the text as a double-quoted YAML scalar in ASCII."""
     escaped = re.sub(r'["\\]', r"\\\g<0>", text)
-    return '"' + re.sub(r"[^ -~]", lambda found: f"\\U{ord(found[0]):08x}", escaped) + '"'
+    return '"' + re.sub(r"[^ -~]", lambda match: f"\\U{ord(match[0]):08x}", escaped) + '"'

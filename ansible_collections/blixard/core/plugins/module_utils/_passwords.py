@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Hashes a guest's password for /etc/shadow, so that the password itself is never sent. Pure.
+"""Hashes a guest's password for /etc/shadow, so that the password itself is never sent.
 
 SHA-512-crypt is the strongest format that every cloud-init version recognizes as a hash. It is
 implemented here because Python 3.13 has no crypt module, and the Ansible collection must not use
@@ -65,16 +65,16 @@ def hashed(password: str, vm: str) -> str:
 def sha512_crypt(secret: bytes, salt: str, rounds: int) -> str:
     """Return ``$6$rounds=N$SALT$HASH``, for a salt of at most 16 characters."""
     salted, length = salt.encode(), len(secret)
-    other = sha512(secret + salted + secret).digest()
-    first = sha512(secret + salted + _repeat(other, length))
+    alternate = sha512(secret + salted + secret).digest()
+    first = sha512(secret + salted + _repeat(alternate, length))
     for bit in reversed(f"{length:b}"):
-        first.update(other if bit == "1" else secret)
+        first.update(alternate if bit == "1" else secret)
     digest = first.digest()
-    of_secret = _repeat(sha512(secret * length).digest(), length)
-    of_salt = _repeat(sha512(salted * (16 + digest[0])).digest(), len(salted))
-    for at in range(rounds):
-        middle = (of_salt if at % 3 else b"") + (of_secret if at % 7 else b"")
-        ends = (of_secret, digest) if at % 2 else (digest, of_secret)
+    secret_sequence = _repeat(sha512(secret * length).digest(), length)
+    salt_sequence = _repeat(sha512(salted * (16 + digest[0])).digest(), len(salted))
+    for index in range(rounds):
+        middle = (salt_sequence if index % 3 else b"") + (secret_sequence if index % 7 else b"")
+        ends = (secret_sequence, digest) if index % 2 else (digest, secret_sequence)
         digest = sha512(middle.join(ends)).digest()
     return f"$6$rounds={rounds}${salt}${_encode_digest(digest)}"
 
@@ -86,11 +86,11 @@ def _repeat(digest: bytes, length: int) -> bytes:
 def _encode_digest(digest: bytes) -> str:
     """Encode 64 bytes in crypt's base 64: triples of bytes 21 apart, in rotating order."""
     text = ""
-    for at in range(21):
-        three = bytes(digest[at + 21 * ((at + step) % 3)] for step in range(3))
-        text += _encode_digits(int.from_bytes(three, "big"), 4)
+    for index in range(21):
+        triple = bytes(digest[index + 21 * ((index + step) % 3)] for step in range(3))
+        text += _encode_digits(int.from_bytes(triple, "big"), 4)
     return text + _encode_digits(digest[63], 2)
 
 
 def _encode_digits(number: int, count: int) -> str:
-    return "".join(_DIGITS[number >> 6 * at & 63] for at in range(count))
+    return "".join(_DIGITS[number >> 6 * index & 63] for index in range(count))

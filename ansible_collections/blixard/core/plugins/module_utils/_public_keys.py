@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Converts public SSH keys in common formats to authorized_keys lines. Pure.
+"""Converts public SSH keys in common formats to authorized_keys lines. No I/O.
 
 Sources: sshd(8), "AUTHORIZED_KEYS FILE FORMAT"; RFC 4716 for PuTTY's format; RFC 4253, 6.6.
 
@@ -69,28 +69,28 @@ def read(text: str) -> list[str]:
     keys = []
     trimmed = "\n".join(line.rstrip() for line in with_line_feeds(text).split("\n"))
     for number, line in enumerate(_RFC4716_BLOCK.sub(_to_openssh_line, trimmed).split("\n"), 1):
-        written = line.strip().lstrip("\ufeff")  # concatenated files may each have a BOM
-        if written and not written.startswith("#"):
-            keys.append(_parse_key(written, number))
+        stripped = line.strip().lstrip("\ufeff")  # concatenated files may each have a BOM
+        if stripped and not stripped.startswith("#"):
+            keys.append(_parse_key(stripped, number))
     if not keys:
         raise PublicKeyError("no public key found")
     return keys
 
 
 def _parse_key(line: str, number: int) -> str:
-    found = _LINE.fullmatch(line)
-    if found is None or (found["options"] and not _OPTION.match(found["options"])):
+    match = _LINE.fullmatch(line)
+    if match is None or (match["options"] and not _OPTION.match(match["options"])):
         raise PublicKeyError(
             f"line {number} is not a public key: expected a single line like 'ssh-ed25519 AAAA... "
             "name'"
         )
-    fields = _decode_fields(found["key"])
-    if fields[:1] != [found["kind"].encode()] or len(fields) != _FIELD_COUNTS[found["kind"]]:
+    fields = _decode_fields(match["key"])
+    if fields[:1] != [match["kind"].encode()] or len(fields) != _FIELD_COUNTS[match["kind"]]:
         raise PublicKeyError(
             f"line {number}: the key is truncated or damaged: copy it again, as one line"
         )
-    comment = "".join(char if char.isprintable() else " " for char in found["comment"] or "")
-    return " ".join(filter(None, (found["options"], found["kind"], found["key"], comment)))
+    comment = "".join(char if char.isprintable() else " " for char in match["comment"] or "")
+    return " ".join(filter(None, (match["options"], match["kind"], match["key"], comment)))
 
 
 def _decode_fields(key: str) -> list[bytes]:
@@ -117,6 +117,6 @@ def _to_openssh_line(block: re.Match[str]) -> str:
         line[8:].strip().strip('"') for line in lines if line.lower().startswith("comment:")
     ]
     kind = b"".join(_decode_fields(key)[:1]).decode("ascii", "replace")
-    # An unknown type is then reported as damaged.
+    # An unknown key type is replaced by ssh-rsa, so that `_parse_key` reports the key as damaged.
     words = [kind if kind in _FIELD_COUNTS else "ssh-rsa", key, *comments]
     return " ".join(words) + "\n" * block[0].count("\n")
