@@ -115,5 +115,7 @@ def test_doctor_uses_the_client_certificate(
     )
     connection = ["--endpoint", daemon.https_endpoint, "--ca-file", daemon.ca_file]
     main(["doctor", *connection, "--config", str(config), "--no-probe", "-o", "json"])
-    findings = json.loads(capsys.readouterr().out)
+    output = capsys.readouterr()
+    assert "doctor checks this machine" in output.err
+    findings = json.loads(output.out)
     assert [finding["level"] for finding in findings if finding["check"] == "daemon"] == ["ok"]

@@ -57,6 +57,9 @@ async def create(
     VMs are backed up one at a time. A VM that fails or does not exist does not prevent the other
     backups. A backup is incremental if possible, and every backup can be restored on its own.
 
+    The result shows how much of the VM's own disks was read, and how much the store grew. A first
+    backup can write more than it reads, because the store also receives the VM's image.
+
     Examples:
         blixard vm backup create web1
         blixard vm backup create --label role=db --store nas --full

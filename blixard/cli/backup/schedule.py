@@ -15,7 +15,13 @@ from blixard.cli.base.tables import pairs, table, tenant_table
 from blixard.cli.base.values import mapping, seconds
 from blixard.cli.views import records as views
 from blixard.model.requests import RetainedBackup
-from blixard.model.schedule import BackupSchedule, BackupScheduleSpec, Retention, ScheduledVm
+from blixard.model.schedule import (
+    BackupSchedule,
+    BackupScheduleSpec,
+    Retention,
+    RunState,
+    ScheduledVm,
+)
 from blixard.model.sizes import format_bytes
 
 Name = Annotated[str, typer.Argument(metavar="NAME", help="Name of the schedule.")]
@@ -279,6 +285,8 @@ def _format_timing(spec: BackupScheduleSpec) -> str:
 
 
 def _summarize_states(vms: Sequence[ScheduledVm]) -> str:
-    counts = Counter(vm.state.value for vm in vms)
+    counts = Counter(
+        "not yet due" if vm.state is RunState.WAITING else vm.state.value for vm in vms
+    )
     counts["overdue"] = sum(vm.overdue for vm in vms)
     return ", ".join(f"{count} {state}" for state, count in counts.items() if count) or "no VMs"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
@@ -46,12 +47,25 @@ async def doctor(
 
     Examples:
         sudo blixard doctor
+        ssh node1 sudo blixard doctor
     """
     facts = await gather_facts(session, config, probe=probe)
+    if _has_remote_endpoint(session):
+        session.print_note(
+            f"doctor checks this machine ({socket.gethostname()}), not the hosts of the endpoint. "
+            "To check a node, run: ssh NODE sudo blixard doctor"
+        )
     findings = run_checks(facts)
     session.show(findings, lambda: format_findings(findings, quiet=session.settings.quiet))
     if has_failure(findings):
         raise typer.Exit(FAILED)
+
+
+def _has_remote_endpoint(session: Session) -> bool:
+    try:
+        return not all(address.is_unix for address in session.client.addresses)
+    except BlixardError:
+        return False  # the daemon's check reports an invalid endpoint
 
 
 def format_findings(findings: tuple[Finding, ...], *, quiet: bool = False) -> str:

@@ -62,7 +62,7 @@ def vm_details(vm: Vm, *, exists: bool = True) -> str:
             ("image", vm.image or spec.image),
             ("image sha256", vm.image_sha256),
             ("machine", status.machine),
-            ("platform", str(vm.platform or "")),
+            ("platform", f"{vm.platform} (CPU baseline)" if vm.platform else ""),
             ("addresses", ", ".join(status.addresses)),
             ("guest agent", "connected" if status.agent_connected else ""),
             ("interfaces", ", ".join(map(format_interface, spec.nics))),

@@ -343,6 +343,8 @@ async def wait_(
             timeout_seconds=effective_timeout(wait_timeout),
         )
     line = vm_line(reply.vm) if reply.vm else f"{name} is absent"
+    if WaitCondition.AGENT in conditions:
+        line += ", and its guest agent is connected"
     session.show_result(reply, f"{line}: {reply.console_line}" if reply.console_line else line)
 
 

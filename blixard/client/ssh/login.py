@@ -7,12 +7,12 @@ files.
 
 from __future__ import annotations
 
-from functools import partial
 import base64
 import binascii
 import logging
 import socket
 from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import TypeVar
 

@@ -29,20 +29,30 @@ SPEAKS = "services/access/test_policies.py::test_policies_can_match_labels_nodes
 NO_LIMIT = (
     "services/access/test_policies.py::test_rate_limit_applies_to_tokens_but_not_to_the_unix_socket"
 )
-SHARED = "services/access/test_tenants.py::"
-"test_tenant_can_export_a_shared_image_and_reapply_it_unchanged"
-NEWEST = "services/access/test_tenants.py::"
-"test_image_name_without_a_version_never_selects_another_tenants_image"
-CERTIFICATE = "daemon/access/test_client_certificates.py::"
-"test_certificate_has_the_permissions_of_its_token_until_revoked"
+SHARED = (
+    "services/access/test_tenants.py::"
+    "test_tenant_can_export_a_shared_image_and_reapply_it_unchanged"
+)
+NEWEST = (
+    "services/access/test_tenants.py::"
+    "test_image_name_without_a_version_never_selects_another_tenants_image"
+)
+CERTIFICATE = (
+    "daemon/access/test_client_certificates.py::"
+    "test_certificate_has_the_permissions_of_its_token_until_revoked"
+)
 FURTHER = "services/access/test_delegation.py::test_created_token_cannot_exceed_its_creator"
 OUTLIVES = (
     "services/access/test_delegation.py::test_created_token_outlives_its_creator_and_is_audited"
 )
-ITS_OWN = "services/access/test_delegation.py::"
-"test_delegated_token_creates_lists_and_revokes_tokens_of_its_tenant"
-ITS_LOG = "services/access/test_delegation.py::"
-"test_delegated_token_reads_only_the_audit_events_of_its_tenant"
+ITS_OWN = (
+    "services/access/test_delegation.py::"
+    "test_delegated_token_creates_lists_and_revokes_tokens_of_its_tenant"
+)
+ITS_LOG = (
+    "services/access/test_delegation.py::"
+    "test_delegated_token_reads_only_the_audit_events_of_its_tenant"
+)
 GOES = (
     "services/vm/test_tenant_transfer.py"
     "::test_transfer_includes_volumes_and_an_image_that_no_other_vm_uses"
@@ -56,8 +66,10 @@ FILTERS = (
 )
 DRAINS = "services/migration/test_drain.py::test_policies_apply_to_each_vm_of_a_drain"
 TUTORIAL = "system/lab/test_tutorial.py::test_every_command_runs"
-TRIED = "services/audit/test_search.py::"
-"test_attempts_on_resources_of_another_tenant_are_recorded_as_denied"
+TRIED = (
+    "services/audit/test_search.py::"
+    "test_attempts_on_resources_of_another_tenant_are_recorded_as_denied"
+)
 
 PROMISES = {
     "Every call, over any transport": TABLE,
