@@ -22,7 +22,10 @@ A domain is orphaned when its VM no longer exists. An orphaned domain counts as 
 
 
 def never_orphaned(uuid: str, directory: str) -> bool:
-    """Treat no domain as orphaned; the default for callers that know of no deleted VM."""
+    """Treat no domain as orphaned.
+
+    This is the default predicate, for callers that have no information about deleted VMs.
+    """
     return False
 
 
@@ -54,7 +57,10 @@ class AdoptionBackend(Protocol):
         ...
 
     async def read_tpm_state(self, uuid: str) -> bytes:
-        """Return the TPM state of any stopped domain, foreign or not; empty without a TPM."""
+        """Return the TPM state of a stopped domain, whether or not the domain is foreign.
+
+        The result is empty if the domain has no TPM.
+        """
         ...
 
     async def export_foreign(

@@ -33,7 +33,8 @@ class GuestCommand(msgspec.Struct, frozen=True, kw_only=True):
 
     :param argv: the program, looked up in PATH, and its arguments; no shell interprets them.
     :param stdin: the standard input; empty means /dev/null.
-    :param environment: variables added to PATH and HOME, which they may override.
+    :param environment: additional environment variables. PATH and HOME have default values, which
+        these variables can override.
     :param timeout_seconds: the time after which the command is killed.
     """
 

@@ -83,8 +83,8 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
 
     :param reason: human-readable reason for the state; may be empty.
     :param revision: the revision of the persistent definition, which applies at the next boot.
-    :param running_revision: the revision whose hot-pluggable settings the running guest has. It is
-        set at boot and by each update(); None while off.
+    :param running_revision: the revision from which the running guest got its hot-pluggable
+        settings. The value is set at boot and by each update(); None while off.
     :param boot_revision: the revision that the running guest booted from; None if off or unknown.
     :param changed: the parts of the persistent definition that have drifted since define():
         ``memory``, ``vcpus``, ``disks``, ``cards`` (NICs).
@@ -233,8 +233,9 @@ class Backend(
 
         A running guest picks up a changed definition at its next boot. An existing overlay is left
         unchanged; use grow_disk() to enlarge it. An existing domain keeps its name; use rename() to
-        change it. A failed first define leaves nothing behind, except after UNAVAILABLE. The
-        outcome is then unknown, and the caller settles it by calling define() or undefine().
+        change it. If the first define() of a domain fails, nothing is left behind. The exception is
+        UNAVAILABLE, after which the outcome is unknown. The caller then reaches a known state by
+        calling define() or undefine().
 
         Raises ALREADY_EXISTS if another domain has the name or the uuid; FAILED_PRECONDITION if an
         existing overlay has another base or is larger, or the base image is unusable;
@@ -249,8 +250,9 @@ class Backend(
         Changes that cannot be hot-plugged wait for the next boot. Changes that are already in
         effect are skipped, so an interrupted call can be repeated.
 
-        Raises FAILED_PRECONDITION if the guest does not release or accept a device, UNAVAILABLE
-        while the guest may still release it, and RESOURCE_EXHAUSTED if the host lacks a resource.
+        Raises FAILED_PRECONDITION if the guest does not release or accept a device. Raises
+        UNAVAILABLE if the guest has not released a device yet but may still do so, and
+        RESOURCE_EXHAUSTED if the host lacks a resource.
         """
         ...
 

@@ -158,8 +158,8 @@ class CheckpointBackend(Protocol):
     ) -> AbstractAsyncContextManager[CheckpointExport]:
         """Wait for earlier sessions, then take a checkpoint of a running or stopped domain.
 
-        A running guest keeps running. A migration, revert, start or any other operation that the
-        session would block ends the session immediately. Another checkpoint waits until this
+        A running guest keeps running. The session ends immediately if it would block another
+        operation, such as a migration, a revert or a start. Another checkpoint waits until this
         session has used its time slice.
 
         Only the new checkpoint and `since` are kept in this chain. They survive clean shutdowns,
@@ -217,8 +217,8 @@ class CheckpointBackend(Protocol):
         Returns a phrase that can follow the file's name, such as "has a damaged header"; '' if the
         file is intact or missing. An exception means that the check could not run.
 
-        :param uuid: the domain that may have the disk. It cannot start during the check. If its
-            guest is running, only the header is checked.
+        :param uuid: the domain that the disk may be attached to. The domain cannot start during the
+            check. If its guest is running, only the header is checked.
         :param base_path: the image that the file must be built on; '' accepts any.
         """
         ...

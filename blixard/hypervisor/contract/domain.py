@@ -44,6 +44,7 @@ class Overlay(msgspec.Struct, frozen=True, kw_only=True):
 
 class Seed(msgspec.Struct, frozen=True, kw_only=True):
     """A cloud-init seed: a NoCloud data source, attached to the guest as an ISO 9660 disk.
+
     :param path: absolute path of the ISO, inside the domain's directory.
     :param hostname: ``local-hostname`` of the meta-data.
     :param instance_id: a new ID makes cloud-init treat the next boot as a first boot.
@@ -98,7 +99,8 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
         firmware variables. undefine() removes the directory, so nothing in it may outlive the
         domain.
     :param revision: the spec revision this definition came from; :class:`Observation` reports it.
-    :param max_vcpus: the most vCPUs that update() can hot-plug up to; 0 disables hot-plug.
+    :param max_vcpus: the highest vCPU count that update() can reach by hot-plugging; 0 disables
+        hot-plug.
     :param max_memory_mib: the same limit for memory.
     :param disks: volumes, in the order in which the guest sees them.
     :param cdrom: the media in the CD-ROM drive that every domain has; None for an empty drive.

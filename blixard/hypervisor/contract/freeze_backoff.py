@@ -1,4 +1,4 @@
-"""Suspends file system freezes of a guest whose last freeze was slow or failed. No I/O.
+"""Stops freezing a guest's file systems for a while after a slow or failed freeze. No I/O.
 
 A guest cannot write to its disks during a freeze. If a freeze hook in the guest takes longer than
 the replication interval, the next freeze would start as soon as the last one ends, and the guest
@@ -13,7 +13,7 @@ SLOW_SECONDS = 10.0
 """A freeze that takes longer counts as slow. Windows' Volume Shadow Copy has the same limit."""
 FIRST_PAUSE_SECONDS = 600
 LONGEST_PAUSE_SECONDS = 6 * 3600
-"""Less than a day, so that each daily backup tries again."""
+"""The longest suspension. It is less than a day, so that each daily backup attempts a freeze."""
 
 FREEZE_FAILED = "the guest agent failed to freeze the file systems"
 THAW_FAILED = "the guest agent failed to thaw the file systems"

@@ -113,10 +113,10 @@ class MigrationBackend(Protocol):
         """Prepare everything that the hypervisor does not migrate. Do not define the domain.
 
         This creates the directory, empty disks of the exact sizes, the cloud-init seed and the
-        networks. Leftovers of an earlier attempt, including a paused guest, are removed first.
-        Otherwise the guest would see old data in the disk blocks that the migration does not write.
-        Call this only for a VM that has no run permit here. A running guest is left unchanged and
-        causes FAILED_PRECONDITION.
+        networks. Leftovers of an earlier attempt, including a paused guest, are removed first. If
+        an old disk were reused, the guest would see old data in the blocks that the migration does
+        not write. Call this only for a VM that has no run permit here. A running guest is left
+        unchanged and causes FAILED_PRECONDITION.
 
         :param domain: its root disk must have the same size as on the source.
         :param volume_bytes: the virtual size of each volume, by name.
@@ -170,8 +170,9 @@ class MigrationBackend(Protocol):
     async def has_arrived(self, uuid: str, *, persist: bool = True) -> bool:
         """Return whether an incoming guest is complete and not yet running.
 
-        :param persist: also write to disk what so far exists only in the guest's memory: the UEFI
-            variables. That delays the resume, because libvirt recompiles the AppArmor profile.
+        :param persist: also write the UEFI variables to disk. Until then, they exist only in the
+            guest's memory. Writing them delays the resume, because libvirt recompiles the AppArmor
+            profile.
         """
         ...
 
@@ -191,7 +192,7 @@ def unresponsive_error(reason: str) -> BlixardError:
 
 
 def already_running_error(uuid: str) -> BlixardError:
-    """Return the error for receiving a guest that is running here and so is not a leftover."""
+    """Return the error for an incoming migration of a guest that already runs on this host."""
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"cannot receive a migration of domain {uuid}: the domain is already running on this host",

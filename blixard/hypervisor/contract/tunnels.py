@@ -34,11 +34,14 @@ class Tunnels(Protocol):
         ...
 
     async def admit(self, peer: str, operation: str, sockets: MigrationSockets) -> TunnelOffer:
-        """On the target: allow a node to open one tunnel for an operation within 30 seconds.
+        """On the target: allow a node to open one tunnel for an operation.
 
-        The tunnel connects to the hypervisor's socket (`control`), and to the sockets of the
-        incoming guest and the backend once they listen (`disks`, `memory`, `files`). An existing
-        tunnel for the same operation is closed. This end closes when the source's end does.
+        The node must open the tunnel within 30 seconds.
+
+        The tunnel connects to the hypervisor's socket (`control`). It also connects to the sockets
+        of the incoming guest (`disks`, `memory`) and of the backend (`files`), once those sockets
+        are listening. An existing tunnel for the same operation is closed. This end closes when the
+        source's end does.
 
         :raises BlixardError: UNAVAILABLE if tunnels are not available. The message names the
             setting to change.

@@ -1,4 +1,4 @@
-"""Lists, adds and removes dirty bitmaps in a qcow2 file that no guest has open.
+"""Lists, adds and removes the dirty bitmaps of a qcow2 file that is not in use by a guest.
 
 Each bitmap records the writes since its creation. QEMU marks bitmaps as in use while it may write
 to the file, and stores them on close. A bitmap that is still marked was left by a killed process
@@ -32,7 +32,10 @@ _DIRECTORY_BYTES_MAX = 1 << 20
 
 
 def is_inconsistent(name: str, consistent: bool) -> bool:
-    """Select inconsistent checkpoint bitmaps, which stop QEMU from growing or migrating a disk."""
+    """Select the checkpoint bitmaps that are inconsistent.
+
+    QEMU refuses to grow or migrate a disk that has such a bitmap.
+    """
     return not consistent and is_checkpoint_bitmap(name, consistent)
 
 

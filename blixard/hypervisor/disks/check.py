@@ -26,12 +26,15 @@ from blixard.security.sandbox import Limits, RunResult, fd_path, image_sandbox
 
 TIMEOUT_SECONDS = 3600
 QUICK_CHECK_BYTES = 128 << 30
-"""A file of this length has 16 MiB of tables, which is little enough to check routinely."""
+"""Files up to this length are quick to check, because they have at most 16 MiB of tables."""
 
 _CLEAN, _INCOMPLETE, _CORRUPT, _LEAKS = 0, 1, 2, 3
 _HOST_ERRORS = (errno.ENOMEM, errno.EACCES, errno.EMFILE, errno.ENFILE, errno.EAGAIN)
 _FILE_BYTES_PER_MEMORY_BYTE = 16 << 10
-"""qemu-img needs two bytes of memory for each 64 KiB cluster. This ratio allows twice as much."""
+"""qemu-img's memory limit grows by one byte for this many bytes of the file.
+
+qemu-img needs two bytes of memory for each 64 KiB cluster. The limit allows four.
+"""
 _DETAIL_CHARACTERS = 120
 
 
@@ -45,7 +48,7 @@ async def find_damage(path: Path, *, base_path: str = "", in_use: bool = False) 
 
     The description is a phrase that can follow the file's name, such as "has a damaged header".
 
-    :param base_path: the image that the file must name as its base; '' accepts any.
+    :param base_path: the expected path of the file's base image; '' accepts any path.
     :param in_use: a guest has the file open, so only the header is checked.
     :raises BlixardError: if the check could not run, which implies nothing about the file.
     """

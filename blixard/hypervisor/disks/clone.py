@@ -67,7 +67,8 @@ def allocated_bytes(path: Path) -> int:
 def check_free_space(directory: Path, needed_bytes: int, reserve_bytes: int) -> None:
     """Raise RESOURCE_EXHAUSTED unless `needed_bytes` fit and leave `reserve_bytes` free. Blocks.
 
-    This is checked before copying, because guests pause when a copy fills their file system.
+    Free space is checked before copying. If a copy filled the host's file system, the guests with
+    disks on that file system would pause.
     """
     stats = os.statvfs(directory)
     free = stats.f_bavail * stats.f_frsize

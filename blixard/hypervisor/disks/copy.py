@@ -51,8 +51,9 @@ async def copy_root_disk(
 ) -> bool:
     """Copy `source` to the root disk of `domain`, which is not defined yet.
 
-    An existing root disk counts as the copy, because the file gets its name only once it is
-    complete and durable. A directory created for a failed copy is removed.
+    If the root disk already exists, the copy counts as done, because the file gets its name only
+    once it is complete and durable. If the copy fails, any directory that this call created is
+    removed.
 
     Raises FAILED_PRECONDITION if the source is missing or `inspect` rejects a disk,
     RESOURCE_EXHAUSTED if the disk is full, and CONFLICT if the source changed during the copy.

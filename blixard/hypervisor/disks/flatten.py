@@ -47,10 +47,10 @@ async def flatten(
 
     :param source: a disk that is not being written.
     :param size_bytes: the upper bound of the work, reported to `on_progress` as the total.
-    :param is_own_disk: the disk belongs to this node, so it is temporarily given to the sandbox
-        user. Otherwise the disk keeps its owner, because a crash would leave another program's file
-        with the wrong owner. qemu-img then runs with the resource limits, but not as the sandbox
-        user.
+    :param is_own_disk: True if the disk belongs to this node. The sandbox user then owns the disk
+        temporarily. If False, the disk keeps its owner, because a crash would leave another
+        program's file with the wrong owner. In that case qemu-img runs with the resource limits,
+        but not as the sandbox user.
     :param target_format: the output format.
     :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full; FAILED_PRECONDITION with
         qemu-img's message, or if a file of the chain cannot be opened.

@@ -157,7 +157,11 @@ def _link(file: Path, other: Path) -> None:
 
 
 def _receive_file(sock: socket.socket, path: Path, size_bytes: int) -> None:
-    """Receive one file. Translate disk errors, so they do not look like a lost connection."""
+    """Receive one file.
+
+    Disk errors are raised as BlixardError, so that the caller does not mistake them for a lost
+    connection.
+    """
     buffer = memoryview(bytearray(_BUFFER_BYTES))
     with file_errors(f"creating {path}"):
         path.unlink(missing_ok=True)

@@ -1,7 +1,8 @@
 """Creates and grows a domain's root disk: a qcow2 overlay on a cached base image.
 
-The backing format is always written into the overlay. Otherwise QEMU would probe the base, and a
-guest that can write the first bytes of a raw base could make QEMU open any file.
+The backing format is always written into the overlay. Without the format, QEMU would guess it from
+the content of the base image. A guest could have written a qcow2 header into a raw image, and that
+header could make QEMU open any file on the host.
 
 qemu-img opens only the overlay, so this module checks the base itself.
 """

@@ -52,7 +52,7 @@ async def create_qcow2_in(fd: int, path: Path, size_bytes: int) -> None:
 
 
 async def resize_qcow2(path: Path, size_bytes: int) -> None:
-    """Grow an image without opening any file that its header names.
+    """Grow an image. Files that are named in the image's header are not opened.
 
     :raises BlixardError: as `run_on_file`, and as `lend_to_sandbox`.
     """

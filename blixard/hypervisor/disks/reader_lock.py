@@ -76,8 +76,8 @@ class ReaderLock:
     def begin(self, uuid: str, hold: ReaderHold, *, preemptible: bool = True) -> None:
         """Mark the session as started: its time slice begins, and end() can now end it.
 
-        :param preemptible: False for a reader that cannot resume, and so might never finish if it
-            were preempted.
+        :param preemptible: False for a reader that cannot resume after an interruption. Such a
+            reader might never finish if it were preempted.
         """
         self._current[uuid] = (hold, asyncio.get_running_loop().time() if preemptible else None)
         hold.started.set()

@@ -25,7 +25,10 @@ from blixard.hypervisor.host.files import (
 from blixard.hypervisor.host.layout import Layout, VmFiles
 
 STALE_SECONDS = 600.0
-"""The age after which the Raft command that creates the restored VM can no longer be applied."""
+"""The age at which a complete staging directory counts as stale.
+
+A Raft command creates the restored VM. After this time, that command can no longer be applied.
+"""
 _PREFIX, _VOLUME, _COMPLETE_MARKER = "restoring-", "volume-", "restored"
 
 

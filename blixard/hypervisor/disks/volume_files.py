@@ -42,7 +42,7 @@ def volume_size(path: Path) -> int | None:
     """Return the virtual size in bytes; None if the file does not exist. Blocks.
 
     Raises FAILED_PRECONDITION if the file is not qcow2 or has a backing file. Blixard never creates
-    such a volume, and a guest must not see the backing file's content.
+    such a volume, and attaching one could expose the content of the backing file to a guest.
     """
     with file_errors(f"reading the volume {path}"):
         header = read_header(path)

@@ -64,7 +64,7 @@ class DiskContent:
         return LogPosition(len(self._body), zlib.crc32(self._body))
 
     def is_continuation_of(self, position: LogPosition) -> bool:
-        """Return whether this disk results from the disk at `position` by further writes only."""
+        """Return whether this disk's write log begins with the log that ended at `position`."""
         return (
             len(self._body) >= position.length
             and zlib.crc32(self._body[: position.length]) == position.crc
@@ -91,9 +91,10 @@ class DiskContent:
         return bytes(data)
 
     def blocks(self) -> dict[int, bytes]:
-        """Return, by offset, each block that differs from the base image or, without one, zeros.
+        """Return the blocks that differ from the base image, by offset.
 
-        Equal disks give equal results. A block that was zeroed has an empty value.
+        A disk without a base image is compared with zeros. Equal disks give equal results. A block
+        that was zeroed has an empty value.
         """
         image_bytes = 0
         if self._base:
@@ -127,7 +128,7 @@ def write(path: Path | str, offset: int, data: bytes | memoryview) -> None:
 
 
 def zero(path: Path | str, offset: int, length: int) -> None:
-    """Discard a part as a guest would."""
+    """Discard a range of the disk as a guest would, so that the range reads as zeros."""
     _append(path, _RECORD.pack(_MAGIC, offset, length, True))
 
 

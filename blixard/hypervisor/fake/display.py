@@ -24,7 +24,10 @@ _LENGTHS = {0: 20, _SET_ENCODINGS: 4, _UPDATE_REQUEST: 10, 4: 8, 5: 6, _CUT_TEXT
 
 
 def _serve(name: str) -> Generator[tuple[bytes, int], bytes, bytes]:
-    """Run the protocol. Yield each reply and the next byte count to read; return the last reply."""
+    """Run the server side of the protocol.
+
+    Yields each reply together with the number of bytes to read next. Returns the last reply.
+    """
     version = yield VERSION, len(VERSION)
     if version != VERSION:
         return b"\0" + _encode_reason(f"this display supports only {VERSION.decode().strip()}")

@@ -19,7 +19,11 @@ async def make_placeholder(overlay: Overlay) -> bool:
 
 
 def is_placeholder(overlay: Overlay) -> bool:
-    """Return whether the file exists. Raise FAILED_PRECONDITION for a larger size or other base."""
+    """Return whether the overlay's file exists.
+
+    Raises FAILED_PRECONDITION if the existing disk is larger than `overlay` specifies, or has a
+    different base image.
+    """
     path = Path(overlay.path)
     if not path.exists():
         return False

@@ -59,7 +59,8 @@ async def _prepare(domain: Domain, make_overlay: OverlayFactory, undo: AsyncExit
         undo.push_async_callback(asyncio.to_thread, remove_directory, directory)
     if await make_overlay(domain.overlay):
         undo.push_async_callback(_unlink, domain.overlay.path)
-        # Checked here, because the disk could be removed after an earlier check.
+        # Check `must_exist` only after `make_overlay` has run. An earlier check would miss a disk
+        # that is removed in between.
         if domain.overlay.must_exist:
             raise BlixardError(Code.CONFLICT, f"the disk {domain.overlay.path} no longer exists")
     if domain.seed is not None and await asyncio.to_thread(_write_seed, domain.seed):

@@ -8,7 +8,10 @@ _HOMES = ("/home", "/root", "/run/user")
 
 
 def explain_missing(path: Path) -> str:
-    """Return the end of a sentence that explains why `path` was not found. Blocks."""
+    """Explain why `path` was not found. Blocks.
+
+    The result is a phrase that can follow the path in a message, such as "does not exist".
+    """
     try:
         mounts = Path("/proc/self/mountinfo").read_text(errors="replace")
     except OSError:

@@ -42,7 +42,10 @@ def socket_paths(name: str, operation: str) -> MigrationSockets:
 
 
 def make_directory(sockets: MigrationSockets, *, uid: int, gid: int) -> None:
-    """Create an empty directory on the target in which QEMU, running as `uid`, can listen."""
+    """Create an empty directory for the sockets on the target.
+
+    The directory belongs to `uid`, the user that QEMU runs as, so that QEMU can listen there.
+    """
     remove(sockets)
     directory = _directory(sockets)
     with file_errors(f"creating {directory}"):

@@ -17,7 +17,10 @@ _READ_MAX = 4 << 20
 
 
 def read(path: Path | None) -> bytes:
-    """Return up to 4 MiB of a file, enough for either kind of state; empty without a file."""
+    """Return the content of a file, or b'' if there is no file.
+
+    At most 4 MiB are read, which is enough for firmware variables and for TPM state.
+    """
     if path is None or not path.is_file():
         return b""
     with file_errors(f"reading {path}"), path.open("rb") as file:

@@ -10,11 +10,12 @@ each time the permit moves. The hook refuses to start a guest that has no permit
       <uuid>.<operation>     a ticket that admits the guest during an incoming migration
     <data>/permits           a symlink to <run>/permits
 
-The hook needs the symlink because a domain's metadata leads only to the data directory. Without the
-symlink, the hook does not check the VMs in that data directory.
+A domain's metadata tells the hook where the data directory is, but not where the run directory is.
+The hook therefore finds the permits through the symlink. Without the symlink, the hook does not
+check the VMs in that data directory.
 
-A file is valid only during the host boot that it names, even on a persistent file system,
-because a permit may have moved to another node while the host was down.
+Each file contains the host's boot ID and is valid only during that boot, even on a persistent file
+system. The reason is that a permit may have moved to another node while the host was down.
 """
 
 from __future__ import annotations

@@ -42,8 +42,9 @@ BUSY_SECONDS = 1.0
 _POLL_SECONDS = 0.02
 _INACTIVE = libvirt.VIR_DOMAIN_XML_INACTIVE
 
-# libvirt blocks most other calls on a domain while it writes the guest's memory. The pause reason
-# "migration" is omitted, because a guest that was restored and left paused has it too.
+# libvirt blocks most other calls on a domain while it writes the guest's memory. These are the
+# pause reasons during such a write. The reason "migration" is omitted, because libvirt also reports
+# it for a guest that was restored and left paused.
 _WRITING_MEMORY = {
     libvirt.VIR_DOMAIN_PAUSED_SAVE,
     libvirt.VIR_DOMAIN_PAUSED_DUMP,

@@ -62,7 +62,11 @@ class DomainMonitor:
         self._addresses = AddressWatch(read_leases=self._list_leases, on_change=self.on_change)
 
     def open_events(self) -> None:
-        """Start a new event stream. Call this before connecting, which sends the first event."""
+        """Start a new event stream.
+
+        Call this before connecting to libvirtd, because events can arrive as soon as the connection
+        is open.
+        """
         self._events = EventQueue()
 
     async def start(self) -> None:
@@ -114,7 +118,10 @@ class DomainMonitor:
         self._addresses.forget(uuid)
 
     def watch_addresses(self, domain: Domain) -> None:
-        """Start watching the domain's addresses, before a DHCP lease can follow its start."""
+        """Start watching the domain's addresses.
+
+        Call this before the guest starts, so that its first DHCP lease is not missed.
+        """
         self._addresses.register_macs(domain.uuid, (nic.mac for nic in domain.nics))
         if any(nic.network == NAT_NETWORK for nic in domain.nics):
             self._addresses.watch_leases()

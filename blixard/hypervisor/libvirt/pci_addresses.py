@@ -54,10 +54,10 @@ def persist_addresses(connect: Any, running: Any) -> None:
 
 
 def copy_addresses(definition: Element, *known: Element) -> bool:
-    """Give each device its address from the first `known` definition that has the device.
+    """Copy each device's address from the first `known` definition that contains the device.
 
-    A device that no `known` definition has loses its address if another device now has that
-    address. Returns whether anything changed. No I/O.
+    If a device is in none of the `known` definitions, it keeps its address, unless that address now
+    belongs to another device. Returns whether anything changed. No I/O.
     """
     desired: PciAddresses = {}
     used_buses: set[str] = set()

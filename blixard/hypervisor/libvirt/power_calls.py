@@ -62,7 +62,7 @@ class PowerCalls:
         await self.client.call_serialized(
             self.client.stop_pool, f"destroy domain {uuid}", uuid, domains.destroy
         )
-        # Otherwise the next boot would inherit the guest agent's state.
+        # Drop the cached state of the guest agent, so that it is not reported for the next boot.
         self.monitor.forget_agent(uuid)
 
     async def pause(self, uuid: str) -> None:

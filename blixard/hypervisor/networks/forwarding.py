@@ -1,7 +1,8 @@
 """Forwards TCP ports of the host to guests through a proxy in the daemon.
 
-A userspace proxy needs no firewall privileges and leaves nothing behind when the daemon exits. It
-also detects a port that another program uses, which a NAT rule would take over silently.
+A userspace proxy needs no firewall privileges and leaves nothing behind when the daemon exits. The
+proxy also detects when another program is using a port. A NAT rule would silently take over that
+port.
 """
 
 from __future__ import annotations
@@ -48,8 +49,8 @@ class PortForwarder:
     """The forwarded ports of one node.
 
     :param bridge: the host's interface on the ``nat`` network. Connections to guests are bound to
-        it. Otherwise, if the bridge were missing, the default route could lead to another host with
-        the same address.
+        this interface. If the bridge were missing, an unbound connection could follow the default
+        route to another host that has the guest's address.
     """
 
     def __init__(self, bridge: str) -> None:
@@ -139,7 +140,10 @@ class PortForwarder:
 
 
 async def _copy_stream(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Copy one direction until EOF, then half-close. Return when the kernel has all the data."""
+    """Copy data from `reader` to `writer` until EOF, then half-close `writer`.
+
+    Returns when all data has been passed to the kernel.
+    """
     _check_open(writer)
     sock = writer.get_extra_info("socket")
     sock.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)

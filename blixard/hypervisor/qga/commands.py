@@ -173,7 +173,10 @@ class _OutputFile:
         self.size = 0
 
     async def read(self, *, last: bool) -> bytes:
-        """Return the next appended bytes. With `last`, the file must already exist."""
+        """Return the bytes that follow those already read.
+
+        `last` means that the command has ended. A missing file is then an error.
+        """
         if self._handle is None:
             try:
                 self._handle = await open_file(self._session, self._path, "rb")
@@ -203,7 +206,8 @@ async def read_file(session: AgentSession, handle: int, count: int) -> bytes:
     )
     data = decode_base64(session, "guest-file-read", reply.buf_b64, count)
     if not data and not reply.eof:
-        # The caller would otherwise loop forever.
+        # Reject an empty reply that does not report the end of the file, because the caller would
+        # loop forever on such replies.
         raise malformed_reply_error(session.name, "guest-file-read")
     return data
 

@@ -113,7 +113,11 @@ async def read(session: AgentSession, path: str) -> AsyncGenerator[GuestFile | b
 
 @asynccontextmanager
 async def _open_guest_file(session: AgentSession, path: str, mode: str) -> AsyncIterator[int]:
-    """Open a file in the guest and always close it; the agent would otherwise leak the handle."""
+    """Open a file in the guest for the duration of the context.
+
+    The file is closed even if the caller is cancelled, because the agent would leak an unclosed
+    handle.
+    """
     handles: list[int] = []
 
     async def open_and_record() -> None:

@@ -30,8 +30,8 @@ CLEAN_UP = r"""
 rm -rf "$2"
 """
 
-# $1: the file's final path, $2: its directory, $3: the temporary file to create. noclobber avoids
-# following a link that a user in the guest has planted.
+# $1: the file's final path, $2: its directory, $3: the temporary file to create. `set -C`
+# (noclobber) keeps the shell from following a link that a user in the guest has placed at $3.
 PREPARE_WRITE = r"""
 if [ -d "$1" ]; then echo directory; exit 1; fi
 if [ ! -d "$2" ]; then echo parent; exit 1; fi
@@ -111,7 +111,8 @@ sync
 """
 
 # $1: the directory to copy, $2: the name of a work directory to create; then candidate parents.
-# Prints the chosen parent, which is outside $1 because not every tar can exclude a path.
+# Prints the chosen parent. The parent must be outside $1, because not every tar can exclude the
+# work directory from the archive.
 PREPARE_PACK = r"""
 if [ ! -e "$1" ]; then echo missing; exit 1; fi
 if [ ! -d "$1" ]; then echo file; exit 1; fi

@@ -1,6 +1,6 @@
 """Captures a running guest's disks at one point in time, for a backup job or a checkpoint.
 
-Functions that take a ``virConnect`` block and may raise libvirtError.
+If a function takes a ``virConnect``, it blocks and may raise libvirtError.
 
 QEMU starts the job for all disks in one transaction, and then copies each block before the guest
 overwrites it. The guest's file systems are frozen only while the job starts.
@@ -72,8 +72,8 @@ class SourceState(NamedTuple):
     """The observed state of a domain whose disks are to be copied.
 
     `domain_id` is the libvirt domain ID, or None if the domain is off. `writable_disks` maps the
-    path of each writable disk, in the guest or the requested snapshot, to its target name.
-    `snapshots` has the names of all of the domain's snapshots.
+    path of each writable disk to its target name. If a snapshot was requested, these are the disks
+    of the snapshot. `snapshots` has the names of all of the domain's snapshots.
     """
 
     root: str
@@ -215,7 +215,7 @@ def backup_xml(files: Mapping[str, str]) -> str:
 
 
 def progress(connect: Any, /, *, uuid: str, owner: str, domain_id: int) -> tuple[int, int] | None:
-    """Return the job's bytes done and total bytes; None once the copies are complete.
+    """Return the job's progress as (bytes done, total bytes); None once the copies are complete.
 
     Raises CONFLICT if the guest stopped or the job was aborted, and FAILED_PRECONDITION if the job
     failed.

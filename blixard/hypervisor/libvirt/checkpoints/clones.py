@@ -83,7 +83,8 @@ class DiskCloner:
         )
         if not at_rest:
             return await disk_clone.create_atomically(domain, clone_source, copy_disks)
-        # Exclude checkpoints, because taking one writes bitmaps to the files.
+        # Hold the reader lock so that no checkpoint is taken during the copy. Taking a checkpoint
+        # writes bitmaps to the files.
         async with self._jobs.reader_lock.acquire(clone_source.uuid):
             work = disk_clone.create_atomically(domain, clone_source, copy_disks)
             return await (
@@ -224,7 +225,9 @@ class DiskCloner:
                 for directory in {path.parent for path in files.values()}:
                     await asyncio.to_thread(check_free_space, directory, 0, FREE_BYTES_MIN)
                 await asyncio.sleep(POLL_SECONDS)  # libvirt has no progress events
-            reader_hold.check()  # otherwise the finished job could be another reader's
+            # Check that this reader still holds the lock. If it does not, the job that finished
+            # could belong to another reader.
+            reader_hold.check()
         for path in files.values():
             await in_thread(partial(_commit_copy, path))
         return True

@@ -49,12 +49,15 @@ _BUFFER_BYTES = 4 << 20
 
 
 def dirty_bitmap_context(bitmap: str) -> str:
-    """Return the name of the metadata context whose lowest flag marks a bitmap's dirty blocks."""
+    """Return the name of the metadata context for a dirty bitmap.
+
+    In that context, the lowest flag bit is set for dirty blocks.
+    """
     return f"qemu:dirty-bitmap:{bitmap}"
 
 
 class BlockStatus(NamedTuple):
-    """A range of a disk that has the same flags throughout in a metadata context."""
+    """A range of a disk, and the flags that a metadata context reports for the entire range."""
 
     offset: int
     length: int

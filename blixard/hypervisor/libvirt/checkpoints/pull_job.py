@@ -2,8 +2,8 @@
 
 The job is the same as libvirt's pull-mode backup: QEMU copies each block to a scratch file before
 the guest overwrites it, and exports that file backed by the disk. Blixard sends the QMP commands
-itself, through libvirt; docs/development/decisions/062-checkpoints.md explains why. Functions that
-take a ``virConnect`` or a ``virDomain`` block and may raise libvirtError.
+itself, through libvirt; docs/development/decisions/062-checkpoints.md explains why. If a function
+takes a ``virConnect`` or a ``virDomain``, it blocks and may raise libvirtError.
 
 Source: QEMU, docs/interop/bitmaps.rst and live-block-operations.rst.
 """
@@ -85,7 +85,10 @@ def scratch_files(libvirt_directory: Path, uuid: str) -> Iterator[Path]:
 
 
 def prepare(domain: Any, domain_disks: DomainDisks, paths: JobPaths) -> None:
-    """Open the existing, empty scratch files and start the NBD server before the checkpoint."""
+    """Make QEMU open the scratch files and start its NBD server.
+
+    Call this before taking the checkpoint. The scratch files must already exist and be empty.
+    """
     if domain.jobInfo()[0] != libvirt.VIR_DOMAIN_JOB_NONE:
         raise BlixardError(
             Code.CONFLICT, f"another libvirt job is running on domain {domain_disks.name}"
@@ -168,11 +171,13 @@ def tear_down(domain: Any, paths: JobPaths) -> None:
 
     Raises UNAVAILABLE if the job does not stop.
     """
-    # Stop the server before cancelling the jobs, or it would serve data from after the checkpoint.
+    # Stop the NBD server before cancelling the jobs. Without the jobs, the server would return data
+    # that the guest wrote after the checkpoint.
     job_ids = {
         job["id"] for job in qmp_command(domain, "query-jobs") if job["id"].startswith(_NAME_PREFIX)
     }
-    # A server without this socket belongs to another client.
+    # Stop the NBD server only if Blixard's socket exists. Without that socket, any running server
+    # was started by another client.
     if paths.local_path(paths.socket).is_socket():
         _qmp_ignoring_errors(domain, "nbd-server-stop")
     deadline = time.monotonic() + _ABORT_TIMEOUT_SECONDS

@@ -1,7 +1,8 @@
-"""Serves disks that no guest has open through qemu-nbd, in the same sandbox as qemu-img.
+"""Runs qemu-nbd to read and write disks while no guest is using them.
 
-The listening socket is unlinked before qemu-nbd starts, so only this process can connect. qemu-nbd
-exits when its last connection closes, and so also when this process exits.
+qemu-nbd runs in the same sandbox as qemu-img. This process creates the listening socket, connects
+to it, and unlinks it before qemu-nbd starts. No other process can therefore connect. qemu-nbd exits
+when its last connection closes, so it does not outlive this process.
 """
 
 from __future__ import annotations
@@ -44,7 +45,8 @@ QEMU_NBD = "qemu-nbd"
 _TIMEOUT_SECONDS = 7 * 86_400  # only a backstop: the caller controls the lifetime
 _EXIT_TIMEOUT_SECONDS = 60.0
 _FIRST_FREE_FD = 10
-# qemu-nbd inherits a socket only by socket activation: descriptor 3, and its pid in LISTEN_PID.
+# qemu-nbd can inherit a socket only through socket activation. The socket must be descriptor 3, and
+# LISTEN_PID must contain the pid of qemu-nbd.
 _SOCKET_ACTIVATION_SCRIPT = 'LISTEN_FDS=1 LISTEN_PID=$$ exec "$0" "$@" 3<&0 </dev/null'
 
 
@@ -155,7 +157,8 @@ def _listen_and_connect(count: int) -> tuple[socket.socket, list[socket.socket]]
     """Return a listening socket and `count` connections that wait in its backlog."""
     listener = socket.socket(socket.AF_UNIX)
     with tempfile.TemporaryDirectory(prefix="blixard-nbd-") as directory:
-        # Bind through a descriptor, because socket paths are short and TMPDIR may be long.
+        # Bind through a descriptor, because socket paths have a low length limit and TMPDIR may be
+        # long.
         fd = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
         try:
             listener.bind(f"/proc/self/fd/{fd}/door")
@@ -166,7 +169,10 @@ def _listen_and_connect(count: int) -> tuple[socket.socket, list[socket.socket]]
 
 
 def _duplicate_fd(stack: AsyncExitStack, fd: int) -> int:
-    """Duplicate `fd` until `stack` closes, at a number above the activation socket's (3)."""
+    """Return a duplicate of `fd`, which is closed when `stack` closes.
+
+    qemu-nbd receives its listening socket as descriptor 3, so the duplicate gets a higher number.
+    """
     duplicate = fcntl.fcntl(fd, fcntl.F_DUPFD_CLOEXEC, _FIRST_FREE_FD)
     stack.callback(os.close, duplicate)
     return duplicate
@@ -208,7 +214,8 @@ def _start(
     run = image_sandbox().run("sh", arguments, fds=fds, limits=limits, stdin=listener.fileno())
     # A plain create_task is safe here: every path awaits the task, so no failure is lost.
     server = asyncio.get_running_loop().create_task(run)
-    # Otherwise the client's handshake would hang after qemu-nbd has exited.
+    # Close the listener when qemu-nbd exits. If the listener stayed open, a client in its backlog
+    # would keep waiting for a handshake that never comes.
     server.add_done_callback(lambda _: listener.close())
     return server
 

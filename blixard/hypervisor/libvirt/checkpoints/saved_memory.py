@@ -18,9 +18,10 @@ from blixard.hypervisor.libvirt.domain.lookup import require_managed
 
 
 async def erase(guest_pool: DedicatedPool, uuid: str, owner: str, path: str = "") -> None:
-    """Erase saved memory in a volume or the root disk, if the guest has that disk open.
+    """Erase saved memory in a volume or the root disk, if a running guest is using that disk.
 
-    Each command is a call of its own, because gigabytes would exceed the time limit of one call.
+    Each qemu-io command is sent in a separate libvirt call. Erasing gigabytes in a single call
+    would exceed the call's timeout.
     """
     operation = f"erase saved memory in a disk of domain {uuid}"
     domain_disks = await guest_pool.call(operation, partial(inspect_disks, uuid=uuid, owner=owner))

@@ -30,7 +30,10 @@ _LOOKAHEAD_POLLS = 10
 
 
 async def make_scratch_files(domain_disks: DomainDisks, paths: JobPaths) -> None:
-    """Create the files. Raises RESOURCE_EXHAUSTED without space, CONFLICT if the guest stopped."""
+    """Create a scratch file for each writable disk.
+
+    Raises RESOURCE_EXHAUSTED if too little space is free, and CONFLICT if the guest has stopped.
+    """
     directory = paths.local_path(paths.directory)
     try:
         if (lacking := -await asyncio.to_thread(_spare_bytes, directory)) > 0:
@@ -55,7 +58,8 @@ async def wait_until_full(directory: Path, stop: asyncio.Event) -> bool:
             spare.append(await asyncio.to_thread(_spare_bytes, directory))
         except FileNotFoundError:
             break
-        # At the recent rate, the space runs out within `_LOOKAHEAD_POLLS` polls.
+        # Check whether the space would run out within `_LOOKAHEAD_POLLS` polls if it kept shrinking
+        # at the recent rate.
         if spare[-1] < max(0, spare[0] - spare[-1]):
             return True
         await asyncio.sleep(POLL_SECONDS)  # file systems have no free-space events

@@ -143,7 +143,11 @@ class CheckpointExports:
             await bitmap_files.drop(Path(path), bitmap_files.is_checkpoint_bitmap)
 
     async def release_files(self, uuid: str, reason: str) -> None:
-        """End the read session of a stopped domain, because qemu-nbd blocks other writers."""
+        """End the read session of a stopped domain.
+
+        During such a session, qemu-nbd has the disk files open and no other process can write to
+        them.
+        """
         if (exported := self._exported_disks.get(uuid)) is not None and exported.domain_id is None:
             await self._jobs.reader_lock.end(uuid, reason)
 
@@ -160,7 +164,10 @@ class CheckpointExports:
             await self._jobs.interrupt(domain.uuid, "a volume is being attached or detached")
 
     async def before_writing(self, path: str) -> None:
-        """End any session of a stopped domain that reads this file, before the file changes."""
+        """End any read session that uses this file and belongs to a stopped domain.
+
+        Call this before changing the file.
+        """
         for uuid, exported in tuple(self._exported_disks.items()):
             if exported.domain_id is None and any(disk.path == path for disk in exported.disks):
                 await self._jobs.reader_lock.end(uuid, "one of the disks is being modified")
@@ -188,7 +195,7 @@ class CheckpointExports:
         def is_outdated(bitmap: str, consistent: bool) -> bool:
             return chain_of(bitmap) == chain and bitmap not in {since, name}
 
-        # Registered first so that it runs last, after the files are released.
+        # Register this callback first so that it runs last, after the files are released.
         hold.cleanup.callback(self._exported_disks.pop, uuid, None)
         try:
             await self._jobs.prepare(uuid, hold)

@@ -29,8 +29,9 @@ def ensure_event_loop() -> None:
 
 
 def _run() -> None:
-    # A failure ends the thread through threading.excepthook. Retrying would spin, and there is no
-    # way to continue without events and keepalive.
+    # An exception is deliberately not caught, so it ends the thread and reaches
+    # threading.excepthook. A retry would be a busy loop, and the backend cannot work without events
+    # and keepalive.
     while True:
         libvirt.virEventRunDefaultImpl()
 

@@ -21,9 +21,9 @@ _log = structlog.get_logger(__name__)
 class ConnectionHandle:
     """An open virConnect and the IDs of its event callbacks. Every method blocks.
 
-    virConnectClose frees memory that calls in other threads still use, and libvirt leaves the
-    waiting to its caller. This matters when a dead connection is closed while calls on it are about
-    to fail.
+    virConnectClose frees memory that calls in other threads still use, and libvirt does not wait
+    for those calls to finish. This matters when a dead connection is closed while calls on it are
+    about to fail.
 
     :param on_lost: called when a call finds the connection dead. libvirt's close callback is not
         enough: it may never fire if several calls are running when libvirtd stops responding.

@@ -1,7 +1,7 @@
 """Hot-plugs volumes and changes CD-ROM media in a running guest.
 
-Every function blocks and may raise libvirtError. The parameter ``running`` is a virDomain, and so
-is ``domain`` where its type is ``Any``.
+Every function blocks and may raise libvirtError. The parameter ``running`` is a virDomain. The
+parameter ``domain`` is also a virDomain if it is annotated as ``Any``.
 """
 
 from __future__ import annotations
@@ -42,7 +42,8 @@ def update_disks(running: Any, domain: Domain, cache: CacheMode) -> None:
         if disk.path not in attached:
             _attach(running, disk, cache)
     unreleased += _change_disc(running, domain.cdrom)
-    if disks_xml.has_drive(root, disks_xml.DRIVERS):  # otherwise it is added at the next start
+    # A running guest without the drivers drive gets that drive at its next start.
+    if disks_xml.has_drive(root, disks_xml.DRIVERS):
         unreleased += _change_disc(running, domain.drivers, disks_xml.DRIVERS)
     if unreleased:
         raise BlixardError(

@@ -3,7 +3,7 @@
 A foreign domain is a domain that this backend does not manage. An orphaned domain, which Blixard
 defined for a VM that no longer exists, counts as foreign.
 
-Only `discard` changes a domain. Functions that take a ``virConnect`` block and may raise
+Only `discard` changes a domain. If a function takes a ``virConnect``, it blocks and may raise
 libvirtError. XML reference: https://libvirt.org/formatdomain.html
 """
 

@@ -26,7 +26,7 @@ def update(
 ) -> None:
     """Apply all hot-pluggable changes, then record the revision in the running guest's metadata.
 
-    A device that the guest does not release does not block the other changes. The revision is
+    If the guest does not release a device, the other changes are still applied. The revision is
     recorded last, so that after a crash all changes are checked again.
     """
     running = require_managed(connect, domain.uuid, owner)
@@ -61,8 +61,8 @@ def update(
 def run_all(*steps: Callable[[], None]) -> None:
     """Run every step, even if other steps fail.
 
-    :raises BlixardError: the error of a single failed step. For several, an error with all their
-        messages, and the code UNAVAILABLE if any step had that code.
+    :raises BlixardError: if any step failed. If several steps failed, the error combines their
+        messages, and its code is UNAVAILABLE if any step failed with that code.
     """
     errors: list[BlixardError] = []
     for step in steps:

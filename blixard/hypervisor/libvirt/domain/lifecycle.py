@@ -97,9 +97,9 @@ def start(connect: Any, /, *, uuid: str, owner: str, networks: NetworkTable) -> 
 def shutdown(connect: Any, /, *, uuid: str, owner: str) -> None:
     """Press the ACPI power button. The guest agent is not used, because it could block.
 
-    libvirt can signal only a running guest, so a paused guest is resumed first. A guest that pauses
-    again immediately, because of a full disk, is treated as ignoring the button. If QEMU hangs, the
-    button is not pressed, because the call would block.
+    libvirt can signal only a running guest, so a paused guest is resumed first. If a full disk
+    makes the guest pause again immediately, the guest is treated as ignoring the button. If QEMU
+    hangs, the button is not pressed, because the call would block.
     """
     domain = require_managed(connect, uuid, owner)
     if is_qemu_busy(domain):
@@ -132,7 +132,10 @@ def resume(connect: Any, /, *, uuid: str, owner: str) -> None:
 
 
 def reset(connect: Any, /, *, uuid: str, owner: str) -> None:
-    """Press the reset button, then resume the guest, because QEMU keeps it paused otherwise."""
+    """Press the reset button, then resume the guest if it is paused.
+
+    The resume is needed because QEMU leaves a paused guest paused after a reset.
+    """
     domain = require_managed(connect, uuid, owner)
     if domain.isActive():
         _call_idempotently(domain.reset, lambda: not domain.isActive())
@@ -244,7 +247,8 @@ def delete_volume_snapshots(domain: Any) -> None:
 def open_console(connect: Any, stream: Any, /, *, uuid: str, owner: str, force: bool) -> None:
     """Attach a stream to the first console. Raises FAILED_PRECONDITION if the domain is off.
 
-    Without SAFE or FORCE libvirt would let two readers share the output at random.
+    Either the SAFE or the FORCE flag is always passed. Without these flags, libvirt would accept a
+    second reader and split the output between the readers at random.
     """
     domain = require_managed(connect, uuid, owner)
     if not domain.isActive():

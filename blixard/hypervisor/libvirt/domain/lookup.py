@@ -30,7 +30,10 @@ class FoundDomain(NamedTuple):
 
     @property
     def unmarked_disk(self) -> str:
-        """The root disk's path if the definition has no mark of any owner; otherwise ''."""
+        """The path of the root disk, for a definition that has no mark at all.
+
+        The value is '' if the definition has a mark, even if the mark names another owner.
+        """
         return unmarked_disk(definition_xml(self.domain)) if self.mark is None else ""
 
 

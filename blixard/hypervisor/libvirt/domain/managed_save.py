@@ -17,7 +17,7 @@ def save_path(name: str, save_directory: Path = SAVE_DIRECTORY) -> Path:
 def is_saved(domain: Any) -> bool:
     """Return whether a stopped domain has a managed save. Blocks; may raise libvirtError.
 
-    The file is checked too: libvirt resumes from a file that came from another host, but reports
-    such a file only after libvirtd has restarted.
+    This function asks libvirt and also looks for the save file. If the file was copied from another
+    host, libvirt resumes the guest from it, but does not report it until libvirtd has restarted.
     """
     return bool(domain.hasManagedSaveImage()) or save_path(domain.name(), SAVE_DIRECTORY).exists()

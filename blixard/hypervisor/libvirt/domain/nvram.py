@@ -1,7 +1,7 @@
 """Saves the UEFI variables of a paused, newly migrated guest from its memory to their file.
 
 The variables migrate as part of guest memory, and QEMU writes the file only when the guest first
-resumes. If the process ended before that, the guest would boot with default variables.
+resumes. If QEMU exited before that first resume, the guest would boot with default variables.
 """
 
 from __future__ import annotations
@@ -15,7 +15,10 @@ import libvirt
 from blixard.hypervisor.libvirt.xml.domain import parse_xml
 
 _FIRMWARE_END_ADDRESS = 1 << 32
-"""The end of the firmware's address range. The code ends here, with the variables just below."""
+"""The end of the firmware's address range.
+
+The firmware's code ends at this address, and the variables lie directly below the code.
+"""
 _PEEK_BYTES = 1 << 20
 
 

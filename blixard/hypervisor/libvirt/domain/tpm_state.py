@@ -52,8 +52,8 @@ def prepare(domain: Domain, state_directory: Path) -> None:
         destination.parent.chmod(0o700)
         write_private(destination, source.read_bytes())
         source.unlink()
-        # Otherwise a crash could bring the removed file back, and the next call would overwrite
-        # newer TPM state with it.
+        # Make the removal durable. If the source file reappeared after a crash, the next call of
+        # this function would overwrite newer TPM state with that file.
         sync_directory(source.parent)
 
 

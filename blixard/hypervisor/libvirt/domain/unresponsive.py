@@ -40,7 +40,10 @@ def unresponsive_reason(domain: Any) -> str:
 
 
 def check(connect: Any, /, *, uuid: str, owner: str) -> str:
-    """Return `unresponsive_reason` for a managed domain by its UUID; '' if there is none."""
+    """Return why the QEMU process of the domain with this UUID does not respond.
+
+    Returns '' if QEMU responds, or if the domain is off, missing or not managed.
+    """
     existing = look_up(connect, uuid, owner)
     return "" if existing is None or existing.mark is None else unresponsive_reason(existing.domain)
 

@@ -205,7 +205,10 @@ class LibvirtAgentSession:
             self._thread.stop()
 
     async def _call(self, operation: str, function: Callable[[], T], seconds: float) -> T:
-        """Run `function` in the session's thread, allowing `seconds` more for the guest's reply."""
+        """Run `function` in the session's thread.
+
+        `seconds` is added to the session's timeout, to allow for the guest's reply.
+        """
         return await await_call(
             self._thread.submit(function),
             uri=self._uri,
@@ -230,8 +233,9 @@ class LibvirtAgentSession:
         return parse_reply(self.name, command, reply, reply_type)
 
     def _query_addresses(self) -> tuple[str, ...]:
-        # Use a per-call timeout. The domain's agent timeout applies to all clients, and lowering it
-        # could time out a backup program's thaw and leave the guest frozen.
+        # Use a per-call timeout. The domain's agent timeout applies to all clients, including
+        # backup programs. With a lower value, their thaw command could time out and leave the guest
+        # frozen.
         try:
             reply = libvirt_qemu.qemuAgentCommand(
                 self._domain, f'{{"execute": "{INTERFACES_COMMAND}"}}', ADDRESSES_TIMEOUT_SECONDS, 0

@@ -19,8 +19,9 @@ from blixard.model.errors import BlixardError
 POLL_SECONDS_MIN = 1.0
 """The minimum interval between two polls.
 
-The interval doubles with each change until a minute passes without activity. This keeps a flapping
-agent from causing a stream of changes, each of which would be written to the Raft log.
+The interval doubles each time the agent's state changes, and is reset after a minute without
+activity. This keeps a flapping agent from causing a stream of changes, each of which would be
+written to the Raft log.
 """
 
 INITIAL_POLL_SECONDS = (2.0, 4.0, 8.0, 15.0, 30.0)

@@ -1,8 +1,8 @@
 """Connects to a guest's serial console through a libvirt stream.
 
 libvirt's event thread reads the stream, and a dedicated thread writes to it. Each console has its
-own connection, so a guest that never reads or prints endlessly can fill only that connection's
-queues.
+own connection. If a guest never reads its input, or prints without end, only the queues of that
+connection fill up.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""Connects to a guest's display through a socket pair whose other end libvirt passes to QEMU."""
+"""Connects to a guest's display through a socket pair.
+
+libvirt passes one end of the pair to QEMU and the other end to this process.
+"""
 
 from __future__ import annotations
 

@@ -25,8 +25,9 @@ class GuestClockSync:
     """Sets guest clocks, with one attempt at a time per guest.
 
     :param sync_clock: sets a guest's clock and returns the lag in seconds. Raises BlixardError.
-    :param is_host_clock_trusted: returns whether the host's clock is correct. A guest's clock is
-        never set back, so a wrong time would persist in the guest.
+    :param is_host_clock_trusted: returns whether the host's clock is correct. Guest clocks are set
+        only from a correct clock. Blixard never sets a guest's clock back, so it could not undo a
+        time that is too far ahead.
     """
 
     def __init__(
@@ -85,7 +86,11 @@ class GuestClockSync:
             del self._tasks[uuid], self._wakeups[uuid]
 
     async def _try_sync(self, uuid: str) -> bool:
-        """Try once, and return whether no retry is needed until the guest next resumes."""
+        """Try once to set the guest's clock.
+
+        Returns False if the attempt must be repeated, and True if nothing more is needed until the
+        guest next resumes.
+        """
         self._wakeups[uuid].clear()
         if not self._is_host_clock_trusted():
             _log.warning(

@@ -49,8 +49,8 @@ async def probe(*, program: str = QEMU, timeout_seconds: float = TIMEOUT_SECONDS
 
     On some hosts that are themselves VMs, KVM is fifty times slower than TCG. Such a host therefore
     runs a test guest on each accelerator concurrently, and rejects KVM if it is much slower. A
-    physical host skips the comparison, because KVM would lose there only by chance, for example
-    under load while the host boots.
+    physical host skips the comparison, because KVM would be slower on such a host only by chance,
+    for example under load while the host boots.
 
     :param timeout_seconds: the time limit for each guest on a virtual host.
 

@@ -52,7 +52,9 @@ def target_path(name: str, log: Path) -> Path:
 
 
 def compact(log: Path) -> None:
-    """Merge small rotated logs and delete the oldest, so migrations do not add files. Blocks.
+    """Merge small rotated logs and delete the oldest logs. Blocks.
+
+    This keeps the number of log files from growing with each migration.
 
     A file in which a boot began is never appended to another file. Its boot marker, a hard link
     whose name holds the offset of the boot, would otherwise point to the wrong place.

@@ -189,7 +189,10 @@ class IncomingMigrations:
     async def _accept_domain(
         self, domain: Domain, layout: TargetLayout, manifest: TransferManifest
     ) -> None:
-        """Define the domain for the received files, and undefine it if that fails partway."""
+        """Define the domain for the received files.
+
+        If a step fails, the domain is undefined again.
+        """
         try:
             metadata = msgspec.msgpack.decode(manifest.notes, type=offline_files.DomainMetadata)
         except msgspec.MsgspecError as error:
@@ -247,7 +250,10 @@ async def _rebase_root_disk(overlay: Overlay) -> None:
 
 
 def _can_use_direct_io(domain: Domain) -> bool:
-    """Return whether O_DIRECT works for the base image and the future disks' directories."""
+    """Return whether O_DIRECT works for the base image and the domain's disks.
+
+    The disks do not exist yet, so temporary files are tested in their place.
+    """
     directories = {
         Path(domain.directory).parent,
         *(Path(disk.path).parent for disk in domain.disks),

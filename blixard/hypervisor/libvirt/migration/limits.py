@@ -45,8 +45,8 @@ def apply(domain: Any, limits: QemuLimits) -> None:
     """Set the limits. A rate that is set before the migration starts also applies to each disk."""
     if limits.assumed_bps is not None:
         # QEMU multiplies the downtime limit by the assumed rate to decide on the switchover. The
-        # old limit times the new rate could be far too high and start the switchover early, so
-        # lower the limit first.
+        # product of the old limit and the new rate could be far too high, which would start the
+        # switchover early. Therefore lower the limit before changing the rate.
         domain.migrateSetMaxDowntime(NO_SWITCHOVER.downtime_ms, 0)
         qmp_command(domain, "migrate-set-parameters", **{_ASSUMED_RATE: limits.assumed_bps})
     domain.migrateSetMaxDowntime(limits.downtime_ms, 0)
@@ -56,7 +56,8 @@ def apply(domain: Any, limits: QemuLimits) -> None:
 def divide_disk_rate(domain: Any, mib_per_second: int) -> None:
     """Give each unfinished disk mirror an equal part of the rate.
 
-    This goes to QEMU directly: libvirt refuses to change a block job during a migration.
+    The rates are set with QMP commands, because libvirt refuses to change a block job during a
+    migration.
     """
     jobs = qmp_command(domain, "query-block-jobs")
     copying = [job for job in jobs if job["type"] == "mirror" and not job["ready"]]

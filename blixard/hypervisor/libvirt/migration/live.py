@@ -1,6 +1,6 @@
 """Makes the libvirt calls for a live migration.
 
-Functions that take a ``virConnect`` block and may raise libvirtError. For the design, see
+If a function takes a ``virConnect``, it blocks and may raise libvirtError. For the design, see
 docs/development/decisions/052-vm-migration.md.
 """
 
@@ -86,7 +86,8 @@ def migrate(
     except libvirt.libvirtError as error:
         if _STILL_PAUSED_TEXT not in str(error):
             raise
-        # Only resuming the guest, however briefly, clears this state in QEMU.
+        # QEMU still considers the guest paused by an earlier migration. Only a resume clears that
+        # state, so resume the guest and pause it again immediately.
         domain.resume()
         domain.suspend()
         raise BlixardError(

@@ -1,6 +1,6 @@
 """Collects and restores a domain's definition, snapshots and files for offline migration.
 
-Functions that take a ``virConnect`` block and may raise libvirtError.
+If a function takes a ``virConnect``, it blocks and may raise libvirtError.
 """
 
 from __future__ import annotations
@@ -73,7 +73,10 @@ def collect_domain(
 
 
 def tpm_files(uuid: str, state_directory: Path) -> dict[str, Path]:
-    """Return the TPM state file, if any, named so that it lands in the domain's directory."""
+    """Return the TPM state file, if there is one, keyed by its name in the transfer.
+
+    That name makes the target store the file in the domain's directory.
+    """
     state = tpm_state.state_path(uuid, state_directory)
     return {_DOMAIN_FILE_PREFIX + VmFiles(Path()).tpm_state.name: state} if state.exists() else {}
 
@@ -103,8 +106,9 @@ def _domain_files(root: Element) -> Iterator[Path]:
 def target_path(name: str, domain: Domain) -> Path:
     """Return a file's path on the target. Raises INVALID_ARGUMENT for an unexpected name.
 
-    Saved memory is staged in the domain's directory. In libvirt's save directory it would affect
-    any other domain with the same name until this domain is defined.
+    Saved memory is staged in the domain's directory. libvirt finds the files in its save directory
+    by domain name. Until this domain is defined, a file in that directory could therefore affect
+    another domain with the same name.
     """
     if name == MEMORY_FILE:
         return Path(domain.directory) / MEMORY_FILE

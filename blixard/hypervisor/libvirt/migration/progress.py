@@ -32,7 +32,11 @@ QEMU_MAX_DOWNTIME_MS = 2_000_000
 """QEMU refuses a higher downtime limit."""
 
 BITMAP_GRANULARITY = 64 * 1024
-"""QEMU counts a dirty bitmap as one pending byte for this many bytes of the disk's virtual size."""
+"""The number of disk bytes that correspond to one pending byte of a dirty bitmap.
+
+QEMU counts dirty bitmaps as data that is still to be sent. The amount for each bitmap is the disk's
+virtual size divided by this number.
+"""
 
 
 class Workload(NamedTuple):
@@ -183,7 +187,10 @@ class DowntimePolicy(msgspec.Struct, frozen=True, kw_only=True):
         return replace(self._restart_step(stats), requested_limits=limits, steps=0)
 
     def after_poll(self, stats: JobStats) -> DowntimePolicy:
-        """Return the state after a poll. Time in which no switchover was possible is ignored."""
+        """Return the policy, updated with the statistics of a poll.
+
+        Time does not count toward the next step while a switchover is impossible.
+        """
         if not (self.requested_limits.downtime_ms and stats.memory_total):
             return self._restart_step(stats)
         updated = replace(

@@ -171,8 +171,8 @@ class LiveSender:
     async def set_migration_limits(self, limits: MigrationLimits) -> None:
         """Change the limits.
 
-        A migration that waits because its allowed downtime is zero starts once that limit is
-        raised.
+        A new migration does not start while its allowed downtime is zero. Raising that limit starts
+        the migration.
         """
         self._downtime_policy = self._downtime_policy.with_limits(limits, self._last_stats)
         if limits.downtime_ms:
@@ -208,7 +208,10 @@ class LiveSender:
                 await self.stop()
 
     def _report_switchover(self) -> None:
-        """Report the switchover from its event, since a poll may find the guest already gone."""
+        """Report the switchover when libvirt's event for it arrives.
+
+        Polling could miss the switchover, because the guest may have left before the next poll.
+        """
         if self._switchover_task is None:
             self._start_switchover_task()
             self._on_progress(replace(self._progress, stage=MigrationStage.SWITCHING))

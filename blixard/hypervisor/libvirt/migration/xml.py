@@ -49,9 +49,10 @@ def relocate_snapshot(xml: str, layout: TargetLayout) -> str:
 
 
 def _remove_implicit_watchdog(domain: Element) -> None:
-    """Remove the machine's built-in watchdog, which newer libvirt records and older rejects.
+    """Remove the machine's built-in watchdog from a definition.
 
-    libvirt does the same automatically for a live migration.
+    Newer versions of libvirt add this watchdog to the XML, and older versions reject it. For a live
+    migration, libvirt removes the watchdog automatically.
     """
     devices = domain.find("devices")
     assert devices is not None, "every domain has a devices element"

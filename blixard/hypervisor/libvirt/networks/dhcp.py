@@ -5,10 +5,10 @@ in its mark, the metadata element that Blixard adds to the domain. dnsmasq reads
 file. That file is written when the network is created, and when a guest is defined, changed,
 started or removed.
 
-virNetworkUpdate is avoided because it briefly removes the network's firewall rules: a connection
-that any guest opens at that moment is never translated, and hangs. virNetworkUpdate is used only
-for a network that an older version of Blixard created without a hosts file. Such a network lasts
-until the host reboots.
+virNetworkUpdate is avoided because it briefly removes the network's firewall rules. If a guest
+opens a connection at that moment, NAT is never applied to the connection, and the connection hangs.
+virNetworkUpdate is used only for a network that an older version of Blixard created without a hosts
+file. Such a network lasts until the host reboots.
 """
 
 from __future__ import annotations

@@ -104,10 +104,10 @@ def update_nics(
 
 
 def renew_leases(running: Any, live: Definition, reservations: Mapping[str, str]) -> None:
-    """Prompt a DHCP renewal for NICs whose reservation changed and is not yet leased.
+    """Prompt the guest to renew its DHCP leases after a reserved address has changed.
 
-    Most DHCP clients renew as soon as the link comes back up. The others renew halfway through
-    their lease.
+    If a NIC has not leased its new address yet, its link is set down and up again. Most DHCP
+    clients renew as soon as the link comes back up. The others renew halfway through their lease.
 
     :param live: the live definition from before the update.
     :param reservations: the reserved address of each MAC.
@@ -176,7 +176,10 @@ def _interfaces(running: Any) -> dict[str, Element]:
 
 
 def _needs_replacement(element: Element, new: NicDefinition) -> bool:
-    """Return whether a NIC must be replaced, as for any change to or from the user network."""
+    """Return whether a NIC must be replaced instead of reconnected.
+
+    A NIC must be replaced when it moves to or from the user network.
+    """
     return (read_nic(element).kind == USER) != (new.kind == USER)
 
 

@@ -1,6 +1,6 @@
 """Creates, deletes and reverts to snapshots over an open connection.
 
-Functions that take a ``virConnect`` block, may raise libvirtError, and are safe to repeat.
+If a function takes a ``virConnect``, it blocks, may raise libvirtError, and is safe to repeat.
 
 Snapshots are internal: QEMU stores them in the guest's writable qcow2 files, and libvirt stores the
 domain's definition with each. Read-only disks, such as the cloud-init seed, are excluded. Source:
@@ -145,7 +145,10 @@ def revert(
 
 
 def saved_nics(xml: str) -> tuple[NicDefinition, ...]:
-    """Return the NICs of the guest whose memory a snapshot holds; none if it was off. No I/O."""
+    """Return the NICs that the guest had when a snapshot was taken. No I/O.
+
+    The result is empty if the guest was off, because the snapshot then contains no memory.
+    """
     root = fromstring(xml)  # noqa: S314 - trusted XML from libvirtd
     domain = root.find("domain")
     if domain is None or root.findtext("state", "") not in _POWER_BY_STATE:
@@ -205,7 +208,8 @@ def _find(domain: Any, name: str) -> Any:
 def _check_space(domain: Any) -> None:
     """Raise RESOURCE_EXHAUSTED if the guest's resident memory does not fit on the file system.
 
-    This is checked first, because a failed attempt would fill the disk and pause every guest on it.
+    Free space is checked before the snapshot is taken. A snapshot that does not fit would fill the
+    file system and pause every guest that has a disk there.
     """
     if not domain.isActive():
         return

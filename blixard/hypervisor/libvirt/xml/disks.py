@@ -56,7 +56,10 @@ def copy_queues(root: Element, disk: Element) -> None:
 
 
 def add_drives(devices: Element, domain: Domain) -> None:
-    """Add the CD-ROM drive, which boots after the root disk, and a drivers drive if needed."""
+    """Add the CD-ROM drive, and a second drive if the domain has a disc with drivers.
+
+    The first CD-ROM drive comes after the root disk in the boot order.
+    """
     devices.append(cdrom_element(domain.cdrom))
     if domain.drivers is not None:
         devices.append(cdrom_element(domain.drivers, DRIVERS))

@@ -296,8 +296,8 @@ def _add_overlay(devices: Element, overlay: Overlay, cache: CacheMode, bus: Disk
 
 
 def _add_seed(devices: Element, seed: Seed, bus: DiskBus) -> None:
-    # The cloud-init seed is a read-only disk on virtio, which has no CD-ROM drives. On other buses
-    # it is a CD-ROM, because SATA has no read-only disks.
+    # On the virtio bus, the cloud-init seed is a read-only disk, because virtio has no CD-ROM
+    # drives. On other buses the seed is a CD-ROM, because SATA has no read-only disks.
     kind = "disk" if bus is DiskBus.VIRTIO else "cdrom"
     disk = SubElement(devices, "disk", type="file", device=kind)
     SubElement(disk, "driver", name="qemu", type="raw")

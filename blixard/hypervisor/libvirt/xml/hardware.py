@@ -16,7 +16,11 @@ _SATA_PORTS = 6
 _SATA_DRIVES = 2
 """The first SATA ports are reserved for the CD-ROM drives."""
 _SATA_SLOT = 0x18
-"""A slot on the root bus, clear of the root ports. libvirt would otherwise add a PCI bridge."""
+"""The base slot number for additional SATA controllers on the root bus.
+
+The root ports do not use these slots. If a controller had no explicit slot, libvirt would add a PCI
+bridge for it.
+"""
 
 _ENLIGHTENMENTS = ("relaxed", "vapic", "spinlocks")
 _KVM_ENLIGHTENMENTS = ("vpindex", "runtime", "synic", "stimer", "tlbflush", "ipi")

@@ -28,10 +28,11 @@ def add_vcpus(root: Element, domain: Domain) -> None:
 
 
 def add_disk_queues(devices: Element, domain: Domain) -> None:
-    """Fix the queue count of each virtio disk if vCPUs can be hot-plugged.
+    """Set an explicit queue count for each virtio disk if vCPUs can be hot-plugged.
 
-    QEMU defaults to the vCPU count at start. A QEMU that loads the memory of a guest with
-    hot-plugged vCPUs would start with more queues, which would not match the saved state.
+    By default, QEMU creates one queue for each vCPU that exists when QEMU starts. After vCPUs are
+    hot-plugged, a new QEMU process would therefore create more queues than the old process had. The
+    guest's saved state would then not match the new process.
     """
     if not domain.max_vcpus:
         return
@@ -93,7 +94,11 @@ def add_screen(devices: Element, domain: Domain) -> None:
 
 
 def add_balloon(devices: Element, domain: Domain) -> None:
-    """Add the balloon. With autodeflate, a guest reclaims memory before it kills processes."""
+    """Add the memory balloon.
+
+    With autodeflate, a guest that runs out of memory takes memory back from the balloon before it
+    kills processes.
+    """
     balloon = SubElement(devices, "memballoon", model="virtio")
     if domain.max_memory_mib:
         balloon.set("autodeflate", "on")
