@@ -49,7 +49,7 @@ async def list_backups(stores: BackupStores, uuid: str = "", *, store: str) -> t
 async def with_damage(
     stores: BackupStores, backups: Sequence[VmBackup], *, store: str
 ) -> tuple[VmBackup, ...]:
-    """Return the backups with `damage` set to the damage that the store has recorded.
+    """Return the backups with their `damage` field filled in from the store's records.
 
     :raises BlixardError: if the store cannot be read.
     """
@@ -109,8 +109,8 @@ def _with_damage(store: OpenStore, backups: Sequence[VmBackup]) -> tuple[VmBacku
 def _delete_manifests(store: OpenStore, labels: Sequence[BackupLabel]) -> int:
     """Delete manifests, and return their total size.
 
-    The deletion is flushed to disk. Otherwise a crash could bring back a manifest whose chunks have
-    been pruned.
+    The deletion is flushed to disk. Without the flush, a crash could bring back a manifest after
+    its chunks have been pruned.
     """
     size = 0
     paths = [store.directory.manifest_path(label) for label in labels]

@@ -28,9 +28,9 @@ class ChunkStore:
     """One reader's or writer's view of the chunks in a store.
 
     A chunk is read from any pack that has it. A new chunk is deduplicated only against the packs in
-    `intact_packs`. Those packs had no mark after this writer took its lease, and pruning does not
-    remove such a pack until the lease ends. With `verify_reused` set, a chunk is also read and
-    verified before it is reused.
+    `intact_packs`. Those packs were found to be neither damaged nor retired after this writer took
+    its lease. Pruning does not remove them until the lease ends. With `verify_reused` set, a chunk
+    is also read and verified before it is reused.
 
     :param lease: None for read-only use.
     """
@@ -57,8 +57,9 @@ class ChunkStore:
         """Rescan the packs and update the index."""
         directory = self.directory
         marked = marks.damaged_packs(directory).union(*marks.retired_packs(directory).values())
-        # Read the index before listing the store. Otherwise a pack that another job adds in between
-        # would be in the index but not in the list, and would look deleted.
+        # Read the index before listing the store. In the opposite order, a pack that another job
+        # adds between the two steps would be in the index but not in the list, and would look
+        # deleted.
         indexed = self.index.packs()
         self.pack_sizes = directory.packs()
         if gone := [pack for pack, size in indexed.items() if self.pack_sizes.get(pack) != size]:
@@ -98,7 +99,10 @@ class ChunkStore:
         return missing_digests
 
     def add(self, chunks: Mapping[bytes, bytes | memoryview]) -> None:
-        """Add the chunks, keyed by digest, that the store lacks. They are durable after `flush`."""
+        """Add the chunks that the store does not have yet.
+
+        `chunks` maps each digest to its data. The added chunks are durable after `flush`.
+        """
         missing = self.missing(list(chunks))
         for digest, chunk in chunks.items():
             if digest in missing:
@@ -131,7 +135,10 @@ class ChunkStore:
         self._pack = PackBuilder()
 
     def drop_damaged(self) -> bool:
-        """Stop reusing packs newly marked as damaged; return whether any had been reused."""
+        """Stop reusing the packs that have been marked as damaged since the last scan.
+
+        Return whether this writer had already relied on one of those packs.
+        """
         self.intact_packs -= marks.damaged_packs(self.directory)
         lost = self._reused_packs - self.intact_packs
         self._reused_packs -= lost
@@ -163,8 +170,8 @@ class ChunkStore:
         )
         missing = [digest for digest in digests if digest not in chunks]
         may_rescan = time.monotonic() - self._last_futile_rescan_at >= _RESCAN_SECONDS
-        # A reader without a lease does not hold off pruning, which may have moved the missing
-        # chunks to new packs.
+        # This reader has no lease, so pruning may have moved the missing chunks to new packs.
+        # Rescan to find those packs.
         if missing and self._lease is None and may_rescan:
             self.rescan()
             chunks |= self.read_from(self.pack_sizes, missing)

@@ -21,7 +21,8 @@ async def run_concurrently(
 ) -> None:
     """Run `run_job` for each job. The first failure cancels the other jobs and is raised.
 
-    If `until` returns first, the remaining jobs are cancelled.
+    `until` runs alongside the jobs. If `until` returns before the jobs have finished, the remaining
+    jobs are cancelled.
     """
     waiting = iter(jobs)
 

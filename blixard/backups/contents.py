@@ -30,8 +30,9 @@ def update_block_list(
     """Store blocks and the updated block list, and return the list's digest.
 
     :param old: the digest of the block list to update; '' to start with all blocks unwritten.
-    :param runs: runs of consecutive blocks, by the index of the first block in the list.
-    :param zeros: has a bit set for each block that is all zeros.
+    :param runs: the data of each run of consecutive blocks. The key is the position of the run's
+        first block within the block list.
+    :param zeros: a bitmap of the blocks that contain only zeros.
     :raises CorruptDataError: if the stored data is missing or damaged.
     """
     entries = manifest.split_block_list(chunks.get(bytes.fromhex(old)) if old else _EMPTY_LIST)
@@ -103,7 +104,7 @@ def block_lists(chunks: ChunkStore, content: StoredContent) -> Iterator[tuple[by
 
 
 def rewrite_from_damaged_packs(chunks: ChunkStore, content: StoredContent) -> None:
-    """Copy the chunks that only damaged packs have into a new pack.
+    """Rewrite into a new pack each chunk of `content` that exists only in damaged packs.
 
     :raises CorruptDataError: if the stored data is missing or damaged.
     """
@@ -113,7 +114,9 @@ def rewrite_from_damaged_packs(chunks: ChunkStore, content: StoredContent) -> No
 
 
 def check_known_damage(chunks: ChunkStore, content: StoredContent) -> None:
-    """Check `content` for known damage, reading only the data chunks that no intact pack has.
+    """Check `content` for known damage.
+
+    Chunks in intact packs are trusted. Only the remaining data chunks are read.
 
     :raises CorruptDataError: if one of those chunks cannot be read.
     """
@@ -143,9 +146,10 @@ def _read_unreusable(chunks: ChunkStore, digests: Sequence[bytes]) -> dict[bytes
 def read_runs(
     chunks: ChunkStore, content: StoredContent, list_index: int, max_bytes: int
 ) -> list[tuple[int, bytes | int]]:
-    """Return a block list's written runs in order, as (offset, data) pairs.
+    """Return the runs of consecutive written blocks in a block list, as (offset, data) pairs.
 
-    For a run of zeros, the pair holds the length of the run instead of the data.
+    The runs are sorted by offset. For a run of zeros, the pair holds the length of the run instead
+    of the data.
 
     :param max_bytes: the maximum length of a data run; a multiple of the block size.
     :raises CorruptDataError: if the stored data is missing or damaged.
@@ -171,7 +175,7 @@ def read_runs(
 
 
 def read_span(chunks: ChunkStore, content: StoredContent, list_index: int) -> bytes:
-    """Return the bytes of a file that one block list covers.
+    """Return one part of a file: the bytes that are covered by one block list.
 
     :raises CorruptDataError: if the stored data is missing or damaged.
     """

@@ -152,7 +152,8 @@ class StoreDirectory:
                 if error.errno != errno.EIO:
                     raise
             self.heartbeat()
-            # Check that the store responds. NFS never answers this request from its cache.
+            # Check that the store responds. Ask for the free space, because NFS never answers that
+            # request from its cache.
             self.path.free_bytes()
             (self.path / MARKER).read(_MARKER_BYTES_MAX)
         raise CorruptDataError(f"cannot be read: {os.strerror(errno.EIO)}")

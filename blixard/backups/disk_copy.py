@@ -1,7 +1,8 @@
 """Copies a disk into a backup store, block by block.
 
-A copy that is interrupted can continue from a later checkpoint (a point in time tracked by a dirty
-bitmap). The store tracks blocks in block lists, each of which covers 256 consecutive blocks.
+An interrupted copy can be resumed. It then copies the remaining blocks and the blocks that have
+changed in the meantime, which a dirty bitmap tracks. In the store, a block list holds the digests
+of 256 consecutive blocks.
 """
 
 from __future__ import annotations
@@ -30,7 +31,8 @@ class DiskCopy:
     def __init__(self, previous: StoredContent | None) -> None:
         self._size_bytes = None if previous is None else previous.size_bytes
         self._lists = {} if previous is None else dict(previous.lists)
-        # By block list index, two bitmaps: the blocks to read, and the blocks that are zeros.
+        # Maps the index of a block list to two bitmaps: the blocks that must be read, and the
+        # blocks that contain only zeros.
         self._dirty: dict[int, tuple[int, int]] = {}
         self.incremental = previous is not None
 
@@ -106,6 +108,9 @@ class DiskCopy:
 
 
 def _runs(bits: int) -> Iterator[tuple[int, int]]:
-    """Yield the first block and length of each run of set bits, limited to one read's size."""
+    """Yield (first block, number of blocks) for each run of set bits.
+
+    A run that is too long for a single read is split.
+    """
     for match in _RUN.finditer(f"{bits:b}"[::-1]):
         yield match.start(), len(match[0])

@@ -26,8 +26,8 @@ class ScrubState(msgspec.Struct, frozen=True):
     """The progress of a store's scrub, from which any node can continue.
 
     `cursor` is the last pack that an unfinished scrub has read; '' if none is unfinished.
-    `assessed_packs` is a digest of the packs that were marked as damaged at `assessed_at_ms`, which
-    is when the scrub last worked out which backups those packs affect.
+    `assessed_at_ms` is the time of the last assessment, which determines the backups that damaged
+    packs affect. `assessed_packs` is a hash of the names of the packs that were damaged then.
     """
 
     finished_at_ms: _Time = 0
@@ -37,7 +37,7 @@ class ScrubState(msgspec.Struct, frozen=True):
 
 
 class StoreHealth(NamedTuple):
-    """The backups and packs that exist and are known to be damaged."""
+    """The backups and packs of a store that are known to be damaged, excluding deleted ones."""
 
     damaged_backups: frozenset[BackupLabel] = frozenset()
     damaged_packs: frozenset[str] = frozenset()

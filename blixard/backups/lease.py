@@ -3,7 +3,7 @@
 A lease is a directory under the store's `work` directory. Its holder adds a file to the store only
 by renaming the file out of the lease directory, and removes a file only by renaming it into that
 directory. Both renames fail once the lease directory is gone. Removing the directory therefore
-fences a holder that seems dead, even if clocks are wrong and without file system locks.
+fences a holder that seems dead. This fencing needs neither correct clocks nor file system locks.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ _HEARTBEAT_FILE = "alive"
 class LeasePurpose(StrEnum):
     """What a lease is for."""
 
-    WRITE = "write"  # the holder relies on the packs that it has found
+    WRITE = "write"  # the holder may reuse existing packs, which pruning must then keep
     PRUNE = "prune"  # exclusive; the holder removes packs
     SCRUB = "scrub"  # exclusive; the holder verifies the store and protects no pack
 
@@ -100,7 +100,8 @@ class Lease:
         """Return the other live leases for a purpose, and remove the leases of dead holders."""
         self._check_held()
         self._renew()
-        # Take the time from the store's clock, which also dates the heartbeats of other leases.
+        # Use the modification time of this lease's heartbeat file as the current time. The
+        # heartbeats of the other leases have timestamps from the same clock, the store's.
         now = (self._path / _HEARTBEAT_FILE).lstat().st_mtime
         live_leases = set()
         for name in self._directory.work.list_names():
@@ -139,5 +140,5 @@ class Lease:
 
 
 def is_written_under(pack: str, leases: Collection[str]) -> bool:
-    """Return whether a pack (a data file of the store) was written under one of these leases."""
+    """Return whether the holder of one of these leases wrote a pack (a data file of the store)."""
     return any(name.endswith(pack.partition("-")[0]) for name in leases)

@@ -95,9 +95,10 @@ def retire(directory: StoreDirectory, lease: Lease, token: str, packs: Iterable[
 def have_writers_ended(
     directory: StoreDirectory, lease: Lease, token: str, writers: set[str]
 ) -> bool:
-    """Return whether all writers that may rely on the packs of a retirement mark have ended.
+    """Return whether every backup that may have reused the retired packs of `token` has ended.
 
-    :param writers: the write leases that exist, listed after the mark was created.
+    :param writers: the current write leases. They must have been listed after the packs were
+        retired.
     """
     path = directory.work / f"waiting-{token}"
     waiting = _read_lines(path)

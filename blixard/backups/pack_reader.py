@@ -18,7 +18,7 @@ PACK_REMOVED_ERRORS = {errno.ENOENT, errno.ESTALE}
 
 _OPEN_MAX = 16
 _BATCH_CHUNKS = 64
-"""Chunks per request to the process that does the store's file IO. This is at most 4 MiB."""
+"""The number of chunks (at most 4 MiB in total) per request to the store's IO process."""
 
 
 class PackReader:

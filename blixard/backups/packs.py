@@ -32,8 +32,8 @@ _COMPRESSED = 1 << 31
 class CorruptDataError(Exception):
     """Stored data is corrupt.
 
-    The message has no subject, for example "has a damaged chunk". The caller puts the name of the
-    corrupt object in front.
+    The message is a sentence without a subject, such as "has a damaged chunk". The caller prefixes
+    the name of the corrupt object.
     """
 
 

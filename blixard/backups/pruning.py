@@ -1,10 +1,10 @@
-"""Frees the chunks that no backup needs, while other nodes may write. Every function blocks.
+"""Frees the chunks that no backup needs, even while other nodes write. Every function blocks.
 
 Chunks are stored in immutable pack files, so freeing a chunk means removing its pack. That takes
 two steps. First the pack's needed chunks are copied to a new pack, and the old pack is marked as
-retired, so that backups that start later do not reuse it. Backups that were already running may
-still reuse its chunks. When those backups have ended, the chunks that they reused are copied too,
-and the pack is removed.
+retired. A backup that starts later does not reuse a retired pack. Backups that were already running
+may still reuse its chunks. When those backups have ended, the chunks that they reused are copied
+too, and the pack is removed.
 
 Backups never wait for pruning, and pruning never waits for backups: a later run removes the packs
 that could not be removed yet.
@@ -79,7 +79,7 @@ class Pruner:
         return PruneResult(freed, self._waiting_bytes, blocker)
 
     def _mark_needed_chunks(self) -> None:
-        """Mark as needed the chunks of the backups that have not been scanned yet."""
+        """Scan the backups that have not been scanned yet, and mark their chunks as needed."""
         labels = set(self._directory.labels()) - self._scanned_labels
         # Rescan the packs after listing the backups. A backup's packs are written before its
         # manifest, so the rescan finds the packs of every listed backup.

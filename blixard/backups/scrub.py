@@ -85,7 +85,7 @@ class Scrubber:
         self._interval_ms, self._bytes_per_second = interval_ms, bytes_per_second
 
     async def run(self) -> None:
-        """Scrub until cancelled. The first scrub waits for one poll, so startup causes no load."""
+        """Scrub until cancelled. The first scrub is delayed, so that it adds no load at startup."""
         await asyncio.sleep(FIRST_POLL_SECONDS)
         await self._stores.refresh_health(self._name)
         failing = False
@@ -174,14 +174,18 @@ class Scrubber:
             )
 
     async def _run_throttled(self, handle: StoreHandle, read: Callable[[OpenStore], int]) -> None:
-        """Call `read`, which returns the bytes read, and sleep to keep to the rate limit."""
+        """Call `read`, and then sleep long enough to stay within the rate limit.
+
+        `read` returns the number of bytes that it has read.
+        """
         started = time.monotonic()
         seconds = await handle.run(read) / self._bytes_per_second
         await asyncio.sleep(max(0.0, started + seconds - time.monotonic()))
 
 
 def _has_passed(since_ms: int, now_ms: int, interval_ms: int) -> bool:
-    # A time in the future was written by a wrong clock, and must not postpone the work.
+    # If `since_ms` is in the future, it came from a wrong clock. Treat the interval as over, so
+    # that the wrong time does not postpone the work.
     return not -_CLOCK_SKEW_MS <= now_ms - since_ms < interval_ms
 
 

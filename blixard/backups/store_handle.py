@@ -41,7 +41,9 @@ _CLOSE_TIMEOUT_SECONDS = 2.0
 
 
 class OpenStore:
-    """An open store, for use in the job's thread. Parts open lazily; every method blocks.
+    """An open store, for use in the job's thread. Every method blocks.
+
+    The directory and the chunks are opened on first access.
 
     :param index_path: None to read each pack's table instead of using the cached index.
     :param owner: identifies this node in the names of its leases.
@@ -57,8 +59,8 @@ class OpenStore:
         self.last_heartbeat, self.timeout = time.monotonic(), FIRST_RESPONSE_SECONDS
         self.is_abandoned = False
         self._stack = ExitStack()
-        # Not cached_property: in Python 3.11 all instances share its lock, so a store that hangs
-        # while it is opened would block every other store.
+        # Do not use cached_property for these two. In Python 3.11, all instances share the
+        # property's lock, so a store that hangs during opening would block every other store.
         self._directory: StoreDirectory | None = None
         self._chunks: ChunkStore | None = None
 

@@ -37,7 +37,7 @@ class BackupStores:
 
     :param indexes: the directory for the node's chunk indexes.
     :param owner: returns a string that identifies this node among all nodes of all clusters.
-    :param old_keys: files with the keys that other clusters encrypted user-data with.
+    :param old_keys: the key files of other clusters, for decrypting the user-data in their backups.
     :param on_failure: called on an unexpected exception in a background task.
     """
 
@@ -94,8 +94,9 @@ class BackupStores:
         name = self.resolve_name(name)
         handles = self._handles[name]
         mounts = _mounts_above(self.paths[name])
-        # Count a hung job only if it began on the same mounts. If the store has been unmounted and
-        # mounted again, the job is stuck in the old mount and the new mount may work.
+        # Refuse a new job while an earlier job hangs, unless the store has been remounted since
+        # that job began. After a remount, the earlier job is stuck in the old mount, and the new
+        # mount may work.
         if any(handle.is_hung and job_mounts == mounts for handle, job_mounts in handles.items()):
             raise unresponsive_error(name, self.paths[name])
         if len(handles) >= HANDLES_MAX:
@@ -172,8 +173,8 @@ class BackupStores:
                         lambda store: read_health(store.directory)
                     )
                     return freed
-                # If two nodes tried at the same moment, both have given up. Wait for a random time
-                # so that they do not collide again.
+                # If two nodes took the prune lease at the same moment, both have given up. Wait for
+                # a random time so that they do not collide again.
                 if tries_left:
                     await asyncio.sleep(random.uniform(0.1, 1.0))  # noqa: S311 - only jitter
         return PruneResult(blocker="another node is pruning the store: prune it again later")

@@ -11,7 +11,7 @@ from blixard.backups.packs import CorruptDataError
 
 
 class Verifier:
-    """Reads every chunk of the backups that it is given, each chunk once.
+    """Verifies backups by reading all their chunks. A shared chunk is read only once.
 
     :param on_read: called with the number of bytes read.
     """
@@ -71,8 +71,8 @@ class DamageAssessor(Verifier):
     """Works out which backups the known damage affects.
 
     Packs (the store's data files) are trusted unless they are marked as damaged or as about to be
-    removed. So this class reads only each backup's lists of chunk digests, and the chunks that no
-    trusted pack has.
+    removed. This class therefore reads only each backup's lists of chunk digests, plus any chunk
+    that is not in a trusted pack.
     """
 
     def __init__(self, chunks: ChunkStore) -> None:

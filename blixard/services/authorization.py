@@ -78,7 +78,7 @@ class CallAuthorizer:
             actions += backup_actions(state, call)
             self._authorizer.check_actions(state, principal, call.method.key, (), actions)
         if isinstance(call.request, RestoreVmRequest) and call.request.host_is_off:
-            try:  # this can cause a split brain, so it requires the permission for failover
+            try:  # a wrong host_is_off causes a split brain, so require the failover permission
                 check(state, principal, policy.Permission.MEMBER_WRITE, resources, _FAILOVER_METHOD)
             except BlixardError as error:
                 message = (

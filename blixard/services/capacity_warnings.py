@@ -1,4 +1,4 @@
-"""Adds a warning to replies when a call overcommits a node and no capacity limit is set."""
+"""Warns in the reply when a call overcommits a node while no capacity limit is set."""
 
 from __future__ import annotations
 

@@ -57,7 +57,10 @@ from blixard.services.validation.normalize import normalize_request
 from blixard.state.results import FUTURE_SLACK_MS, earliest_accepted_ms
 
 HEALTH_METHOD = "ClusterService/HealthCheck"
-"""The only method that clients can call before the daemon is ready. It reports the reason."""
+"""The only method that clients can call before the daemon is ready.
+
+Its reply says why the daemon is not ready.
+"""
 
 SCOPES_MAX = 256
 """Maximum number of cached views of the state, each filtered for one set of tenants."""
@@ -231,8 +234,8 @@ class Pipeline:
 
         A request ID contains a timestamp, and results are stored only for a limited time window. An
         ID outside that window is rejected, because a retry could no longer be recognized. A
-        generated ID is dated inside the window, even if the newest change was made with a clock
-        that ran ahead.
+        generated ID always gets a timestamp inside the window, even if a clock that ran ahead has
+        moved the window into the future.
         """
         now_ms, window_ms = self._node_ctx.now_ms(), self._node_ctx.state.result_window_ms
         from_ms = earliest_accepted_ms(self._node_ctx.state, now_ms)
@@ -268,8 +271,8 @@ class Pipeline:
                 "will be accepted",
                 field="request_id",
             )
-        # Compare with `from_ms` too, because another node may have generated the ID with that
-        # timestamp, as this method does.
+        # `from_ms`, the start of the window, can be in the future. Accept timestamps near it too,
+        # because another node may have generated the ID with that timestamp.
         if issued_ms - max(now_ms, from_ms) > FUTURE_SLACK_MS:
             ahead_ms = issued_ms - now_ms
             raise invalid(
@@ -369,10 +372,11 @@ class Pipeline:
 
 
 def request_digest(call: Call, secrets: SecretBox) -> str:
-    """Return the hash of method, caller and content that binds a request ID to its request.
+    """Return a hash of the call's method, caller and request.
 
-    The digest is stored, so secrets such as user-data are replaced by keyed fingerprints. With a
-    plain hash, anyone who knew the rest of the request could guess passwords offline.
+    This digest binds a request ID to its request. It is stored, so secrets such as user-data are
+    replaced by keyed fingerprints. With a plain hash, anyone who knew the rest of the request could
+    guess passwords offline.
     """
     request: Any = call.request
     if isinstance(request, JoinClusterRequest):

@@ -230,7 +230,8 @@ class Router:
     def _member_id_from_name(self, call: Call) -> int:
         """Return the member ID for `request.name`; 0 for this node or an unknown node.
 
-        The lookup does not first catch up with the leader, because it must work without quorum.
+        The lookup uses the local state without waiting for the leader, because it must work without
+        quorum.
         """
         request: Any = call.request
         if call.entry_node or request.name in ("", self._node_ctx.node):
@@ -243,7 +244,9 @@ class Router:
         return 0 if request.node in ("", self._node_ctx.node) else self._member_id_of(request.node)
 
     async def _owner_member_id(self, call: Call, where: Routing) -> int:
-        """Return the member ID of the node with the call's VM, image or store; 0 to run here.
+        """Return the member ID of the node that has the call's VM, image or backup store.
+
+        Return 0 if the call should run on this node.
 
         :raises BlixardError: UNAVAILABLE if that node is unreachable or has left the cluster, or
             if the resource has moved since the call was forwarded.
@@ -265,7 +268,7 @@ class Router:
                 Code.UNAVAILABLE,
                 f"the resource is on node {node}, which is no longer a member of the cluster",
             )
-        # Fail immediately instead of after a timeout.
+        # If the node is known to be unreachable, fail now instead of waiting for a timeout.
         if reason := unreachable_reason(visible_state, node):
             raise BlixardError(
                 Code.UNAVAILABLE, f"the resource is on another node: {reason}", field="node"
@@ -286,7 +289,11 @@ def _vm_node(state: ClusterState, local_node: str, request: Any) -> str:
 
 
 def _image_node(state: ClusterState, local_node: str, request: Any) -> str:
-    """Return this node if it has the image or no node does; else prefer an undamaged replica."""
+    """Return the node that should serve a call on an image.
+
+    That is this node if it has a replica, or if no node has one. Otherwise it is another node with
+    a replica, preferably an undamaged replica.
+    """
     image = state.images.get(f"{request.name}:{request.version}")
     replica_nodes = () if image is None else image.holders
     if image is None or local_node in replica_nodes or not replica_nodes:

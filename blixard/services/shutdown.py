@@ -10,7 +10,10 @@ from blixard.model.errors import BlixardError, Code
 
 
 class ShutdownSignal:
-    """Interrupts the work inside `interruptible` when `stop` is called. Other calls may finish."""
+    """Interrupts the work inside `interruptible` blocks when `stop` is called.
+
+    Work outside such a block is allowed to finish.
+    """
 
     def __init__(self) -> None:
         self._waits: set[asyncio.Timeout] = set()

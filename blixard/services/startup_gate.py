@@ -27,8 +27,8 @@ class StartupGate:
     """The dispatcher that answers calls until `serve` installs the node's real dispatcher.
 
     :param reason: returns why the node is not ready.
-    :param is_awaiting_state: returns whether the node awaits the state of a cluster that has
-        admitted it.
+    :param is_awaiting_state: returns whether the node has joined a cluster and is still waiting for
+        that cluster's state.
     :param cluster_switch: switches the node to another cluster.
     :param user_name: returns the user name for a uid.
     """

@@ -30,8 +30,8 @@ IDLE_SECONDS = 30.0
 
 def main() -> None:
     """Serve connections until the daemon closes the control socket."""
-    # Ignore stop signals, which systemd or a terminal sends to this process as well as to the
-    # daemon. The stopping daemon still needs this process to release its leases in the store.
+    # Ignore stop signals. systemd or a terminal sends them to both the daemon and this process, but
+    # the daemon needs this process during shutdown in order to release its leases.
     for signal_number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(signal_number, signal.SIG_IGN)
     control = socket.socket(fileno=int(sys.argv[1]))

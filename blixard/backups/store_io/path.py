@@ -80,7 +80,11 @@ class StorePath:
         return StorePath(self.location.parent, self.connection)
 
     def list_names(self) -> list[str]:
-        """List a directory. A missing directory is empty, as copy tools may skip empty ones."""
+        """List a directory.
+
+        A missing directory counts as empty, because tools that copy a store may skip empty
+        directories.
+        """
         try:
             return [os.fsdecode(name) for name in self._call(Operation.LIST).names]
         except FileNotFoundError:
@@ -130,7 +134,7 @@ class StorePath:
         self.connection.call(Request(Operation.CREATE, bytes(self.location)), parts)
 
     def touch(self) -> None:
-        """Create an empty file, or set the modification time by the store's clock."""
+        """Create the file if needed, and set its modification time from the store's clock."""
         self._call(Operation.TOUCH)
 
     def mkdir(self) -> None:

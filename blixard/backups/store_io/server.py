@@ -129,6 +129,7 @@ def _sync(directory: Path) -> None:
     try:
         sync_directory(directory)
     except OSError as error:
-        # Some file systems make directory entries durable at once, and refuse the call.
+        # Some file systems reject fsync on a directory, because they make its entries durable
+        # immediately.
         if error.errno not in {errno.EINVAL, errno.ENOTSUP}:
             raise

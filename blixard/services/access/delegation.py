@@ -1,8 +1,8 @@
 """Restricts how a delegated token manages other tokens, to prevent privilege escalation.
 
-A delegated token is scoped (limited) to certain tenants, and may manage the tokens and read the
-audit events of those tenants. Callers that are not scoped to tenants are not restricted. This
-module does no I/O.
+A delegated token is scoped (limited) to certain tenants. Within those tenants, it is allowed to
+manage tokens and to read audit events. Callers that are not scoped to tenants are not restricted.
+This module does no I/O.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ DELEGATED_METHODS = frozenset(
         "AuditService/ListAuditEvents",
     }
 )
-"""The methods for which a token's delegation counts.
+"""The methods that delegation allows a token to call.
 
 Other methods that need the same permissions, such as ListEnrolments, are deliberately left out.
 """
@@ -48,7 +48,10 @@ def is_visible(token: TokenRecord, tenants: Collection[str]) -> bool:
 
 
 def check_role(creator: Principal, role: Role) -> None:
-    """Raise PERMISSION_DENIED if a scoped caller manages a role with more rights than its own."""
+    """Check that a scoped caller is allowed to manage tokens that have the given role.
+
+    :raises BlixardError: PERMISSION_DENIED if the role has more rights than the caller's own role.
+    """
     if creator.tenants and (creator.role is None or not policy.includes_role(creator.role, role)):
         raise BlixardError(
             Code.PERMISSION_DENIED,
@@ -108,7 +111,10 @@ def scope_new_token(
 def name_conflict_outcome(
     state: ClusterState, creator: Principal, new_token: TokenRecord, refusal: Outcome
 ) -> Outcome:
-    """Return the error for a name in use, hiding the existing token if the caller cannot see it."""
+    """Return the error for a token name that is already in use.
+
+    If the caller cannot see the token that has the name, the error does not describe that token.
+    """
     visible_tokens = (
         token for token in state.tokens.values() if is_visible(token, creator.tenants)
     )
@@ -122,7 +128,7 @@ def name_conflict_outcome(
 
 
 def _is_named_in_policies(state: ClusterState, name: str) -> bool:
-    """Return whether a policy mentions the name, and so could grant rights to the new token."""
+    """Return whether a policy mentions the name. Such a policy could grant the new token rights."""
     return any(f'{name}"' in record.text for record in state.policies.values())
 
 

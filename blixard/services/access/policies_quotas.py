@@ -102,7 +102,7 @@ class QuotaService:
     async def get_tenant_quota(
         self, ctx: CallContext, request: r.GetTenantQuotaRequest
     ) -> r.TenantQuotaReply:
-        """Return a tenant's limits and usage; NOT_FOUND if the caller may not act for it."""
+        """Return a tenant's limits and usage. A tenant outside the caller's scope is NOT_FOUND."""
         caller_tenants = ctx.call.principal.tenants
         if caller_tenants and request.tenant not in caller_tenants:
             raise BlixardError(
@@ -114,7 +114,11 @@ class QuotaService:
     async def list_tenant_quotas(
         self, ctx: CallContext, request: r.ListTenantQuotasRequest
     ) -> r.ListTenantQuotasReply:
-        """List the quotas of the caller's tenants, or of all tenants with a quota or a resource."""
+        """List the quotas of the caller's tenants.
+
+        A caller that is not limited to certain tenants gets every tenant that has a quota or owns a
+        resource.
+        """
         state, caller_tenants = ctx.node_ctx.state, ctx.call.principal.tenants
         default_quota = {quotas.DEFAULT_QUOTA_TENANT} & set(state.quotas)
         names = caller_tenants or quotas.known_tenants(state) | default_quota

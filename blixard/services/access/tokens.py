@@ -61,8 +61,8 @@ class TokenService:
 
         def decide(state: ClusterState) -> Decision:
             new = delegation.scope_new_token(state, ctx.call.principal, record, now_ms)
-            # Check the name here too. While the cluster still has nodes of older versions, the
-            # state machine does not check it.
+            # Check here that the name is free. The state machine skips that check while the cluster
+            # still has nodes of older versions.
             try:
                 check_name(state.tokens.values(), new.name, now_ms)
             except Refused as refused:

@@ -1,4 +1,4 @@
-"""Merges the audit logs of all nodes, into one stream.
+"""Merges the audit logs of all nodes into one stream.
 
 Every node records all changes, but a denied call is recorded only by the node that denied it.
 """
@@ -64,7 +64,7 @@ async def merge_events(
             await stack.enter_async_context(aclosing(items))
         readers: list[Callable[[], Awaitable[AuditEvent | None]]] = [partial(_next_event, local)]
         readers += [partial(next_remote_event, node, items) for node, items in remote.items()]
-        # Read the local log first, so that no remote read is left running if that fails.
+        # Read the local log first, so that no remote read is left running if the local read fails.
         first = [await readers[0](), *await asyncio.gather(*(read() for read in readers[1:]))]
         heap = [(event.at_ms, source, event) for source, event in enumerate(first) if event]
         heapify(heap)

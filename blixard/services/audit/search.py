@@ -25,7 +25,8 @@ KNOWN_METHODS = frozenset(
 )
 """The valid values of the method filter.
 
-An event that blixardd caused without an API call has the name of its command as the method.
+Some events are caused by blixardd itself and not by an API call. The method of such an event is the
+name of the command that blixardd committed.
 """
 RESULTS = frozenset({"ok", REFUSED, "unknown", *(code.value for code in Code)})
 
@@ -52,11 +53,11 @@ def matches(event: AuditEvent, request: r.ListAuditEventsRequest) -> bool:
 
 
 def scope_event(event: AuditEvent, tenants: Collection[str]) -> AuditEvent | None:
-    """Return an event as a caller that is limited to `tenants` sees it, or None if hidden.
+    """Return the event as it appears to a caller with these tenants, or None if it is hidden.
 
     If `tenants` is empty, the caller sees everything. Otherwise an event is visible if it concerns
-    a resource of these tenants, a token limited to them, or a VM that is transferred to them. The
-    other tenant of a transfer is redacted.
+    a resource of these tenants, a token limited to them, or a VM that is transferred to them. In
+    the event for a transfer, the name of the other tenant is redacted.
     """
     if not tenants:
         return event

@@ -143,8 +143,8 @@ def record_cross_tenant_access(
 ) -> None:
     """Record attempts to access other tenants' resources.
 
-    The caller gets NOT_FOUND for such a resource, so the attempt is not recorded as a denial
-    elsewhere.
+    For such a resource, the caller gets NOT_FOUND and not PERMISSION_DENIED. The code that records
+    denials therefore does not see the attempt.
 
     :param visible_state: the state, scoped to the caller's tenants.
     """
@@ -166,7 +166,8 @@ def record_cross_tenant_access(
         for field, candidate in named_records(call, node_ctx.state).items()
         if candidate.owner not in visible
     }
-    # An image name without a version may also resolve to an image that the caller can see.
+    # An image name without a version can match both another tenant's image and an image that the
+    # caller can see. Record nothing in that case.
     visible_records = named_records(call, visible_state) if others else {}
     for part, record in others.items():
         if part not in visible_records:
@@ -205,7 +206,7 @@ def _denial_event(
 
 
 def record_unauthenticated(node_ctx: NodeContext, transport: str, key: str, code: str) -> None:
-    """Record a finished call if it failed authentication and its method would change something.
+    """Record a call that failed authentication, unless its method is read-only.
 
     Nothing that the unauthenticated caller sent is written to the log.
     """

@@ -37,7 +37,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.vm.tenant_transfer import transferred_images
 
 GET_IMAGE = "VmImageService/GetVmImage"
-"""The method that a caller must be allowed in order to create a VM from an image or read it."""
+"""A caller needs permission for this method to read an image or to create a VM from it."""
 UPLOAD_IMAGE = "VmImageService/UploadVmImage"
 TAKE_BACKUP, DELETE_BACKUPS = "VmService/BackupVm", "VmService/DeleteVmBackups"
 CREATE_VM = "VmService/CreateVm"
@@ -64,7 +64,9 @@ class Action(NamedTuple):
 
 
 def command_actions(state: ClusterState, body: c.Body, called_method: str) -> tuple[Action, ...]:
-    """Return the actions of a command; empty if only the method `called_method` can produce it.
+    """Return the actions of a command.
+
+    The result is empty if `called_method` is the only method that can produce the command.
 
     :param state: the state before the command, scoped to the caller's tenants.
     """
@@ -73,7 +75,10 @@ def command_actions(state: ClusterState, body: c.Body, called_method: str) -> tu
 
 
 def image_resource(state: ClusterState, key: str, tenant: str) -> Resource:
-    """Return an image's policy resource, attributed to `tenant` if it is deleted or hidden."""
+    """Return an image's policy resource.
+
+    If the image is deleted or hidden from the caller, the resource gets `tenant` as its owner.
+    """
     image = state.images.get(key)
     return Resource(kind="image", name=key, tenant=tenant) if image is None else resource_of(image)
 
@@ -332,7 +337,7 @@ def _volume_action_builder(method: str) -> Callable[[ClusterState, Any, str], It
 
 
 def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
-    """Yield the actions that no policy may forbid for a call on backups.
+    """Yield the implied actions of a call on backups. The call fails if a policy forbids one.
 
     Whether the call is permitted at all is checked separately, on the VMs of the backups.
     """
@@ -342,8 +347,8 @@ def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
         yield Action(call.method.key, recorded, implied=True)
         if isinstance(request, r.RestoreVmRequest):
             labels = relabelled(backup.labels, request.new_labels, request.drop_labels)
-            # Changing labels counts as an update. Otherwise a caller could use a restore to remove
-            # a label by which a policy protects the VM.
+            # Changing labels counts as an update. A policy may protect a VM based on its labels,
+            # and a restore must not be a way to remove such a label.
             if labels != backup.labels:
                 yield Action("VmService/UpdateVm", recorded, implied=True)
         if isinstance(request, r.RestoreVmDiskRequest):

@@ -61,7 +61,8 @@ class Authorizer:
     ) -> None:
         """Check that the principal has the permission on all resources.
 
-        Two cases pass provisionally, and `check_actions` later authorizes the actual change:
+        In two cases the check passes provisionally, and `check_actions` later authorizes the actual
+        change:
 
         - The method is declarative, such as ApplyVm, and the caller may use one of its imperative
           equivalents, such as CreateVm.
@@ -88,7 +89,8 @@ class Authorizer:
 
     def has_policies_for(self, state: ClusterState, principal: Principal) -> bool:
         """Return whether any policies apply to the principal."""
-        # A joining host has no role, and policies must not grant it more access.
+        # Policies do not apply to a principal without a role, such as a host that is joining the
+        # cluster, because they must not grant that host more access.
         return (
             bool(state.policies)
             and principal.kind not in POLICY_EXEMPT_KINDS
@@ -128,9 +130,9 @@ class Authorizer:
     ) -> None:
         """Check that the principal may perform the actions of a call.
 
-        No policy may forbid any of the actions. If the called method is not permitted itself, every
-        action that is not `implied` must be permitted. A `required` action must always be
-        permitted.
+        The check fails if a policy forbids any of the actions. If the called method itself is not
+        permitted, each action must be permitted instead, except for `implied` actions. A `required`
+        action must always be permitted.
 
         :param resources: the resources on which the call was authorized at admission.
         :raises BlixardError: PERMISSION_DENIED, naming the requirement or the forbidding policy.

@@ -29,7 +29,7 @@ async def resolve_backups(
 ) -> BackupListing:
     """Find the backups of the caller's tenants that match a VM's name and a set of IDs.
 
-    A name matches the backups taken under that name and those of the VM that has the name now.
+    A backup matches a name if its VM had that name at the time of the backup, or has that name now.
     """
     check_local_node(ctx)
     vm = ctx.node_ctx.state.vm(name) if name else None
@@ -63,7 +63,7 @@ def with_backups(ctx: CallContext, backups: Sequence[VmBackup]) -> CallContext:
 
 
 def authorize_backups(ctx: CallContext, backups: Sequence[VmBackup]) -> CallContext:
-    """Authorize the call on all the backups, and return a context that has them set.
+    """Authorize the call on all the backups, and return a context whose call refers to them.
 
     If `backups` is empty, the call is authorized on the VM name in its request.
 
@@ -82,7 +82,7 @@ def backup_denials(
 ) -> dict[VmBackupKey, BlixardError]:
     """Authorize the call on each backup, and return the denials, indexed by `authorization_key`.
 
-    Backups that look the same to policies are authorized, and audited, once.
+    Backups with the same key share one authorization check and one audit event.
     """
     errors = {}
     for key, backup in {authorization_key(backup): backup for backup in backups}.items():

@@ -44,7 +44,9 @@ class Fence(NamedTuple):
 
 
 async def fence_for_restore(ctx: CallContext, request: r.RestoreVmRequest) -> Fence | None:
-    """Return the fence under which a restore replaces another node's VM; None if it does not.
+    """Return the fence for a restore that replaces a VM whose host is off.
+
+    Return None for any other restore.
 
     :raises BlixardError: if the request needs `host_is_off`, or the host is not off.
     """
@@ -81,7 +83,8 @@ async def fence_for_restore(ctx: CallContext, request: r.RestoreVmRequest) -> Fe
 async def is_reachable(node_ctx: NodeContext, node: str) -> bool:
     """Return whether a node is reachable now.
 
-    The node is called, because the cluster state records an outage only after a delay.
+    This function sends the node a health check, because the cluster state records an outage only
+    after a delay.
     """
     if node == node_ctx.node:
         return True

@@ -162,7 +162,7 @@ def _label_warnings(
 def _check_same_target(
     node_ctx: NodeContext, request: r.RestoreVmRequest, target: VmRecord | None
 ) -> None:
-    """Check that no other VM took the name since the backup was selected for `target`."""
+    """Check that `target`, the VM to replace, has not lost its name to another VM meanwhile."""
     current = node_ctx.state.vm(request.new_name or request.name) if request.replace else None
     if current is not None and (target is None or target.uuid != current.uuid):
         raise BlixardError(

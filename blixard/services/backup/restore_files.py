@@ -41,7 +41,7 @@ T = TypeVar("T")
 _log = structlog.get_logger(__name__)
 
 _DEFINITE_FAILURE_CODES = set(Code) - {Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED, Code.INTERNAL}
-"""Errors after which a proposed command is certain not to be applied."""
+"""The errors which guarantee that a proposed command has not been and will not be applied."""
 _restores_in_progress: set[str] = set()
 
 
@@ -64,7 +64,7 @@ class RestoreWriter:
     async def check(self, only: Sequence[StoredContent] = ()) -> None:
         """Raise for known damage or a lack of disk space, before gigabytes are written.
 
-        :param only: the contents that will be written, if not all disks.
+        :param only: the contents that will be written; empty for all disks.
         """
         body = self._body
         disks = only or [body.root, *(volume.content for volume in body.volumes)]
@@ -77,7 +77,8 @@ class RestoreWriter:
         for content in other_contents:
             await self._handle.run(partial(_check_known_damage, content=content))
         free = await _run_file_io(partial(free_bytes, self._node_ctx.files.vms))
-        # Refuse now, because filling the disk would pause the guests that run on this node.
+        # Refuse a restore that does not fit, because a full disk would pause the guests that run on
+        # this node.
         if self._total_bytes > free:
             raise BlixardError(
                 Code.RESOURCE_EXHAUSTED,
@@ -198,7 +199,7 @@ class StagedRestore:
             raise
 
     async def keep_only_volumes(self) -> None:
-        """Remove the directory after a commit that recorded volumes and no VM."""
+        """Remove the staging directory after a restore of volumes alone, and keep those volumes."""
         recorded = {volume.uuid for volume in self._node_ctx.state_machine.state.volumes.values()}
         await _run_file_io(partial(self.staging.discard, recorded))
 

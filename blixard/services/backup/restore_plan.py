@@ -276,7 +276,7 @@ class RestorePlan:
 
 
 def _dead_host_hint(state: ClusterState, vm: VmRecord) -> str:
-    """Return a hint on restoring a VM with its identity if its node is unreachable, else ''."""
+    """Return a hint on how to restore a VM whose node is unreachable; '' if it is reachable."""
     if not (outage := unreachable_reason(state, vm.node)):
         return ""
     return (

@@ -105,8 +105,8 @@ class VolumeRestoreService:
                 else:
                     async with self._import_tracker.track_import():
                         await writer.write_root_as_volume(stage.staging, record.uuid)
-                    # The volume now has its own copy of the image's data. Let the image be removed
-                    # again if no record refers to it.
+                    # The volume now has its own copy of the image's data. Request a cleanup of the
+                    # image store, which removes the image unless a record refers to it.
                     await self._import_tracker.on_record_deleted()
                 await stage.commit(partial(_commit, ctx, record, backup))
                 await stage.keep_only_volumes()

@@ -43,7 +43,7 @@ def store_node(state: ClusterState, local_node: str, request: Any) -> str:
 
 
 async def should_open_store_locally(node_ctx: NodeContext, call: Call, node: str) -> bool:
-    """Return whether to open the store on this node because `node` has just failed.
+    """Return whether `node` has just failed, so that this node should open the store instead.
 
     `node` is the result of `store_node`. That function falls back to the local node too, but only
     once the state records the node as unreachable. There is no fallback if the caller named the
@@ -60,7 +60,7 @@ async def follow_migrations(
 ) -> AsyncGenerator[Value, None]:
     """Yield the items of BackupVm, repeating the call on the new node if the VM migrates.
 
-    :param call: must have its request ID, from which every node derives the same backup ID.
+    :param call: must already have a request ID, so that every node derives the same backup ID.
     """
     retries_left = 0
     while True:

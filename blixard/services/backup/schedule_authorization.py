@@ -52,7 +52,10 @@ class SchedulePolicies:
     async def _denial(
         self, schedule: ScheduleRecord, method: str, vm: Resource
     ) -> BlixardError | None:
-        """Return and audit an error if a policy forbids the schedule's author to use a method."""
+        """Return an error if a policy forbids the schedule's author to use a method.
+
+        The denial is also recorded in the audit log.
+        """
         node_ctx, author = self._node_ctx, author_of(schedule)
         state = node_ctx.state
         if self._authorizer.needs_compile(state):

@@ -135,7 +135,7 @@ async def prune_backup_schedule(
 ) -> r.PruneBackupScheduleReply:
     """Delete the backups that a schedule's retention rules do not keep.
 
-    Only the store as this node has it mounted is pruned.
+    The call prunes only the directory that this node has configured for the store.
     """
     check_local_node(ctx)
     node_ctx, schedule = ctx.node_ctx, _require_schedule(ctx.node_ctx.state, request.name)

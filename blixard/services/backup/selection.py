@@ -91,7 +91,10 @@ def damaged_backup_error(backup_id: str, name: str, reason: str) -> BlixardError
 def _selection_warnings(
     backup: VmBackup, candidates: Sequence[VmBackup], cluster_id: str, vm: VmRecord | None
 ) -> Iterator[str]:
-    """Yield warnings about a surprising choice. `vm` is the VM the caller may expect to get."""
+    """Yield warnings if the selected backup may not be the one that the caller expects.
+
+    `vm` is the VM whose backup the caller probably wants.
+    """
     if vm is not None and (backup.uuid, backup.cluster_id) != (vm.uuid, cluster_id):
         yield (
             f"backup {backup.id} was taken of "

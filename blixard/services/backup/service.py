@@ -84,7 +84,10 @@ async def backup_vm(
 async def list_vm_backups(
     ctx: CallContext, request: r.ListVmBackupsRequest
 ) -> r.ListVmBackupsReply:
-    """List the backups that the caller may see. A warning counts the backups that policies hide."""
+    """List the backups that the caller is allowed to see.
+
+    If policies hide some backups, a warning says how many.
+    """
     listing, state = await resolve_backups(ctx, request.store, request.name), ctx.node_ctx.state
     matching = [backup for backup in listing.backups if request.tenant in {"", backup.tenant}]
     denied = backup_denials(ctx, matching)
@@ -125,8 +128,8 @@ async def verify_vm_backups(
     listing = await resolve_backups(ctx, request.store, request.name, request.backups)
     selected = with_unreadable(listing, ctx.node_ctx.backups.resolve_name(request.store))
     if not request.backups and (vm := ctx.node_ctx.state.vm(request.name)) is not None:
-        # Ignore the backups of an earlier VM with the same name. Otherwise a successful check would
-        # suggest that the current VM has intact backups.
+        # Ignore the backups of an earlier VM with the same name. If those backups passed the check,
+        # the result would wrongly suggest that the current VM has intact backups.
         selected = [backup for backup in selected if backup.uuid == vm.uuid]
         if listing.backups and not selected:
             raise ambiguous_name_error(ctx, request.name, vm, listing.backups, field="name")
@@ -169,7 +172,8 @@ async def delete_vm_backups(
             await resolve_backups(ctx, store, request.name, request.backups), store
         )
     # Do not authorize here if no backups were found. That is normal for a retry, because the first
-    # call deleted them. `commit` recognizes a retry, and authorizes any other call.
+    # call deleted them. `commit` recognizes a retry. If the call is not a retry, `commit`
+    # authorizes it.
     ctx = authorize_backups(ctx, backups) if backups else with_backups(ctx, ())
     memo = " ".join(backup.id for backup in backups).encode()
     decision = Decision(

@@ -35,7 +35,7 @@ from blixard.state.placement import capacity
 from blixard.state.results import find_outcome
 
 CONFLICTS_MAX = 16
-"""Maximum number of attempts at a conflicting decision before the caller must retry."""
+"""How often `commit` tries a change that conflicts with concurrent changes, before it fails."""
 
 
 UNKNOWN_OUTCOMES_MAX = 5
@@ -164,10 +164,11 @@ class CallContext(Struct, frozen=True, kw_only=True):
         raise_if_refused(outcome)
 
     def _check_outcome(self, outcome: Outcome) -> Outcome:
-        """Return an outcome, or raise its error without details about other tenants' resources.
+        """Return a successful outcome, or raise the error of a failed outcome.
 
-        If another tenant uses a name, the error says only that the name is taken. Mentioning a VM
-        that the caller cannot find would be confusing.
+        The error reveals no details about the resources of other tenants. If another tenant uses a
+        name, the error says only that the name is taken. Mentioning a VM that the caller cannot
+        find would be confusing.
         """
         if outcome.reason == Reason.NAME_IN_USE and self.call.principal.tenants:
             name, state = outcome.key, self.node_ctx.state

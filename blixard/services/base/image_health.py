@@ -54,7 +54,8 @@ class ImageHealthReporter:
         outcome = await self._propose(
             c.ReportImage(sha256=sha256, node=self._node, damaged=damaged)
         )
-        # A rejection means that the last record was deleted meanwhile.
+        # If the report was rejected, the last image record with this content was deleted meanwhile,
+        # and there is nothing to log.
         if outcome.code is None and damaged:
             intact = source_nodes(records_with_sha256(self._state(), sha256))
             remedy = (

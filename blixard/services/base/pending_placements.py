@@ -39,8 +39,8 @@ class PendingPlacements:
         """Run `decide` on a state that includes the pending placements.
 
         If `decide` fails, it runs again without the pending placements, because they may overstate
-        the load. A pending placement is counted twice if it has just been applied, and it may also
-        end up rejected.
+        the load. A placement that has just been applied is counted twice, and a pending placement
+        may still be rejected.
         """
         if self._loads:
             with suppress(BlixardError):
@@ -48,7 +48,10 @@ class PendingPlacements:
         return decide(state)
 
     def _with_pending(self, state: ClusterState) -> ClusterState:
-        """Return the state with the load and affinity groups of pending VMs, but not the VMs."""
+        """Return the state with the pending VMs added to the node loads and affinity groups.
+
+        The records of the pending VMs are not added.
+        """
         groups = state.groups
         for vm in self._constrained_vms.values():
             groups = affinity_groups.update_index(groups, None, vm, state.operations)
@@ -56,7 +59,7 @@ class PendingPlacements:
 
     @contextmanager
     def track(self, state: ClusterState, body: c.Body) -> Iterator[None]:
-        """Count the VM that a command places on a node, until it is applied or rejected."""
+        """Track the command's VM as pending, until the command is applied or rejected."""
         if (vm := _placed_vm(state, body)) is None:
             yield
             return

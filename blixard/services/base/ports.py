@@ -51,7 +51,7 @@ class Certificates(Protocol):
 
 
 class ReachabilityCheck(Protocol):
-    """Checks that the host with a given certificate is reachable at an address."""
+    """Checks that the host at an address is reachable and presents a given certificate."""
 
     async def __call__(self, address: str, sha256: str) -> str:
         """Return the reason why the host is unreachable, or '' if it is reachable."""

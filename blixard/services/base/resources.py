@@ -32,8 +32,8 @@ def call_resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
     """Return the resources on which the caller needs permission.
 
     These are the resource that the request names, the source VM of a clone, and newly attached
-    volumes. If the request transfers the resource to another tenant, the resource is also included
-    as it would be in that tenant.
+    volumes. If the request transfers the resource to another tenant, the resource is included
+    twice: once with the old tenant and once with the new tenant.
 
     :param state: the state, scoped to the caller's tenants.
     """
@@ -99,7 +99,7 @@ def needs_backup_lookup(call: Call, state: ClusterState) -> bool:
         return False
     tenants = call.principal.tenants
     if tenants and getattr(request, "tenant", "") not in {"", *tenants}:
-        return False  # denied whatever the store holds
+        return False  # the call is denied regardless of the store's content
     ids = getattr(request, "backups", ()) or getattr(request, "backup", "")
     return bool(ids) or (bool(request.name) and state.vm(request.name) is None)
 
@@ -177,7 +177,7 @@ def default_tenant(principal: Principal) -> str:
 
 
 def check_tenant_unchanged(call: Call, state: ClusterState) -> None:
-    """Reject a request that names a different tenant than the one that owns the VM or volume.
+    """Reject a request whose `tenant` is not the owner of the existing VM or volume.
 
     Two teams may choose the same name, and the second team must not take over the first team's VM.
     A VM changes tenant only through `new_tenant`.

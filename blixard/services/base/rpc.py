@@ -17,7 +17,7 @@ Handler = Callable[[CallContext, RequestT], Any]
 
 @dataclass(frozen=True)
 class BoundHandler(Generic[RequestT]):
-    """A handler that belongs to a service object, of which each node has its own instance."""
+    """A handler that is a method of a service object. Each node has its own service objects."""
 
     service: type
     select: Callable[[Any], Handler[RequestT]]
@@ -26,13 +26,18 @@ class BoundHandler(Generic[RequestT]):
 def bound(
     service: type[ServiceT], select: Callable[[ServiceT], Handler[RequestT]]
 ) -> BoundHandler[RequestT]:
-    """Refer to a handler of a service that `blixard.services.registry.build_handlers` creates."""
+    """Declare a handler that is a method of a service object.
+
+    `blixard.services.registry.build_handlers` creates the service object later.
+    """
     return BoundHandler(service, select)
 
 
 @dataclass(frozen=True)
 class Rpc(Generic[RequestT]):
-    """The server side of the method in `blixard.schema.methods` that takes `request`.
+    """The server side of one API method: its handler and its validation.
+
+    The type `request` identifies the method in `blixard.schema.methods`.
 
     - `fields`: the rule for each field, used for validation and for the OpenAPI document. A field
       that accepts any value of its type needs no rule.

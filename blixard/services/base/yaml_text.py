@@ -17,9 +17,11 @@ import yaml
 # Matches strings that YAML can hold without quotes: they start with no special character, and
 # contain nothing that could end the value or wrap it onto another line.
 _PLAIN = re.compile(r"[A-Za-z0-9/]([A-Za-z0-9/._:@+-]*[A-Za-z0-9/._@+-])?")
-# PyYAML prefixes "? " to an empty key and to a key of about 128 characters or more.
+# Empty keys and long keys are left to PyYAML. It writes an empty key, or a key of about 128
+# characters or more, in a special form that starts with "? ".
 _KEY_LENGTH_MAX = 100
-# By first character, the patterns that YAML 1.1 would read as a type other than string.
+# The patterns of the values that YAML 1.1 does not read as strings, indexed by the value's first
+# character.
 _IMPLICIT_RESOLVERS: Mapping[str, list[tuple[str, Any]]] = yaml.SafeDumper.yaml_implicit_resolvers
 
 

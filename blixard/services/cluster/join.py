@@ -140,7 +140,7 @@ async def join_unchecked(
 
 
 async def leave_cluster(ctx: CallContext, request: r.LeaveClusterRequest) -> r.LeaveClusterReply:
-    """Make this node, which its cluster has removed, start a new single-node cluster."""
+    """Start a new single-node cluster on this node, after its old cluster has removed it."""
     node_ctx, state = ctx.node_ctx, ctx.node_ctx.state
     if list(state.members) == [node_ctx.node]:
         raise BlixardError(

@@ -156,7 +156,10 @@ class MemberService:
     async def locate_member(
         self, ctx: CallContext, request: r.LocateMemberRequest
     ) -> r.LocateMemberReply:
-        """Try a new address for a member. Once reached, the member informs the other nodes."""
+        """Try to reach a member at a new address.
+
+        If that succeeds, the member itself tells the other nodes its address.
+        """
         node_ctx, member = ctx.node_ctx, require_member(ctx.node_ctx.state, request.name)
         if member.name == node_ctx.node:
             raise BlixardError(
@@ -212,7 +215,7 @@ async def check_quorum_without(raft: Membership, member: MemberRecord) -> None:
                 "voters back online, or remove them first",
                 field="name",
             )
-        await asyncio.sleep(POLL_SECONDS)  # follower activity has no change notification
+        await asyncio.sleep(POLL_SECONDS)  # poll, because Raft does not signal follower activity
 
 
 def _quorum_loss_reason(raft: Membership, member: MemberRecord) -> str:

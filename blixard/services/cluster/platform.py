@@ -20,7 +20,10 @@ from blixard.state.cluster import ClusterState
 
 
 async def get_platform(ctx: CallContext, request: r.GetPlatformRequest) -> r.PlatformReply:
-    """Return the current and the newest possible baseline, node capabilities and usage by VMs."""
+    """Return the current baseline and the newest possible baseline.
+
+    The reply also has each node's capabilities and the number of VMs that use each baseline.
+    """
     return _reply(ctx.node_ctx.state, changed=False)
 
 

@@ -23,7 +23,7 @@ class LineSearch:
 
     :param text: a line or part of a line; must not be empty.
     :param offset: the byte offset at which to start.
-    :param inode: identifies the file of the rotated log that `offset` refers to; 0 for the newest.
+    :param inode: identifies the log file that `offset` refers to; 0 for the newest file.
     """
 
     def __init__(self, log: Path, text: str, offset: int, inode: int = 0) -> None:
@@ -91,7 +91,10 @@ async def read_console(
 async def follow_log(
     reader: LogReader, directory: Path, until: asyncio.Future[None]
 ) -> AsyncGenerator[bytes, None]:
-    """Follow a log until its directory is removed, or output stops after `until` is done.
+    """Yield a log's output as it is written.
+
+    The stream ends when the log's directory is removed. Once `until` is done, the stream also ends
+    as soon as the output pauses.
 
     :raises BlixardError: RESOURCE_EXHAUSTED if the host has no inotify watch left.
     """

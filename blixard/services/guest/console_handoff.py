@@ -16,12 +16,12 @@ from blixard.state.cluster import ClusterState
 
 RETRY_SECONDS = 0.2
 RECONNECT_TIMEOUT_SECONDS = 15.0
-"""How long to retry until the target node serves the console of a guest that has just arrived."""
+"""How long to retry opening the console on the target node after a migration."""
 _TRANSIENT_CODES = {Code.UNAVAILABLE, Code.FAILED_PRECONDITION, Code.NOT_FOUND}
 
 
 class SharedInputs:
-    """A caller's console input, which the connections to successive nodes read in turn.
+    """A caller's console input, shared by the connections to the VM's old and new nodes.
 
     If a read is cancelled, the next reader gets the item, so no input is lost in a migration.
     """

@@ -24,8 +24,9 @@ class LogReader:
     closed, because an open file delays the inotify event for the removal of its directory.
 
     :param offset: the byte offset at which to start, in the file with the inode number `inode`.
-    :param inode: 0 means the newest file, or the start of the whole log if `offset` is also 0. If
-        the file no longer exists, it was rotated out, and reading starts at the oldest file left.
+    :param inode: 0 selects the newest file. If `offset` is also 0, reading starts at the beginning
+        of the oldest file instead. Reading also starts there if rotation has removed the file with
+        this inode.
     """
 
     def __init__(self, log: Path, offset: int = 0, inode: int = 0) -> None:
@@ -111,7 +112,8 @@ def log_files(log: Path) -> dict[int, Path]:
         return {}
     oldest = max((int(match[1]) for match in matches if match is not None), default=-1)
     files: dict[int, Path] = {}
-    # Scan in the direction of rotation, so that a file renamed meanwhile is seen twice, not missed.
+    # Scan from the newest name to the oldest, which is the direction in which rotation moves files.
+    # A file that is renamed during the scan is then seen twice instead of being missed.
     for path in (log, *(log.with_name(f"{log.name}.{n}") for n in range(oldest + 2))):
         try:
             inode = path.stat().st_ino
@@ -123,7 +125,10 @@ def log_files(log: Path) -> dict[int, Path]:
 
 
 def tail_start(log: Path, tail_bytes: int) -> tuple[int, int]:
-    """Return the offset and inode of the log's last `tail_bytes`; 0 selects the entire log."""
+    """Return the offset and inode at which the last `tail_bytes` bytes of the log begin.
+
+    If `tail_bytes` is 0, return the start of the entire log.
+    """
     remaining = tail_bytes
     for inode, path in reversed(log_files(log).items()) if tail_bytes else ():
         try:

@@ -68,7 +68,8 @@ class ConsoleSessions:
                 field="name",
             )
         async with self._open_session(ctx, record, request.force) as (session, stream):
-            # Use a plain task, because a generator must not be suspended inside a TaskGroup.
+            # Use a plain task and not a TaskGroup, because this generator must not yield inside a
+            # TaskGroup.
             input_task = asyncio.get_running_loop().create_task(
                 _forward_input(ctx, request, session, stream)
             )

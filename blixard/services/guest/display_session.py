@@ -44,7 +44,8 @@ async def relay_display(ctx: CallContext, request: r.DisplayInput) -> AsyncItera
             field="name",
         )
     async with _open_session(ctx, record) as (session, stream):
-        # Use a plain task, because a generator must not be suspended inside a TaskGroup.
+        # Use a plain task and not a TaskGroup, because this generator must not yield inside a
+        # TaskGroup.
         input_task = asyncio.get_running_loop().create_task(
             _forward_input(ctx, request, session, stream)
         )

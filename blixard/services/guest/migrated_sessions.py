@@ -17,7 +17,7 @@ STATE_WAIT_SECONDS = 10.0
 """How long to wait for the state to record that a guest has migrated."""
 
 _GUEST_ERROR_FIELDS = {"command", "path", "timeout_seconds", "size_bytes", "sha256"}
-"""An error about one of these request fields shows that the guest responded from this node."""
+"""An error about one of these request fields shows that the guest was still on this node."""
 
 
 async def wait_until_vm_leaves(node_ctx: NodeContext, uuid: str) -> None:
@@ -65,14 +65,14 @@ async def migration_errors(
         )
         node = ""
         if not guest_responded:
-            # Limit the wait, because a long migration may be in progress that has nothing to do
-            # with the failure.
+            # Limit the wait for a migration's result, because the migration may take long and may
+            # be unrelated to the failure.
             with suppress(TimeoutError):
                 async with asyncio.timeout(STATE_WAIT_SECONDS):
                     node = await migrated_to(node_ctx, vm.uuid)
         if not node:
             raise
-        # Not UNAVAILABLE, which would tell the client that a retry is safe.
+        # Do not use the code UNAVAILABLE, which would tell the client that a retry is safe.
         raise BlixardError(
             Code.DEADLINE_EXCEEDED,
             f"VM {vm.name} migrated to {node} during the call: {consequence}",

@@ -1,4 +1,7 @@
-"""Implements ExportVmImage, which streams an image to a caller who may change images."""
+"""Implements ExportVmImage, which streams an image's content to the caller.
+
+The caller needs the permission to change images, unless the image is shared with all tenants.
+"""
 
 from __future__ import annotations
 

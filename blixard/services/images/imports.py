@@ -170,10 +170,11 @@ class ImageImportService:
     async def _reply_without_transfer(
         self, ctx: CallContext, request: ImportRequest, sums: Checksums
     ) -> r.ImageReply | None:
-        """Return a reply if no transfer is needed: for a retry, or if the image has this content.
+        """Return a reply if the import needs no transfer, otherwise None.
 
-        For a new name or version, the source is always read, even if this node has the content. The
-        source must then match the checksum.
+        No transfer is needed if the call is a retry, or if the image already exists with the
+        requested content. For a new name or version, the source is always read, even if this node
+        has the content. The source must then match the checksum.
         """
         outcome = ctx.stored_outcome()
         record = ctx.node_ctx.state.images.get(f"{request.name}:{request.version}")
@@ -224,9 +225,10 @@ class ImageImportService:
     async def _reuse_existing_content(
         self, ctx: CallContext, request: ImportRequest, stored: StoredImage, source: SourceFile
     ) -> StoredImage:
-        """Return the existing content if the same source file produced different bytes earlier.
+        """Return the existing image's content if that image was converted from the same source.
 
-        This happens with another qemu-img version, or if an older release treated the file as raw.
+        Two imports of one source file can produce different bytes. That happens if the qemu-img
+        version differs, or if an older release treated the file as raw.
         """
         old = ctx.node_ctx.state.images.get(f"{request.name}:{request.version}")
         if old is None or old.sha256 == stored.sha256 or old.made_of.sha256 != source.sha256:
@@ -244,9 +246,10 @@ def _reply_if_on_other_nodes(
 ) -> r.ImageReply | None:
     """Return a no-change reply if other nodes have the image and its checksum came from a URL.
 
-    Normally a client calls ApplyVmImage to learn whether the cluster has the image, so an import of
-    an existing image is a request for a replica on this node. A client that has only the URL of a
-    checksum list cannot make that call, because only the node downloads the list.
+    Normally a client first calls ApplyVmImage with the checksum, to learn whether the cluster has
+    the image. If the client then imports an existing image anyway, it wants a replica on this node.
+    But a client that has only the URL of a checksum list does not know the checksum, and cannot
+    call ApplyVmImage first. Such a client's import is therefore not a request for a replica.
     """
     has_intact_replica = bool({*record.holders} - {*record.damaged_on, ctx.node_ctx.node})
     same = request.metadata in ({}, record.metadata) and request.tenant in {"", record.owner}
@@ -345,8 +348,8 @@ async def open_source(node_ctx: NodeContext, path: str) -> AsyncIterator[int]:
 async def visible_stored_image(ctx: CallContext, sha256: str) -> StoredImage | None:
     """Return the stored image with this hash, if the caller may see an image with that content.
 
-    Knowing a hash must not grant access to the data. A caller whose tenants or policies hide all
-    such images has to upload the content.
+    Knowing a hash must not grant access to the data. If tenant limits or policies hide every image
+    with this content from the caller, the caller has to upload the content.
     """
     records = ctx.node_ctx.state.images_by_content(sha256)
     if not records and ctx.call.principal.tenants:

@@ -42,7 +42,10 @@ class ImportTracker:
 
     @asynccontextmanager
     async def track_import(self) -> AsyncIterator[None]:
-        """Enclose an import until its record is committed. Sweeps orphans if the import fails."""
+        """Keep orphans from being removed while the enclosed import runs.
+
+        The import must commit its record inside the block. If the import fails, a sweep follows.
+        """
         async with self._sweep_lock:
             self._active_imports += 1
         recorded = False
@@ -55,7 +58,7 @@ class ImportTracker:
             await self._sweep_if_needed()
 
     async def on_record_deleted(self) -> None:
-        """Sweep after a record was deleted, removing its file unless another record uses it."""
+        """Request a sweep, which removes a deleted record's file unless another record uses it."""
         self._needs_sweep = True
         await self._sweep_if_needed()
 
@@ -98,8 +101,8 @@ class ImportTracker:
     async def _remove(self, sha256: str) -> None:
         try:
             async with self._images.claim(sha256) as remove:
-                # Check again under the claim. The claim locks the file, so no new record can come
-                # to rely on it before it is removed.
+                # Check again that no record refers to the file. `claim` has locked the file, so no
+                # such record can appear between this check and the removal.
                 if self._state().image_by_content(sha256) is None:
                     await remove()
         except BlixardError as error:

@@ -73,11 +73,12 @@ def _record_tenant(
 
 
 def leaves_shared_image_unchanged(request: Value, state: ClusterState) -> bool:
-    """Return whether a call exports a shared image, or declares it exactly as it already is.
+    """Return whether a call refers to a shared image and leaves that image unchanged.
 
-    A shared image is visible to all tenants. Neither call changes anything, so both are allowed for
-    callers who cannot change shared images. Such callers can then apply the declarations that they
-    listed or exported earlier.
+    A shared image is visible to all tenants. Two calls qualify: an export, and an ApplyVmImage call
+    that declares the image exactly as it already is. Neither needs the permission to change shared
+    images. A caller without that permission can therefore apply the declarations that it listed or
+    exported earlier.
     """
     if isinstance(request, r.ExportVmImageRequest):
         existing = state.images.get(f"{request.name}:{request.version}")
@@ -168,7 +169,7 @@ def merge_record(new: ImageRecord, old: ImageRecord | None) -> ImageRecord:
 
 
 def find_same_content(state: ClusterState, new: ImageRecord) -> str:
-    """Return ``NAME:VERSION`` of an existing image with a new image's content, or ''."""
+    """Return ``NAME:VERSION`` of an existing image that has the same content as `new`, or ''."""
     existing = None if new.key in state.images else state.image_by_content(new.sha256)
     return "" if existing is None else existing.key
 

@@ -67,7 +67,8 @@ class ImageService:
         async with aclosing(items):
             async for item in items:
                 if isinstance(item, TaskResult):
-                    # Query the store again, because an import may have replaced the file meanwhile.
+                    # Ask the store whether the file is intact now, because an import may have
+                    # replaced the file during the verification.
                     is_intact = await ctx.node_ctx.images.is_intact(record.sha256)
                     await ctx.node_ctx.image_ports.health.report(
                         record.sha256, damaged=not is_intact

@@ -116,7 +116,11 @@ def check_fetch(request: r.FetchVmImageRequest) -> None:
 
 
 def _check_headers(given: Mapping[str, str], field: str) -> None:
-    """Validate HTTP headers. Errors never quote a value or malformed name, which may be secret."""
+    """Validate HTTP headers.
+
+    Errors never quote a header's value or a malformed header name, because either may contain a
+    secret.
+    """
     if len(given) > HEADERS_MAX:
         raise invalid(field, f"too many headers ({len(given)}): the maximum is {HEADERS_MAX}")
     for name, value in given.items():

@@ -58,7 +58,8 @@ async def watch_image_transfers(
     while True:
         reply = await query.poll()
         failed = failed_transfers(reply)
-        # Only a new failure ends the watch. Transfers that failed before this call will be retried.
+        # Only a new failure ends the watch. Failures from before this call are ignored, because
+        # those transfers will be retried.
         earlier_failures = failed if earlier_failures is None else earlier_failures
         is_any_needed = any(transfer.reason for transfer in reply.transfers)
         is_done = (

@@ -51,7 +51,7 @@ def import_vm(
             if description is None:
                 return await _import_archive(ctx, request, reader, extra_disks)
             # Request a cleanup of the image store for when this import ends. Disks other than the
-            # root disk pass through the store but get no image record.
+            # root disk are stored there temporarily and get no image record.
             await import_tracker.on_record_deleted()
             return await import_foreign_vm(ctx, request, description, reader, extra_disks)
 

@@ -25,7 +25,7 @@ from blixard.model.vm_archive import (
 )
 
 RECORD_BYTES = 20 * BLOCK_BYTES
-"""tar(1) fills its last record of this size with zeros."""
+"""The size of a tar(1) record. tar pads the last record of an archive with zeros."""
 PADDING_BYTES_MAX = 4 << 20
 
 

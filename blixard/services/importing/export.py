@@ -70,7 +70,7 @@ async def export_vm(ctx: CallContext, request: r.ExportVmRequest) -> AsyncIterat
 
 
 def _unnamed_file(directory: Path) -> BinaryIO:
-    # `scratch_file` closes the file, also in a thread.
+    # The file is returned open, because the caller (`scratch_file`) closes it.
     return cast("BinaryIO", tempfile.TemporaryFile(dir=directory))
 
 
@@ -142,7 +142,10 @@ async def _archive_parts(
 
 
 async def _read_boot_state(node_ctx: NodeContext, record: VmRecord) -> BootState:
-    """Return the UEFI variables and TPM state; empty if older nodes could not import them."""
+    """Return the UEFI variables and the TPM state.
+
+    The result is empty while the cluster has nodes of a version that cannot import them.
+    """
     spec = record.spec
     if node_ctx.state.level < HARDWARE_LEVEL:
         return BootState()

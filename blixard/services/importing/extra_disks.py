@@ -1,7 +1,8 @@
 """Stages the extra files of an imported VM: its volumes, UEFI variables and TPM state.
 
-The files are durable on this node before the command that creates the VM is proposed. Otherwise the
-node's control loop could see a volume that has no file yet, and would create an empty file for it.
+The files are durable on this node before the command that creates the VM is proposed. If the
+command came first, the node's control loop could see a volume that has no file yet, and would
+create an empty file for it.
 """
 
 from __future__ import annotations
@@ -87,7 +88,10 @@ class ExtraDisks:
     async def publish_and_commit(
         self, spec: VmSpec, commit: Callable[[], Awaitable[Outcome]]
     ) -> Outcome:
-        """Put the files in place and commit. Remove them if the VM was certainly not created."""
+        """Put the files in place, and then commit the command that creates the VM.
+
+        The files are removed again if it is certain that this command did not create the VM.
+        """
         try:
             with storage_errors(self._node_ctx.files.vms, f"store the files of {spec.name}"):
                 await in_thread(partial(self._publish_files, spec))

@@ -1,9 +1,10 @@
 """Imports a VM from another hypervisor, which arrives as a tar archive such as an OVA.
 
-The archive contains a description: an OVF, a Proxmox configuration or libvirt domain XML. The files
-that the description names follow in any order. Each has either its own name or, if the Blixard
-client built the archive, its index in the description (see `blixard.foreign_vms.upload`). Every
-checksum in an OVF manifest (the .mf file) is verified, wherever the manifest is in the archive.
+The archive contains a description: an OVF, a Proxmox configuration or libvirt domain XML. The
+description refers to other files, which follow it in any order. Normally these files have their
+original names. If the Blixard client built the archive, each file is named after its index in the
+description (see `blixard.foreign_vms.upload`). Every checksum in an OVF manifest (the .mf file) is
+verified, wherever the manifest is in the archive.
 """
 
 from __future__ import annotations
@@ -119,7 +120,7 @@ class _ChecksumVerifier:
         self._hashed.append((names, digests, display_name))
 
     def finish(self) -> None:
-        """Verify the description, and the files that came before their manifest. Blocking."""
+        """Verify the description, and the files that came before the manifest. Blocking."""
         for hashed in self._hashed:
             self._manifest.verify(*hashed)
         if self._machine.is_ovf:
@@ -184,7 +185,7 @@ class _ArchiveFiles:
                 await self._store_disk(part, size)
             elif size and not self._sizes and not await self._reader.peek(1):
                 self._expected[self._machine.parts.index(part)] = part
-                break  # a dry run may end with the header of its first disk
+                break  # in a dry run, the archive may end after the first disk's header
             else:
                 self._inspect(part, await self._sample_disk(part, size))
         await self._reader.skip_trailer()
@@ -210,7 +211,7 @@ class _ArchiveFiles:
         return self._sizes.get(root) or root.size_bytes
 
     def warnings(self) -> Iterator[str]:
-        """Yield warnings about problems that the disk files reveal and the description does not."""
+        """Yield warnings about problems that were found in the disk files themselves."""
         for part in self._machine.disks:
             if part in self._warnings:
                 yield self._warnings[part]

@@ -24,10 +24,11 @@ _READABLE_MODE = 0o644
 
 
 def apparent_format(part: MachineFile, head: bytes) -> str:
-    """Return the format that a disk declared as raw appears to have; '' for any other disk.
+    """Return the format that the first bytes of a raw disk resemble.
 
-    A guest can write any bytes to the start of its raw disk, so the apparent format must never
-    decide how the disk is read.
+    Return '' if the bytes resemble no other format, or if the disk is not declared as raw. A guest
+    can write any bytes to the start of its raw disk, so the apparent format must never decide how
+    the disk is read.
     """
     if part.format != ImageFormat.RAW:
         return ""
@@ -123,8 +124,8 @@ async def _store_as_qcow2(
         async with open_spool(node_ctx) as raw:
             await raw.fill(content)
             with raw.translate_errors():
-                # The sandboxed qemu-img must be able to read the file. Other users cannot reach it,
-                # because it has no name.
+                # The sandboxed qemu-img must be able to read the file. Making the file readable
+                # exposes it to no other user, because the file has no name.
                 os.fchmod(raw.fd, _READABLE_MODE)
             source = Path(f"/proc/self/fd/{raw.fd}")
             await flatten(
@@ -139,7 +140,8 @@ async def _store_as_qcow2(
 
 
 async def _always_continue(done: int, total: int) -> bool:
-    # There is no need to stop here, because the copy is cancelled when the call ends.
+    # This progress callback never aborts the copy, because the copy is cancelled anyway when the
+    # API call ends.
     return True
 
 

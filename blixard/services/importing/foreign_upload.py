@@ -1,9 +1,10 @@
 """Detects the format of an ImportVm body, and presents the body as a plain tar stream.
 
 An archive from another hypervisor has a description of the VM, such as an OVF file. An archive that
-begins with this description is read as it arrives. A compressed archive, a zip archive or an
-archive with its description further down is first written to a temporary file. Decompression runs
-in a sandboxed process, because a small input can make a decoder allocate gigabytes.
+begins with this description is read as it arrives. Other archives are first written to a temporary
+file: compressed archives, zip archives, and archives in which the description comes later.
+Decompression runs in a sandboxed process, because a small input can make a decoder allocate
+gigabytes.
 """
 
 from __future__ import annotations

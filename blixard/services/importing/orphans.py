@@ -1,4 +1,4 @@
-"""Finds orphaned VMs and volumes: those on this node that the cluster has no record of.
+"""Finds orphans: VMs and volumes that exist on this node but have no record in the cluster.
 
 Orphans appear when a node is removed together with its VMs and later rejoins. Their domains, disks
 and backing images are kept until an operator adopts or discards them.

@@ -71,7 +71,7 @@ class VmRegistration:
         self._decide(self._ctx.node_ctx.state, _placeholder_image(disk_bytes), extra_disks)
 
     def preview(self, extra_disks: ExtraDisks, disk_bytes: int = 0) -> Vm:
-        """Preview the VM, without details that need its disk.
+        """Return the VM as it would be created, without the details that depend on its disk.
 
         :raises BlixardError: if rejected.
         """
@@ -198,7 +198,8 @@ def _image_record(
             "spec.name",
             f"image {image.key} already exists with different content: choose another name",
         )
-    # An image that only the unfiltered state has belongs to a tenant that the caller cannot see.
+    # `state` shows only the caller's tenants. If the image exists in the unfiltered state, it
+    # belongs to another tenant.
     if image.key in node_ctx.state_machine.state.images:
         raise BlixardError(
             Code.ALREADY_EXISTS,

@@ -1,7 +1,8 @@
 """Implements cordoning and draining nodes, migrating VMs back, and rebalancing the cluster.
 
-Each of the last three is a batch: one operation that migrates several VMs. Before a batch is
-planned, each VM is measured: its node reports its disk usage and whether it can migrate live.
+Draining, migrating back and rebalancing each run as a batch: one operation that migrates several
+VMs. Before a batch is planned, each VM is measured: its node reports its disk usage and whether it
+can migrate live.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ from blixard.state.migration.drain import active_batch
 MEASURE_CONCURRENCY = 16
 """Maximum number of VMs that are measured concurrently on their nodes."""
 EXPLAINED_PAIRS_MAX = 1000
-"""Maximum number of VM and node pairs for which a dry run explains every rejected target."""
+"""A dry run explains the rejected targets only up to this number of (VM, node) pairs."""
 ROUNDS_MAX = 5
 """Maximum number of rounds of selecting and measuring VMs.
 
@@ -175,7 +176,7 @@ async def _begin_batch(
 
 
 def _dry_run_reply(ctx: CallContext, planned: BatchPlan) -> r.PlanReply:
-    """Return the dry-run reply, even if another operation would have to end first."""
+    """Return the reply to a dry run. If another batch is running, warn instead of failing."""
     state, (body, warnings) = ctx.node_ctx.state, planned
     operation = body.operation if isinstance(body, c.BeginPlan) else None
     blocking = active_batch(state)

@@ -22,7 +22,7 @@ from blixard.services.base.node_context import NodeContext
 from blixard.state.cluster import ClusterState
 
 MEASURE_TIMEOUT_SECONDS = 5.0
-"""How long a node may take to measure a VM. Planning continues without the measurement."""
+"""How long a node may take to measure a VM. After that, planning continues without the result."""
 _BLOCK_BYTES = 512  # the unit of st_blocks, regardless of the file system's block size
 
 
@@ -91,9 +91,9 @@ async def _request_measurement(node_ctx: NodeContext, vm: VmRecord) -> r.Measure
 def with_estimate(
     state: ClusterState, migration: OperationRecord, measurement: r.MeasureVmReply | None
 ) -> tuple[OperationRecord, int]:
-    """Return the migration with its estimated size, rate and notes, and its duration in seconds.
+    """Return the migration with estimates filled in, and its estimated duration in seconds.
 
-    Unknown values are 0.
+    The migration gets an estimated size and rate, and notes. Unknown values are 0.
 
     :param measurement: the result of `measure_for_migration`.
     """

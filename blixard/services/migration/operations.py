@@ -102,7 +102,8 @@ async def list_operations(
 ) -> r.ListOperationsReply:
     """List the operations that match every filter, newest first.
 
-    An existing VM is matched by its current name, a deleted VM by the name in the operation.
+    The VM filter takes the current name of an existing VM. For a deleted VM, it takes the name that
+    is recorded in the operation.
     """
     state = ctx.node_ctx.state
     vm = state.vm(request.vm_name)
@@ -203,9 +204,9 @@ async def admit_migration(
 async def _wait_for_cleanup(node_ctx: NodeContext, request: r.MigrateVmRequest) -> None:
     """Wait briefly until an earlier migration's leftovers are removed from possible targets.
 
-    Leftovers are the files that remain on the node that no longer has the VM. That node removes
-    them as soon as the migration ends. Waiting for that lets a caller migrate a VM away and
-    immediately back.
+    After a migration, one of the two nodes no longer has the VM but still has files of it, the
+    leftovers. That node removes them as soon as the migration ends. Waiting for the removal lets a
+    caller migrate a VM away and immediately back.
     """
 
     def has_leftovers() -> bool:

@@ -67,15 +67,17 @@ async def recover_vm(ctx: CallContext, request: r.RecoverVmRequest) -> r.Recover
             field="name",
         )
 
-    # Decide now whether the VM stays off after the failover. If its node is reachable, the guest is
-    # powered off below, and a later check could mistake that for a shutdown by the guest itself.
+    # A guest that shut itself down stays off after the failover. Check for that now, because this
+    # function powers the guest off if its node is reachable, and a later check could mistake that
+    # for a shutdown by the guest itself.
     stays_off = has_shut_itself_down(node_ctx.state, vm) if disk_loss else None
     backup = await newest_backup(node_ctx, vm) if vm.has_copy else None
 
     def plan(state: ClusterState) -> FailoverPlan:
         current = state.vms.get(vm.uuid)
-        # `host_is_off` applies only to the host that had the VM when the call began, and a reported
-        # loss only to the disks at that time. So fail if the VM has changed since.
+        # Fail if the VM has changed since the call began. `host_is_off` refers only to the host
+        # that had the VM then, and a reported disk loss refers only to the disks that the VM had
+        # then.
         same = current is not None and current.permit_epoch == vm.permit_epoch
         if current is None or not same or (disk_loss and current.revision != vm.revision):
             raise BlixardError(

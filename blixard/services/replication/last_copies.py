@@ -1,4 +1,4 @@
-"""Prevents discarding a node's VM replicas unless the original disks are known to exist."""
+"""Allows a node's VM replicas to be discarded only if the original disks are known to exist."""
 
 from __future__ import annotations
 

@@ -39,7 +39,7 @@ async def newest_backup(node_ctx: NodeContext, vm: VmRecord) -> VmBackup | None:
     try:
         await asyncio.wait(lookups, timeout=LOOKUP_SECONDS)
     finally:
-        # Do not wait for the cancelled tasks, because closing a hung store can take long as well.
+        # Do not wait for the cancelled tasks, because they may block while they close a hung store.
         for lookup in lookups:
             lookup.cancel()
     owner = (node_ctx.state.cluster_id, vm.owner)

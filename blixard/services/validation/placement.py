@@ -19,7 +19,7 @@ PLACEMENT_RULES = Rule(lambda value, field: check_fields(value, LIMITS, f"{field
 
 
 def check_placement_rules(request: r.SetPlacementRulesRequest) -> None:
-    """Reject limits of zero, which let no VM start.
+    """Reject a limit of zero, because no VM could start with it.
 
     :raises BlixardError: INVALID_ARGUMENT.
     """

@@ -67,7 +67,10 @@ def _base_view(record: OperationRecord) -> Operation:
 
 
 def _step_view(step: StepRecord, state: ClusterState) -> OperationStep:
-    """Return the view of a step, preferring its migration's byte count to the plan's estimate."""
+    """Return the view of a step.
+
+    The size comes from the step's migration if it is known, and otherwise from the plan's estimate.
+    """
     size_bytes = _step_progress(step, state).bytes_total or step.bytes
     return OperationStep(
         name=step.name,

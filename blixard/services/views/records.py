@@ -175,7 +175,7 @@ def _placement_pairs(placement: PlacementSpec) -> tuple[tuple[str, tuple[Any, ..
 
 @lru_cache(maxsize=4096)  # these texts are made for every ApplyVm, and most entries are alike
 def _yaml_entry(name: str, value: Any) -> str:
-    """Return one YAML entry. Mappings are passed as pairs, because the cache needs hashables."""
+    """Return one YAML entry. Pass a mapping as pairs, because arguments must be hashable."""
     match value:
         case Enum():
             value = value.value

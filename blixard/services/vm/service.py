@@ -218,7 +218,10 @@ class VmService:
         return await self._request_power(ctx, desired)
 
     async def stop_vm(self, ctx: CallContext, request: r.StopVmRequest) -> r.VmReply:
-        """Request a graceful stop, forced after the timeout, or immediately with `force`."""
+        """Request a graceful stop.
+
+        The guest is powered off when the timeout expires, or immediately if `force` is set.
+        """
         desired = DesiredVm(
             spec=VmSpec(name=request.name),
             given=frozenset(),
@@ -264,7 +267,8 @@ class VmService:
 
         outcome = await ctx.commit(decide)
         memo = encoded_vm if outcome is None else outcome.memo
-        # The record may already be gone. Results stored by version 0.3.0 have no memo.
+        # If the VM's record is already gone, reply with the VM as saved in the memo. Results stored
+        # by version 0.3.0 have no memo.
         if memo and _resulting_record(ctx.node_ctx, outcome, request.name) is None:
             return r.VmReply(vm=msgspec.msgpack.decode(memo, type=Vm))
         return _reply(ctx.node_ctx, outcome, request.name)

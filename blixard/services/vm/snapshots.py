@@ -28,7 +28,10 @@ class SnapshotService:
     async def create_vm_snapshot(
         self, ctx: CallContext, request: r.CreateVmSnapshotRequest
     ) -> r.VmSnapshotReply:
-        """Request a snapshot. Fails with ALREADY_EXISTS if a non-failed snapshot has the name."""
+        """Request a snapshot.
+
+        Fails with ALREADY_EXISTS if another snapshot has the name, unless that snapshot has failed.
+        """
 
         def decide(state: ClusterState) -> c.Body | None:
             record = require_undeleted_vm(state, request.name)

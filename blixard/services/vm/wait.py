@@ -128,7 +128,7 @@ class _Waiter:
         return not self._unmet
 
     def _check_node_reachable(self, record: VmRecord) -> None:
-        """Raise if the VM's node is unreachable, so that it can neither act nor report."""
+        """Raise if the VM's node is unreachable, because such a node can neither act nor report."""
         if not (outage := unreachable_reason(self._node_ctx.state, record.node)):
             return
         if set(self._conditions) == {_W.DEFINED} and _is_met(record, _W.DEFINED):
@@ -197,7 +197,8 @@ async def _watch_changes(
     tasks = [spawn(watch_state(), name="wait: state", on_failure=on_failure)]
     try:
         while not failures:
-            # The directory appears when the node defines the VM, which also changes the state.
+            # Start watching the directory once it exists. The node creates the directory when it
+            # defines the VM. That step also changes the cluster state, which wakes this loop.
             if directory is not None and await asyncio.to_thread(directory.is_dir):
                 watcher = watch_files(directory)
                 tasks.append(spawn(watcher, name="wait: console", on_failure=on_failure))
