@@ -34,11 +34,11 @@ class ReconcilePorts:
     `read_index` returns once the local state includes everything committed before the call.
     `user_data(record)` decrypts a VM's sealed user-data, or raises FAILED_PRECONDITION.
 
-    A task that creates, starts or removes something acquires `slots`, and must not wait for other
-    tasks while it holds that semaphore. `held_back` contains the VMs that wait for their place in
-    the autostart order. `status_notes` holds other loops' status messages by VM UUID. The
-    `before_stop_hooks` are awaited with the UUID of a guest that has shut down, before the stop is
-    reported.
+    `slots` is a semaphore that a task acquires in order to create, start or remove something. The
+    task must not wait for other tasks while it holds a slot. `held_back` contains the VMs that wait
+    for their place in the autostart order. `status_notes` holds other loops' status messages by VM
+    UUID. The `before_stop_hooks` are awaited with the UUID of a guest that has shut down, before
+    the stop is reported.
     """
 
     node: str

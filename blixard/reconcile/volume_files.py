@@ -15,7 +15,7 @@ class VolumeFiles:
     """Creates, grows and removes the files of recorded volumes.
 
     Operations on one volume run in order. An attach therefore waits for a resize that began while
-    the volume was detached. A resize that runs after the attach sees the VM, and goes through that
+    the volume was detached. If a resize runs after the attach, the resize is performed through the
     VM's domain.
 
     :param path: returns the path of a volume's file, given the volume's UUID.

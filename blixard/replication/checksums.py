@@ -1,8 +1,9 @@
 """The checksum of each block of a replica's disk, in a sparse file. Every function blocks.
 
 Block N has its checksum at byte ``16 * N``: the first 16 bytes of the BLAKE3 of the block, padded
-with zeros to 64 KiB. An entry of zeros, and so a hole, means that the disk has no data of its own
-there. The file therefore grows with the disk's data and not with its virtual size.
+with zeros to 64 KiB. An entry of zeros means that the disk has no data of its own in that block. A
+hole in the file reads as such entries. The file therefore grows with the disk's data and not with
+its virtual size.
 """
 
 from __future__ import annotations
@@ -38,7 +39,7 @@ class ChecksumFile:
 
     :param image_bytes: the virtual size of the image under the disk; 0 for a volume. Within the
         image's size, a block that was never written shows the image's data, so a zeroed block needs
-        an entry. Beyond that size both read as zeros.
+        an entry. Beyond that size, unwritten blocks and zeroed blocks both read as zeros.
     """
 
     def __init__(self, path: Path, image_bytes: int) -> None:

@@ -113,8 +113,8 @@ class PartialCheckpoint(Value, frozen=True):
 class ReplicaIndex(Value, frozen=True):
     """The contents of a replica: the complete checkpoint, its deltas, and any partial checkpoint.
 
-    `sealed` is set when a failover claims the replica: it holds a permit epoch, and senders with
-    that epoch or an older one may no longer write. `handed` means that the failover has moved all
+    When a failover claims the replica, `sealed` is set to the epoch of a run permit. Senders with
+    that epoch or an older epoch may no longer write. `handed` means that the failover has moved all
     files into place as the VM's disks.
     """
 

@@ -1,4 +1,4 @@
-"""Builds and stores pieces: disk extents with a BLAKE3 digest, as sent and as kept in deltas.
+"""Builds and stores pieces. A piece is a group of disk extents with a BLAKE3 digest.
 
 The digest is computed where the disk is read. It is checked when the piece arrives, and again when
 the piece is read from a delta. Every function is slow and must run outside the event loop.

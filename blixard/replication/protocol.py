@@ -31,7 +31,7 @@ _HEAD_BYTES_MAX = 256 << 20
 """Large enough for a plan that lists every second block of a 2 TiB disk."""
 _BODY_BYTES_MAX = 16 << 20
 _STEP_BYTES = 256 << 10
-"""The send timeout applies per step of this size, so a slow peer does not count as hung."""
+"""The send timeout restarts after this many bytes, so that a slow peer does not count as hung."""
 _INLINE_DECODE_BYTES = 16 << 10
 """Shorter messages are decoded on the event loop instead of in a thread."""
 

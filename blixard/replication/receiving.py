@@ -59,12 +59,13 @@ async def receive(
     """
     try:
         async with store.open_replica(uuid, interrupt=connection.shut_down) as replica:
-            await check_permit()  # waiting for the lock may have taken long
+            await check_permit()  # The permit may have changed during the wait for the lock.
             usable_index = await _load_index(store, replica, epoch)
             plan, boot_state = await _request_plan(connection, replica, usable_index, epoch)
             if usable_index is not replica.index:
-                # Discard the unusable replica only now. It may be the VM's last data, and the plan
-                # shows that the sender has intact disks to replace it with.
+                # Discard an unusable replica only after the plan has arrived, because the replica
+                # may be the VM's last data. The plan shows that the sender has intact disks to
+                # replace the replica.
                 await store.discard(replica)
             async with store.mark_if_damaged(replica):
                 await _receive_checkpoint(connection, replica, plan, boot_state, check_permit)

@@ -45,7 +45,11 @@ DELTAS_MAX = 8
 """Maximum number of deltas, including the delta being received."""
 MERGE_DELTAS = 4
 MERGE_BYTES = 256 << 20
-"""Deltas are merged at this count or total size, which bounds the work of a failover."""
+"""The total size at which deltas are merged.
+
+Deltas are also merged when their number reaches MERGE_DELTAS. Both limits bound the work of a
+failover.
+"""
 RESERVE_BYTES = 256 << 20
 """Disk space reserved for the replica node's own guests; at most 2% of the file system."""
 
@@ -249,7 +253,7 @@ class Replica:
     async def merge(self, check_up_to_bytes: float = QUICK_CHECK_BYTES) -> None:
         """Check the disks, write the deltas to them, and grow them to their current sizes.
 
-        :param check_up_to_bytes: the length up to which files get a check of their structure. By
+        :param check_up_to_bytes: only files up to this length have their structure checked. By
             default a very long file is left to the scrub, because checking its qcow2 tables would
             cost far more than merging the changes.
         :raises ReplicaDamagedError: if the replica is damaged.
@@ -331,7 +335,10 @@ class Replica:
             )
 
     def _clean_up(self) -> None:
-        """Clean up using the index on disk, which may have been replaced before the failure."""
+        """Clean up after a failure.
+
+        The index is read from disk, because the failed operation may already have replaced it.
+        """
         if self.directory.exists():
             self.index = index_file.read(self.directory)
             index_file.remove_unreferenced(self.directory, self.index)

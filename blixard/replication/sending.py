@@ -38,14 +38,17 @@ CHAIN_PREFIX = "standby-"
 STALL_SECONDS = 10.0
 """Timeout for a replica node that accepts no data.
 
-It is short because no other job, such as a backup, can read the disks during the wait.
+The timeout is short because other jobs, such as backups, cannot read the disks during the wait.
 """
 FIRST_MESSAGE_SECONDS = 60.0
 """Timeout for the replica node's first message; the node may still be merging."""
 SYNC_SECONDS = 600.0
 """Timeout for the replica node to make the data durable. This wait blocks no other job."""
 _EXTENTS_MAX = 256
-"""Maximum extents per piece. Zero extents carry no data, so the size limit does not bound them."""
+"""The maximum number of extents in a piece.
+
+The limit on a piece's size is not enough, because an all-zero extent carries no data.
+"""
 
 
 def chain_for(replica_node: str) -> str:

@@ -197,7 +197,10 @@ class ReplicaStore:
             return (await in_thread(partial(index_file.read, directory))).whole
 
     async def remove(self, uuid: str, *, unless: Callable[[], bool] = bool) -> None:
-        """Remove a VM's replica, unless `unless()`, which is called under the lock, is true."""
+        """Remove a VM's replica.
+
+        `unless` is called while the replica is locked. If it returns True, the replica is kept.
+        """
         async with self.open_replica(uuid) as replica:
             if not unless():
                 if await in_thread(replica.directory.exists):
@@ -210,8 +213,8 @@ class ReplicaStore:
 
         The replica is verified first, even if it is marked as damaged, because the read error
         behind the mark may have been transient. Everything is durable on return. The call is
-        idempotent, so repeat it after a crash or an error. Afterwards only a sender with a newer
-        run permit than that of `vm` can write the replica.
+        idempotent, so repeat it after a crash or an error. Afterwards a sender can write the
+        replica only if its run permit is newer than the permit in `vm`.
 
         :param volumes: the UUIDs of the volumes to promote. Other volumes are removed with the
             replica; a volume that is not in the replica gets no file.

@@ -26,7 +26,7 @@ from blixard.replication.index import ReplicaCheckpoint, ReplicaDamagedError
 from blixard.replication.replica import Replica
 
 _WINDOW_BYTES = 1 << 30
-"""The blocks of this much of a disk are listed at a time, which bounds the memory needed."""
+"""A disk's blocks are listed in windows of this size, to limit memory use."""
 _CONCURRENT_READS = 4
 
 
@@ -102,7 +102,8 @@ async def _verify_disk(
 class _DiskVerifier:
     """Compares one disk with its checksums.
 
-    If `has_checksums` is False, a block without a checksum gets one instead of being compared.
+    If `has_checksums` is False, a missing checksum is computed and stored instead of being treated
+    as damage.
     """
 
     def __init__(

@@ -17,6 +17,6 @@ A committed command that creates a VM takes this path:
 
 A rule rejects a command by raising `Refused`. The code CONFLICT means that the decision was based
 on stale state, and the proposer decides again. The text of any other refusal is stored with the
-result and is part of the state's digest, so change that text only under a new feature level (a
-version of the rules that becomes active once every node supports it).
+result and is part of the state's digest, so change that text only under a new feature level. A
+feature level is a version of the rules that becomes active once every node supports it.
 """

@@ -22,9 +22,9 @@ def describe(
 ) -> AuditEvent | None:
     """Return the audit record of a command, or None if the command is not audited.
 
-    Not audited are: a node's reports about its guests; the leader's reports about nodes; a repeat
-    of a request that was already applied; and a conflict, because the proposer retries under the
-    same request ID.
+    A node's reports about its guests and the leader's reports about nodes are not audited. Neither
+    is a repeat of a request that was already applied. A conflict is not audited because the
+    proposer retries under the same request ID.
     """
     body, with_tenant = command.body, command.level >= c.TELLING_LEVEL
     audit_resource, audit_fields = (

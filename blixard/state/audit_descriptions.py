@@ -150,7 +150,7 @@ def create_token_fields(
 def revoke_token_fields(
     before: ClusterState, command: c.Command, body: c.RevokeToken
 ) -> tuple[str, ...]:
-    """Return the revoked token's tenants and its name, which identifies its callers in the log."""
+    """Return the revoked token's tenants and name. The audit log identifies callers by the name."""
     old = before.tokens.get(body.id)
     if old is None or command.level < c.TELLING_LEVEL:
         return ()
@@ -312,7 +312,10 @@ def uncordon_fields(
 
 
 def begin_plan_resource(before: ClusterState, body: c.BeginPlan) -> str:
-    """Return the node that is drained or gets its VMs back, or the resource of a rebalance."""
+    """Return the resource name of a batch operation.
+
+    For a drain or a move back, the resource is the affected node.
+    """
     node = body.operation.source or body.operation.target
     return f"node/{node}" if node else "cluster/balance"
 

@@ -49,11 +49,11 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     and never went backwards.
 
     `age_ms` is the state's age since CLOCKS_LEVEL, measured on monotonic clocks. It never exceeds
-    the time that has really passed. `forgotten_age_ms` is the age at which the newest evicted
-    request result was recorded.
+    the time that has really passed. Stored request results are evicted over time.
+    `forgotten_age_ms` is the value that `age_ms` had when the last evicted result was recorded.
 
-    `evicted_ms` is at least the time of every evicted result, or 0 if none was evicted. It is UNSET
-    if the log contains only commands of level 1.
+    `evicted_ms` is an upper bound on the timestamps of all evicted results, or 0 if none was
+    evicted. It is UNSET if the log contains only commands of level 1.
 
     :mod:`blixard.state.tables.vms` maintains `vm_writes`, which is not in snapshots, and these
         indexes, which are rebuilt when a snapshot is loaded:

@@ -147,7 +147,7 @@ def encode_parts(state: ClusterState) -> Iterator[bytes]:
 
 
 def _interruptible_list(records: Iterable[T]) -> list[T]:
-    """Return ``list(records)``, but let other threads run between items, unlike ``list()``."""
+    """Collect the records in a list. Unlike ``list()``, this lets other threads run meanwhile."""
     return [record for record in records]  # noqa: C416
 
 

@@ -1,8 +1,8 @@
 """Failover rules: transfer a VM and its run permit to a node that has a replica.
 
 In a migration the source confirms that the guest has left, but a failover has no such confirmation.
-A failover therefore requires either an operator's confirmation that the old host is off, or that
-host's confirmation that the guest is off and cannot start.
+A failover therefore has one of two preconditions. Either an operator confirms that the old host is
+off, or the old host confirms that the guest is off and cannot start.
 
 A run permit is the fencing token (node and epoch) that allows one node to run a VM. An old disk is
 the set of files that a VM left on its previous node in a failover.
@@ -101,7 +101,8 @@ def power_after_failover(vm: VmRecord, *, stays_off: bool = False) -> Power:
 def has_shut_itself_down(state: ClusterState, vm: VmRecord) -> bool:
     """Return whether a guest is stopped although its last, completed power request was to run.
 
-    A failed VM does not count: the usual cause is the lost disk that a failover replaces.
+    The result is False for a failed VM, because the usual cause of the failure is a lost disk,
+    which the failover replaces.
     """
     stopped = vm.report.state is VmState.STOPPED and not node_load.is_on(vm, state.operations)
     return stopped and vm.power is not Power.STOPPED
@@ -202,7 +203,9 @@ def _transfer_to_replica(
 def fence_old_node(
     state: ClusterState, vm: VmRecord, volumes: Sequence[str], reason: str
 ) -> ClusterState:
-    """Return the state in which the VM's node must stop the guest and keep its disks as old disks.
+    """Fence the VM's current node, and return the new cluster state.
+
+    That node must then stop the guest and keep the guest's disks as old disks.
 
     The caller gives the VM to another node, with the next epoch of the run permit.
 

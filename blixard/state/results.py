@@ -142,7 +142,9 @@ def _eviction_horizon_ms(state: ClusterState, now_ms: int) -> int:
 
 
 def earliest_accepted_ms(state: ClusterState, now_ms: int) -> int:
-    """Return the earliest request ID timestamp whose result cannot have been evicted too early.
+    """Return the earliest timestamp that is accepted in a request ID.
+
+    The result of a request with an earlier timestamp may have been evicted too early.
 
     A request ID contains the time at which it was generated. That timestamp may be slightly later
     than the time at which its result was recorded.

@@ -46,7 +46,7 @@ from blixard.reconcile.backup.ports import BackupPorts
 _log = structlog.get_logger(__name__)
 
 INTERRUPTIONS_MAX = 30
-"""Maximum number of interrupted passes that do not reduce the amount of dirty data."""
+"""The limit on interrupted read passes. Only passes that do not reduce the dirty data count."""
 RETRY_SECONDS = 0.5
 PREEMPT_GRACE_SECONDS = 0.5
 """How long reads in progress may continue once another operation needs the disks."""
@@ -125,7 +125,7 @@ async def _after_backup(ports: BackupPorts, store: str, backup: VmBackup) -> tup
             damaged = await handle.run(partial(_count_damaged, uuid=backup.uuid))
             stores.health[store] = await handle.run(lambda opened: read_health(opened.directory))
             retired_packs = await handle.run(lambda opened: marks.retired_packs(opened.directory))
-        # Packs that are due for deletion may have been waiting for this backup to finish.
+        # Prune now, because this backup may have delayed the deletion of retired pack files.
         if retired_packs:
             await stores.prune(store, tries=1)
     except BlixardError as error:
@@ -417,7 +417,10 @@ def _enable_reuse_verification(store: OpenStore) -> None:
 
 
 def _count_damaged(store: OpenStore, uuid: str) -> int:
-    """Count a VM's damaged backups. A new backup may have found or repaired damage."""
+    """Count a VM's damaged backups.
+
+    The count is computed again after each backup, because a backup can find or repair damage.
+    """
     health = read_health(store.directory)
     if not health.damaged_packs and all(label.uuid != uuid for label in health.damaged_backups):
         return 0

@@ -38,7 +38,10 @@ class BackupPorts:
 
 
 class ScheduleAuthorizer(Protocol):
-    """Checks a schedule's actions against the policies for its author, and audits each denial."""
+    """Authorizes a schedule's actions, and audits each denial.
+
+    The actions are checked against the policies that apply to the author of the schedule.
+    """
 
     async def check_backup(self, schedule: ScheduleRecord, vm: VmRecord) -> None:
         """Raise PERMISSION_DENIED unless the schedule may back up the VM."""

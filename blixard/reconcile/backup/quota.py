@@ -25,7 +25,7 @@ USAGE_TIMEOUT_SECONDS = 5.0
 """How long a quota query waits for the stores before it reports the usage as unknown."""
 
 ExpiryPredictor = Callable[[Sequence[VmBackup]], Collection[str]]
-"""Given a store's backups, returns the IDs that retention removes after the new backup."""
+"""Takes a store's backups, and returns the IDs of those that expire after one more backup."""
 
 _backups_in_progress: WeakKeyDictionary[BackupStores, list[VmBackup]] = WeakKeyDictionary()
 """The backups that passed the quota check and are still running. No store lists them yet."""
@@ -80,7 +80,9 @@ async def within_quota(
 
 
 async def backup_usage(ports: BackupPorts, tenants: Iterable[str]) -> dict[str, BackupAmounts]:
-    """Return each limited tenant's usage: the maximum over this node's stores.
+    """Return the usage of each tenant that has backup limits.
+
+    A tenant's usage is its highest usage in any one of this node's stores.
 
     The result is empty if a store does not answer in time.
     """
@@ -106,9 +108,8 @@ async def backup_usage(ports: BackupPorts, tenants: Iterable[str]) -> dict[str, 
 def _tenant_usage(backups: Iterable[VmBackup], tenant: str, cluster_id: str) -> BackupAmounts:
     """Return a tenant's backup count and size.
 
-    A backup counts with the size of its disks. The space that a backup adds to the store is not
-    used, because deduplication makes it depend on all other backups, including those of other
-    tenants.
+    The size of a backup is the size of its disks, not the space that it adds to the store. Because
+    of deduplication, that space depends on all other backups, including those of other tenants.
     """
     sizes = [
         -(-backup.size_bytes // MIB)

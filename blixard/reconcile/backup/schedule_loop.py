@@ -28,7 +28,7 @@ from blixard.state.backup.schedules import last_run
 _log = structlog.get_logger(__name__)
 
 MAX_INTERVAL_SECONDS = 30.0
-"""The maximum interval between passes, so that the loop notices when the wall clock is set."""
+"""The maximum interval between passes, so that the loop notices a jump of the wall clock."""
 MIN_INTERVAL_SECONDS = 0.2
 """The minimum interval between passes. The state may change a thousand times a second."""
 PAUSE_FACTOR = 20
@@ -165,7 +165,7 @@ class ScheduleLoop:
             await self._end_run(run, backup, *warnings, await self._prune(schedule, uuid))
 
     async def _resolve_interrupted_run(self, run: RunRecord) -> None:
-        """Record the result of an open attempt that no task is running any more."""
+        """Record the result of a backup attempt that was interrupted and never marked as ended."""
         state = self._ports.state()
         if (schedule := state.schedules.get(run.schedule)) is None:
             return
@@ -212,7 +212,10 @@ class ScheduleLoop:
         )
 
     async def _try_propose(self, body: BeginRun | EndRun) -> bool:
-        """Propose a command and return whether it was applied. If not, a later pass recovers."""
+        """Propose a command and return whether it was applied.
+
+        The caller need not retry, because a later pass finds the work that is still unrecorded.
+        """
         try:
             return (await self._ports.propose(body)).code is None
         except BlixardError as error:

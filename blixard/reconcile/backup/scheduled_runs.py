@@ -26,7 +26,10 @@ from blixard.scheduler.backup.retention import BackupSummary, select_retained
 
 
 class ScheduledBackups:
-    """The actions of a schedule for one local VM, given by UUID. All raise BlixardError."""
+    """Performs a schedule's actions for the VMs of this node.
+
+    Each method acts on the VM with the given UUID, and raises BlixardError on failure.
+    """
 
     def __init__(self, ports: BackupPorts, authorizer: ScheduleAuthorizer) -> None:
         self._ports, self._authorizer = ports, authorizer
@@ -87,7 +90,7 @@ class ScheduledBackups:
 async def apply_retention(
     ports: BackupPorts, schedule: ScheduleRecord, backups: Sequence[VmBackup]
 ) -> list[r.RetainedBackup]:
-    """Return the backups of one VM that the schedule took, each with the rules that keep it.
+    """Return the schedule's own backups of one VM, each with the retention rules that keep it.
 
     Before any backup expires, the kept backups are checked, so that a damaged backup does not
     occupy a retention slot.
@@ -150,7 +153,7 @@ def redact_reclaim_blocker(blocker: str, schedule: ScheduleRecord) -> str:
 
 
 def _restorable_by_id(store: OpenStore, backups: Sequence[VmBackup]) -> dict[str, bool]:
-    """Return, by ID, whether a backup can be restored as far as is known. Blocking.
+    """Map each backup's ID to whether the backup is believed to be restorable. Blocking.
 
     A backup that uses a pack file marked as damaged can still be restorable, because the chunks
     that it needs from that pack may be intact.

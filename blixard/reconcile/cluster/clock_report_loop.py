@@ -1,4 +1,4 @@
-"""Each node records in the state whether its own clock is wrong, so that the scheduler knows.
+"""Records in the state whether this node's clock is wrong. The scheduler reads that record.
 
 Each node reports for itself, because the leader does not poll the clocks of agent nodes (which copy
 the log without being Raft members).

@@ -22,11 +22,11 @@ TOLERANCE_MS = CLOCKS_DIFFER_MS
 READING_TTL_SECONDS = 600.0
 """How long the last reading of an unreachable node's clock stays valid."""
 VIEW_TTL_SECONDS = 1.0
-"""How long a comparison of the clocks is cached, and so how soon a change of voters is noticed."""
+"""How long a comparison of the clocks is cached. A change of voters is noticed within this time."""
 CLOCK_STEP_MS = 500
-"""A jump of more than this against the monotonic clock means that the wall clock was set."""
+"""The wall clock counts as reset if it moves by more than this relative to the monotonic clock."""
 SPREAD_MAX_MS = 24 * 3600 * 1000
-"""The limit on how much longer a request's result is stored because of skew. See `Clocks.age_ms`.
+"""The maximum extra time for which clock skew keeps a request's result. See `Clocks.age_ms`.
 """
 
 
@@ -36,9 +36,9 @@ class _View(NamedTuple):
     The view is valid until the monotonic clock reaches `expires_at` or this node's wall clock is
     set. `base_ms` is the wall clock minus the monotonic clock when the view was computed.
 
-    The other fields are offsets in ms ahead of this node's clock: `offsets_ms` of each other node,
-    `voters` of the other voters, and `quorum_offset_ms` of the time that a quorum agrees on (None
-    if none).
+    The other fields say how many milliseconds a clock is ahead of this node's clock. `offsets_ms`
+    covers all other nodes, and `voters` covers the other voters. `quorum_offset_ms` is the offset
+    of the time that a quorum agrees on, or None if no quorum agrees.
     """
 
     expires_at: float
@@ -65,8 +65,8 @@ class Clocks:
     :param monotonic: returns the seconds of a monotonic clock that also runs during suspend.
     :param voters: returns the member IDs of the current voters, whose clocks are the reference.
     :param local_id: returns this node's member ID.
-    :param steps_down_on_skew: whether this node can leave writes to other nodes if its clock is
-        wrong. If it cannot, it continues with the quorum's time.
+    :param steps_down_on_skew: if True, this node stops accepting writes while its clock is wrong.
+        If False, the node continues and uses the quorum's time.
     """
 
     def __init__(
@@ -152,7 +152,7 @@ class Clocks:
 
     @property
     def is_trusted(self) -> bool:
-        """Whether this node's clock may be copied into a guest.
+        """Whether this node's clock is reliable enough to set a guest's clock.
 
         That is the case if this node's clock matches the time that a quorum agrees on. If no quorum
         agrees, there must be a reading of every voter, and each must match.
@@ -167,8 +167,8 @@ class Clocks:
 
         The age is the time that the cluster has counted on monotonic clocks. Stored results of
         requests expire by this age. If no quorum agrees on the time, the age is reduced by the
-        spread of the voters' clocks, so results are stored longer. A request that was dated by one
-        node's clock and is retried on another node then still finds its result.
+        spread of the voters' clocks, so results are stored longer. A retried request then still
+        finds its result, even if the request's timestamp came from a different node's clock.
 
         :param known_ms: the age that the state recorded at its newest command.
         """

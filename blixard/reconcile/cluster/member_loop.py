@@ -34,8 +34,8 @@ POLL_SECONDS = 0.5
 class MemberPorts:
     """The dependencies of `MemberLoop`. `address` is where other nodes reach this node.
 
-    `changed_addresses` returns the new address, by member ID, of each member that this node has
-    seen at an address other than the one in the members table.
+    `changed_addresses` maps member IDs to new addresses. A member is included if this node has seen
+    the member at an address that differs from the members table.
     """
 
     node: str
@@ -142,7 +142,7 @@ class MemberLoop:
         Such a member may be unable to propose its own address, if it and the leader cannot reach
         each other.
         """
-        # The members may have updated their own addresses meanwhile.
+        # Catch up with the log first, because the members may have updated their own addresses.
         await self._ports.read_index()
         for member_id, address in self._ports.changed_addresses().items():
             member = self._ports.state().member_by_id(member_id)

@@ -1,4 +1,4 @@
-"""Plans the leader's next change of the Raft configuration, towards the members table. Pure.
+"""Plans the next change that makes the Raft configuration match the members table. Pure.
 
 Each step is planned from the current configuration, so a new leader can continue at any point.
 Voters change one at a time. A node joins as a learner, so that it delays no commit while it fetches

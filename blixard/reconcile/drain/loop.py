@@ -164,7 +164,8 @@ class BatchLoop:
     async def _begin_migration(self, body: BeginMigration, since: float) -> None:
         """Begin a VM's migration. If it is refused, the other VMs are tried first.
 
-        :param since: the time from which the operation counts as stuck if refusals continue.
+        :param since: when the operation became blocked. This time is kept if the migration is
+            refused.
         """
         migration = replace(body.operation, id=self._ports.random(4).hex())
         outcome = await self._ports.propose(replace(body, operation=migration))

@@ -43,7 +43,10 @@ from blixard.state.migration.drain import remaining_vms
 _S = OperationState
 
 BLOCKED_TIMEOUT_SECONDS = 60.0
-"""How long a step waits for a possibly permanent obstacle while no other step makes progress."""
+"""How long a step may stay blocked by an obstacle that could be permanent.
+
+The time counts only while no other step makes progress.
+"""
 STALLED_SECONDS = 900.0
 """How long an operation waits without progress when `BLOCKED_TIMEOUT_SECONDS` does not apply.
 
@@ -51,7 +54,10 @@ The time that a guest has to shut down is added. The value exceeds the deadlines
 that a stalled migration expires before its operation does.
 """
 END_TIMEOUT_SECONDS = 30.0
-"""How long an ending operation waits for its migrations. With a hung hypervisor they never end."""
+"""How long an operation that ends early waits for its cancelled migrations to end.
+
+The wait is limited because a migration never ends while its hypervisor hangs.
+"""
 BLOCKED_TRIES_MAX = 4
 """The maximum number of blocked steps tried in one pass. Each try may evaluate every node."""
 ITEMS_SHOWN = 5
@@ -200,8 +206,8 @@ def _expired_steps(
 ) -> dict[int, StepRecord]:
     """Return the steps that fail because the operation is stalled, by position.
 
-    These are the running steps or, if there are none, the blocked steps. Steps that only waited for
-    the running steps can still begin.
+    These are the running steps or, if there are none, the blocked steps. A step that was only
+    queued behind the running steps does not fail, and can still begin.
     """
     assert operation.plan is not UNSET
     steps = operation.plan.steps

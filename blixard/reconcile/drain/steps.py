@@ -38,7 +38,7 @@ from blixard.state.placement.cordons import cordon_message, is_on
 from blixard.state.vm.permits import busy_message
 
 ATTEMPTS_MAX = 3
-"""The number of failed migrations of a VM after which its step is given up."""
+"""A VM's step is given up after this many failed migrations."""
 
 
 class ConcurrencyLimits(NamedTuple):
@@ -92,7 +92,7 @@ def count_migrations(state: ClusterState) -> MigrationCounts:
 
 
 class Blocker(NamedTuple):
-    """Why a step cannot begin now. `is_transient` is True if the obstacle is transient."""
+    """Why a step cannot begin now. `is_transient` means that the obstacle will clear."""
 
     reason: str
     is_transient: bool = False

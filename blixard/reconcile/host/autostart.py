@@ -61,8 +61,9 @@ def _should_autostart(vm: VmRecord, due: Mapping[str, int]) -> bool:
     if vm.deleting or vm.clone_of is not UNSET or _has_conflicting_request(vm):
         return False
     if not vm.settled and vm.power is Power.RUNNING and vm.action not in _RUNNING_GUEST_ACTIONS:
-        # A start was pending when the host went down, so request it again. The node's report that
-        # this start completed may still be in the log, and would mark it as done.
+        # A start was pending when the host went down, so request a new start. The old request is
+        # not enough: the log may still hold a report from before the boot that marks the old
+        # request as done.
         return True
     if vm.spec.autostart is Autostart.PREVIOUS:
         return vm.report.state in _ON or due.get(vm.uuid) == vm.power_generation
@@ -109,7 +110,9 @@ class NextStarts(NamedTuple):
 def plan_next_starts(
     boot: BootRecord, vms: Iterable[VmRecord], since: dict[tuple[str, bool], float], now: float
 ) -> NextStarts:
-    """Return the waiting VMs with the lowest order, once earlier VMs run and their delays are over.
+    """Return the VMs to start next: the waiting VMs with the lowest autostart order.
+
+    Those VMs are returned only after the earlier VMs are running and their delays have passed.
 
     :param vms: all VMs of the host.
     :param since: the time at which each VM was first seen starting or running, keyed by (UUID, is

@@ -4,11 +4,11 @@ After each start of the daemon, the loop first waits for a quorum to confirm the
 that belongs to this node in the local state may have failed over to another node. Running guests
 are not touched meanwhile.
 
-If the host has booted, the loop records in a local file which VMs must start. It does so before
-reconciliation can report those VMs as off. It then proposes a start for each, which is valid only
-if the VM has had no other power change since. A crash between two steps therefore neither loses nor
-repeats a start. VMs later in the autostart order are held back. On a cordoned node, the VMs start
-only after the node is uncordoned.
+If the host has booted, the loop records in a local file which VMs must start. The file is written
+before reconciliation can report those VMs as off. The loop then proposes a start for each VM. A
+start is valid only if the VM has had no other power change since the file was written. A crash
+between two steps therefore neither loses nor repeats a start. VMs later in the autostart order are
+held back. On a cordoned node, the VMs start only after the node is uncordoned.
 """
 
 from __future__ import annotations
@@ -91,7 +91,8 @@ class AutostartLoop:
             _log.info("host has booted, autostarting VMs", vms=len(boot.due), waits_for=waits)
         await self._save_record(boot, stored)
         changes = await self._watch_changes()
-        boot, wait = await self._advance(boot)  # Before any worker reports the VMs as off.
+        # Propose the starts before any worker reports the VMs as off.
+        boot, wait = await self._advance(boot)
         self._start_reconciling()
         while boot.due:
             with suppress(TimeoutError):
@@ -102,7 +103,7 @@ class AutostartLoop:
             boot, wait = await self._advance(boot)
 
     async def _watch_changes(self) -> AsyncIterator[int]:
-        """Subscribe to future changes. Call this before reading the state, to miss no change."""
+        """Subscribe to future changes. To miss no change, call this before reading the state."""
         changes = self._ports.watch()
         await anext(changes, None)  # Skip the item for the current state.
         return changes

@@ -37,8 +37,8 @@ def is_on_nat(vm: VmRecord) -> bool:
 def nat_config(vms: Iterable[VmRecord], subnet: str, *, beyond_loopback: bool) -> NatConfig:
     """Return the names and forwards for a node's VMs.
 
-    A port is open only while its guest is on, so that clients of a stopped guest are refused
-    instead of being accepted by the forwarder.
+    A port is open only while its guest is on. If the port stayed open, the forwarder would accept
+    connections for a stopped guest instead of refusing them.
 
     :param subnet: the node's subnet; '' if the node has not reported it yet.
     """

@@ -137,7 +137,7 @@ class ImageLoop:
             wanted = wanted_images(state, node, missing_ms)
             return wanted, plan_evictions(state, node, replicas, space, wanted)
 
-        # Runs in a thread, because with a thousand nodes it takes some tenths of a second.
+        # Decide in a thread, because planning for a thousand nodes takes some tenths of a second.
         wanted, evictions = await asyncio.to_thread(decide)
         for eviction in evictions:
             await self._run_with_backoff(eviction.sha256, partial(self._evict, eviction))
@@ -147,7 +147,7 @@ class ImageLoop:
     async def _report_missing(
         self, state: ClusterState, known: dict[str, list[ImageRecord]], stored: set[str]
     ) -> None:
-        """Report the replicas that the state lists on this node but that are missing or invalid."""
+        """Report this node's recorded replicas that are missing or invalid on disk."""
         listed_here = {
             content
             for content, records in known.items()
@@ -255,7 +255,7 @@ class _Backoff:
         return min([at_most, *(until - now for until in self._retry_at.values() if until > now)])
 
     def record_failure(self, sha256: str, *, permanent: bool) -> None:
-        """Increase the image's backoff or, with `permanent`, wait until its records change."""
+        """Increase the image's backoff. A `permanent` backoff lasts until the records change."""
         count = self._failures.get(sha256, 0)
         self._failures[sha256] = count + 1
         seconds = RETRY_SECONDS[min(count, len(RETRY_SECONDS) - 1)]

@@ -74,7 +74,8 @@ def wanted_images(
             continue
         reason: tuple[Priority, str] | None = None
         if any(node in image.damaged_on for image in records):
-            # If the node never had a replica, the VM's worker fetches the image.
+            # This branch only repairs a replica. If a VM needs an image that the node never had,
+            # the VM's worker fetches the image.
             reason = Priority.REPLICA, "the local replica is damaged or missing"
             if (user := image_users_on(state, node).get(sha256)) is not None:
                 vm_name = describe_vm(state, user)
@@ -120,7 +121,8 @@ def explicit_demand(
 def predict_images(state: ClusterState, node: str) -> dict[str, str]:
     """Return the images that a node will probably need, with the reason, by SHA-256.
 
-    These are the newest versions of the images that guests were recently started from on the node.
+    If guests on the node were recently started from an image, the newest version of that image is
+    predicted.
     """
     predicted: dict[str, str] = {}
     if not state.image_rules.predict:

@@ -55,7 +55,10 @@ class ImageReplicaPorts:
 
 
 class ImageReplicas:
-    """The only code that may fetch a replica, or remove the replica of a recorded image."""
+    """Fetches and removes this node's image replicas.
+
+    No other code may fetch a replica, or remove the replica of an image that has a record.
+    """
 
     def __init__(self, ports: ImageReplicaPorts) -> None:
         self._ports = ports
@@ -85,8 +88,8 @@ class ImageReplicas:
             `ImageMover.fetch`.
         """
         async with AsyncExitStack() as stack:
-            # Below this feature level (version of the log's commands) a fetched replica cannot be
-            # recorded, so only an image that is already here can be used.
+            # Below PLACING_LEVEL, the log has no command that records a fetched replica. Only an
+            # image that is already on this node can be used.
             if self._ports.state().level < PLACING_LEVEL:
                 yield await stack.enter_async_context(self._ports.images.hold(sha256))
                 return

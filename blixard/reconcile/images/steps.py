@@ -47,7 +47,10 @@ class Hold(Value, frozen=True):
 
 
 class Claim(Value, frozen=True):
-    """Take the file exclusively until the protocol ends. The result is False if it is held."""
+    """Take the file exclusively until the protocol ends.
+
+    The result is False if the file cannot be claimed because it is in use.
+    """
 
     sha256: str
 
@@ -86,8 +89,8 @@ def hold_replica(
 ) -> Generator[Step, Any, str]:
     """Hold a replica on this node, fetching it if necessary, and return its manifest's digest.
 
-    A newly imported image may need the fetch too. If other nodes already have the same content,
-    this node may evict the file before the import is recorded.
+    Even a newly imported image may have to be fetched. If other nodes already have the same
+    content, this node may evict the file before the import is recorded.
 
     :raises BlixardError: if the image cannot be fetched.
     """
@@ -104,7 +107,7 @@ def add_replica(node: str, sha256: str, priority: Priority) -> Steps:
 
 
 def record_replica(node: str, sha256: str) -> Steps:
-    """Record a replica in the cluster, unless it has been removed since it was seen."""
+    """Record this node's replica in the cluster, if the file still exists."""
     if (manifest := (yield Hold(sha256))) is not None:
         yield from _record_held_replica(node, sha256, str(manifest))
 

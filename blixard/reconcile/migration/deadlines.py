@@ -54,7 +54,7 @@ class Stopwatch:
         self._since: dict[Hashable, tuple[object, float]] = {}
 
     def unchanged_for(self, key: Hashable, value: object, now: float) -> float:
-        """Return the seconds since the first of the consecutive calls that passed this value."""
+        """Record `value` for `key`, and return for how many seconds the value has been the same."""
         known = self._since.get(key)
         if known is None or known[0] != value:
             known = self._since[key] = value, now
@@ -94,7 +94,8 @@ def queued_progress_key(
 ) -> tuple[object, ...]:
     """Like `progress_key`, but the value also changes when a migration ahead in the queue advances.
 
-    :param cluster_limit: whether migrations to other targets can be ahead of it too.
+    :param cluster_limit: whether a cluster-wide limit applies. Migrations to other targets can then
+        be ahead in the queue too.
     """
     if migration.state is not _S.PREPARING:
         return progress_key(migration)
@@ -144,7 +145,7 @@ def expiry_command(
 
 
 def awaited_node(state: ClusterState, migration: OperationRecord) -> str:
-    """Return the node without which a migration can neither continue nor end, or ''."""
+    """Return the node that must respond before the migration can continue or end, or ''."""
     if migration.ended or not migration.may_have_left:
         return ""
     node = migration.target if migration.state is _S.COMPLETING else migration.source
@@ -192,7 +193,10 @@ def _lost_host_remedy(state: ClusterState, migration: OperationRecord, node: str
 
 
 def _unreachable_reason(state: ClusterState, migration: OperationRecord) -> str:
-    """Return why a required node is unreachable. The source is required until the permit moves."""
+    """Return why a node that the migration needs is unreachable, or ''.
+
+    The target is always needed. The source is needed until the run permit moves to the target.
+    """
     source = "" if migration.state is _S.COMPLETING else unreachable_reason(state, migration.source)
     return unreachable_reason(state, migration.target) or source
 

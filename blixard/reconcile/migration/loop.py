@@ -169,7 +169,7 @@ class _Participant:
         """Start the process that tunnels the migration's data while the target prepares."""
         operation, _ = self._current_records()
         if operation is not None and operation.state is OperationState.PREPARING:
-            with suppress(BlixardError):  # Opening the tunnel reports the error later.
+            with suppress(BlixardError):  # Any error is reported when the tunnel is opened.
                 await self._ports.tunnels.prestart()
 
     async def _run(self) -> None:
@@ -217,7 +217,8 @@ class _Participant:
             if operation is None:
                 return True
             if operation.overdue is not UNSET:
-                self._release_slot()  # The wait may be long, and must not block other migrations.
+                # An overdue migration may last long, and must not block other migrations.
+                self._release_slot()
             if next_step(operation, vm, self._ports.vms.node) is Step.NOTHING:
                 return operation.ended
             # The VM's worker, or another of its operations, may still be executing an older step.

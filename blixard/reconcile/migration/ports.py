@@ -39,9 +39,9 @@ class MigrationPorts:
     """The dependencies of the migration loop.
 
     `vms` holds the VM loop's dependencies, and `migration_backend` is the hypervisor's migration
-    interface. `concurrency` limits concurrent incoming migrations. `cluster_concurrency` makes an
-    incoming migration wait while that many older ones are active in the cluster. `mib_per_second`
-    limits the bandwidth. For `cluster_concurrency` and `mib_per_second`, 0 means unlimited.
+    interface. `concurrency` limits concurrent incoming migrations. An incoming migration also waits
+    while `cluster_concurrency` older migrations are active in the cluster. `mib_per_second` limits
+    the bandwidth. For `cluster_concurrency` and `mib_per_second`, 0 means unlimited.
     `stop_timeout_seconds` is how long a guest may take to shut down for a migration with restart.
     """
 

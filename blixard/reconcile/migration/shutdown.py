@@ -22,8 +22,8 @@ async def shut_down(
 ) -> bool:
     """Press the power button until the guest is off. Return False if it does not shut down.
 
-    A button press cannot be undone. Even if the guest should stay on after all, this function waits
-    for the shutdown, so that the caller can start the guest again.
+    A button press cannot be undone. This function therefore waits for the shutdown even if
+    `is_wanted` becomes False. The caller can then start the guest again.
 
     :param timeout_seconds: the maximum number of seconds to wait.
     :param is_wanted: returns whether the guest should still be shut down.

@@ -56,7 +56,7 @@ ABORT_SECONDS = 5.0
 """How long each stage of an abort may take before the next, more forceful stage begins."""
 ABORT_RETRY_SECONDS = 0.2
 STALLED_SECONDS = 15.0
-"""After this long without data sent, the operation's message reports the stall."""
+"""If no data is sent for this long, the operation's message reports a stall."""
 _STAGE_MESSAGES = {
     MigrationStage.STARTING: "starting QEMU on the target",
     MigrationStage.DISKS: "copying disks",
@@ -281,8 +281,9 @@ class MigrationSource:
 
         This task is cancelled when `send` returns.
 
-        An abort waits for both QEMU processes. Closing the tunnel frees the source from a target
-        that hangs. If the source's own QEMU hangs, `limit` ends the wait for the hypervisor.
+        An abort waits for both QEMU processes. If the target hangs, closing the tunnel stops the
+        source from waiting for it. If the source's own QEMU hangs, `limit` ends the wait for the
+        hypervisor.
         """
         await self._wait_for_abort_request()
         with suppress(TimeoutError):
@@ -295,7 +296,8 @@ class MigrationSource:
         _log.warning(
             "migration abort had no effect, closing the tunnel", operation=self._operation.id
         )
-        # An offline transfer needs no QEMU, and must not be interrupted while it undefines the VM.
+        # Set the timeout only for a live migration. An offline transfer does not wait for QEMU, and
+        # must not be interrupted while it undefines the VM.
         if self._operation.way is MigrationWay.LIVE:
             limit.reschedule(asyncio.get_running_loop().time() + ABORT_SECONDS)
         await run_uninterrupted(tunnel.close())
@@ -313,8 +315,8 @@ class MigrationSource:
             await asyncio.sleep(LEADER_CHECK_SECONDS / 2)
             has_leader = await self._has_leader()
             if has_leader is not had_leader:
-                # `had_leader` is unchanged after an error, so the call is retried. Otherwise the
-                # switchover could stay forbidden forever.
+                # If updating the limits fails, `had_leader` stays unchanged, so the update is
+                # retried. Without the retry, the switchover could stay forbidden forever.
                 with suppress(BlixardError):
                     limits = self._limits(may_switch=has_leader)
                     await self._ports.migration_backend.set_migration_limits(self._vm.uuid, limits)
@@ -397,7 +399,10 @@ class MigrationSource:
         await self._end_on_source(state, self._abort_reason() or "the migration was aborted")
 
     async def _end_on_source(self, state: OperationState, reason: str) -> None:
-        """End the migration with the VM here. Restart the guest if the attempt stopped it."""
+        """End the migration and keep the VM on this node.
+
+        If the migration attempt stopped the guest, the guest is started again.
+        """
         vm = self._latest_vm()
         if not vm.deleting and vm.power is Power.RUNNING:
             if await self._has_crashed():

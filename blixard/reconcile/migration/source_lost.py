@@ -20,7 +20,7 @@ from blixard.reconcile.vm.plan import is_off
 async def has_ended_after_transfer(
     ports: ReconcilePorts, operation: OperationRecord, vm: VmRecord
 ) -> bool:
-    """Return whether the guest ended here after its complete transfer, and wrote nothing since.
+    """Return whether the source's guest is off and has written nothing since its transfer.
 
     The source's hypervisor resumes its guest only after several seconds without an answer, while
     the target reports the arrival after one second. A write that is newer than that report

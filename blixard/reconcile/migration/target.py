@@ -33,9 +33,9 @@ from blixard.state.vm.addresses import drop_unusable_addresses
 _log = structlog.get_logger(__name__)
 
 PERMIT_WAIT_SECONDS = 1.0
-"""How long a fully transferred guest waits for its run permit before the target reports this.
+"""How long the target waits for the run permit before it reports that the guest has arrived.
 
-The permit usually arrives at once, and each report is a log entry.
+The permit usually arrives at once, so waiting usually saves the log entry for the report.
 """
 
 
@@ -81,8 +81,8 @@ class MigrationTarget:
     async def admit(self, operation: OperationRecord) -> bytes:
         """Return the encoded offer, which tells the source where and how to send the VM.
 
-        Each preparation is offered only once, because data from an earlier attempt would remain
-        visible in the disks.
+        Each preparation is offered only once. If a second attempt reused the prepared disks, data
+        from the first attempt would remain visible in them.
 
         :raises BlixardError: UNAVAILABLE if this node must prepare again.
         """

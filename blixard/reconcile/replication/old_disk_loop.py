@@ -33,7 +33,7 @@ _log = structlog.get_logger(__name__)
 RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
 """How long to wait after the first failure, the second, and so on."""
 REPORT_SECONDS = 1.0
-"""How long a split-brain guest is left running so that it can be reported first."""
+"""How long to wait for the report of a split brain before the guest is stopped anyway."""
 
 
 class OldDiskLoop:
@@ -103,8 +103,8 @@ class OldDiskLoop:
         await ports.read_index()
         if not self._is_awaited(old_disk):
             return
-        # Stop the guest before taking the lock too, because a migration may hold the lock for a
-        # long time.
+        # Do not wait for the VM's lock before stopping the guest, because a migration may hold the
+        # lock for a long time.
         await self._destroy_guest(old_disk)
         async with ports.vm_locks.lock(old_disk.vm):
             await self._destroy_guest(old_disk)

@@ -46,14 +46,17 @@ def is_current(vm: VmRecord, replica: StandbyRecord) -> bool:
 def is_update_suspended(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -> bool:
     """Return whether updates of a replica are suspended.
 
-    They are if the replica is current, if the VM's disks are damaged and would overwrite it, or if
-    the replica node still lacks the base image.
+    Updates are suspended in three cases: the replica is current; the VM's disks are damaged, so an
+    update would copy the damage; or the replica node still lacks the base image.
     """
     return is_current(vm, replica) or bool(known_damage(vm)) or lacks_image(state, vm, replica.node)
 
 
 def replica_error_after(replica: StandbyRecord, failure: str) -> str:
-    """Return a replica's error after a failed update. Damage stays visible until the rebuild."""
+    """Return the error to record for a replica after a failed update.
+
+    An error that reports damage stays visible until the replica is rebuilt.
+    """
     if replica.is_damaged and not failure.startswith((DAMAGED, FULL)):
         return f"{DAMAGED}, and has not been rebuilt yet: {failure}"
     return failure
@@ -76,7 +79,10 @@ def update_trigger(vm: VmRecord) -> tuple[object, ...]:
 
 
 def is_report_urgent(reported: Sequence[StandbyRecord], current: Sequence[StandbyRecord]) -> bool:
-    """Return whether the replicas changed in more than age or error, and need a report at once."""
+    """Return whether a change to the replicas must be reported at once.
+
+    A change is not urgent if it affects only the age or the error of a replica.
+    """
 
     def significant_fields(replica: StandbyRecord) -> tuple[object, ...]:
         return replica.node, replica.is_whole, replica.epoch, replica.at_rest, replica.volumes

@@ -39,8 +39,8 @@ REPORT_SECONDS = 10.0
 _REPORT_AFTER_CONFLICTS = 3
 """The number of consecutive conflicts after which an error is reported.
 
-A transfer that yields to other work on the disks resumes promptly, so a conflict matters only if
-the transfer makes no progress.
+A conflict means that other work on the disks interrupted the transfer. The transfer resumes
+promptly, so conflicts matter only if the transfer makes no progress.
 """
 _EARLY_RETRIES_MAX = 4
 """The maximum number of early retries when a checkpoint lacks a newly attached volume.
@@ -163,7 +163,8 @@ class Replicator:
             self._replica_states.setdefault(node, _ReplicaState())
         wake_at = self._start_due_updates(vm)
         if not nodes:
-            # End the chains first. Once the report lists no replica, this replicator may be closed.
+            # Delete the unused checkpoint chains before reporting, because this replicator may be
+            # closed as soon as a report lists no replica.
             await self._delete_unused_chains(vm, nodes)
         wake_at = min(
             wake_at, await self._report(vm, [self._latest_record(vm, node, size) for node in nodes])
@@ -181,7 +182,7 @@ class Replicator:
         if interval != self._interval_seconds:
             self._tick, self._interval_seconds = now, interval
         elif now >= self._tick + interval:
-            # Keep a fixed rhythm, unless a complete interval was missed.
+            # Keep the updates on a fixed schedule, unless a complete interval was missed.
             self._tick = self._tick + interval if now < self._tick + 2 * interval else now
         for node, replica_state in self._replica_states.items():
             if vm.standby_on(node) is None:
@@ -191,7 +192,8 @@ class Replicator:
                 replica_state.served_request = self._flush_requests
                 continue
             if unreachable_since(self._ports.vms.state(), node):
-                # Count the flush as served, so that a stop does not wait for an unreachable node.
+                # Count the `send_last_changes` request as served, so that stopping a guest or the
+                # daemon does not wait for an unreachable node.
                 replica_state.served_request = self._flush_requests
             wake_at = min(wake_at, self._tick + interval)
             if replica_state.task is not None:
@@ -386,7 +388,7 @@ def _with_checkpoint(
 
 
 def _is_size_unknown(vm: VmRecord) -> bool:
-    """Return whether the VM has no complete replica from which to take the size."""
+    """Return whether a replica's size is unknown, because the VM has no complete replica yet."""
     return not any(replica.is_whole for replica in vm.kept_standbys)
 
 

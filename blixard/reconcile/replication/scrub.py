@@ -1,7 +1,7 @@
-"""Verifies the replicas that this node keeps: at daemon start, periodically, and on suspicion.
+"""Verifies this node's replicas at daemon start, periodically, and when damage is suspected.
 
-A replica is locked for one slice at a time, so replication continues during a long scrub. The
-replicas that are due take turns, so a large replica does not delay the others.
+A scrub runs in short steps and unlocks the replica between steps, so replication continues during a
+long scrub. The replicas that are due take turns, so a large replica does not delay the others.
 
 A scrub reads a whole replica and compares each block with its checksum.
 """
@@ -25,7 +25,10 @@ SLICE_BYTES = 64 << 20
 BUSY_RETRY_SECONDS = 2.0
 """The retry interval while a transfer is using the replica."""
 RETRY_SECONDS = 600.0
-"""The retry interval after a check that could not run. New replicas are also found this often."""
+"""The retry interval after a check that could not run.
+
+The scrubber also looks for new replicas at this interval.
+"""
 
 _log = structlog.get_logger(__name__)
 

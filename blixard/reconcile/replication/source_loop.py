@@ -24,7 +24,7 @@ from blixard.reconcile.vm.plan import is_off
 _log = structlog.get_logger(__name__)
 
 LAST_CHANGES_SECONDS = 20.0
-"""How long the stop of a guest or of the daemon waits for the last changes to be replicated."""
+"""How long to wait for the last changes to be replicated when a guest or the daemon stops."""
 GUEST_SHUTDOWN_SECONDS = 30.0
 """How long guests get to shut down before their host does.
 
@@ -84,15 +84,16 @@ class ReplicationSourceLoop:
         `close` sends those last writes. This method reads the hypervisor's events, so all other
         readers must have stopped.
         """
-        # Send now as well, because the replica nodes may be shutting down too.
+        # Also send the changes before the guests shut down, because the replica nodes may be
+        # shutting down too.
         await self._send_all_last_changes()
         wakeups = {uuid: asyncio.Event() for uuid in self.guests_to_shut_down()}
         event_task = spawn(
             self._wake_on_events(wakeups), name="protect", on_failure=self._on_failure
         )
         try:
-            # Shut the guests down concurrently, so that one that hangs or fails does not keep the
-            # last writes of the others from being sent.
+            # Shut the guests down concurrently, so that the last writes of the other guests are
+            # still sent if one guest hangs or fails.
             await asyncio.gather(
                 *(self._shut_down(uuid, wakeup) for uuid, wakeup in wakeups.items())
             )
@@ -125,7 +126,8 @@ class ReplicationSourceLoop:
         try:
             async with asyncio.timeout(GUEST_SHUTDOWN_SECONDS):
                 observed = await backend.observe(uuid)
-                # A paused guest writes nothing, and would have to resume to see the power button.
+                # Shut down only a running guest. A paused guest writes nothing, and cannot react to
+                # the power button.
                 if observed is None or observed.state is not DomainState.RUNNING:
                     return
                 await backend.shutdown(uuid)

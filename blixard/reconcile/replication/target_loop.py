@@ -104,7 +104,8 @@ class ReplicationTargetLoop:
             return
 
         async def check_permit() -> None:
-            # Without quorum, use the local state: the permit cannot move to another node either.
+            # Without quorum, use the local state, because the run permit cannot move to another
+            # node until quorum returns.
             with suppress(BlixardError):
                 await self._catch_up()
             self._check_permit(peer, uuid, epoch)
@@ -161,7 +162,8 @@ class ReplicationTargetLoop:
         store = self._ports.replicas
         unassigned = [uuid for uuid in await store.uuids() if not self._is_assigned(uuid)]
         if unassigned:
-            # A state that is still replaying the log may not list a needed replica yet.
+            # Catch up with the log before removing replicas. While the log is being replayed, the
+            # state may not list a needed replica yet.
             await self._catch_up()
         for uuid in unassigned:
             if not self._is_assigned(uuid):

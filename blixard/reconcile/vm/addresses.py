@@ -1,7 +1,7 @@
 """Decides which addresses a node must assign to a VM's interfaces on the `nat` network. Pure.
 
-Most interfaces get their address when they are created. This module covers the rest: addresses that
-a guest leased before the cluster managed addresses, and VMs that came from a node with another
+Most interfaces get their address when they are created. This module covers the rest: guests whose
+DHCP lease predates the cluster's address management, and VMs that came from a node with another
 subnet.
 
 `nat` is the built-in network on which each node connects its guests through NAT.
@@ -59,7 +59,7 @@ def _choose_address(
 
     :param leased: the guest's DHCP leases by MAC address; None while the guest is off.
     """
-    unmanaged = nic.address is UNSET  # The interface is from before the cluster managed addresses.
+    unmanaged = nic.address is UNSET  # The interface predates address management.
     if unmanaged and leased is not None:
         lease = leased.get(nic.mac, "")
         if not lease:

@@ -28,13 +28,15 @@ ReportCallback = Callable[[VmRecord, VmReport], Awaitable[None]]
 async def clone_disks(
     ports: ReconcilePorts, record: VmRecord, report: ReportCallback, is_closing: Callable[[], bool]
 ) -> None:
-    """Copy the disks and propose `CloneMade`. A crash in between does not repeat the copy.
+    """Copy the disks and propose `CloneMade`.
+
+    If the daemon crashes between those two steps, the copy is not repeated.
 
     The copy ends early if the clone is deleted or `is_closing` returns True.
 
-    :raises BlixardError: FAILED_PRECONDITION if the source is gone, or if it is running or has
-        snapshots although the clone is a plain copy of the disk file. Errors of the hypervisor's
-        copy are passed on.
+    :raises BlixardError: FAILED_PRECONDITION if the source is gone. A plain copy of the disk file
+        also fails with that code if the source is running or has snapshots. Errors of the
+        hypervisor's copy are passed on.
     """
     assert isinstance(record.clone_of, str)
     source = ports.state().vms.get(record.clone_of)

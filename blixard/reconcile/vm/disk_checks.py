@@ -67,7 +67,9 @@ async def report_damage(
 
 
 async def check_before_start(ports: ReconcilePorts, vm: VmRecord) -> None:
-    """Refuse to start a guest on a damaged disk, because replication would overwrite its replica.
+    """Refuse to start a guest on a damaged disk.
+
+    If the guest started, replication would copy the damage to the VM's replica.
 
     A VM without a replica starts in any case, since it has nothing better to start from.
 
@@ -93,7 +95,7 @@ def is_suspect(vm: VmRecord) -> bool:
 
 
 async def check_suspects(ports: ReconcilePorts) -> None:
-    """Check each suspect VM once for each time that it goes off. Runs until it is cancelled."""
+    """Check the disks of each suspect VM once after every stop. Runs until cancelled."""
     suspects = LocalVms(ports.node, is_suspect)
     checked: dict[str, str] = {}
     async for _ in ports.watch(lambda: (ports.state().vms,)):

@@ -1,4 +1,4 @@
-"""Builds the domain definition that a backend runs from a VM's record. Pure."""
+"""Converts a VM's record to the domain definition for a hypervisor backend. Pure."""
 
 from __future__ import annotations
 

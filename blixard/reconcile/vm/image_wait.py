@@ -12,7 +12,7 @@ from blixard.reconcile.vm.image_progress import ImageProgressReporter, ReportCal
 
 
 class ImageWaiter:
-    """The image wait of one VM's worker. `report` is called with the transfers' progress."""
+    """Waits for images on behalf of one VM's worker. `report` receives the transfer progress."""
 
     def __init__(self, uuid: str, ports: ReconcilePorts, report: ReportCallback) -> None:
         self._uuid = uuid

@@ -1,4 +1,4 @@
-"""Keeps a node's run permit files in line with the state. A node starts only VMs it owns.
+"""Keeps a node's run permit files in line with the state. A node starts only its own VMs.
 
 A run permit is the fencing token (node and epoch) that allows one node to run a VM.
 """

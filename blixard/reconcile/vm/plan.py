@@ -299,7 +299,10 @@ def reset_report(record: VmRecord, observed: Observation, console_offset: int) -
 
 
 def has_power_mismatch(record: VmRecord, observed: Observation) -> bool:
-    """Return whether the VM differs from its requested power state after the worker gave up."""
+    """Return whether the VM's power request is still unfulfilled.
+
+    The worker calls this function after it has given up on the request.
+    """
     if record.action is PowerAction.REVERT:
         return True
     if observed.state is not DomainState.RUNNING:
@@ -323,7 +326,8 @@ def boot_report(record: VmRecord, observed: Observation, console_offset: int) ->
 def failure_report(record: VmRecord, message: str) -> VmReport:
     """Return the report for a request that was given up, with the reason.
 
-    A guest that is on as requested is not marked as failed: it only could not apply a change.
+    A VM is not marked as failed if its guest is on as requested. In that case only a change to the
+    guest has failed.
     """
     on = record.report.state in {VmState.RUNNING, VmState.PAUSED}
     if record.settled and on:

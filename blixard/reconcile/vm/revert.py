@@ -1,9 +1,10 @@
 """Reverts a VM to a snapshot exactly once, using two power generations.
 
 First the worker marks the domain with the request's generation, and reports the first generation as
-done. The revert then replaces the domain's definition, which removes the mark. After a crash, if
-the first generation is reported, a missing mark shows that the revert has happened. The revert is
-therefore never repeated. A repeat would discard the guest's work since the first revert.
+done. The revert then replaces the domain's definition, which removes the mark. After a crash, the
+worker knows that the revert has happened if the first generation is reported as done and the mark
+is missing. The revert is therefore never repeated. A repeat would discard the guest's work since
+the first revert.
 
 A VM's power generation is a counter that increases with each power request.
 """

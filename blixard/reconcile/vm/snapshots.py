@@ -1,8 +1,8 @@
 """Plans and executes the snapshot work for one VM.
 
 The worker takes one step at a time, and the hypervisor's snapshot list shows how far an interrupted
-step got. A snapshot that is recorded as CREATING and exists was taken. A snapshot that is recorded
-as DELETING and does not exist was removed.
+step got. If the record says CREATING and the snapshot is in the list, the snapshot was taken. If
+the record says DELETING and the snapshot is not in the list, the snapshot was removed.
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ def _next_action(
 
 
 def is_due_when_settled(record: VmRecord) -> bool:
-    """Return whether a snapshot waits for the power change that is about to be reported as done."""
+    """Return whether a snapshot becomes due once the pending power change is reported as done."""
     creating = (snapshot.state is SnapshotState.CREATING for snapshot in record.kept_snapshots)
     return not record.settled and any(creating)
 
@@ -153,7 +153,7 @@ class SnapshotReconciler:
             except BlixardError as error:
                 if error.code in TRANSIENT_CODES:
                     raise
-                # A snapshot that cannot be removed still exists.
+                # After a failed deletion the snapshot still exists, so it returns to READY.
                 state = SnapshotState.FAILED if taking else SnapshotState.READY
                 _log.error("snapshot step failed", snapshot=snapshot.name, error=str(error))
                 await self._report(snapshot, _with_error(snapshot, state, error))

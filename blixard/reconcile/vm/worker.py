@@ -99,7 +99,10 @@ class NextRound(NamedTuple):
 
 
 class VmWorker:
-    """Reconciles one VM until closed. `wake` wakes it; wake-ups during a round count as one."""
+    """Reconciles one VM until closed.
+
+    Several calls of `wake` during a round cause only one more round.
+    """
 
     def __init__(
         self, uuid: str, ports: ReconcilePorts, *, on_failure: Callable[[BaseException], None]
@@ -232,7 +235,7 @@ class VmWorker:
     async def _check_and_execute(
         self, step: Step, record: VmRecord, observed: Observation | None
     ) -> None:
-        # Done before taking a concurrency slot, because fetching an image can take a long time.
+        # Fetch the images before taking a concurrency slot, because a fetch can take a long time.
         if step in _STEPS_NEEDING_IMAGE:
             await check_root_disk_exists(self._ports, record)
             if step is not Step.DEFINE and observed is not None and is_off(observed):
@@ -250,7 +253,7 @@ class VmWorker:
         if step in STEPS_NEEDING_PERMIT:
             require_permit(self._ports, self._uuid)
         if step is Step.SHUTDOWN:
-            # Recorded first, because a call that fails may still have pressed the button.
+            # Record the button press first, because `shutdown` may press the button and then fail.
             self._stopping = after_button_press(record, self._stopping, time.monotonic())
             await backend.shutdown(self._uuid)
         elif step is Step.REMOVE:
@@ -328,7 +331,7 @@ class VmWorker:
         return tuple(disks)
 
     async def _grow_volumes(self, record: VmRecord) -> None:
-        """Grow volumes back to their recorded size, after a revert undid a later resize."""
+        """Grow volumes back to their recorded size, because a revert can undo a resize."""
         for disk in record.spec.disks:
             volume = self._ports.state().volumes.get(disk.volume)
             if volume is not None:
@@ -359,7 +362,8 @@ class VmWorker:
             and observed.name == substitute_name(record)
             and can_rename(record, observed)
         ):
-            # The VM's own name may be free by now. If not, the substitute is good enough.
+            # Try to give the domain the VM's own name, which may be free by now. If the rename
+            # fails, the domain keeps its substitute name.
             with suppress(BlixardError):
                 await self._ports.backend.rename(self._uuid, record.name)
         offset = await self._mark_boot()
@@ -386,7 +390,8 @@ class VmWorker:
     async def _reset(self, record: VmRecord) -> None:
         """Reset the guest.
 
-        After a crash before the report, the reset is repeated, because QEMU keeps no record of it.
+        If the daemon crashes before it reports the reset, the guest is reset again, because QEMU
+        keeps no record of a reset.
         """
         offset = await self._mark_boot()
         await self._ports.backend.reset(self._uuid)
@@ -446,7 +451,7 @@ class VmWorker:
                 await self._snapshots.record_revert_failure(record, error)
                 await self._report(record, revert_failed_report(record, str(error)))
         except BlixardError as report_error:
-            # Do not give up until the failure can be reported, or no user would see it.
+            # Keep retrying until the failure has been reported, so that users see the failure.
             return await self._schedule_retry(record, report_error)
         failed_before = self._failed_revision == record.revision
         self._failed_revision = record.revision

@@ -156,7 +156,10 @@ def added_usage(state: ClusterState, body: c.Body, level: int) -> tuple[str, Amo
 
 
 def _replica_mib(state: ClusterState, vm: VmRecord) -> int:
-    """Return the MiB charged for a VM's requested replicas. Each counts as much as the disks."""
+    """Return the MiB charged for a VM's requested replicas.
+
+    Each replica is charged the size of the VM's disks.
+    """
     if not vm.spec.protect.copies:
         return 0
     volumes = ((disk, state.volumes.get(disk.volume)) for disk in vm.spec.disks)
@@ -268,7 +271,7 @@ def _restore_usage(
 
 
 def _transfer_usage(state: ClusterState, vm: VmRecord, body: c.ChangeVm, level: int) -> Amounts:
-    """Return the usage that a transferred VM adds to its new tenant; zero if that is its owner."""
+    """Return the usage that a VM adds to its new tenant, or zero if the tenant is unchanged."""
     if body.tenant == vm.owner:
         return _ZERO_USAGE
     changed = replace(vm, spec=body.spec, cdrom_sha256=body.cdrom_sha256 or UNSET)

@@ -15,8 +15,8 @@ from blixard.state.outcome import Refused
 ENDED_RETENTION_MS = 30 * 24 * 3600 * 1000
 """How long an expired or revoked token stays listed.
 
-This is much longer than results of requests are stored, so a stored result never refers to a token
-that is gone.
+Request results are stored for a much shorter time, so a stored result never refers to a token that
+is gone.
 """
 
 
@@ -44,7 +44,7 @@ def check_name(tokens: Iterable[TokenRecord], name: str, now_ms: int) -> None:
     """
     for other in tokens:
         if (
-            other.name == name  # Tested first, because it usually decides.
+            other.name == name  # Tested first, because most names differ.
             and not other.revoked
             and (not other.expires_at_ms or now_ms < other.expires_at_ms)
         ):
@@ -61,8 +61,8 @@ def _prune_ended(state: ClusterState, existing: Iterable[TokenRecord], now_ms: i
 
     :param existing: all tokens in the state.
     :param now_ms: the time on the node that proposed the command. The state's clock is not used,
-        because it can stay ahead after following a wrong clock, and valid tokens would then look
-        expired.
+        because a node with a wrong clock may have moved it into the future. Valid tokens would then
+        appear to be expired.
     """
     tokens = state.tokens
     for token in existing:

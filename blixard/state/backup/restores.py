@@ -128,7 +128,7 @@ def fencing_audit_fields(before: ClusterState, body: c.ImportVm) -> tuple[str, .
 
 
 def inherit_revisions(state: ClusterState, old: VmRecord) -> ClusterState:
-    """Return the state in which the restored VM continues the counters of `old`.
+    """Return the cluster state with the restored VM's counters continuing from those of `old`.
 
     The counters are the revisions, the power generation and the epoch of the run permit (the
     fencing token that allows one node to run the VM).

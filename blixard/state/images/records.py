@@ -105,8 +105,8 @@ def drop(state: ClusterState, command: c.Command, body: c.DropImage) -> tuple[Cl
         named = command.level >= c.IMAGE_NAMES_LEVEL
         users = [vm for vm in users if named and (key, image.sha256) in vm.images]
     if users:
-        # A caller who may delete the image must not learn of other tenants' VMs on the same
-        # content.
+        # Other tenants' VMs can use the same content. Do not name those VMs, because permission to
+        # delete the image does not include seeing them.
         known = [vm for vm in users if image.owner in {vm.owner, SHARED}]
         vm_names = [vm.name for vm in known]
         listed = (

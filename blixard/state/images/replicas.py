@@ -1,8 +1,8 @@
-"""Rules for image replicas: where they should be, which nodes have one, and when one may go.
+"""Rules for image replicas: where they should be, where they are, and when they may be dropped.
 
 A replica is a node's copy of an image's content, whichever names the content has. The last complete
-replica is never dropped while the content has a name. Neither is a replica that a VM, or a VM's
-replica, on the same node needs.
+replica is never dropped while the content has a name. A node also keeps an image replica while a VM
+or a VM replica on that node needs the image.
 """
 
 from __future__ import annotations
@@ -128,8 +128,8 @@ def drop_blocker(state: ClusterState, sha256: str, node: str, confirmed: Iterabl
         return ""
     name = min(image.key for image in records)
     if (vm := image_users_on(state, node).get(sha256)) is not None:
-        # A caller who may change the image must not learn of other tenants' VMs on the same
-        # content.
+        # Another tenant's VM can use the same content. Do not name that VM, because permission to
+        # change the image does not include seeing the VM.
         visible = any(image.owner in {vm.owner, SHARED} for image in records)
         user = f"VM {vm.name}" if visible else "another tenant's VM"
         user = user if vm.node == node else f"the disk replica of {user}"

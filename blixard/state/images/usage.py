@@ -1,4 +1,4 @@
-"""Records which images guests were started from, where and when, to predict a node's needs.
+"""Counts the starts of guests by image and node, to predict which images a node will need.
 
 There is at most one record per image name and node. A record is removed with the last image of that
 name, or with the node.

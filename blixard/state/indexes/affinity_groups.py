@@ -19,7 +19,7 @@ _UNCONSTRAINED = PlacementSpec()
 
 
 class Group(NamedTuple):
-    """Identifies the VMs of one tenant that list the same name in the same placement field."""
+    """The key of a placement group: a tenant, a placement field, and a name in that field."""
 
     rule: str
     tenant: str

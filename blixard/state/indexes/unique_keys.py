@@ -1,4 +1,4 @@
-"""Helper for indexes of keys that should be unique to a VM: key -> UUIDs of the VMs with it."""
+"""Updates an index from keys to VM UUIDs, where each key should belong to only one VM."""
 
 from __future__ import annotations
 

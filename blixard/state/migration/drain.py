@@ -1,8 +1,9 @@
 """Rules for batch operations: draining a node, moving its VMs back, and rebalancing.
 
 The leader drives these operations, and leadership can change at any moment. Related facts therefore
-change atomically, in one command: a migration begins and its step becomes running; an operation is
-cancelled and no further step can begin; a drain completes and no guest runs on the node.
+change atomically. The command that begins a migration also marks its step as running. The command
+that cancels an operation also prevents further steps. The command that completes a drain also
+checks that no guest runs on the node.
 """
 
 from __future__ import annotations
@@ -102,7 +103,10 @@ def begin(state: ClusterState, command: c.Command, body: c.BeginPlan) -> RuleRes
 def _cordon_for_drain(
     state: ClusterState, command: c.Command, operation: OperationRecord
 ) -> ClusterState:
-    """Cordon the node to drain. An earlier cordon is kept and outlasts a cancelled drain."""
+    """Cordon the node that is to be drained.
+
+    If the node is already cordoned, that cordon is kept, even if the drain is later cancelled.
+    """
     if operation.source in state.cordons:
         return state
     state, _ = cordons.cordon(
@@ -131,7 +135,7 @@ def vms_needing_step(state: ClusterState, node: str) -> list[VmRecord]:
 
 
 def with_step_running(state: ClusterState, migration: OperationRecord) -> ClusterState:
-    """Return the state in which the step that a new migration belongs to is running.
+    """Mark the batch step of a new migration as running, and return the new cluster state.
 
     :raises Refused: CONFLICT if the step cannot begin yet, or can no longer begin.
     """
@@ -254,7 +258,10 @@ def uncordon(state: ClusterState, command: c.Command, body: c.UncordonNode) -> R
 
 
 def without_node(state: ClusterState, node: str) -> ClusterState:
-    """Return the state after a node is removed: a drain of the node or a move back to it fails."""
+    """Return the cluster state after a node is removed.
+
+    A batch operation fails if it was draining the node or moving VMs back to the node.
+    """
     operation = active_batch(state)
     if operation is None or node not in {operation.source, operation.target}:
         return state

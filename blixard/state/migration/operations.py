@@ -41,7 +41,9 @@ RuleResult = tuple[ClusterState, str]
 _S = OperationState
 
 _IN_FLIGHT_STATES = frozenset({_S.TRANSFERRING, _S.SWITCHING})
-"""States that share one `turn`, the counter that detects stale commands.
+"""The migration states between which a transition does not increase `turn`.
+
+`turn` is the counter that detects stale commands.
 
 The step to SWITCHING only reports that the guest is paused, and must not make another command
 stale. Otherwise the report that the guest has left could be refused, and the guest would stay
@@ -212,8 +214,8 @@ def expire(state: ClusterState, command: c.Command, body: c.ExpireOperation) -> 
     """End a migration that has missed a deadline, or mark it as overdue if that is not safe.
 
     The target removes its copy of the VM when a migration fails. Once the source has begun to send,
-    that copy may be the only one, so the migration is only marked. The source then aborts the
-    overdue migration and ends it.
+    that copy may be the only one, so the migration is only marked as overdue. The source then
+    aborts the overdue migration and ends it.
     """
     old = _require_migration(state, body.id)
     if old.ended or old.state is not body.seen or old.turns != body.turn:
@@ -296,7 +298,10 @@ def without_node(state: ClusterState, node: str) -> ClusterState:
 
 
 def fail_migration(state: ClusterState, operation: OperationRecord, reason: str) -> ClusterState:
-    """Return the state in which a migration has failed, regardless of its source and target."""
+    """Mark a migration as failed, and return the new cluster state.
+
+    The migration's source and target do not have to agree.
+    """
     return _end_operation(
         state,
         replace(
@@ -309,7 +314,7 @@ def fail_migration(state: ClusterState, operation: OperationRecord, reason: str)
 
 
 def cancel_cleanup(state: ClusterState, vm: str, node: str) -> ClusterState:
-    """Return the state in which no operation requires `node` to remove its files of the VM."""
+    """Cancel the pending removal of the VM's files on `node`, and return the new cluster state."""
     for operation in tuple(state.operations.values()):
         if operation.vm == vm:
             state = _without_leftover(state, operation, node)

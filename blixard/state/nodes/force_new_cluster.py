@@ -37,6 +37,9 @@ def with_single_member(state: ClusterState, name: str, member_id: int) -> Cluste
 
 
 def revoke_all_tokens(state: ClusterState) -> ClusterState:
-    """Return the state with all API tokens revoked, because a backup misses later revocations."""
+    """Return the state with all API tokens revoked.
+
+    A state backup may list a token as valid although the token was revoked after the backup.
+    """
     revoked = {key: replace(token, revoked=True) for key, token in state.tokens.items()}
     return replace(state, tokens=HashTrieMap(revoked))

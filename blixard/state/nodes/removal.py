@@ -1,4 +1,4 @@
-"""The data lost when a node is removed: VMs, volumes, images and replicas that only it has.
+"""Handles the VMs, volumes, images and replicas that are lost when their only node is removed.
 
 A VM's home is the node that the VM returns to after a drain.
 """

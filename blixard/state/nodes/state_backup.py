@@ -32,7 +32,7 @@ def extract_snapshot(content: bytes) -> bytes:
     digest, data = content[len(HEADER) : at], memoryview(content)[at + 1 :]
     if hashlib.sha256(data).hexdigest().encode() != digest:
         raise ValueError("the file is damaged or incomplete: its SHA-256 does not match")
-    return bytes(data)  # copied only now, so that a damaged file is in memory once
+    return bytes(data)  # Copy after the checks, so that a damaged file is never copied.
 
 
 def unpack(content: bytes) -> ClusterState:

@@ -86,8 +86,8 @@ def allowed_nodes(
     excluded: set[str] = set()
     for name in vm.spec.placement.apart:
         group = Group("apart", vm.owner, name)
-        # The VM itself must not exclude a node. It can be the group's only member just on its own
-        # node, so the members are listed only for that node.
+        # A node is excluded if another VM of the group is on it. Only the VM's own node needs a
+        # list of its members, because the group's entry for that node may be this VM itself.
         group_nodes = set(state.groups.get(group, _NO_MEMBERS))
         excluded |= {
             node

@@ -196,7 +196,7 @@ def _shortages(
     if node_load.is_on(vm, state.operations) if on is None else on:
         rules, load = state.placement_rules, state.loads.get(node, node_load.ZERO_LOAD)
         # For a VM that returns to its home node, ignore the capacity that is reserved for other
-        # returning VMs, so that the first to arrive gets it.
+        # returning VMs, so that the capacity goes to the VM that arrives first.
         if vm.home == node:
             load, own = _without_reservations(load), _without_reservations(own)
         limits, needs = guest_limits(rules, record), taken_of_host(vm)
@@ -259,7 +259,7 @@ def guest_limits(rules: PlacementRules, node: NodeRecord) -> Taken:
 def _disk_demand_mib(
     state: ClusterState, node: str, vm: VmRecord, extra_bytes: int
 ) -> tuple[int, int]:
-    """Return the MiB of files already bound for `node`, and the additional MiB that `vm` needs.
+    """Return the MiB that `node` is already due to receive, and the extra MiB that `vm` needs.
 
     An image that several VMs wait for is counted once.
     """

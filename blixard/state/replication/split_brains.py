@@ -22,7 +22,10 @@ from blixard.state.replication.old_disks import disks_using_space
 def report(
     state: ClusterState, command: c.Command, body: ReportSplitBrain
 ) -> tuple[ClusterState, str]:
-    """Mark the old disk as a split brain. The check of the proposer ensures that it exists."""
+    """Record a split brain in the old disk's record.
+
+    The record exists, because the check of the proposing node has already required it.
+    """
     old = state.old_disks[body.id]
     if old.split_brain_at_ms is UNSET:
         marked = replace(old, split_brain_at_ms=state.clock_ms)

@@ -58,7 +58,7 @@ def put(state: ClusterState, vm: VmRecord) -> ClusterState:
 def with_loads(
     state: ClusterState, old_loads: dict[str, node_load.Load], new_loads: dict[str, node_load.Load]
 ) -> ClusterState:
-    """Return the state after a VM's load changes although its record does not."""
+    """Return the state with a VM's load updated, for a change that is not in the VM's record."""
     return replace(state, **_load_fields(state, old_loads, new_loads))
 
 

@@ -53,7 +53,7 @@ def is_subnet_full(state: ClusterState, subnet: str) -> bool:
 
 
 def check(state: ClusterState, vm: VmRecord, old: Iterable[NicSpec]) -> None:
-    """Validate the VM's addresses that are not on its previous interfaces `old`.
+    """Validate the VM's new addresses. `old` holds the VM's previous interfaces.
 
     :raises Refused: CONFLICT if the subnet changed or an address was taken after it was chosen.
     """
@@ -72,7 +72,7 @@ def check(state: ClusterState, vm: VmRecord, old: Iterable[NicSpec]) -> None:
 
 
 def drop_unusable_addresses(state: ClusterState, vm: VmRecord) -> VmRecord:
-    """Return the record of a VM that has changed nodes, without addresses it cannot use there.
+    """Return the VM's record without the addresses that the VM cannot use on its new node.
 
     The new node then assigns replacements.
     """

@@ -145,7 +145,10 @@ def change_blocker(state: ClusterState, vm: VmRecord, body: c.ChangeVm) -> str:
 
 
 def is_being_read(state: ClusterState, source: VmRecord) -> bool:
-    """Return whether a clone with `cloning` needs the VM's volumes and snapshots unchanged."""
+    """Return whether a pending clone requires the VM's volumes and snapshots to stay unchanged.
+
+    Only clones whose record has `cloning` set have that requirement.
+    """
     return pending_clones(state, source) != pending_clones(state, source, plain=True)
 
 
@@ -159,7 +162,10 @@ def check_not_being_read(state: ClusterState, source: VmRecord) -> None:
 
 
 def volume_awaits_clone(state: ClusterState, volume: str) -> bool:
-    """Return whether a clone will copy the volume's file, so it must not be created empty."""
+    """Return whether the volume gets its file from a clone's copy.
+
+    No empty file may be created for such a volume.
+    """
     clones = (state.vms[uuid].cloning for uuid in state.clones)
     return any(cloning is not UNSET and volume in cloning.volumes for cloning in clones)
 

@@ -172,7 +172,10 @@ def _new_user_data(vm: VmRecord, command: c.Command, given: Sealed | None) -> Se
 
 
 def _cdrom_sha256(vm: VmRecord, body: c.ChangeVm) -> str | UnsetType:
-    """Return the SHA-256 of the CD-ROM image. An unchanged image name keeps its content."""
+    """Return the SHA-256 of the CD-ROM image.
+
+    If the image's name is unchanged, the VM keeps the SHA-256 that it already has.
+    """
     return vm.cdrom_sha256 if body.spec.cdrom == vm.spec.cdrom else body.cdrom_sha256 or UNSET
 
 
@@ -191,7 +194,10 @@ def _with_new_name(state: ClusterState, vm: VmRecord, name: str) -> VmRecord:
 
 
 def _is_immutable(field: Field, vm: VmRecord, command: c.Command, body: c.ChangeVm) -> bool:
-    """Return whether the command may not change the field. `disk_mib` requires `disk_bytes`."""
+    """Return whether the command is forbidden to change the field.
+
+    A command can change `disk_mib` only if it also sets `disk_bytes`.
+    """
     if field.changes_from_level > command.level or (
         field.name == "disk_mib" and not body.disk_bytes
     ):

@@ -145,8 +145,8 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVmSnapshot) ->
 def volume_change_blocker(vm: VmRecord, spec: VmSpec) -> str:
     """Return why the VM's volumes may not change to those of `spec`, or '' if they may.
 
-    Snapshots include the attached volumes. A revert would take back a volume that may belong to
-    another VM by then.
+    Snapshots include the attached volumes. A revert would therefore reattach a detached volume,
+    which may belong to another VM by then.
     """
     if not vm.kept_snapshots or _attachments(vm.spec) == _attachments(spec):
         return ""

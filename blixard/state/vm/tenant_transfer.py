@@ -1,7 +1,8 @@
 """Transfers a VM to another tenant.
 
-The VM's volumes are transferred with it. So are the old tenant's images that no other VM needs,
-because the new tenant could not see them otherwise. Images that other VMs need stay.
+The VM's volumes are transferred with it. The VM's images that belong to the old tenant are
+transferred too, so that the new tenant can see them. An image stays with the old tenant if another
+VM needs it.
 """
 
 from __future__ import annotations
