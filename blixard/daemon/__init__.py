@@ -11,7 +11,7 @@ A start proceeds as follows:
 3. `blixard.daemon.joining` completes a pending cluster change, or joins a cluster if configured.
 4. `Node.open` starts the consensus engine, and reads the node's identity from the engine's log.
 5. `PeerConnections` connects to the other nodes, and the TLS listeners open.
-6. When the node has the state, `NodeRuntime` builds the pipeline and starts the cluster loops.
+6. Once the cluster state is loaded, `NodeRuntime` builds the pipeline and starts the cluster loops.
 7. When the hypervisor is available, `NodeRuntime` registers the node and starts the VM loops.
 
 Stopping the daemon leaves guests running. The exception is a host shutdown, during which the daemon

@@ -27,7 +27,8 @@ RETRY_SECONDS = 1.0
 class ClusterSwitcher:
     """Implements `blixard.services.base.ports.ClusterSwitch`.
 
-    `staged` is set when the node must stop. The caller then calls `commit` and restarts the daemon.
+    The `staged` event is set when a change is ready. The owner of this object must then stop the
+    node, call `commit` and restart the daemon.
     """
 
     def __init__(self, node: Node) -> None:
@@ -42,8 +43,8 @@ class ClusterSwitcher:
         """Request admission to the cluster at `addresses`, and stage the new member's files."""
         from blixard.daemon.joining.joiner import Joiner  # noqa: PLC0415 - rarely needed
 
-        # Take the cluster ID from the log and not from the cluster state, because a host that was
-        # admitted but never served has no state.
+        # Take the cluster ID from the log, because the cluster state can still be empty. That is
+        # the case on a host that was admitted to a cluster but never received the state.
         old_cluster_id, previous_reason = (
             self._node.identity.cluster_id,
             self._node.not_ready_reason,
@@ -104,8 +105,8 @@ class ClusterSwitcher:
     def commit(self) -> None:
         """Commit the staged change after the node has stopped.
 
-        Joining another cluster is refused if the old cluster has gained data or other nodes since
-        the change was staged.
+        A join is checked again here. It is refused if data or other nodes were added to the old
+        cluster after the join was staged.
 
         :raises BlixardError: if the change is not made.
         """

@@ -29,8 +29,8 @@ RESTART = -1
 READY_DEADLINE_SECONDS = 10.0
 """How long a slow start may delay the READY notification to systemd.
 
-If the start takes less time, the daemon is already serving when systemd reports the unit as
-started.
+Normally READY is sent when the daemon starts serving. After this time, READY is sent even if
+startup is still waiting.
 """
 EXIT_CONFIG = 78  # EX_CONFIG of sysexits(3): systemd units can refuse to restart on it
 
@@ -59,7 +59,7 @@ def main() -> None:
     ) as runner:
         code = runner.run(_run(loaded))
     if code == RESTART:
-        # Keep the same process, so that the service manager sees no exit.
+        # Restart with exec, which keeps the process ID, so that the service manager sees no exit.
         os.execv(sys.executable, sys.orig_argv)  # noqa: S606 - re-executes the same command
     sys.exit(code)
 
@@ -151,8 +151,8 @@ def _load_settings(arguments: argparse.Namespace) -> LoadedSettings:
 async def _notify_ready_while_waiting(daemon: Daemon) -> None:
     """Report READY to the service manager although startup is still waiting.
 
-    libvirt or the other members may take hours to appear. Without READY the manager would kill the
-    daemon and start a new daemon, which would have to wait again.
+    Startup may have to wait for hours until libvirt or the other members are available. Without
+    READY the manager would kill the daemon and start a new daemon, which would have to wait again.
     """
     await daemon.listening.wait()
     await asyncio.sleep(READY_DEADLINE_SECONDS)

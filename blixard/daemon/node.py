@@ -47,7 +47,9 @@ def exit_on_crash(error: BaseException) -> None:
 
 
 class Node:
-    """The components that need only the settings. Call `open`, then `wait_for_state`.
+    """The parts of a node that can be built from its settings alone.
+
+    Call `open`, then `wait_for_state`.
 
     `not_ready_reason` says why the node does not serve yet, and is '' once it does. The /ready
     endpoint and systemd show this text.
@@ -141,7 +143,10 @@ class Node:
         await self.registration.obtain_state(self.report_waiting)
 
     async def wait_for_membership(self) -> None:
-        """Wait until the bootstrapping node is in the members table, so that hosts can join.
+        """Wait until the members table has an entry.
+
+        In a new cluster, other hosts can join only after the first node has added itself to the
+        table.
 
         The wait has a timeout, because a node with a full disk cannot write that entry but must
         still serve requests.

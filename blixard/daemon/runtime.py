@@ -58,7 +58,9 @@ from blixard.state.cluster import ClusterState
 
 
 async def open_secrets(node: Node) -> SecretBox:
-    """Load the key for the state's secrets, and encrypt any that are still in plaintext.
+    """Load the key that encrypts the secrets in the cluster state.
+
+    Secrets that are still stored as plaintext are encrypted now.
 
     :raises BlixardError: if the key is missing.
     """
@@ -244,7 +246,10 @@ class NodeRuntime:
         scrubs += start_scrubs(node.settings, node_ctx.backups, node_ctx.now_ms, node.on_failure)
 
     async def close(self) -> None:
-        """Stop all loops, even if one fails. Work in progress finishes; guests keep running."""
+        """Stop all loops, even if stopping one of them fails.
+
+        Work in progress finishes; guests keep running.
+        """
         self.node.not_ready_reason = STOPPING
         async with self._cleanup as stack:
             for loop in (self._image_loop, self.cluster_loops, self._schedule_loop):

@@ -131,7 +131,7 @@ class Daemon:
         return peers
 
     async def _serve(self, peers: PeerConnections, credentials: NodeCredentials) -> NodeRuntime:
-        """Build the runtime, route calls to it, and start what needs no hypervisor."""
+        """Build the runtime, route calls to it, and start the tasks that need no hypervisor."""
         node = self._node
         renewer = CertificateRenewer(
             credentials,
@@ -163,7 +163,7 @@ class Daemon:
         return runtime
 
     def _start_tasks(self, runtime: NodeRuntime) -> None:
-        """Start the background tasks of a node that serves."""
+        """Start the background tasks that run once the node is ready."""
         on_failure = self._node.on_failure
         work = remove_leftovers_periodically(runtime.node_ctx)
         task = spawn(work, name="leftovers of restores", on_failure=on_failure)

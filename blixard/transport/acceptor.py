@@ -31,8 +31,10 @@ class Acceptor:
     asyncio's servers start all pending TLS handshakes in one event loop iteration. Each handshake
     takes half a millisecond or more, so a burst delays the Raft leader's heartbeats. This class
     starts handshakes one at a time, only after the client has sent data, and leaves half of the
-    time to other tasks. When load makes loop iterations long, several handshakes start together.
-    Otherwise new clients would wait for minutes.
+    time to other tasks.
+
+    Under load, loop iterations become long, and new clients would wait for minutes at that pace.
+    The class then starts several handshakes together.
 
     :param protocol: creates the protocol from the client's address (empty on a Unix socket).
     :param handshake_seconds: how long a client may take to establish TLS.
@@ -125,8 +127,9 @@ class Acceptor:
     async def _release_handshakes(self) -> None:
         """Release the queued handshakes in rounds.
 
-        A round releases one handshake for each `_SECONDS_PER_HANDSHAKE` that the previous round
-        took, but at least one.
+        The longer the previous round took, the more handshakes the next round releases. The number
+        is the previous round's duration divided by `_SECONDS_PER_HANDSHAKE`, from 1 to
+        `_BATCH_MAX`.
         """
         loop, batch_size = asyncio.get_running_loop(), 1
         while True:

@@ -1,8 +1,9 @@
 """Tracks other nodes' addresses, from the replicated table and from their own announcements.
 
 The replicated table lists each node's address. A node whose address has changed cannot always
-update the table, because an update needs a quorum, which may need that node's vote. The node can
-still connect to the others, authenticate with its certificate, and announce its new address.
+update the table. An update needs a quorum, and the cluster may have no quorum while that node is
+unreachable. The node can still connect to the others, authenticate with its certificate, and
+announce its new address.
 """
 
 from __future__ import annotations
@@ -59,9 +60,10 @@ class AddressBook:
             self.on_unregistered()
 
     def unregistered_addresses(self) -> dict[int, str]:
-        """Return the nodes that were reached at an announced address that the table lacks.
+        """Return the announced addresses that work but are not in the table, by node number.
 
-        Other nodes may be unable to reach these nodes, or to learn their addresses in another way.
+        These addresses should be added to the table, because the remaining nodes may have no other
+        way to learn them.
         """
         return {
             member: address

@@ -1,4 +1,4 @@
-"""Admits peers that are current members of this cluster, and counts and logs refusals."""
+"""Admits only peers that are current members of this cluster. Refusals are counted and logged."""
 
 from __future__ import annotations
 
@@ -86,9 +86,10 @@ class Admission:
 
 
 def origin_of(member: NodeIdentity, principal: bytes | None, address: str = "") -> Origin:
-    """Return the origin of a call from another node, trusting the principal that it forwards.
+    """Return the origin of a call that another node has sent.
 
-    Without a forwarded principal, the sending node itself is the caller.
+    If the node forwards a principal (the original caller's identity), that principal is trusted. If
+    it forwards none, the node itself is the caller.
 
     :param principal: the forwarded principal in MessagePack.
     :param address: the original caller's address.

@@ -77,7 +77,8 @@ def authenticate(
 def check_has_role(principal: Principal) -> None:
     """Authorize access to endpoints outside the method table: pages, health and reflection.
 
-    :raises BlixardError: PERMISSION_DENIED for a host that may only join the cluster.
+    :raises BlixardError: PERMISSION_DENIED if the caller has no role. Such a caller is only allowed
+        to join the cluster.
     """
     if principal.role is None:
         raise BlixardError(
@@ -105,7 +106,7 @@ def seconds_until(deadline: float | None) -> float | None:
 
 
 def check_body(method: Method, body: object | None) -> None:
-    """Reject an upload without a body, and a body for any other kind of method.
+    """Check that the call has a body if, and only if, the method is an upload.
 
     :raises BlixardError: INVALID_ARGUMENT.
     """
@@ -116,7 +117,7 @@ def check_body(method: Method, body: object | None) -> None:
 
 
 def check_inputs(method: Method, inputs: object | None) -> None:
-    """Reject a bidirectional call without inputs, and inputs for any other kind of method.
+    """Check that the call has inputs if, and only if, the method is bidirectional.
 
     :raises BlixardError: INVALID_ARGUMENT.
     """

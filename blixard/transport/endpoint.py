@@ -1,8 +1,8 @@
 """Defines `Endpoint`, the client interface that every transport implements.
 
 A failed call raises the BlixardError that the server's handler raised, with the same code, message,
-field and retry_after. If blixardd is unreachable, the code is UNAVAILABLE. If the caller may not
-open the Unix socket, the code is PERMISSION_DENIED.
+field and retry_after. If blixardd is unreachable, the code is UNAVAILABLE. If the caller has no
+permission to open the Unix socket, the code is PERMISSION_DENIED.
 """
 
 from __future__ import annotations

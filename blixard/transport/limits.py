@@ -15,10 +15,10 @@ class Limits:
     """Longest encoded request, and longest frame of a gRPC upload."""
 
     max_target_bytes: int = 64 * 1024
-    """Longest HTTP request line; it carries an upload's request."""
+    """Longest HTTP request line. An upload sends its JSON request in the query string."""
 
     max_caller_memory_bytes: int = 256 * MIB
-    """How much of this node's memory one caller's calls over QUIC or gRPC may hold."""
+    """The most memory that the QUIC or gRPC calls of one caller can occupy on this node."""
 
     idle_seconds: float = 60.0
     """How long an HTTP connection may stay idle or take to send a request's headers."""

@@ -1,4 +1,4 @@
-"""Limits how much of this node's memory one caller's calls may hold."""
+"""Limits the memory that the calls of one caller can occupy on this node."""
 
 from __future__ import annotations
 
@@ -13,7 +13,9 @@ class MemoryBudget:
         self._limit = self._remaining = limit
 
     def charge(self, count: int) -> None:
-        """Charge `count` bytes. A charge may exceed the remaining budget if any budget is left.
+        """Charge `count` bytes.
+
+        The charge succeeds as long as some budget is left, even if `count` exceeds the remainder.
 
         :raises BlixardError: RESOURCE_EXHAUSTED if no budget is left.
         """

@@ -1,7 +1,7 @@
 """Sends keepalive items on idle streams, because proxies close idle connections.
 
 A keepalive is an ordinary item without new information, so clients need no special handling. A
-blank line would be invalid JSON for existing clients.
+blank line cannot serve as the keepalive, because existing clients would reject it as invalid JSON.
 """
 
 from __future__ import annotations
@@ -21,9 +21,11 @@ _STATUS_ITEMS = (r.OperationReply, r.ImageTransfersReply)
 
 
 def keepalive_item(method: Method, last: Value | None) -> Value | None:
-    """Return an item that is a no-op after `last`, or None if the stream has no such item.
+    """Return an item that tells the client nothing new, or None if there is no such item.
 
-    Streams of file data or records have no such item, but they are never idle.
+    Streams of file data or records have no such item. They need none, because they are never idle.
+
+    :param last: the item that was sent last, if any.
     """
     if method.reply in _OUTPUT_ITEMS:
         return method.reply()

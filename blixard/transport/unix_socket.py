@@ -1,10 +1,10 @@
-"""Creates a daemon's Unix socket privately and publishes it atomically, for one owner at a time.
+"""Creates a daemon's Unix socket in a private directory, and moves it into place atomically.
 
 The server binds at `PublishedSocket.staging`, inside a directory that only the owner can enter.
 `publish` sets the socket's mode and group and renames the socket into place. No unauthorized user
-can connect in between, and the path is never missing while an old daemon's socket is replaced. The
-daemon holds a lock file next to the socket. The kernel releases the lock when the daemon exits for
-any reason.
+can connect in between, and the path is never missing while an old daemon's socket is replaced. A
+lock file next to the socket ensures that only one daemon owns the path. The kernel releases the
+lock when the daemon exits for any reason.
 """
 
 from __future__ import annotations

@@ -54,7 +54,10 @@ def start_scrubs(
 
 
 def update_backup_store_gauges(metrics: Metrics, stores: BackupStores) -> None:
-    """Set the gauges from cached health, because a scrape must not wait for a hung store."""
+    """Set the gauges from each store's cached health status.
+
+    The stores are not accessed, because a metrics scrape must not wait for a hung store.
+    """
     gauges = metrics.backup_stores
     for name, health in stores.health.items():
         gauges.damaged_backups.labels(name).set(len(health.damaged_backups))

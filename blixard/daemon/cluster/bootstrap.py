@@ -69,7 +69,10 @@ def new_identity(cluster_id: str = "") -> Identity:
 
 
 def _read_cluster_id(directory: Path) -> str:
-    """Return the cluster ID from the log of an older, single-node version; '' if it has none."""
+    """Read the cluster ID from a log that an older, single-node version wrote.
+
+    Returns '' if the log contains no cluster ID.
+    """
     lock = DirectoryLock.acquire(directory)
     try:
         remove_guard(directory)

@@ -39,8 +39,8 @@ def make_engine(
 
     :param network: the peer network; only the Raft engine uses it.
     :param name_of: maps a member ID to the member's name.
-    :param before_snapshot: makes the audit records up to a log index durable, before a snapshot
-        removes those entries from the log.
+    :param before_snapshot: called with a log index before a snapshot removes the entries up to that
+        index. It must write the audit records of those entries to disk.
     """
     data_dir, snapshot_entries = (
         Path(settings.node.data_dir),

@@ -1,9 +1,9 @@
 """Implements ``blixardd --recover`` and ``--restore``, which force a new single-node cluster.
 
-Both options first prepare the new state, and replace the Raft log only in
-`PreparedRecovery.replace_log`. The new log has this node as the only voter. It also has a higher
-incarnation (a number that all members must share), so nodes with the old log are refused. The other
-nodes are no longer members and must join again.
+Both options first prepare the new state. The Raft log stays unchanged until
+`PreparedRecovery.replace_log` is called. The new log has this node as the only voter. The new log
+also has a higher incarnation number. Members accept only peers with the same incarnation, so nodes
+with the old log are refused. The other nodes are no longer members and must join again.
 """
 
 from __future__ import annotations
@@ -88,7 +88,10 @@ class PreparedRecovery:
 
 
 def finish_interrupted_recovery(data_dir: Path) -> bool:
-    """Complete an earlier attempt that stopped in its last step; return whether there was one."""
+    """Complete a recovery that was interrupted while it replaced the log directory.
+
+    Returns whether there was such a recovery.
+    """
     raft, new_log = data_dir / "raft", data_dir / "raft.new"
     if raft.exists() or state_of(new_log) is not DirectoryState.MEMBER:
         return False

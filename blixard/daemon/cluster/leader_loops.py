@@ -90,6 +90,6 @@ class LeaderLoops:
             loop.start()
 
     async def close(self) -> None:
-        """Stop the loops between steps. The next leader continues the work."""
+        """Stop each loop after its current step. The next leader continues the work."""
         for loop in self._loops:
             await loop.close()

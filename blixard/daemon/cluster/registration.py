@@ -114,7 +114,10 @@ class NodeRegistration:
             await self._propose(c.PutNode(node=compatible))
 
     async def _put_complete_record(self, record: NodeRecord) -> None:
-        """Store the complete record once all members run a version that can read every field."""
+        """Store the node's record again, this time with the fields that older versions cannot read.
+
+        Waits until all members have been upgraded to a version that can read those fields.
+        """
         async for _ in self._consensus.watch():
             if record_for_level(record, self._state().level) == record:
                 return await retry_until_committed(partial(self._put_record, record))

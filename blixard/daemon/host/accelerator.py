@@ -18,7 +18,10 @@ _log = structlog.get_logger(__name__)
 
 
 async def find_accelerator(settings: Settings) -> Accelerator:
-    """Return the configured accelerator, or the probe result, which is cached per host boot.
+    """Return the accelerator to use.
+
+    If the setting is ``auto``, a probe guest tests whether KVM works. The result is cached until
+    the host reboots.
 
     :raises BlixardError: FAILED_PRECONDITION if QEMU is missing.
     """

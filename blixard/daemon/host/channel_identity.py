@@ -43,13 +43,18 @@ def listen(address: str) -> socket.socket:
 
 
 def advertised_host(address: str) -> str:
-    """Return the host to advertise for a bind address; '' means the member's own address."""
+    """Return the host that other nodes should connect to, given a listener's bind address.
+
+    For a wildcard address the result is ''. Other nodes then use this node's cluster address.
+    """
     host, _ = parse_bind_address(address)
     return "" if is_unspecified(host) else host
 
 
 async def resolve_host(advertised: str, member: MemberRecord) -> str:
-    """Resolve the host that a member advertised, because the helper processes do not use DNS.
+    """Resolve a member's advertised host to an IP address.
+
+    The daemon resolves the name, because its helper processes do not use DNS.
 
     :param advertised: the member's result of `advertised_host`; '' means the member's own address.
     :raises BlixardError: UNAVAILABLE if the host cannot be resolved.

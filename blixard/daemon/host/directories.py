@@ -17,7 +17,7 @@ _READ_ONLY_REMEDY = (
 
 
 def create_directories(settings: Settings) -> None:
-    """Create the disk and image directories so that QEMU's user can traverse them. Blocking.
+    """Create the disk and image directories, and allow QEMU's user to traverse them. Blocking.
 
     :raises BlixardError: FAILED_PRECONDITION with the directory and the remedy.
     """

@@ -52,7 +52,7 @@ def _ipv6_addresses() -> set[str]:
 def lan_address() -> str:
     """Return the address at which other hosts can most likely reach this host, or ''.
 
-    This is the fallback for a host without a default route.
+    This function is the fallback for a host without a default route.
 
     A physical NIC, or a bridge that contains one, is preferred to internal networks.
     """
@@ -80,15 +80,15 @@ def _is_up(name: str) -> bool:
     try:
         return Path("/sys/class/net", name, "operstate").read_text().strip() != "down"
     except OSError:
-        return True  # /sys can list different interfaces, as in some containers
+        return True  # in some containers, /sys does not list this interface
 
 
 def boot_id() -> str:
     """Return the boot ID as other programs on the host see it.
 
-    The systemd unit passes the ID in BOOT_ID. That value is preferred because the unit's sandbox
-    mounts its own /proc. If the host is a container, that /proc shows the boot ID of the outer
-    machine instead of the container's.
+    The systemd unit passes the ID in the environment variable BOOT_ID. The variable is preferred to
+    /proc, which can show a different ID. The unit's sandbox mounts a new /proc, and inside a
+    container that mount shows the outer machine's boot ID instead of the container's.
     """
     try:
         return str(UUID(os.environ["BOOT_ID"]))

@@ -17,8 +17,10 @@ async def make_backend(
 ) -> Backend:
     """Create the backend without opening it.
 
-    :param owner: marks this node's domains, so that other domains on the host are not touched.
-    :param is_clock_trusted: whether guests may get the time from this host's clock.
+    :param owner: the label that marks this node's libvirt domains. Other domains on the host are
+        not touched.
+    :param is_clock_trusted: returns whether this host's clock is reliable enough to set the guests'
+        clocks.
     :raises BlixardError: FAILED_PRECONDITION if the host lacks a prerequisite.
     """
     if settings.vm.backend == "fake":

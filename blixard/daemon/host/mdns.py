@@ -16,16 +16,17 @@ from blixard.security.node_identity import NodeIdentity
 
 _log = structlog.get_logger(__name__)
 
-# This address is reserved for documentation (RFC 5737), so only the default route leads to it.
+# An address for looking up the default route. It is reserved for documentation (RFC 5737), so no
+# other route matches it.
 _DEFAULT_ROUTE_PROBE = "192.0.2.1"
 
 
 async def announce(identity: NodeIdentity, listener: str) -> None:
     """Announce the listener until cancelled, then withdraw the announcement.
 
-    Only one address of this host is announced, because clients on that address's network cannot use
-    the host's other addresses. The announcement is sent only on that network, so that it does not
-    reach the VM networks.
+    The announcement is sent on one network only, so that it does not reach the VM networks. It
+    contains only the host's address on that network, because clients there cannot use the host's
+    other addresses.
 
     :param listener: the listener's address, as ``HOST:PORT``.
     :raises Exception: on any failure; `log_failure` logs the error.
@@ -61,7 +62,10 @@ def _instance_name(identity: NodeIdentity) -> str:
 
 
 def _announced_address(name: str) -> str:
-    """Return the listener's IPv4 address; for a wildcard, the default route's source address."""
+    """Return the IPv4 address to announce for the listener.
+
+    If the listener is bound to a wildcard address, return the source address of the default route.
+    """
     return (
         host.source_address_for(_DEFAULT_ROUTE_PROBE)
         if is_unspecified(name)

@@ -13,13 +13,17 @@ from blixard.config.formats import is_unspecified, parse_bind_address
 from blixard.config.settings import Cluster
 from blixard.daemon.host import facts as host
 
-# This address is reserved for documentation (RFC 5737), so only the default route leads to it.
+# An address for looking up the default route. It is reserved for documentation (RFC 5737), so no
+# other route matches it.
 _DEFAULT_ROUTE_PROBE = "192.0.2.1"
 POLL_SECONDS = 5.0
 
 
 def member_address(settings: Cluster, peer_host: str = _DEFAULT_ROUTE_PROBE) -> str:
-    """Return the configured peer address, or else the source address used to reach `peer_host`.
+    """Return the ``HOST:PORT`` at which other nodes reach this node.
+
+    A configured address takes precedence. Without one, ``HOST`` is the source address that this
+    host uses to reach `peer_host`.
 
     :param peer_host: a member's name or address.
     """
@@ -29,8 +33,8 @@ def member_address(settings: Cluster, peer_host: str = _DEFAULT_ROUTE_PROBE) -> 
     if is_unspecified(own_host):
         try:
             own_host = host.source_address_for(peer_host)
-        # There is no route. Prefer an IP address to the host name, because peers may resolve the
-        # name wrongly or not at all.
+        # There is no route to `peer_host`. Prefer an IP address to the host name, because peers may
+        # resolve the name wrongly or not at all.
         except OSError:
             own_host = host.lan_address() or socket.gethostname()
     return _format_address(own_host, port)
@@ -39,7 +43,7 @@ def member_address(settings: Cluster, peer_host: str = _DEFAULT_ROUTE_PROBE) -> 
 async def watch_address_changes(
     settings: Cluster, address: str, peer_host: Callable[[], str | None]
 ) -> AsyncIterator[str]:
-    """Yield each new address of this host, unless the settings fix the address.
+    """Yield each new address of this host. Yields nothing if a static address is configured.
 
     Losing the route to the other members does not count as a change.
 

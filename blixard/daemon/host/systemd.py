@@ -14,8 +14,9 @@ READY_SECONDS = 5.0
 def notify(*lines: str) -> None:
     """Send ``READY=1``, ``STOPPING=1`` or ``STATUS=...`` to the service manager, if any.
 
-    If the manager is busy, most messages are dropped instead of blocking the daemon. READY waits,
-    because the manager kills a daemon that never sends READY.
+    If the manager is busy, the message is dropped so that the daemon does not block. READY is the
+    exception: this function waits to send it, because the manager kills a daemon that never reports
+    READY.
     """
     address = os.environ.get("NOTIFY_SOCKET", "")
     if not address:

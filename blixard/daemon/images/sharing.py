@@ -1,8 +1,8 @@
 """Connects this node's image transfer process (the mover) to the daemon.
 
 The mover transfers images over data channels, which are direct TLS connections to the movers of
-other nodes. If that is not possible, the daemons relay the data over a peer stream, which is a
-stream on their own gRPC or QUIC connection.
+other nodes. If the movers cannot connect directly, the two daemons relay the data over a peer
+stream. A peer stream runs on the gRPC or QUIC connection between the daemons.
 """
 
 from __future__ import annotations
@@ -133,7 +133,10 @@ class ImageSharing:
                 listening.close()
 
     def _listen(self) -> socket.socket | None:
-        """Listen for nodes that fetch images. On failure, return None to use peer streams."""
+        """Open the socket on which other nodes connect to fetch images.
+
+        Returns None if the address cannot be bound. Images are then relayed over peer streams.
+        """
         address = self._settings.bind_address
         try:
             return listen(address)

@@ -1,10 +1,12 @@
 """Negotiates image transfers between two daemons.
 
-On each node, a separate transfer process (the mover) reads and writes the image data. The fetching
-daemon opens a peer stream, which is a stream on the daemons' gRPC or QUIC connection, and sends an
-`_ImageRequest`. If that message requests a data channel (a direct TLS connection between the two
-movers), the reply is a `_ChannelOffer`. Otherwise the peer stream itself carries the transfer, and
-each daemon relays the bytes to and from its mover.
+On each node, a separate transfer process (the mover) reads and writes the image data. The daemon
+that needs an image opens a peer stream (a stream on the gRPC or QUIC connection between the
+daemons) and sends an `_ImageRequest`.
+
+The request can ask for a data channel, which is a direct TLS connection between the two movers. The
+reply is then a `_ChannelOffer`. If the request does not ask for a data channel, the peer stream
+itself carries the image, and each daemon relays the bytes to and from its mover.
 """
 
 from __future__ import annotations
@@ -30,7 +32,7 @@ from blixard.model.transfer import Carrier
 from blixard.transport.peer_streams import IMAGE, PeerStream, PeerStreams
 
 RESPONSE_TIMEOUT_SECONDS = 10.0
-"""Time a peer has to respond on one transport before the next transport is tried."""
+"""How long to wait for a peer's response on one transport before trying the next transport."""
 CLOSE_TIMEOUT_SECONDS = 10.0
 RELAY_BYTES = 256 * 1024
 
@@ -224,7 +226,8 @@ async def _relay(stream: PeerStream, local_socket: socket.socket) -> None:
             with suppress(BlixardError):
                 while data := await _read(local_socket):
                     await stream.write(data)
-                # Let the mover's last bytes arrive; the peer then closes the stream.
+                # Do not close the stream yet, because the local mover's last bytes may still be in
+                # transit. The peer closes the stream once it has received them.
                 await asyncio.wait([inbound_task], timeout=CLOSE_TIMEOUT_SECONDS)
         finally:
             stream.close()

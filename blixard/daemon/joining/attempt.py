@@ -54,7 +54,9 @@ class JoinAttempt(msgspec.Struct, frozen=True, kw_only=True):
 def load_or_create(
     data_dir: Path, *, token_id: str, name: str, address: str, names: Sequence[str], now_ms: int
 ) -> JoinAttempt:
-    """Return the stored attempt for this token, name and address, or a new attempt. Blocking.
+    """Return the stored attempt, or create and store a new attempt. Blocking.
+
+    The stored attempt is used only if it has the same token, name and address.
 
     :raises OSError: if the attempt cannot be stored.
     """

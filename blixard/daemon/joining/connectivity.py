@@ -1,9 +1,9 @@
 """Checks connectivity in both directions between a joining host and the members.
 
-A node that is admitted but unreachable never receives the Raft log. Without a check, an advertised
-address that works only on its own host would be noticed only after the admission. So the members
-check that this host responds at its advertised address, and this host checks that at least one
-member responds.
+A node that is admitted but unreachable never receives the Raft log. This happens, for example, if
+the node advertises an address that other hosts cannot connect to. The members therefore check
+before the admission that this host responds at its advertised address. This host in turn checks
+that at least one member responds.
 """
 
 from __future__ import annotations
@@ -33,8 +33,8 @@ PROBE_TIMEOUT_SECONDS = 5.0
 async def ensure_peer_listener(bind_address: str) -> AsyncIterator[str]:
     """Make sure that a TLS listener responds on this host's peer port.
 
-    Yields the SHA-256 (hex) of the listener's certificate, or '' if the port is not known in
-    advance. If a running blixardd already listens on the port, that listener is used.
+    Yields the SHA-256 (hex) of the listener's certificate, or '' if the configured port is 0. If a
+    running blixardd already listens on the port, that listener is used.
     """
     host, port = parse_bind_address(bind_address)
     if not port:
@@ -70,12 +70,17 @@ async def _local_certificate_sha256(host: str, port: int) -> str:
 
 
 async def host_reachability_error(address: str, sha256: str) -> str:
-    """Return why the host with this certificate does not respond at `address`; '' if it does."""
+    """Check that a joining host responds at `address`. Return the error message, or ''.
+
+    :param sha256: the fingerprint of the certificate that the host must present.
+    """
     return await _probe_error(address, lambda chain: _sha256(chain[0]) == sha256)
 
 
 async def members_reachability_error(members: Iterable[MemberAddress], ca_pem: str) -> str:
-    """Return the reason for each unreachable member, or '' if any member is reachable.
+    """Check that this host can reach at least one member.
+
+    Returns '' on success. If no member is reachable, returns a message with each member's error.
 
     :param ca_pem: the certificate of the cluster's CA.
     """

@@ -29,7 +29,8 @@ from blixard.security.enrolment import PresentedEnrolment
 from blixard.security.node_identity import NodeIdentity
 
 _JOIN_TIMEOUT_SECONDS = 60.0
-# After these errors the same request may still succeed. Any other error is final.
+# After one of these errors, a retry of the same join request may still succeed. Any other error is
+# final.
 _INCONCLUSIVE_CODES = (
     Code.UNAVAILABLE,
     Code.DEADLINE_EXCEEDED,

@@ -2,8 +2,8 @@
 
 The new member's files are written to ``joining/member``. Renaming that directory to ``entering`` is
 the commit point. After the rename, `complete` moves the files into place one by one. The daemon
-calls `complete` at every start, so an interrupted switch resumes. Of the old cluster only the audit
-log is kept, in ``left/CLUSTER``.
+calls `complete` at every start, so an interrupted switch resumes. The old cluster's files are
+deleted, except for its audit log, which is moved to ``left/CLUSTER``.
 """
 
 from __future__ import annotations
@@ -39,7 +39,10 @@ _OLD_CLUSTER_FILE = "from"
 _SINGLE_NODE_MARKER = "alone"
 _OLD_CLUSTERS_DIR = "left"
 MEMBERS_FILE = "members.json"
-"""File with the members' addresses at join time, used until the cluster state has them."""
+"""The file that lists the members' addresses at the time of the join.
+
+The node uses these addresses until it has received the cluster state.
+"""
 
 _CLUSTER_PATHS = ("pki", "raft", "etcd", _AUDIT_DIR, MEMBERS_FILE)
 
@@ -131,7 +134,8 @@ def complete(data_dir: Path) -> bool:
         (entering / f"old-{_AUDIT_DIR}").rename(archive_dir / _AUDIT_DIR)
         for directory in (archive_dir, archive_dir.parent, data_dir):
             sync_directory(directory)
-    # Rename before deleting: a half-deleted ``entering`` would look like a switch to resume.
+    # Rename ``entering`` before deleting it. If a crash left the directory partly deleted under
+    # that name, the next start would try to resume the switch.
     attempt.discard(data_dir)
     entering.rename(data_dir / attempt.DIRECTORY)
     sync_directory(data_dir)
@@ -140,7 +144,10 @@ def complete(data_dir: Path) -> bool:
 
 
 def initial_members(data_dir: Path) -> tuple[MemberAddress, ...]:
-    """Return the other members at join time; empty on the node that bootstrapped. Blocking."""
+    """Return the members that the cluster had when this node joined. Blocking.
+
+    The result is empty on the node that created the cluster.
+    """
     try:
         return msgspec.json.decode(
             (data_dir / MEMBERS_FILE).read_bytes(), type=tuple[MemberAddress, ...]

@@ -24,8 +24,8 @@ _BACKLOG = 8
 def listen(sockets: MigrationSockets) -> list[socket.socket]:
     """Listen on the sockets, in the order of `blixard.dataplane.tunnel.subjects.STREAMS`.
 
-    Only root has permission on the socket files. QEMU's user must still be able to traverse the
-    directory, because QEMU receives a socket from root and then connects.
+    Only root has permission on the socket files. The directory must nevertheless be traversable by
+    QEMU's user, because QEMU makes the connect call itself, on a socket that it receives from root.
 
     :raises OSError: if a socket cannot be created.
     """
@@ -78,7 +78,7 @@ async def connect(path: str) -> socket.socket:
                 ) from error
             await asyncio.sleep(_POLL_SECONDS)
         else:
-            connection.setblocking(True)  # the receiver of the descriptor inherits this mode
+            connection.setblocking(True)  # the process that is given the socket keeps this mode
             return connection
 
 

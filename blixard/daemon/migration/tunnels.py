@@ -125,7 +125,7 @@ class MigrationTunnels:
                 listener.close()
 
     async def open_for_socket(self, offer: TunnelOffer, connected: socket.socket) -> TunnelEnd:
-        """Like `open`, for a single existing connection. The caller closes its own socket."""
+        """Tunnel one connected socket to the offering node. The caller must close `connected`."""
         offer.check()
         member = self._require_member(offer.node)
         identity, host = (

@@ -80,7 +80,7 @@ class PeerCalls:
             self.streams = self._raft = RaftStreams(rules, streams_by_kind, self.peers.links_to)
 
     async def run_probes(self) -> None:
-        """Run the measurements by which Raft's transport is chosen, until cancelled."""
+        """Probe the transports until cancelled. The results decide which transport Raft uses."""
         if self._raft is not None:
             await self._raft.measure()
 

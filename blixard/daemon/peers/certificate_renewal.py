@@ -21,7 +21,8 @@ _log = structlog.get_logger(__name__)
 CHECK_SECONDS = 6 * 3600.0
 """The interval between checks.
 
-A certificate is valid for a year and is due when a third of that is left, so this is ample.
+A certificate is valid for a year and is renewed four months before it expires, so a few checks per
+day are enough.
 """
 CLOCK_STEP_SECONDS = 60.0
 """A wall clock jump larger than this means that the clock was set."""
@@ -32,7 +33,10 @@ CertificateRequester = Callable[[], Awaitable[NodeCredentials]]
 
 
 class CredentialsLoader(Protocol):
-    """Loads the credentials and issues any that are due; `force_new` forces a new certificate."""
+    """Loads the node's credentials, and issues a new certificate if renewal is due.
+
+    With `force_new`, a new certificate is issued even if renewal is not due.
+    """
 
     def __call__(self, *, force_new: bool = False) -> NodeCredentials: ...
 
@@ -40,16 +44,16 @@ class CredentialsLoader(Protocol):
 class CertificateRenewer:
     """Checks periodically whether the certificate is due for renewal, and installs the new one.
 
-    `current` is the credentials in use.
+    `current` holds the credentials in use.
 
     :param load_credentials: loads the credentials from disk. It blocks, so it runs in a thread.
     :param on_renewed: installs a new certificate for new connections.
     :param request_from_voter: requests a certificate from another member if this node cannot issue
         it.
     :param is_voter: whether this node is a voter, which must have the CA key.
-    :param now_ms: returns Unix time in milliseconds. A clock jump triggers a check, because a
-        certificate issued while the clock was ahead is not valid yet once the clock has been
-        corrected.
+    :param now_ms: returns Unix time in milliseconds. A jump of this clock triggers a check. If the
+        clock was ahead when the certificate was issued, the certificate's validity starts in the
+        future after the clock is corrected.
     """
 
     def __init__(
@@ -131,8 +135,8 @@ class CertificateRenewer:
     async def renew(self) -> NodeCredentials:
         """Renew the certificate now. Concurrent callers share one renewal.
 
-        Cancelling the caller does not cancel the renewal. Otherwise a new certificate could be
-        written to disk while the listeners keep presenting the old certificate.
+        Cancelling the caller does not cancel the renewal. An interrupted renewal could leave the
+        new certificate on disk while the listeners keep presenting the old certificate.
 
         :raises BlixardError: on failure; the old certificate stays in use.
         """

@@ -53,7 +53,7 @@ _log = structlog.get_logger(__name__)
 _RENEW_METHOD = method("ClusterService", "RenewCertificate")
 _METHOD_BY_REQUEST = {rpc.request: rpc for rpc in METHODS}
 CALL_TIMEOUT_SECONDS = 5.0
-"""Timeout for a call that asks another node about itself."""
+"""Timeout for the requests that `PeerConnections.call_peer` sends, such as health checks."""
 ANNOUNCE_SECONDS = 5.0
 """Interval at which a non-voter, or a voter without a leader, contacts the other members."""
 ISSUE_TIMEOUT_SECONDS = 20.0
@@ -107,9 +107,9 @@ class PeerConnections:
         self._node = node
         settings = self._settings = node.settings
         self._initial_addresses = {member.id: member.address for member in initial_members}
-        # Read the identity and the incarnation now, because a stopped engine no longer provides
-        # them. These connections close after the engine, since a leader that stops needs them to
-        # transfer leadership.
+        # Copy the identity and the incarnation now, because a stopped engine no longer provides
+        # them and this object outlives the engine. (A leader needs these connections to transfer
+        # leadership while its engine stops.)
         self._identity, self._incarnation = node.identity, node.engine.identity.incarnation
         self._tasks: list[asyncio.Task[None]] = []
         self.on_removal: list[Callable[[int], None]] = []
@@ -184,7 +184,10 @@ class PeerConnections:
         self._spawn(self._calls.run_probes(), "transports")
 
     def build_router(self, pipeline: Pipeline) -> Router:
-        """Return a router that forwards calls to the right node, and serve forwarded calls."""
+        """Return a router that forwards each call to the node that must execute it.
+
+        This method also starts serving the calls that other nodes forward to this node.
+        """
         router = Router(
             pipeline,
             pipeline.node_ctx,
@@ -246,7 +249,7 @@ class PeerConnections:
         return self.grpc_network.addresses.unregistered_addresses()
 
     def admission(self) -> Admission:
-        """Return the authenticator for members that call over another transport than gRPC."""
+        """Return the membership check for peers that connect over QUIC."""
         return Admission(
             self._identity,
             incarnation=self._incarnation,
@@ -325,9 +328,10 @@ class PeerConnections:
     async def _announce_to_peers(self) -> None:
         """Contact the other members periodically unless this node is a voter with a known leader.
 
-        The contact tells the others this node's current address. A learner otherwise only replies
-        to the leader, so a leader with an outdated address would never reach it. A voter does
-        contact the others when it starts an election, but only after a delay.
+        Each contact tells the others this node's current address. In Raft, a learner only replies
+        to the leader. Without this contact, a leader that has an outdated address for the learner
+        would never reach the learner. A voter would contact the others anyway when it starts an
+        election, but only after a delay.
         """
         local_id = self._identity.number
         with suppress(BlixardError):  # the log is closed: this node is stopping

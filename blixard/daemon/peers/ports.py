@@ -13,7 +13,7 @@ from blixard.services.base.ports import PeerConnections
 
 
 class PeerPorts(PeerConnections, Protocol):
-    """Calls and bulk data transfers to other nodes. They reach this node at `address`."""
+    """Calls and bulk data transfers to other nodes. `address` is this node's peer address."""
 
     address: str
     image_transfers: ImageMover

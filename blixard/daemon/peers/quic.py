@@ -1,4 +1,4 @@
-"""Runs this node's QUIC listener, for members and for clients with a token and certificate."""
+"""Runs this node's QUIC listener, which serves other members and API clients."""
 
 from __future__ import annotations
 

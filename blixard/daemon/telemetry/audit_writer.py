@@ -16,12 +16,15 @@ from blixard.security.audit.trail import AuditTrail
 FLUSH_INTERVAL_SECONDS = 0.2
 """Minimum time between flushes.
 
-A crash loses no audited change, because replaying the consensus log writes its record again.
+A crash between flushes loses no record of a change. The missing records are written again when the
+consensus log is replayed.
 """
 DISK_FULL_RETRY_SECONDS = 5.0
 """Delay before a retry when the disk is full."""
 DENIAL_SUMMARY_SECONDS = 3600.0
-"""Interval at which the counts of repeated denied reads are written to the audit log.
+"""Interval at which a summary of denied reads is written to the audit log.
+
+The summary says how often each denied read was repeated.
 
 See `blixard.security.audit.denied_reads`.
 """

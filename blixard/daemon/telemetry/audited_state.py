@@ -29,7 +29,10 @@ def open_audit_log(audit_log: AuditTrail) -> None:
 
 
 def audited_state_machine(audit_log: AuditTrail) -> StateMachine:
-    """Return an empty state machine. Replayed entries that are already audited are skipped."""
+    """Return an empty state machine that records each applied entry in `audit_log`.
+
+    An entry that is already in the audit log is not recorded again during a replay.
+    """
 
     def on_applied(
         index: int, before: ClusterState, command: c.Command, after: ClusterState, outcome: Outcome

@@ -100,7 +100,10 @@ def update_leadership_gauges(
 async def update_host_gauges(
     metrics: Metrics, store: ImageStore, certificates: Certificates
 ) -> None:
-    """Update certificate expiry and image store usage. A failing disk affects no other gauge."""
+    """Update the gauges for certificate expiry and image store usage.
+
+    If the disk fails or hangs, the usage gauges are set to NaN and no error is raised.
+    """
     with suppress(BlixardError):  # a node without listeners has no certificate
         reply = certificate_reply(certificates.current)
         for name, certificate in (("node", reply.certificate), ("ca", reply.ca)):

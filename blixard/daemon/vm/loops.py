@@ -155,7 +155,7 @@ class VmLoops:
         self._replication_source.start()
 
     async def close(self) -> None:
-        """Stop all loops between steps, even if one fails.
+        """Stop each loop after its current step, even if stopping another loop fails.
 
         Guests keep running, with one exception. If the host is shutting down, the guests whose
         disks are replicated to other nodes are shut down.

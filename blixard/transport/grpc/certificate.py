@@ -35,10 +35,10 @@ class ServerCertificate:
         given, lock = self._current, Lock()
 
         def fetch_if_changed() -> Any:
-            # Return None if grpc already has the current certificate. Each time grpc is given a
-            # certificate it frees the previous one, which another connection may be about to use.
-            # Returning the certificate every time would crash grpc when many clients connect at
-            # once.
+            # Return None if grpc already has the current certificate. Whenever grpc receives a
+            # certificate, it frees the previous certificate, even if another connection is about to
+            # use it. Returning the certificate every time would crash grpc when many clients
+            # connect at once.
             nonlocal given
             on_handshake()
             with lock:

@@ -217,7 +217,8 @@ class GrpcClient:
         if daemon_error is not None:
             return daemon_error
         if self._socket_path:
-            # grpc reports UNAVAILABLE both for a missing socket and for a forbidden socket.
+            # Probe the socket to find the cause. grpc reports UNAVAILABLE both if the socket is
+            # missing and if permission is denied.
             cause = await asyncio.to_thread(probe, self._socket_path)
             if cause is not None:
                 return unreachable(self._target, cause)

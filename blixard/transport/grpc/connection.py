@@ -126,7 +126,7 @@ class Connection(asyncio.Protocol):
         self.flush()
 
     def _process_frames(self) -> None:
-        """Process buffered frames, up to a limit that is fair to other connections."""
+        """Process a limited number of buffered frames, so that other connections get a turn."""
         self._processing_scheduled = False
         if self._write_paused or self._disconnecting or self._transport.is_closing():
             return
@@ -258,7 +258,7 @@ class Connection(asyncio.Protocol):
         if not header_values.get("content-type", "").startswith("application/grpc"):
             self._session.send_trailers(stream, NOT_GRPC_RESPONSE)
             return
-        # A cancelled call still counts until its handler has finished.
+        # A cancelled call counts toward this limit until its handler has finished.
         if len(self._calls) >= STREAMS_MAX:
             self._session.reset(stream, ErrorCodes.REFUSED_STREAM)
             return

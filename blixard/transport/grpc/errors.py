@@ -27,8 +27,8 @@ _CODE = {status: code for code, status in _STATUS.items()}
 # limits apply to the percent-encoded text, in which one character may take twelve bytes.
 _MESSAGE_BYTES_MAX = 6000
 _FIELD_BYTES_MAX = 500
-# The details contain the message twice more, in base64, so they are sent only for a message up to
-# this size.
+# The binary error details (google.rpc.Status) contain two more copies of the message, in base64. To
+# stay below 8 KiB, the details are omitted if the message is longer than this size.
 _DETAILED_BYTES_MAX = 1400
 
 
@@ -64,8 +64,9 @@ def error_of(
 ) -> BlixardError | None:
     """Return the BlixardError of a failed call, or None if the daemon did not send the error.
 
-    A status without Blixard's metadata comes from gRPC itself. Deadline and size errors are still
-    mapped. For any other status, the caller must diagnose the connection.
+    A status without Blixard's metadata comes from gRPC itself. Of those statuses, only deadline and
+    size errors are converted to a BlixardError. For any other status, the caller must diagnose the
+    connection.
     """
     metadata = {key: value for key, value in trailing if isinstance(value, str)}
     if CODE_KEY not in metadata:
@@ -84,7 +85,7 @@ def error_of(
 
 
 def current_errors(call: Any) -> list[BlixardError]:
-    """Return the daemon's error from the call's current status, as a list of zero or one."""
+    """Return a list with the daemon's error for this call, or an empty list if it sent none."""
     status = current_status(call)
     error = error_of(status.code(), status.details() or "", status.trailing_metadata() or ())
     return [] if error is None else [error]
@@ -106,7 +107,11 @@ def current_status(call: Any) -> Any:
 
 
 def most_specific_status(statuses: Iterable[Any], raised: Any) -> Any:
-    """Return the first status in `statuses` that is not grpc's own INTERNAL, or else `raised`."""
+    """Return the status that best explains why a call failed.
+
+    That is the first of `statuses`, skipping any INTERNAL status that grpc itself generated. If no
+    status remains, return `raised`.
+    """
     for status in statuses:
         trailing = dict(status.trailing_metadata() or ())
         if CODE_KEY in trailing or status.code() is not grpc.StatusCode.INTERNAL:
@@ -139,8 +144,8 @@ def _truncate(text: str, limit: int) -> str:
 def translate_channel_close(target: str) -> Iterator[None]:
     """Turn the closing of a call's channel into an error.
 
-    When the channel closes, grpc raises CancelledError in a task that was not cancelled. That task
-    would end silently.
+    When the channel closes, grpc raises CancelledError in the calling task, although nothing
+    cancelled that task. Without this translation, the task would end silently.
 
     :raises BlixardError: UNAVAILABLE instead of that CancelledError.
     """

@@ -47,8 +47,8 @@ Identify = Callable[[Any], Origin]
 class MethodHandlers(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no types
     """Serves every method of the table under ``/blixard.v1.<Service>/<Method>``.
 
-    Messages arrive as bytes and are decoded here, because grpc responds with INTERNAL if its own
-    deserializer fails.
+    The handlers receive bytes and decode the messages themselves. If grpc decoded them, it would
+    report a malformed message as an INTERNAL error.
 
     :param keepalive: send keepalive items on idle streams, so that proxies do not close them. Not
         needed between nodes, which use no proxy.
@@ -171,7 +171,8 @@ class MethodHandlers(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has n
                     self._identify(context)
                     find_method(path.removeprefix(f"/{PACKAGE}."))
             except BlixardError as error:
-                # Use the status that gRPC prescribes, but the same Blixard code as elsewhere.
+                # gRPC prescribes the status UNIMPLEMENTED for an unknown method. The Blixard code
+                # stays NOT_FOUND, as on the other transports.
                 missing = error.code is Code.NOT_FOUND
                 await abort(context, error, grpc.StatusCode.UNIMPLEMENTED if missing else None)
 
@@ -226,8 +227,9 @@ class MethodHandlers(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has n
         while True:
             data = await self._next_frame(frames)
             if data is None:
-                # gRPC ends the stream in the same way whether the caller died or finished. Without
-                # an end marker, a truncated image would pass as complete.
+                # gRPC ends the stream in the same way whether the caller died or finished. The
+                # caller must therefore send an empty frame as an end marker, so that a truncated
+                # image is not accepted as complete.
                 raise BlixardError(
                     Code.UNAVAILABLE, "the upload ended without the empty frame that completes it"
                 )

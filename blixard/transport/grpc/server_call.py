@@ -27,7 +27,10 @@ from blixard.transport.limits import MIB
 from blixard.transport.memory_budget import MemoryBudget
 
 READ_AHEAD_BYTES = 4 * MIB
-"""The extra receive window of a client-streaming call: 40 MB/s at a round-trip time of 0.1 s."""
+"""The extra receive window of a client-streaming call.
+
+This size allows 40 MB/s at a round-trip time of 0.1 s.
+"""
 
 _FIRST_REQUEST_SECONDS = 1.0
 _MESSAGE_OVERHEAD_BYTES = 64
@@ -80,7 +83,9 @@ class ServerCall:
         self._metadata = metadata
         self._memory = memory
         self._messages: deque[bytes] = deque()
-        # Byte counts: not yet credited to the window, in complete messages, charged to the budget.
+        # `_uncredited_bytes` were received but not yet returned to the flow control window.
+        # `_queued_bytes` are in complete, unread messages. `_charged_bytes` are charged to the
+        # memory budget.
         self._uncredited_bytes = self._queued_bytes = self._charged_bytes = 0
         self._rejection: CallRejected | None = None
         self._task: asyncio.Task[Any] | None = None
@@ -242,10 +247,10 @@ class ServerCall:
                 await self.write(self._serialize(item))
 
     async def _wait_for_first_request(self) -> None:
-        """Wait briefly for the client's first request.
+        """Wait briefly for the client's first request before rejecting a call.
 
-        grpc's client loses the status of a call that the server ends while the client is still
-        sending that request.
+        If the server ends the call while grpc's client is still sending that request, the client
+        loses the call's status.
         """
         with suppress(TimeoutError):
             async with asyncio.timeout(_FIRST_REQUEST_SECONDS):

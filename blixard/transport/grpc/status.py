@@ -45,7 +45,8 @@ def build_trailers(
     return (
         *(RESPONSE_HEADERS if trailers_only else ()),
         (b"grpc-status", b"%d" % status.value[0]),
-        # Keep these out of the HPACK dynamic table, whose size the client controls.
+        # Keep the following trailers out of the HPACK dynamic table, whose size the client
+        # controls.
         NeverIndexedHeaderTuple(b"grpc-message", message.encode()),
         *(NeverIndexedHeaderTuple(key.encode(), _encode_value(value)) for key, value in trailing),
     )

@@ -1,4 +1,4 @@
-"""Fixes the gRPC flow control window, so that memory use per call is bounded."""
+"""Sets a constant gRPC flow control window, so that memory use per call is bounded."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ WINDOW_OPTIONS = (
     # under load looks like a high-latency link, and grpc then buffers 20 MiB or more per unread
     # call.
     ("grpc.http2.bdp_probe", 0),
-    # 40 MB/s at a round-trip time of 0.1 s.
+    # This window allows 40 MB/s at a round-trip time of 0.1 s.
     ("grpc.http2.lookahead_bytes", 4 * MIB),
 )
 """Channel arguments for clients and servers. Each side limits what it receives."""

@@ -54,7 +54,8 @@ def read_upload(
 
     The first read sends ``100 Continue`` to a client that sent ``Expect: 100-continue``.
 
-    :param binary: the body is a disk or an archive, and no hash or size is given to verify it.
+    :param binary: reject a body that curl has damaged by sending it as text. Set this for a disk or
+        an archive that comes without a hash or size to verify it.
     :raises BlixardError: DEADLINE_EXCEEDED if the client stalls; INVALID_ARGUMENT for a broken
         encoding or a form; UNAVAILABLE if the connection is lost.
     """
@@ -75,9 +76,9 @@ async def _reject_text(
 ) -> AsyncGenerator[bytes, None]:
     """Yield a body with a text content type, and fail at the end if it really is text.
 
-    curl uses the form content type both for --data-binary, which sends the file intact, and for -d,
-    which drops zero bytes and line ends. Every disk and archive contains a zero byte, so a body
-    without any zero byte has been damaged.
+    curl sends the same content type for --data-binary and for -d. The first option sends the file
+    intact, but the second drops zero bytes and line ends. Every disk and archive contains a zero
+    byte, so a body without any zero byte has been damaged.
     """
     has_zero_byte = False
     async with aclosing(parts):

@@ -32,7 +32,8 @@ from blixard.transport.tcp_keepalive import keepalive_socket
 from blixard.transport.unreachable import Unreachable, unavailable, unreachable
 
 _CONNECT_SECONDS = 10.0
-# Below the server's idle time, so that a connection is not reused while the server closes it.
+# This time is shorter than the server's idle timeout, so that the client does not reuse a
+# connection that the server is about to close.
 _KEEPALIVE_SECONDS = 15.0
 _READ_BUFFER_BYTES = MIB // 4
 
@@ -252,7 +253,10 @@ class HttpClient:
     async def _raise_upgrade_error(
         self, request: aiohttp.ClientRequest, handler: aiohttp.ClientHandlerType
     ) -> aiohttp.ClientResponse:
-        """Raise the daemon's error if it refuses a WebSocket upgrade. aiohttp would drop it."""
+        """Raise the daemon's error if the daemon refuses a WebSocket upgrade.
+
+        Without this middleware, aiohttp would discard the response body that contains the error.
+        """
         reply = await handler(request)
         if "Upgrade" in request.headers and reply.status != HTTPStatus.SWITCHING_PROTOCOLS:
             data = await reply.read()
@@ -320,7 +324,8 @@ async def _read_lines(content: aiohttp.StreamReader) -> AsyncGenerator[bytes, No
             yield b"".join(rest)
             rest = [other]
     if last := b"".join(rest):
-        # blixardd always ends a line with a newline. The decoder reports invalid data.
+        # blixardd ends every line with a newline, so a last line without one is unexpected. Yield
+        # the line anyway, so that the decoder can report invalid data.
         yield last
 
 

@@ -144,8 +144,8 @@ def _field_error(cls: type[Value], text: str) -> BlixardError:
     problem = match["said"] if match else text
     hint = _type_at(cls, path)
     if hint is None:
-        # The text that looked like msgspec's path suffix is part of the caller's input, so the
-        # error has no path.
+        # The message ends with text that looks like a field path, but no such field exists. That
+        # text was quoted from the caller's input, so treat the error as having no path.
         path, problem, hint = "", text, cls
     if unknown := _UNKNOWN_FIELD.match(problem):
         name = unknown["name"][:100]

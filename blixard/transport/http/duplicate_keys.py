@@ -23,14 +23,15 @@ class _Object(tuple[tuple[str, object], ...]):
 
 
 def warning(data: bytes) -> str:
-    """Return an ASCII warning for the first key with conflicting values in a body, or ''."""
+    """Return an ASCII warning if a key occurs twice with different values, or else ''."""
     if data.count(b":") < 2:
         return ""
     data = json_text.as_utf8(data).strip()
     try:
         # Decoding drops duplicate keys, so a re-encoded body has fewer colons if there were any.
-        # This check is five times faster than parsing with all keys kept, and settles nearly all
-        # bodies. An escaped colon (\u003a) would distort the count.
+        # This check is five times faster than the exact search below, and is enough for nearly all
+        # bodies. An escaped colon (\u003a) would distort the count, so a body that may contain one
+        # always gets the exact search.
         reencoded = msgspec.json.encode(msgspec.json.decode(data))
         if reencoded.count(b":") == data.count(b":") and b"\\u003" not in data:
             return ""

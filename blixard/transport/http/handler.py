@@ -48,7 +48,11 @@ from blixard.transport.stream_keepalive import StreamKeepalive
 TRANSPORT_NAME = "http"
 _PEERCRED = struct.Struct("3i")  # struct ucred: pid, uid, gid; unix(7), SO_PEERCRED
 _RATE_LIMIT_EXEMPT = frozenset({"/health", "/ready", "/metrics"})
-"""Paths exempt from rate limits, so that a busy token cannot make a node look down."""
+"""Paths that are exempt from rate limits.
+
+Without the exemption, a monitoring system that exceeded its rate limit would report a healthy node
+as down.
+"""
 
 
 class Handler:
@@ -141,7 +145,8 @@ class Handler:
         certificate = None if authorization or tls is None else tls.getpeercert(binary_form=True)
         if certificate:
             if "Origin" in request.headers:
-                # A browser presents its certificate for any page, including a hostile one.
+                # A browser presents the user's client certificate no matter which web page makes
+                # the request, so a hostile page could act as the user.
                 raise BlixardError(
                     Code.PERMISSION_DENIED,
                     "requests from web pages cannot authenticate with a certificate: send a token",
@@ -297,9 +302,10 @@ def _warning_headers(warning: str) -> dict[str, str]:
 
 
 def _is_unverified_upload(method: Method, message: Value) -> bool:
-    """Return whether an upload states neither its hash nor its size.
+    """Return whether an upload must be checked for damage caused by sending it as text.
 
-    Always False for a file that is copied into a guest, because such a file may be plain text.
+    The check is needed if the request states neither a hash nor a size. A file that is copied into
+    a guest is exempt, because it may really be plain text and the check would reject it.
     """
     hash_or_size = getattr(message, "sha256", "") or getattr(message, "size_bytes", 0)
     return method.permission != "vm.exec" and not hash_or_size

@@ -144,7 +144,8 @@ def _json_content(schema: Json) -> Json:
 def _query_parameter(method: Method) -> Json:
     """Describe the `request` query parameter as a string.
 
-    Client generators ignore a parameter with `content`, or serialize the object in their own way.
+    The parameter is really a JSON object, which OpenAPI would describe with `content`. However,
+    client generators either ignore such a parameter or serialize the object in their own way.
     """
     name = method.request.__name__
     return {

@@ -1,4 +1,7 @@
-"""The error responses of the OpenAPI document. One schema gives clients one error class."""
+"""The error responses of the OpenAPI document.
+
+All responses use the same schema, so that a generated client needs only one error class.
+"""
 
 from __future__ import annotations
 

@@ -106,7 +106,8 @@ class _Server(web.Server):
 
     def __init__(self, handler: Handler, limits: Limits) -> None:
         super().__init__(handler.handle, handler_cancellation=True)
-        # aiohttp has a C parser and a Python parser, so both size limits are set.
+        # Set both the line and the field size limit, so that aiohttp's C parser and its Python
+        # parser are both covered.
         self._settings: dict[str, Any] = {
             "max_line_size": limits.max_target_bytes,
             "max_field_size": _MAX_HEADER_BYTES,

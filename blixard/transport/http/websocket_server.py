@@ -2,7 +2,7 @@
 
 The request is in the query string, as for an upload. Each message is one item. An empty message
 from the client ends its input, because WebSockets have no half-close. The daemon ends the call with
-an error object, if the call failed, and a close frame.
+a close frame. If the call failed, the daemon first sends an error object.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ from blixard.transport.http.tickets import SUBPROTOCOL
 from blixard.transport.limits import Limits
 
 _PROBES = 3
-# A message up to this multiple of the limit is still read, so that its sender gets the error.
+# The WebSocket accepts messages up to this multiple of the request size limit. An oversized message
+# is then read completely, and its sender receives an error that names the limit.
 _MAX_MESSAGE_FACTOR = 4
 
 
@@ -57,8 +58,9 @@ class WebSocketCall:
     async def open(self) -> AsyncIterator[None]:
         """Upgrade to a WebSocket, and probe the connection periodically until the context exits.
 
-        A vanished client is detected by TCP keepalive or by a ping that cannot be sent. Pongs are
-        not awaited, because they queue behind items that the handler may be slow to read.
+        A vanished client is detected by TCP keepalive or by a ping that cannot be sent. The server
+        does not wait for pongs. A pong arrives behind the client's earlier items, and the handler
+        may be slow to read those items.
         """
         async with write_timeout(self._request, self._limits):
             await self.reply.prepare(self._request)

@@ -22,7 +22,8 @@ from blixard.transport.quic.framing import FrameKind, FrameParser, Head
 from blixard.transport.unreachable import unavailable
 
 _PART_BYTES = 256 * 1024
-# A service without a known ALPN uses this one, so that the server rejects it with a message.
+# The fallback ALPN protocol for an unknown service. The connection then succeeds, and the server
+# can reject the call with an error message.
 _ANY_ALPN = ALPNS["ClusterService"]
 
 

@@ -22,8 +22,9 @@ BLOCKED_WRITER_BYTES = 2 * MIB
 class FramedStream:
     """The Reader of one stream. Supports one reading and one writing coroutine at a time.
 
-    Received data is buffered unparsed until it is requested, and only then is the peer granted more
-    credit. A stalled reader therefore costs one window plus one frame.
+    Received data stays unparsed in a buffer until the application reads it. The peer gets more flow
+    control credit only after that read. If the application stops reading, at most one flow control
+    window plus one frame is buffered.
 
     :param on_reset: called when the peer aborts the stream or the connection ends.
     :param budget: the budget charged for the call's buffered data. None disables accounting.
@@ -90,7 +91,10 @@ class FramedStream:
     # The call's interface.
 
     def fail(self, error: BlixardError) -> None:
-        """Make the writer raise `error`, and the reader too after the buffered data."""
+        """Fail the stream with `error`.
+
+        Writes raise the error at once. Reads first return the buffered data and then raise it.
+        """
         self.error = self.error or error
         _wake(self._read_waiter)
         _wake(self._write_waiter)
@@ -140,7 +144,7 @@ class FramedStream:
         return data
 
     def release_frames(self) -> None:
-        """Release the memory charge for the frames that were taken."""
+        """Release the memory charge for the frames that have been read."""
         count = self._frame_bytes - self._parser.buffered_bytes
         self._frame_bytes -= count
         self._release(count)

@@ -113,7 +113,10 @@ class QuicPeerStream:
 
 
 class _NotifyingStream(FramedStream):
-    """A FramedStream that reports its end through a callback, for an owner that is not reading."""
+    """A FramedStream that calls `on_end` when the stream ends.
+
+    The owner then notices the end even while it is not reading from the stream.
+    """
 
     __slots__ = ("_on_end", "ended")
 
@@ -164,7 +167,10 @@ class PeerStreamServer:
         return on_stream
 
     def close(self) -> None:
-        """End all peer streams, which never end on their own. Raft falls back to gRPC."""
+        """Close all connections, because peer streams never end on their own.
+
+        The peers then send their Raft messages over gRPC.
+        """
         for connection in tuple(self._connections):
             connection.close(reason="the node is shutting down")
 

@@ -29,7 +29,7 @@ class Reader(Protocol):
         ...
 
     def on_writable(self) -> None:
-        """Handle that the stream accepts data again, after `Stream.write` returned False."""
+        """Resume writing. Called when the stream has space after `Stream.write` returned False."""
         ...
 
     def on_reset(self, code: int) -> None:
@@ -53,7 +53,8 @@ class Stream(Protocol):
     def consumed(self, count: int) -> None:
         """Grant the peer flow control credit for `count` bytes that the application consumed.
 
-        This bounds the memory that a slow reader costs. Unconsumed bytes keep occupying the window.
+        Unconsumed bytes keep occupying the flow control window, which limits how much data is
+        buffered for a slow reader.
         """
         ...
 

@@ -18,7 +18,7 @@ from blixard.model.transport import CircuitState, TransportKind
 SAMPLES_MIN = 10
 """Samples required of each transport before the transports are compared."""
 SWITCH_RATIO = 0.75
-"""To switch, the other transport's expected time must be at most this fraction of the current."""
+"""The other transport is better if its expected time is at most this share of the current one's."""
 SWITCH_AFTER_SECONDS = 30.0
 """How long the other transport must stay better before the switch."""
 

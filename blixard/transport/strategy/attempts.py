@@ -46,9 +46,10 @@ class CallAttempts:
     async def next_attempt(self) -> Attempt:
         """Start an attempt on the next working transport, or on the last remaining transport.
 
-        While an alternative remains, a transport without a recent reply is probed first. For a call
-        that cannot be retried (a local effect or an upload), the transport is probed even if it has
-        replied recently.
+        If the node has not replied on a transport recently, that transport is probed before use.
+        The last remaining transport is never probed. Some calls cannot be retried: uploads, and
+        calls that change something on the node itself (`Effect.LOCAL`). For those calls, the
+        transport is probed even after a recent reply.
         """
         link = self._links[self._remaining.pop(0)]
         cannot_retry = self._method.effect is Effect.LOCAL or self._method.kind is Kind.UPLOAD

@@ -21,8 +21,9 @@ class Circuit:
     `since` is the time of the last state change. `last_reply_at` is the time of the last reply, or
     None if there was no reply or a reply is overdue.
 
-    `failures` counts how often the circuit opened without staying closed for `BACKOFF_SECONDS_MAX`
-    in between. The backoff therefore also grows if probes succeed but calls fail.
+    `failures` counts how often the circuit has opened. The count restarts only after the circuit
+    has stayed closed for `BACKOFF_SECONDS_MAX`. The backoff therefore also grows if probes succeed
+    but calls fail.
     """
 
     state: CircuitState = CircuitState.CLOSED
@@ -58,7 +59,10 @@ def after_failure(circuit: Circuit, *, started_at: float, now: float) -> Circuit
 
 
 def after_timeout(circuit: Circuit) -> Circuit:
-    """Return the circuit after a call timed out, which may be the handler's fault."""
+    """Return the circuit after a call timed out.
+
+    A timeout does not open the circuit, because the cause may be a slow handler.
+    """
     return replace(circuit, last_reply_at=None)
 
 

@@ -29,7 +29,7 @@ from blixard.transport.unreachable import Unreachable
 _HEALTH_CHECK = method("ClusterService", "HealthCheck")
 
 UNSUPPORTED_SECONDS = 60.0
-"""How long a transport is avoided for a service that the node does not serve over it."""
+"""How long a service's calls avoid a transport on which the node does not offer that service."""
 
 _log = structlog.get_logger(__name__)
 
@@ -39,7 +39,7 @@ class ProbeTimeouts:
     """Timeouts for probing a transport, in seconds."""
 
     fresh_seconds: float = 5.0
-    """How long after a reply calls are sent without probing first."""
+    """For this long after a reply, new calls are sent without a probe."""
     probe_after_seconds: float = 0.25
     """How long a call may go without a reply before the node is probed."""
     wait_seconds: float = 1.0

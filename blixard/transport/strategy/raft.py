@@ -142,7 +142,8 @@ class _TrackedStream:
 
     async def finish(self) -> None:
         if self._link.circuit.state is not _CLOSED:
-            # No confirmation would arrive. Give up and let Raft resend the messages.
+            # The transport has failed, so the peer cannot confirm that it has read everything.
+            # Raise an error instead of waiting, and let Raft resend the messages.
             raise unavailable(self.target, "the transport has failed")
         with self._record_failures():
             await self._stream.finish()

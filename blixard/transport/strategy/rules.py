@@ -58,8 +58,8 @@ def raft_transports(
     """Return the transports for Raft messages, best first.
 
     gRPC is available to Raft in every mode, and is the fallback regardless of `fallback_to_grpc`.
-    Otherwise a QUIC failure would cut the node off from consensus, without which it can serve
-    nothing.
+    Without this fallback, a QUIC failure would cut the node off from consensus, and the node could
+    serve no requests.
 
     :param adaptive_choice: the choice of `blixard.transport.strategy.adaptive`.
     """

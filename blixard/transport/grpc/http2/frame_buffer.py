@@ -1,8 +1,8 @@
 """Buffers a client's input and passes it to h2 in limited batches of complete frames.
 
 h2 processes all its input at once, at 10 to 100 microseconds per frame, and a read of 256 KiB can
-hold 28,000 frames. Frames are therefore counted here, before they cost anything. Only the frame
-header is inspected (RFC 9113, section 4.1); h2 interprets the frames.
+hold 28,000 frames. This module therefore counts the frames and limits how many reach h2 at a time.
+Only the frame header is inspected (RFC 9113, section 4.1); h2 interprets the frames.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class FrameBuffer:
             kind = data[at + 3]
             self._check_frame(kind, data[at + 4], length)
             if kind == _GOAWAY:
-                # Hide GOAWAY from h2, which would also end the calls in progress.
+                # Do not pass the GOAWAY frame to h2, because h2 would end the calls in progress.
                 self.goaway_received = True
                 parts.append(data[begin:at])
                 begin = end

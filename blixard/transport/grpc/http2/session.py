@@ -1,4 +1,4 @@
-"""One client's HTTP/2 session: the h2 state machine and the output that waits for the client.
+"""One client's HTTP/2 session: the h2 state machine and the queued output.
 
 h2 enforces the protocol. This module does what h2 leaves to its user: event dispatch and flow
 control (RFC 9113, section 5.2).
@@ -107,7 +107,8 @@ class Session:
         self._goaway_frame = b""
         self.goaway_acked = False
         """Whether the client has seen the server's GOAWAY, and so starts no more calls."""
-        # No header validation: handlers check what they use, and nothing is proxied onward.
+        # h2's header validation is disabled. The handlers check the headers that they use, and no
+        # header is passed on to another server.
         self._http = _Connection(
             H2Configuration(
                 client_side=False,
@@ -125,9 +126,9 @@ class Session:
                 SettingCodes.MAX_HEADER_LIST_SIZE: HEADERS_BYTES_MAX,
             }
         )
-        # Apply the larger frame size now. h2 would apply it only after processing the batch that
-        # contains the client's SETTINGS acknowledgement, and would reject large frames in that
-        # batch.
+        # Apply the larger frame size now, without waiting for the client to acknowledge it. The
+        # acknowledgement can arrive in the same batch as the first large frames. h2 would reject
+        # those frames, because it applies new settings only after the batch.
         self._http.max_inbound_frame_size = PAYLOAD_BYTES_MAX
         self._http.increment_flow_control_window(_CONNECTION_WINDOW_BYTES - WINDOW_BYTES)
         self._event_handlers: dict[type[events.Event], Callable[[Any], None]] = {

@@ -140,7 +140,10 @@ class Channels:
         return connection
 
     def on_contact(self, member: int) -> None:
-        """Handle contact from a node: use its current address, and skip any reconnect backoff."""
+        """Refresh the connections to a node that has just contacted this node.
+
+        Connections to an outdated address are replaced. Failed connections skip their backoff.
+        """
         target = self._find_address(member)
         for traffic_class in TrafficClass:
             connection = self._connections.get((member, traffic_class))

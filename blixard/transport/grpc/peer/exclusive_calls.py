@@ -21,7 +21,10 @@ class ExclusiveCalls:
 
     @asynccontextmanager
     async def supersede(self, key: Hashable) -> AsyncIterator[None]:
-        """End the previous call for `key`, wait for it, and run until the next call arrives.
+        """Run the enclosed block as the only call for `key`.
+
+        The previous call is cancelled, and the block starts once that call has ended. The block is
+        in turn cancelled when a newer call arrives.
 
         :raises BlixardError: UNAVAILABLE when a newer call arrives.
         """

@@ -56,9 +56,10 @@ class Forwarder:
 
 
 def forwarded_origin(guard: MembershipGuard, context: Any) -> Origin:
-    """Return the origin of a call from another node, trusting the principal that it forwards.
+    """Return the origin of a call that another node has sent.
 
-    Without a forwarded principal, the sending node itself is the caller.
+    If the node forwards a principal (the original caller's identity), that principal is trusted. If
+    it forwards none, the node itself is the caller.
 
     :raises BlixardError: if the sending node is refused.
     """

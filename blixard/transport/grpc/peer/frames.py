@@ -1,7 +1,8 @@
 """Frames Raft messages: batches short messages, and splits long batches into several frames.
 
-A frame is a type byte followed by a batch (a msgpack array of messages), a piece of a batch, or its
-last piece. Complete batches may be sent between the pieces of another batch.
+A batch is a msgpack array of messages. A frame starts with a type byte, which says whether the rest
+is a complete batch, a piece of a batch, or the last piece of a batch. Complete batches may be sent
+between the pieces of another batch.
 """
 
 from __future__ import annotations
@@ -17,7 +18,9 @@ from blixard.consensus.core.messages import Entry, Message
 from blixard.model.errors import BlixardError, Code
 
 FRAME_BYTES = 256 * 1024
-"""A longer batch is split, so that heartbeats can be sent between its pieces.
+"""The maximum content size of a frame.
+
+A longer batch is split, so that heartbeats can be sent between its pieces.
 
 Sending one frame of this size takes 20 ms at 100 Mbit/s.
 """
@@ -34,7 +37,11 @@ _decoder = msgspec.msgpack.Decoder(tuple[Message, ...])
 
 
 class MessageEncoder:
-    """Encodes messages. Entries shared by several messages are cached until `clear_cache`."""
+    """Encodes Raft messages.
+
+    Several messages often carry the same log entries, so encoded entries are cached until
+    `clear_cache` is called.
+    """
 
     def __init__(self) -> None:
         self._entry_cache: dict[int, tuple[tuple[Entry, ...], msgspec.Raw]] = {}

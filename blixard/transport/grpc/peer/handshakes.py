@@ -1,8 +1,9 @@
 """Detects connections whose peer never authenticates.
 
-gRPC silently rejects a caller without a certificate from the cluster CA. However, gRPC requests the
-server certificate at the start of each connection, and a real node then makes a call at once. A
-connection without a call therefore indicates a failed handshake.
+gRPC silently rejects a caller without a certificate from the cluster CA. Such callers are detected
+indirectly. gRPC asks this process for the server certificate at the start of each connection, so
+every connection is noticed. A real node makes a call as soon as it has connected. A connection
+without a call therefore indicates a failed handshake.
 """
 
 from __future__ import annotations
@@ -13,7 +14,8 @@ from collections.abc import Callable
 FIRST_CALL_SECONDS = 30.0
 """How long a node may take from connecting to its first call."""
 
-# The kernel does not reuse a connection's port within this time.
+# Calls from the same address and port within this time belong to one connection, because the kernel
+# does not reuse a port that soon.
 _SAME_CONNECTION_SECONDS = 60.0
 _ADDRESSES_MAX = 1000
 
@@ -40,8 +42,9 @@ class HandshakeTracker:
         now = asyncio.get_running_loop().time()
         last_call_at = self._seen.get(address)
         if last_call_at is None or now - last_call_at > _SAME_CONNECTION_SECONDS:
-            # Never count more authenticated connections than pending ones. Otherwise a call on an
-            # old, idle connection would be counted as new and could mask a later failed handshake.
+            # A call on an old, idle connection looks like a new connection here. Cap the count at
+            # the number of pending connections, so that such a call cannot mask a later failed
+            # handshake.
             self._authenticated = min(self._authenticated + 1, self._pending)
             if len(self._seen) >= _ADDRESSES_MAX:
                 self._seen = {

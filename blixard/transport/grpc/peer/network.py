@@ -64,8 +64,8 @@ class PeerNetwork:
     other nodes' addresses.
 
     :param address: this node's advertised ``HOST:PORT``.
-    :param on_failure: called with an unexpected exception, after which a node may receive no more
-        messages.
+    :param on_failure: called with an unexpected exception. After such an exception, this node might
+        send no more messages to the affected node.
     """
 
     def __init__(
@@ -160,8 +160,8 @@ class PeerNetwork:
     def send(self, to: int, messages: Sequence[Message]) -> None:
         """Queue Raft messages for one member and return immediately."""
         self._sender(to).send(messages)
-        # The Raft driver sends a batch of messages to all nodes without yielding to the event loop,
-        # so the cache is no longer needed in the next iteration.
+        # Clear the encoder's cache of log entries in the next event loop iteration. By then the
+        # Raft driver has sent these entries to all nodes, because it does not yield in between.
         asyncio.get_running_loop().call_soon(self._encoder.clear_cache)
 
     async def send_snapshot(self, to: int, message: Message, snapshot: SnapshotFile) -> None:

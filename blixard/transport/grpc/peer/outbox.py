@@ -9,8 +9,8 @@ from blixard.transport.grpc.peer import frames
 BYTES_MAX = 64 * 1024 * 1024
 """The size limit of the queue.
 
-The leader's limit for entries in flight must be lower. Otherwise the queue would overflow and drop
-messages repeatedly.
+This limit must be higher than the Raft leader's limit for entries in flight. A smaller queue would
+overflow and drop messages repeatedly.
 """
 
 

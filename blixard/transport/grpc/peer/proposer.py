@@ -123,7 +123,7 @@ class Proposer:
             self._bytes = 0
 
     async def _run_stream(self) -> None:
-        """Use one stream until a better connection exists.
+        """Open a stream and send proposals on it. Return when the stream is superseded.
 
         :raises BlixardError: on failure.
         """

@@ -70,7 +70,7 @@ class Sender:
         self._work.set()
 
     def wake(self) -> None:
-        """Connect now unless already connected, because the node is known to be up."""
+        """Connect now, skipping any backoff. Call this method when the node is known to be up."""
         self._retry_now.set()
         self._work.set()
 
@@ -92,7 +92,7 @@ class Sender:
                 self._backoff = min(2 * self._backoff, BACKOFF_MAX_SECONDS)
 
     async def _run_stream(self) -> None:
-        """Send until a better connection exists.
+        """Open a stream and send messages on it. Return when the stream is superseded.
 
         :raises BlixardError: if the stream fails.
         """

@@ -238,11 +238,11 @@ class PeerServer(grpc.GenericRpcHandler):  # type: ignore[misc] # grpc has no ty
 
 
 async def _send_headers(context: Any) -> None:
-    """Send a stream's headers separately, while only the caller can cancel the send.
+    """Send a stream's headers now, before the server has any reason to cancel the call.
 
-    Otherwise grpc sends the headers with the first write, and forgets that it did if the write is
-    cancelled. grpc then sends them again with the status, fails, and leaves the caller waiting
-    indefinitely.
+    By default, grpc sends the headers with the first write. If that write is cancelled, grpc does
+    not record that the headers were sent. grpc then tries to send them again with the status. That
+    attempt fails, and the caller waits indefinitely.
     """
     try:
         await context.send_initial_metadata(())

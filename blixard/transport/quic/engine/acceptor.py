@@ -53,7 +53,10 @@ class QuicAcceptor:
         self.is_open = True
 
     def handle_unrouted(self, datagram: bytes, address: Address) -> Link | None:
-        """Handle a datagram of no known connection. Return the new connection, if any."""
+        """Handle a datagram that belongs to no known connection.
+
+        Returns the new connection if the datagram starts one.
+        """
         if datagram and not datagram[0] & LONG_HEADER:
             # The datagram belongs to a forgotten connection, most likely from before a restart.
             if reset := self._identity().tokens.reset_packet(datagram, destination_id(datagram)):
@@ -120,7 +123,10 @@ class QuicAcceptor:
         return self._accept(link)
 
     def _on_closed(self, link: Link) -> None:
-        """Count a handshake that this node failed. `accept` counts its own refusals."""
+        """Record a refusal if this node closed the connection because of a handshake error.
+
+        Connections that the `accept` callback refuses are counted by that callback.
+        """
         termination = link.termination
         if (
             link.established

@@ -34,11 +34,11 @@ class HandshakeLimiter:
         self._tokens = QuicRetryTokenHandler()
 
     def handshake_started(self, host: str) -> None:
-        """Count a handshake that starts."""
+        """Increment the number of handshakes in progress for `host`."""
         self._hosts[host] += 1
 
     def handshake_finished(self, host: str) -> None:
-        """Count a handshake that has succeeded or failed."""
+        """Decrement the number of handshakes in progress for `host`, after success or failure."""
         self._hosts[host] -= 1
         if not self._hosts[host]:
             del self._hosts[host]

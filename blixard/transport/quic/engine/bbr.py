@@ -41,7 +41,7 @@ _BURST_SECONDS = 0.002
 
 _BURST_DATAGRAMS_MIN = 10
 _CATCH_UP_SECONDS = 0.01
-"""The maximum delay that the pacer makes up for when data waited on a late timer."""
+"""If a timer fires late, the pacer sends extra data to make up for at most this much delay."""
 
 
 class _Mode(Enum):
@@ -81,9 +81,10 @@ class Bbr(QuicCongestionControl):
         self._budget_updated_at = 0.0
         self._resumes_at = 0.0
         self.large_datagram_losses = 0
-        """Consecutive losses of datagrams above the minimum QUIC size, with none acknowledged.
+        """How often large datagrams were lost since a large datagram was last acknowledged.
 
-        MTU probes are longer than `datagram_size` and are not counted.
+        A datagram is large if it exceeds QUIC's minimum size. MTU probes, which exceed
+        `datagram_size`, are not counted.
         """
 
     def on_batch_built(self, *, app_limited: bool) -> None:
@@ -229,7 +230,10 @@ class Bbr(QuicCongestionControl):
         return self._resumes_at
 
     def update_after_send(self, now: float) -> None:
-        """Reserve a full datagram for a built packet, whose size is known only when sent."""
+        """Reserve pacing budget for a packet that was just built.
+
+        A full datagram is reserved, because the packet's real size is known only when it is sent.
+        """
         self._reserved_bytes += self.datagram_size
 
     def update_rate(self, congestion_window: int, smoothed_rtt: float) -> None:

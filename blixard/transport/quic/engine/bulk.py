@@ -122,7 +122,8 @@ class BulkConnection(QuicConnection):
         capacity = size - header_bytes - _FRAME_HEADER_BYTES - _TAG_BYTES
         flight_bytes_left = builder.max_flight_bytes - _RESERVED_DATAGRAMS * size
         while flight_bytes_left >= size:
-            # Leave less than a full packet to aioquic, which can add other frames.
+            # Stop if the remaining data does not fill a packet. aioquic's normal path sends that
+            # data, and can add other frames to the packet.
             allowed = min(
                 sender.highest_offset + self._remote_max_data - self._remote_max_data_used,
                 stream.max_stream_data_remote,

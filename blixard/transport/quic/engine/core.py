@@ -36,7 +36,10 @@ from blixard.transport.quic.engine.stateless_reset import TOKEN_BYTES, ResetToke
 logging.getLogger("quic").setLevel(logging.CRITICAL)
 
 _MTU_RESET_THRESHOLD = 2
-"""The number of unanswered loss probes, or of lost large datagrams, that resets the MTU."""
+"""The threshold at which the MTU falls back to the minimum.
+
+It applies both to unanswered loss probes and to losses of large datagrams.
+"""
 
 _CREDIT_STEPS = 4
 """Flow control credit is sent once a quarter of a window has accumulated, not per packet."""
@@ -54,7 +57,10 @@ class CoreConnection(DelayedAckConnection):
     """
 
     packets_per_key = 2**22
-    """Half of what AES-GCM may encrypt with one key (RFC 9001, section 6.6)."""
+    """The number of packets after which the key is updated.
+
+    This number is half of the limit for AES-GCM (RFC 9001, section 6.6).
+    """
 
     def __init__(
         self,
@@ -131,7 +137,7 @@ class CoreConnection(DelayedAckConnection):
 
     @property
     def certificate(self) -> x509.Certificate | None:
-        """The certificate whose key the peer has proved to hold, or None if it sent none."""
+        """The peer's certificate, or None. The peer has proved that it holds the private key."""
         return next(iter(self.tls.peer_certificates), None)
 
     @property

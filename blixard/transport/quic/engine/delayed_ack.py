@@ -19,8 +19,8 @@ from blixard.transport.quic.engine.short_streams import ShortStreamConnection
 ACK_DELAY_SECONDS = 0.02
 """The ACK delay for a single packet.
 
-Peers allow for 25 ms (RFC 9000, section 18.2). A second packet ends the delay, as section 13.2.2
-recommends.
+Peers expect an ACK within 25 ms (RFC 9000, section 18.2). If a second packet arrives, the ACK is
+sent without this delay, as section 13.2.2 recommends.
 """
 
 _FRAME_SPACE_MIN = 32
@@ -43,7 +43,7 @@ class DelayedAckConnection(ShortStreamConnection):
                 space.ack_at = min(previous_ack_at, now + self._ack_delay)
 
     def send_stream_data(self, stream_id: int, data: bytes, end_stream: bool = False) -> None:
-        """Queue stream data, so that the next packet also carries any pending ACK."""
+        """Queue stream data. The packet that carries the data also carries any pending ACK."""
         super().send_stream_data(stream_id, data, end_stream)
         self._has_stream_data = True
 

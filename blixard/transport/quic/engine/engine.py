@@ -23,7 +23,7 @@ from blixard.transport.quic.ports import Accept, Connection, PeerAddress
 
 
 class QuicEngine:
-    """Makes and accepts connections between holders of certificates from one cluster CA.
+    """Makes and accepts connections between peers that have a certificate from the cluster CA.
 
     :param credentials: this node's credentials; see `present`.
     :param on_refusal: called for each refused peer, with one of

@@ -229,12 +229,12 @@ class Link:
         if self.termination is None:
             deadline = min(deadline, self.keepalive.ping_at)
         if self._timer is not None:
-            # Keep a timer that fires too early, because that is cheaper than creating a new timer
-            # for each burst.
+            # Keep the existing timer if it fires before the new deadline. An early wakeup is
+            # cheaper than creating a new timer for each burst.
             if self._timer_at <= deadline:
                 return
             self._timer.cancel()
-        # Stored separately, because uvloop's handles do not always report their time.
+        # Store the deadline here, because uvloop's timer handles do not always report their time.
         self._timer_at = deadline
         self._timer = self._loop.call_at(deadline, self._on_timer)
 

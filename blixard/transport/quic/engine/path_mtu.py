@@ -1,6 +1,6 @@
 """Path MTU discovery (RFC 8899): probes larger datagram sizes and uses those that arrive.
 
-The cost of a datagram hardly depends on its size, so jumbo frames make bulk transfers four times
+The CPU time per datagram hardly depends on its size, so jumbo frames make bulk transfers four times
 cheaper.
 """
 

@@ -18,8 +18,8 @@ LONG_HEADER = 0x80
 class Port:
     """Delivers datagrams to their connections.
 
-    :param on_unrouted: called for a datagram of no known connection. Returns the connection that
-        the datagram starts, if any.
+    :param on_unrouted: called for a datagram that belongs to no known connection. Returns the
+        connection that the datagram starts, if any.
     """
 
     def __init__(

@@ -12,9 +12,9 @@ MIB = 1024 * KIB
 class Settings:
     """Limits and timeouts of one engine.
 
-    The windows bound the memory that a slow reader costs: `stream_window` bytes per stream, and
-    `connection_window` bytes across a connection's streams. A writer must wait once its stream
-    holds `write_buffer` unacknowledged bytes.
+    The flow control windows limit how much data is buffered for a slow reader: `stream_window`
+    bytes per stream, and `connection_window` bytes across a connection's streams. A writer must
+    wait once its stream holds `write_buffer` unacknowledged bytes.
     """
 
     connect_seconds: float = 10.0

@@ -1,7 +1,8 @@
-"""Stateless reset (RFC 9000, 10.3): ends a peer's connections from before this node restarted.
+"""Stateless reset (RFC 9000, 10.3): tells a peer that a restart has ended its connection.
 
-The restarted node knows only the connection ID. It responds with a token that only this node can
-derive from the ID, and that the peer received while the connection was alive.
+After a restart, this node knows nothing about an old connection except the ID in an incoming
+datagram. The node responds with a token that only this node can derive from that ID. The peer
+recognizes the token, because it received the same token while the connection was alive.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ class ResetTokens:
         return hmac.digest(self._key, connection_id, hashlib.sha256)[:TOKEN_BYTES]
 
     def reset_packet(self, datagram: bytes, connection_id: bytes) -> bytes:
-        """Return the reset for a datagram of an unknown connection, or b'' if it is too short.
+        """Return the reset packet that answers `datagram`, or b'' if `datagram` is too short.
 
         A reset is always shorter than its trigger, so that two nodes cannot reset each other
         forever.

@@ -159,7 +159,10 @@ class StreamTable:
             self._remove_if_done(stream)
 
     def _accept_up_to(self, stream_id: int) -> CoreStream | None:
-        """Open the peer's streams up to `stream_id` and return that stream, or None if closed."""
+        """Accept all new streams of the peer up to and including `stream_id`.
+
+        Returns the stream with that ID, or None if that stream is closed.
+        """
         while (
             self._next_peer_stream_id <= stream_id
             and stream_id % 4 == self._next_peer_stream_id % 4

@@ -159,7 +159,8 @@ class UdpSocket:
             try:
                 self._socket.sendmsg(run, extra, 0, address)
             except ConnectionRefusedError:
-                # The error belongs to an earlier datagram, possibly for another peer.
+                # Send again, because the error belongs to an earlier datagram, possibly for another
+                # peer.
                 self._socket.sendmsg(run, extra, 0, address)
         except BlockingIOError:
             return False
