@@ -14,7 +14,10 @@ OnFatal = Callable[[str], None]
 
 
 def exit_process(reason: str) -> NoReturn:
-    """Print the reason to stderr and exit, skipping handlers that could acknowledge a write."""
+    """Print the reason to stderr and exit immediately.
+
+    No cleanup handlers run, because a handler could acknowledge a write.
+    """
     sys.stderr.write(f"blixard: fatal: {reason}\n")
     sys.stderr.flush()
     os._exit(EXIT_STATUS)

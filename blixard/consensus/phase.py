@@ -24,7 +24,10 @@ class Phase(Enum):
 
 
 def not_serving_error(phase: Phase, failure: str, code: Code = Code.UNAVAILABLE) -> BlixardError:
-    """Return an INTERNAL error with `failure` if the engine has halted, else a `code` error."""
+    """Return the error for a call that arrives while the engine is not serving.
+
+    After a halt, the error is INTERNAL and includes `failure`. In other phases it has `code`.
+    """
     if phase is Phase.HALTED:
         return BlixardError(Code.INTERNAL, f"the consensus engine is {phase.value}: {failure}")
     return BlixardError(code, f"the consensus engine is {phase.value}", retry_after=RETRY_SECONDS)

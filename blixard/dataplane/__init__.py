@@ -4,7 +4,8 @@
 helper processes (sidecars) that use those connections. `tunnel` is the sidecar that carries
 migrations and replication. Start with `tunnel.client`.
 
-For example, in a live migration the target's blixardd has its tunnel process issue a one-time
-ticket. The source's blixardd passes that ticket, and the Unix sockets that libvirt will use, to its
-own tunnel process. That process opens a data channel to the target for each socket connection.
+For example, in a live migration the target's blixardd asks its tunnel process for a one-time
+ticket. The source's blixardd passes that ticket to its own tunnel process, together with the Unix
+sockets that libvirt will use. That process opens a data channel to the target for each socket
+connection.
 """

@@ -59,9 +59,9 @@ def _check_node(state: ClusterState, desired: DesiredVm) -> None:
 
     :raises BlixardError: if the node is unusable.
 
-    Before feature level PLACEMENT_LEVEL, a VM that is on a different node is refused. From that
-    level on, the requested node becomes the VM's home, and the VM stays where it is until it is
-    migrated.
+    Below the feature level PLACEMENT_LEVEL, the request is refused if the VM is on another node. At
+    that level or above, the requested node becomes the VM's home, and the VM stays where it is
+    until it is migrated.
     """
     requested = desired.on_node or desired.home
     if requested in {"", ANY_NODE} or desired.state is DesiredState.ABSENT:
@@ -128,7 +128,7 @@ def _plan_rename(state: ClusterState, desired: DesiredVm) -> VmPlan:
 def _plan_new_vm(state: ClusterState, desired: DesiredVm) -> VmPlan:
     """Plan a new VM on the best node that can take it.
 
-    :raises BlixardError: if none can.
+    :raises BlixardError: if no node can take the VM.
     """
     if desired.new_tenant:
         message = f"there is no VM {desired.spec.name} to transfer to tenant {desired.new_tenant}"

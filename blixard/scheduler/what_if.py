@@ -1,6 +1,7 @@
 """Builds hypothetical states for planning, such as a VM on another node. Pure.
 
-A multi-VM plan decides one VM at a time, each on the state that the previous steps produce.
+A multi-VM plan is made one VM at a time. Each step is planned on the state that results from the
+previous steps.
 """
 
 from __future__ import annotations

@@ -1,9 +1,9 @@
 """Runs an agent node, which replicates the state without being a Raft member.
 
 An agent uses the same files as a member: a snapshot and the entries after that snapshot. The agent
-does not fsync the entries, because a quorum of voters already stores them. The files let an agent
-start while the cluster is unreachable. They also let a node change between member and agent while
-keeping its term, its vote and the entries it has acknowledged.
+does not fsync the entries, because a quorum of voters already stores them. With these files, an
+agent can start while the cluster is unreachable. A member can also become an agent, or an agent a
+member, without losing its term, its vote or its acknowledged entries.
 """
 
 from __future__ import annotations
@@ -166,7 +166,10 @@ class Agent(NodeBase):
     # Input from members.
 
     def receive(self, sender: int, messages: Sequence[Message]) -> None:
-        """Ignore Raft messages. A leader sends them until it has removed this node as a member."""
+        """Ignore Raft messages.
+
+        An agent that used to be a member receives them until the leader has removed that member.
+        """
 
     def report_unreachable(self, node: int) -> None:
         """Do nothing, because an agent sends no Raft messages."""
@@ -209,7 +212,7 @@ class Agent(NodeBase):
         self._on_progress()
 
     def _on_progress(self) -> None:
-        """Handle a newer state or a leader change."""
+        """Complete waiting reads and notify watchers after an update or a snapshot arrived."""
         self._reads.mark_applied(self._applier.position.index)
         current = (
             self._last_update.leader,

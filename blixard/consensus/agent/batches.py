@@ -36,7 +36,7 @@ class Batch:
 
 
 class BatchCache:
-    """Caches the most recent batches, and a few older batches read for lagging agents.
+    """Caches the most recent batches, and a few older batches that lagging agents need.
 
     :param head: returns the current leader, term and commit index as `Update` without entries.
     """
@@ -57,7 +57,7 @@ class BatchCache:
         self._bytes, self.end = 0, index
 
     def add_batch(self, applied: int) -> None:
-        """Create the next batch, with entries up to ``applied`` at most."""
+        """Create the next batch. The batch ends at or before the index ``applied``."""
         try:
             batch = self._build_batch(self.end + 1, applied, self._head())
         except Compacted:
@@ -73,9 +73,9 @@ class BatchCache:
     async def batch_after(self, index: int) -> Batch:
         """Return the batch that contains the entry after ``index``, which must be below `end`.
 
-        The batch may also contain earlier entries. A lagging agent thereby reaches the same batch
-        boundaries as the other agents and can share their batches. Raises `Compacted` if the entry
-        is no longer in the log.
+        The batch may also contain entries that the agent already has. Sending such a batch puts a
+        lagging agent on the same batch boundary as the other agents, so that all share later
+        batches. Raises `Compacted` if the entry is no longer in the log.
         """
         for batch in reversed(self._recent):
             if batch.first <= index + 1:

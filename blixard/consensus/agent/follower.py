@@ -17,7 +17,10 @@ from blixard.consensus.raft.ports import Network
 from blixard.model.errors import BlixardError, Code
 
 LIVENESS_TIMEOUT_SECONDS = 5.0
-"""An agent leaves a member that is silent or leaderless for this long (several heartbeats)."""
+"""How long an agent keeps following a member that is silent or has no leader.
+
+The time spans several heartbeats.
+"""
 BACKOFF_MIN_SECONDS = 0.1
 BACKOFF_MAX_SECONDS = 2.0
 
@@ -29,9 +32,9 @@ def candidate_order(
 ) -> list[int]:
     """Return the members in the order in which to try them.
 
-    Voting followers come first, because the leader is already busy and a learner may be partitioned
-    without noticing. The member that just failed (``previous``) comes last, because it has probably
-    not recovered yet.
+    Voters other than the leader come first. The leader is already busy, and a learner may be
+    partitioned without noticing. The member that just failed (``previous``) comes last, because it
+    has probably not recovered yet.
     """
     members = (*configuration.voters, *configuration.learners)
     sort_keys = {
@@ -84,7 +87,10 @@ class MemberFollower:
             pause = min(2 * pause, BACKOFF_MAX_SECONDS)
 
     async def _try_members(self) -> bool:
-        """Try each member. Return True once an established stream ends, False if all tries fail."""
+        """Try the members in turn, and follow the first that responds until its stream ends.
+
+        Returns True if a member was followed, and False if no member could be reached.
+        """
         reason = "no members are known, so this host must join again"
         for member in self._candidates(self._previous):
             try:

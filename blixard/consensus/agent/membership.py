@@ -41,7 +41,7 @@ class AgentMembership:
 
 
 def configuration_after(configuration: ConfState, change: ConfChange) -> ConfState:
-    """Return the configuration that the members compute from a committed change.
+    """Return the configuration after a committed change, computed as on a Raft member.
 
     Raises `ConfChangeRejected` if the members reject the change.
     """

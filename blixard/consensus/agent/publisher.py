@@ -1,8 +1,9 @@
 """Streams committed entries from a Raft member to the agent nodes that follow it.
 
-An agent node copies the log without being a Raft member. The member keeps no queue per agent, only
-a log position and the frames in flight. New entries are sent in rounds. The interval between rounds
-grows with the number of agents, so that serving agents takes a bounded share of the member's time.
+An agent node copies the log without being a Raft member. For each agent, the member keeps only a
+log position and the frames in flight. There is no queue. New entries are sent in rounds. The
+interval between rounds grows with the number of agents, so that serving agents takes a bounded
+share of the member's time.
 """
 
 from __future__ import annotations
@@ -28,7 +29,10 @@ from blixard.model.errors import BlixardError, Code
 HEARTBEAT_SECONDS = 1.0
 """Maximum time between two frames to an agent (the heartbeat interval)."""
 DELAY_PER_AGENT_SECONDS = 0.001
-"""Delay between two rounds, per agent. Sending one frame takes about a tenth of this time."""
+"""The time that each connected agent adds to the interval between two rounds.
+
+Sending one frame to an agent takes about a tenth of this time.
+"""
 SNAPSHOTS_MAX = 4
 """Maximum number of concurrent snapshot transfers to agents. Further transfers wait."""
 

@@ -1,8 +1,8 @@
 """Encodes a Raft member's updates for agent nodes, which copy the log without being members.
 
 An update is split into frames, which are the same for all agents. A frame starts with one byte that
-indicates whether more frames of the same update follow. The remaining bytes are data. Framing
-bounds the bytes in flight to an agent regardless of the size of an entry.
+indicates whether more frames of the same update follow. The remaining bytes are data. Frames have a
+maximum size, so even a large entry puts only a limited number of bytes in flight to an agent.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ _LAST, _MORE = b"\0", b"\1"
 
 
 class Update(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """An update: the leader, term and commit index known to a member, and committed entries."""
+    """Committed entries, together with the sending member's leader, term and commit index."""
 
     leader: int = NO_NODE
     term: int = 0

@@ -45,13 +45,17 @@ def apply_change(tracker: Tracker, change: ConfChange, last_index: int) -> Chang
 def apply_simple_change(
     tracker: Tracker, changes: Iterable[ConfChangeSingle], last_index: int
 ) -> ChangeResult:
-    """Apply a change of at most one voter and any number of learners, without joint consensus."""
+    """Apply a change without joint consensus.
+
+    The change may affect at most one voter, and any number of learners.
+    """
     if tracker.joint:
         raise ConfChangeRejected("can't apply simple config change in joint config")
     draft = _Draft(tracker, last_index)
     before = set(draft.voters)
     draft.apply(changes)
-    # Majorities are only guaranteed to overlap if the sets differ by one voter (thesis, 4.1).
+    # Majorities are only guaranteed to overlap if the old and new voter sets differ by at most one
+    # voter (thesis, 4.1).
     if len(before ^ draft.voters) > 1:
         raise ConfChangeRejected("more than one voter changed without entering joint config")
     return draft.result()

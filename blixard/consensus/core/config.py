@@ -16,7 +16,8 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
 
     :param id: the ID of this node; must not be 0.
     :param random: given n, returns a number from 0 to n - 1. Randomizes the election timeout.
-    :param election_tick: minimum election timeout. The actual timeout is random, up to twice this.
+    :param election_tick: minimum election timeout. The actual timeout is random, up to twice this
+        value.
     :param heartbeat_tick: heartbeat interval; must be less than ``election_tick``.
     :param applied: the state machine's applied index at startup.
     :param max_size_per_message: size limit for the entries in one APP. One entry is always allowed.
@@ -27,15 +28,14 @@ class Config(msgspec.Struct, frozen=True, kw_only=True):
         proposals are dropped. A proposal is always accepted if nothing is uncommitted.
     :param max_inflight_messages: limit on unacknowledged APP messages with entries, per node.
     :param max_inflight_bytes: size limit for those messages. One message is always allowed.
-    :param check_quorum: a leader without contact to a quorum for an election timeout steps down,
-        and a node does not vote within an election timeout of its last message from a leader.
+    :param check_quorum: a leader steps down if it has not heard from a quorum for an election
+        timeout. Also, a node does not vote if it has heard from a leader within that time.
     :param pre_vote: check that an election can be won before increasing the term (thesis, 9.6).
     :param step_down_on_removal: a leader steps down when it applies its own removal or demotion.
     :param disable_conf_change_validation: append configuration changes without checking them
         against the applied state, for callers that validate changes themselves. Must be the same on
-        every node, because a node with validation enabled assumes at startup that a change followed
-        by another change is committed. That assumption holds only if the leader validated the
-        changes.
+        every node. At startup, a node with validation enabled treats a change as committed if its
+        log contains a later change. That assumption holds only if the leader validated the changes.
     """
 
     id: int

@@ -84,7 +84,7 @@ HANDLERS = [_HANDLERS_BY_ROLE[role] for role in Role]
 
 
 def step(raft: Raft, message: Message) -> None:
-    """Handle a message. Term 0 marks a local message, a proposal or a read request."""
+    """Handle a message. Local messages, proposals and read requests have the term 0."""
     term = message.term
     if term == raft.term or not term:
         HANDLERS[raft.role][message.kind](raft, message)

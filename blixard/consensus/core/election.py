@@ -14,8 +14,9 @@ if TYPE_CHECKING:
 _VOTE, _VOTE_RESP = MessageKind.VOTE, MessageKind.VOTE_RESP
 _PRE_VOTE, _PRE_VOTE_RESP = MessageKind.PRE_VOTE, MessageKind.PRE_VOTE_RESP
 
-# The context of a VOTE during a leadership transfer. The leader itself requested this election, so
-# voters do not ignore the VOTE even if they have heard from the leader recently.
+# The context of a VOTE during a leadership transfer. Voters normally ignore a VOTE if they have
+# heard from the leader recently. They answer this VOTE, because the leader itself requested the
+# election.
 TRANSFER_CONTEXT = b"handed over"
 
 
@@ -88,7 +89,7 @@ def _learn_commit(raft: Raft, message: Message) -> None:
     if log.matches(message.reject_commit, message.reject_commit_term):
         log.commit_to(message.reject_commit)
         if log.has_unapplied_conf_change():
-            # This election counts votes in a configuration that has been replaced.
+            # Abandon the election, because it counts votes in an outdated configuration.
             raft.become_follower(raft.term, NO_NODE)
 
 
@@ -107,7 +108,7 @@ def handle_vote_request(raft: Raft, message: Message) -> None:
     if not can_vote or not raft.log.is_up_to_date(message.index, message.log_term):
         _reject_vote(raft, response_kind, message.sender)
         return
-    # Respond with the requested term, which for a PRE_VOTE is not this node's term.
+    # Respond with the term of the request. For a PRE_VOTE, that is not this node's term.
     raft.respond(response_kind, message.sender, term=message.term)
     if not is_pre_vote:
         raft.election_elapsed = 0
@@ -140,8 +141,8 @@ def handle_transfer(raft: Raft, message: Message) -> None:
     progress = raft.tracker.progress.get(transferee)
     if progress is None or progress.learner or transferee in (raft.id, raft.lead_transferee):
         return
-    # The transfer gets one election timeout. Proposals are dropped meanwhile so that the transferee
-    # can catch up.
+    # The transfer must finish within one election timeout. Proposals are dropped meanwhile so that
+    # the transferee can catch up.
     raft.election_elapsed = 0
     raft.lead_transferee = transferee
     if progress.match == raft.log.last_index():

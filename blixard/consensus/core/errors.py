@@ -1,4 +1,4 @@
-"""Defines the errors of the Raft core. Each error implies a specific reaction by the caller."""
+"""Defines the errors of the Raft core. Each error needs a specific reaction from the caller."""
 
 from __future__ import annotations
 
@@ -48,8 +48,8 @@ class LogLost(BlixardError):
 class ConfChangeRejected(BlixardError):
     """A change is invalid for the current configuration.
 
-    A committed change that `RawNode.apply_conf_change` rejects on one member is rejected on every
-    member, and the configuration stays unchanged.
+    If `RawNode.apply_conf_change` rejects a committed change on one member, it rejects that change
+    on every member. The configuration stays unchanged.
     """
 
     def __init__(self, message: str) -> None:

@@ -18,7 +18,8 @@ def handle_append(raft: Raft, message: Message) -> None:
     raft.leader = message.sender
     log = raft.log
     if message.index < log.committed:
-        # A stale message. Committed entries match the log of every leader.
+        # The message is stale. Acknowledge the commit index instead, which is safe because every
+        # leader has all committed entries.
         raft.respond(_APP_RESP, message.sender, log.committed)
     elif log.try_append(message.index, message.log_term, message.entries):
         last = message.index + len(message.entries)
@@ -76,7 +77,7 @@ def handle_snapshot(raft: Raft, message: Message) -> None:
 
 
 def _restore(raft: Raft, snapshot: Snapshot) -> bool:
-    """Replace the log with the snapshot and return True, unless the log already covers it.
+    """Replace the log with the snapshot. Return False if the log already covers the snapshot.
 
     The snapshot's configuration may not include this node yet. The entry that adds this node then
     arrives after the snapshot.

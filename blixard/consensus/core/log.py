@@ -1,4 +1,4 @@
-"""Combines the stored log and the entries not yet stored into the core's view of the log.
+"""Provides the core's view of the log: the stored entries, followed by the unstored entries.
 
     snapshot | first_index ... storage ... | offset ... unstable ... last_index
                         applied <= committed
@@ -92,7 +92,9 @@ class RaftLog:
         return term > own_term or (term == own_term and index >= self.last_index())
 
     def entries_from(self, lo: int, max_bytes: int) -> tuple[Entry, ...]:
-        """Return the entries from ``lo`` that fit in ``max_bytes``, but at least one if any.
+        """Return the entries from ``lo`` that fit in ``max_bytes``.
+
+        The first entry is returned even if it exceeds the limit.
 
         A repeated call returns the same tuple, so entries for several followers are collected once
         and can be encoded once. Raises `Compacted`.
@@ -104,7 +106,9 @@ class RaftLog:
         return shared
 
     def slice(self, lo: int, hi: int, max_bytes: int) -> tuple[Entry, ...]:
-        """Return the entries in [lo, hi) that fit in ``max_bytes``, but at least one if any.
+        """Return the entries in [lo, hi) that fit in ``max_bytes``.
+
+        The first entry is returned even if it exceeds the limit.
 
         Raises `Compacted`.
         """
@@ -125,13 +129,16 @@ class RaftLog:
         from_unstable = self.unstable[max(lo - offset, 0) : hi - offset]
         count = count_fitting(from_unstable, max_bytes)
         if from_storage:
-            # The stored entries already include the one entry that may exceed the limit.
+            # Only the first entry of the result may exceed the limit, and that entry came from
+            # storage. Every unstable entry must therefore fit.
             fits = len(from_unstable[0].data) + ENTRY_OVERHEAD_BYTES <= max_bytes
             return from_storage + tuple(from_unstable[:count]) if fits else from_storage
         return tuple(from_unstable[:count]) if count < len(from_unstable) else tuple(from_unstable)
 
     def find_conflict_by_term(self, index: int, term: int) -> tuple[int, int]:
-        """Return the last index up to ``index`` with a term of at most ``term``, and its term.
+        """Find the last entry whose index is at most ``index`` and whose term is at most ``term``.
+
+        Returns the index and the term of that entry.
 
         Terms never decrease along a log. All entries after the result, up to ``index``, therefore
         have a term above ``term`` and cannot match the other node's log (paper, end of 5.3). The
@@ -169,10 +176,11 @@ class RaftLog:
         self._shared_from = 0
 
     def try_append(self, index: int, term: int, entries: Sequence[Entry]) -> bool:
-        """Append ``entries`` after the entry (index, term). Return False if that is missing.
+        """Append ``entries`` after the entry (index, term).
 
-        Matching entries and their successors are kept, because a delayed message must not truncate
-        entries that arrived later (paper, figure 2, AppendEntries 3).
+        Returns False if the log lacks that entry. If the log already has all of ``entries``, the
+        entries after them are kept. A delayed message must not truncate entries from a newer
+        message (paper, figure 2, AppendEntries 3).
         """
         if not self.matches(index, term):
             return False
@@ -199,7 +207,7 @@ class RaftLog:
         return lo
 
     def withdraw_unstable(self) -> list[Entry]:
-        """Remove and return the unstable entries. No other node may have received them."""
+        """Remove and return the unstable entries. Call only if no other node has received them."""
         withdrawn, self.unstable = self.unstable, []
         self._shared_from = 0
         return withdrawn
@@ -226,20 +234,21 @@ class RaftLog:
         return self.committed > self.applied and self.pending_snapshot is None
 
     def entries_to_apply(self, max_bytes: int) -> tuple[Entry, ...]:
-        """Return the next committed entries to apply, within ``max_bytes`` but at least one."""
+        """Return the next committed entries to apply. ``max_bytes`` is used as in `slice`."""
         if not self.has_entries_to_apply():
             return ()
         return self.slice(self.applied + 1, self.committed + 1, max_bytes)
 
     def durable_entries(self, lo: int, max_bytes: int) -> tuple[Entry, ...]:
-        """Return committed, stored entries from ``lo``, within ``max_bytes`` but at least one."""
+        """Return committed, stored entries from ``lo``. ``max_bytes`` is used as in `slice`."""
         if self.pending_snapshot is not None:
             return ()
         return self.slice(lo, min(self.committed + 1, self._offset), max_bytes)
 
     def has_unapplied_conf_change(self) -> bool:
         """Return whether a configuration change is committed but not yet applied."""
-        # Skip entries compacted since the last `advance`: their changes are already applied.
+        # Skip entries that were compacted since the last `advance`. Any configuration changes among
+        # them are already applied.
         lo = max(self.applied + 1, self.first_index())
         return any(self._conf_changes(lo, self.committed + 1))
 
@@ -263,7 +272,8 @@ class RaftLog:
     def stable_to(self, index: int, term: int) -> None:
         """Record that storage has the entries up to (index, term)."""
         position = index - self._offset
-        # If the entries were replaced meanwhile, their replacements stay unstable.
+        # A new leader may have replaced the entries during the write. The replacements are not
+        # stored yet, so they stay unstable.
         if 0 <= position < len(self.unstable) and self.unstable[position].term == term:
             del self.unstable[: position + 1]
             self._offset = index + 1

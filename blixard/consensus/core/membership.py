@@ -53,8 +53,8 @@ def _update_leader(raft: Raft) -> None:
 def leave_joint_when_due(raft: Raft) -> None:
     """Propose leaving the joint configuration if it is marked ``auto_leave``.
 
-    Called after entries are applied. Also called when a leadership transfer is aborted, because the
-    proposal is dropped during a transfer.
+    Called after entries are applied. Also called when a leadership transfer is aborted: proposals
+    are dropped during a transfer, so this proposal may have to be repeated.
     """
     if (
         raft.tracker.conf_state.auto_leave

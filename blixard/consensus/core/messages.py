@@ -21,7 +21,7 @@ class EntryKind(IntEnum):
 
     NORMAL = 0  # a state machine command; a no-op if the data is empty
     CONF_CHANGE = 1  # a `ConfChange` of one node, applied without a joint configuration
-    CONF_CHANGE_V2 = 2  # any `ConfChange`; empty data leaves the joint configuration
+    CONF_CHANGE_V2 = 2  # any `ConfChange`; empty data means "leave the joint configuration"
 
 
 class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -34,7 +34,7 @@ class Entry(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class HardState(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The state that must survive a crash. Only the commit index may be stale afterwards."""
+    """The state that must survive a crash. After a crash, only the commit index may be stale."""
 
     term: int = 0
     vote: int = NO_NODE
@@ -73,7 +73,7 @@ class ConfState(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class SnapshotMeta(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """The last entry that a snapshot covers, and the configuration after it."""
+    """The last entry that a snapshot covers, and the configuration after that entry."""
 
     index: int = 0
     term: int = 0
@@ -169,13 +169,13 @@ class ConfChangeSingle(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class ConfChangeTransition(IntEnum):
     """Whether a change passes through a joint configuration."""
 
-    AUTO = 0  # only if more than one voter may change; left automatically
-    JOINT_IMPLICIT = 1  # always; left automatically
-    JOINT_EXPLICIT = 2  # always; left by proposing ``ConfChange()``
+    AUTO = 0  # joint only if more than one voter may change; the leader then leaves automatically
+    JOINT_IMPLICIT = 1  # always joint; the leader leaves the joint configuration automatically
+    JOINT_EXPLICIT = 2  # always joint; the caller leaves by proposing ``ConfChange()``
 
 
 class ConfChange(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    """A configuration change. The empty change leaves a joint configuration.
+    """A configuration change. An empty change means "leave the joint configuration".
 
     ``context`` is opaque data for the driver, such as the addresses of the added nodes.
     """

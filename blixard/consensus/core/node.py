@@ -69,7 +69,8 @@ class RawNode:
         self._current_ready: Ready | None = None
         self._own_votes: list[Message] = []
         self._max_applied_size = config.max_committed_size_per_ready
-        # (term, index) that the leader acknowledges to itself once the current Ready is stored.
+        # The leader's last entry as (term, index). Once the current Ready is stored, the leader
+        # counts itself as having the log up to that entry.
         self._own_append = (0, 0)
 
     def tick(self) -> None:
@@ -88,9 +89,9 @@ class RawNode:
         """Propose commands as consecutive entries. Either all are appended or none.
 
         On the leader, returns the index of the first entry. Elsewhere, forwards the commands to the
-        leader and returns 0; forwarded commands can be lost. The entry at the returned index is
-        this proposal only if it has the current term. If a leader change puts another entry there,
-        the proposal is lost permanently.
+        leader and returns 0; forwarded commands can be lost. The entry that is later committed at
+        the returned index holds this proposal only if the entry has the current term. If a leader
+        change puts another entry there, the proposal is lost permanently.
 
         The caller must ensure that every command, including those forwarded by other nodes, fits
         the size limits of its log and transport.
@@ -112,10 +113,11 @@ class RawNode:
     ) -> int:
         """Propose a configuration change. Returns the same value as `propose_many`.
 
-        An inadmissible change is replaced by an empty NORMAL entry at the returned index. A change
-        is inadmissible if an earlier change or entries of earlier terms are not yet applied, if it
-        does not leave the current joint configuration, or if it leaves a joint configuration that
-        does not exist. The ``kind`` CONF_CHANGE allows only a single node.
+        An inadmissible change is replaced by an empty NORMAL entry at the returned index. No change
+        is admissible until all earlier changes and all entries of earlier terms are applied. In a
+        joint configuration, the only admissible change is to leave that configuration. At other
+        times, such a change is inadmissible. A change of the ``kind`` CONF_CHANGE must affect
+        exactly one node.
         """
         data = encode_conf_change(change)
         if self._raft.role is _LEADER:
@@ -162,7 +164,7 @@ class RawNode:
         dispatch.step(self._raft, Message(_Kind.TRANSFER_LEADER, sender=to))
 
     def report_unreachable(self, node: int) -> None:
-        """Report lost messages to ``node``. The leader then sends only probes until it responds."""
+        """Report lost messages to ``node``. The leader then only probes until ``node`` responds."""
         dispatch.step(self._raft, Message(_Kind.UNREACHABLE, sender=node))
 
     def report_snapshot(self, node: int, ok: bool) -> None:
@@ -175,7 +177,8 @@ class RawNode:
         log = raft.log
         if self._current_ready is not None:
             return False
-        # Called after every message and tick, so this is one expression without function calls.
+        # This method runs after every message and tick. For speed, the check is one expression
+        # without function calls.
         return bool(
             raft.messages
             or raft.responses
@@ -231,7 +234,7 @@ class RawNode:
         """Return the messages queued since `ready` that do not depend on this node's disk.
 
         Sending these messages before `advance` keeps heartbeats flowing while the disk or the state
-        machine is slow. Otherwise the followers would start an election.
+        machine is slow. Without heartbeats, the followers would start an election.
         """
         raft = self._raft
         early = [message for message in raft.messages if CAN_SEND_BEFORE_SYNC[message.kind]]
@@ -272,7 +275,7 @@ class RawNode:
         proposal.release_uncommitted(self._raft, entries)
 
     def withdraw(self, ready: Ready) -> Ready | None:
-        """Withdraw the entries of a Ready that cannot be stored, and return the remaining work.
+        """Withdraw a Ready's entries because storing them failed. Return the remaining work.
 
         Returns None if the entries cannot be withdrawn, because other nodes may have them or
         because they include a new leader's first entry. The caller must then store the entries as
@@ -337,7 +340,8 @@ class RawNode:
     def ticks_since_leader_contact(self) -> int:
         """Ticks since the last message from the leader. Meaningful only on a non-leader.
 
-        A node that cannot campaign keeps its last known leader however long that leader is silent.
+        `leader` does not reveal a lost leader on a node that cannot campaign. Such a node keeps its
+        last known leader, no matter how long that leader is silent.
         """
         return self._raft.election_elapsed
 

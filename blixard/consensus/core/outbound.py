@@ -57,8 +57,8 @@ def send_append(raft: Raft, node: int, progress: Progress, *, send_if_empty: boo
 
 
 def _send_snapshot(raft: Raft, node: int, progress: Progress) -> bool:
-    # Skip a node that has not responded recently. Otherwise the leader would keep sending snapshots
-    # that never arrive.
+    # Skip a node that has not responded recently, so that the leader does not keep sending
+    # snapshots that never arrive.
     if not progress.recent_active:
         return False
     try:

@@ -32,7 +32,7 @@ class Inflights:
 
     @property
     def is_full(self) -> bool:
-        """Whether the limit is reached, so that an acknowledgement must arrive first."""
+        """Whether a limit is reached, so that further entries must wait for an acknowledgement."""
         return len(self._sent) >= self._max_messages or self._bytes >= self._max_bytes
 
     def add(self, index: int, size: int) -> None:
@@ -62,9 +62,9 @@ class Progress:
     """The leader's view of one node.
 
     The logs are known to match up to ``match``. ``next`` is the next index to send and is always
-    greater than ``match``. ``sent_commit`` is the highest commit index sent. ``recent_active``
-    means that the node has responded since the leader's last quorum check, and
-    ``previously_active`` that it responded in the election timeout before that check.
+    greater than ``match``. ``sent_commit`` is the highest commit index sent. ``recent_active`` is
+    true if the node has responded since the leader's last quorum check. ``previously_active`` is
+    true if the node responded between the last two checks.
     """
 
     __slots__ = (
@@ -138,7 +138,8 @@ class Progress:
 
     def _regress(self, next_index: int) -> None:
         self.next = next_index
-        # Messages from that index on may be lost, and with them the commit index they carried.
+        # The messages from `next_index` onwards may have been lost, so the node may not know the
+        # commit index that they carried.
         self.sent_commit = min(self.sent_commit, next_index - 1)
 
     def record_sent(self, count: int, size: int) -> None:
@@ -162,9 +163,10 @@ class Progress:
         return True
 
     def decrease_to(self, rejected: int, hint: int) -> bool:
-        """Handle a rejection of the entries after ``rejected``; the logs may match at ``hint``.
+        """Lower ``next`` because the node rejected the entries after the index ``rejected``.
 
-        Returns False if the rejection is stale because later responses have superseded it.
+        ``hint`` is an index at which the logs may still match. Returns False if the rejection is
+        stale because later responses have superseded it.
         """
         if self.state is _REPLICATE:
             if rejected <= self.match:

@@ -98,8 +98,8 @@ def _check_can_propose(raft: Raft) -> None:
 
 
 def _reserve_uncommitted(raft: Raft, size: int) -> None:
-    # Accept any size if nothing is uncommitted; otherwise a large proposal could never succeed.
-    # Always accept empty entries, such as the entry that leaves a joint configuration.
+    # Accept any size if nothing is uncommitted, so that a proposal larger than the limit can still
+    # succeed. Always accept empty entries, such as the entry that leaves a joint configuration.
     limit = raft.config.max_uncommitted_size
     if size and raft.uncommitted_size and raft.uncommitted_size + size > limit:
         raise ProposalDropped(

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping, Sequence
 from enum import Enum
 
-# The index of an empty set of voters, which must never limit the other half of a joint quorum.
+# The index that an empty set of voters counts as having reached. The value is the maximum, so that
+# an empty half of a joint quorum never holds back the other half.
 UNBOUNDED = 2**64 - 1
 
 
@@ -33,7 +34,7 @@ def joint_index(incoming: Sequence[int], outgoing: Sequence[int]) -> int:
 def majority_vote(voters: Collection[int], votes: Mapping[int, bool]) -> VoteResult:
     """Return the result of a vote among ``voters``. Voters not in ``votes`` have not responded.
 
-    An empty set of voters wins every vote, just as it reaches every index.
+    If ``voters`` is empty, the result is WON. `majority_index` treats an empty set in the same way.
     """
     granted = refused = 0
     for voter in voters:

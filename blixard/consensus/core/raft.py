@@ -36,7 +36,7 @@ class Raft:
     ``messages`` are outgoing messages. `Ready` decides by message kind whether they may be sent
     before the log is synced to disk. ``responses`` acknowledge entries or grant votes, so they must
     wait until this node's state is durable. ``own_votes`` are the node's votes for itself, which
-    must also wait.
+    also count only once the state is durable.
     """
 
     __slots__ = (
@@ -101,10 +101,11 @@ class Raft:
         log.commit_to(committed)
         log.applied_to(applied)
         if not self.config.disable_conf_change_validation:
-            # A leader proposes a change only after applying the previous change. A change that is
-            # followed by another is therefore committed, even if a torn write lost the commit index
-            # that came with the later change. Otherwise this node could campaign in a configuration
-            # two changes old, whose majorities need not overlap with the current ones.
+            # A leader proposes a change only after applying the previous change. So if the log has
+            # two changes, the earlier change is committed, even if a torn write lost the commit
+            # index that said so. Commit that change now, so that this node cannot campaign in a
+            # configuration that is two changes old. The majorities of such a configuration need not
+            # overlap with the current majorities.
             log.commit_to(log.second_last_conf_change())
 
     def use_configuration(self, conf_state: ConfState) -> None:
@@ -119,7 +120,7 @@ class Raft:
 
     @property
     def promotable(self) -> bool:
-        """Whether this node may become leader: a voter whose log is not being replaced."""
+        """Whether this node may become leader: it is a voter and is not installing a snapshot."""
         own_progress = self.tracker.own
         return (
             own_progress is not None
@@ -181,7 +182,7 @@ class Raft:
         self.reads = ReadQueue()
 
     def randomize_election_timeout(self) -> None:
-        """Pick a random timeout of one to two election timeouts, to avoid split votes."""
+        """Pick a timeout between one and two times the configured value, to avoid split votes."""
         timeout = self.election_timeout
         self.randomized_election_timeout = timeout + self.config.random(timeout)
 
@@ -190,7 +191,7 @@ class Raft:
     def respond(
         self, kind: MessageKind, to: int, index: int = 0, *, term: int = -1, reject: bool = False
     ) -> None:
-        """Queue a response to be sent once the state that it vouches for is durable."""
+        """Queue a response, which is sent only after this node's current state is durable."""
         term = self.term if term < 0 else term
         self.responses.append(Message(kind, to, self.id, term, 0, index, reject=reject))
 

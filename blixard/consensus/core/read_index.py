@@ -38,7 +38,7 @@ def _start_read(raft: Raft, requester: int, context: bytes) -> None:
     reads = raft.reads
     reads.add(index, requester, context)
     # The leader's own acknowledgement suffices if it is the only voter in both halves of a joint
-    # configuration. It is not counted if the leader is not a voter.
+    # configuration. The acknowledgement does not count if the leader is not a voter.
     _record_ack(raft, raft.id, reads.round)
     if reads.has_pending:
         outbound.broadcast_heartbeat(raft)

@@ -9,7 +9,10 @@ from blixard.consensus.core.tracker import Tracker
 
 
 class PendingRead(NamedTuple):
-    """A read that is granted index ``read_at`` once a quorum acknowledges round ``number``."""
+    """A read that waits for a quorum to acknowledge round ``number``.
+
+    ``read_at`` is the read index that is then granted.
+    """
 
     number: int
     read_at: int
@@ -20,11 +23,11 @@ class PendingRead(NamedTuple):
 class ReadQueue:
     """The leader's unconfirmed reads, in order of arrival.
 
-    Each read starts a numbered round, and each heartbeat carries the latest number. A node that
-    responds to a heartbeat still accepted this leader after all reads up to that round had arrived.
-    One response therefore counts for all those reads. Numbering restarts each time the node becomes
-    leader. That is safe because responses to older heartbeats carry an earlier term and are
-    ignored.
+    Each read starts a numbered round, and each heartbeat carries the latest number. A heartbeat is
+    sent after all reads up to its round have arrived. A response proves that the node still
+    accepted this leader at that later time. One response therefore counts for all those reads.
+    Numbering restarts each time the node becomes leader. That is safe because responses to older
+    heartbeats carry an earlier term and are ignored.
     """
 
     __slots__ = ("_acked_rounds", "_pending", "deferred", "round")
@@ -33,7 +36,8 @@ class ReadQueue:
         self.round = 0
         self._acked_rounds: dict[int, int] = {}
         self._pending: deque[PendingRead] = deque()
-        # (requester, context) of reads that arrived before the leader committed in its own term.
+        # Reads that arrived before the leader had committed an entry of its own term, each as
+        # (requester, context).
         self.deferred: list[tuple[int, bytes]] = []
 
     def add(self, index: int, requester: int, context: bytes) -> None:

@@ -43,12 +43,13 @@ class Ready(msgspec.Struct, frozen=True, gc=False):
        leader.
     2. Store ``snapshot`` and replace the log and the state machine's state with it. Append
        ``entries``, replacing existing entries from their first index onwards. Write ``hard_state``.
-       All three form one group commit.
+       These three writes form one group commit.
     3. If ``must_sync`` or ``snapshot`` is set, wait until the writes are durable. A hard state in
        which only the commit index changed needs no sync.
     4. Send ``messages_after_sync``.
     5. Apply ``committed_entries`` in order, and pass each CONF_CHANGE to
-       `RawNode.apply_conf_change`. They may overlap ``entries``, so this step must follow step 3.
+       `RawNode.apply_conf_change`. Some committed entries may also be in ``entries``, so this step
+       must follow step 3.
     6. Call `RawNode.advance`. Only then does the leader count itself as having the entries.
 
     Steps 4 and 5 may be swapped. Committed entries that precede ``entries`` are already durable and

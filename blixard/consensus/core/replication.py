@@ -37,7 +37,7 @@ def handle_append_response(raft: Raft, message: Message) -> None:
 def _handle_rejection(raft: Raft, message: Message, progress: Progress) -> None:
     hint = message.reject_hint
     if message.log_term:
-        # Skip all terms that the node cannot have in a single step (paper, end of 5.3).
+        # In a single step, skip all entries whose terms the node cannot have (paper, end of 5.3).
         hint, _ = raft.log.find_conflict_by_term(hint, message.log_term)
     if progress.decrease_to(message.index, hint):
         if progress.state is _REPLICATE:
@@ -94,7 +94,8 @@ def handle_snapshot_status(raft: Raft, message: Message) -> None:
     if message.reject:
         progress.pending_snapshot = 0
     progress.become_probe()
-    # After success, wait for the node's APP_RESP. After failure, wait for a heartbeat to retry.
+    # Pause sending. After a success, the node's APP_RESP ends the pause. After a failure, the next
+    # heartbeat response ends the pause and triggers a retry.
     progress.flow_paused = True
 
 

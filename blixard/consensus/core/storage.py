@@ -19,7 +19,7 @@ ENTRY_OVERHEAD_BYTES = 16
 
 
 def count_fitting(entries: Sequence[Entry], max_bytes: int) -> int:
-    """Return how many of ``entries`` fit in ``max_bytes``, but at least one if there are any."""
+    """Return how many of ``entries`` fit in ``max_bytes``. The first entry always counts."""
     if max_bytes >= NO_LIMIT:
         return len(entries)
     size = 0
@@ -45,7 +45,9 @@ class LogStorage(Protocol):
         ...
 
     def entries(self, lo: int, hi: int, max_bytes: int) -> Sequence[Entry]:
-        """Return the longest prefix of [lo, hi) that fits in ``max_bytes``, at least one entry.
+        """Return the longest prefix of [lo, hi) that fits in ``max_bytes``.
+
+        The first entry is returned even if it exceeds the limit.
 
         Raises `Compacted` if ``lo < first_index()`` and `Unavailable` if ``hi > last_index() + 1``.
         """

@@ -12,7 +12,7 @@ from blixard.consensus.core.quorum import VoteResult, joint_index, joint_vote
 class Tracker:
     """A configuration, the progress of its nodes and the votes of the current election.
 
-    `install` replaces the configuration and precomputes the values needed for every message.
+    `install` replaces the configuration and precomputes the values that the message handlers use.
     ``progress`` is ordered by node ID, so iteration over it is deterministic.
     """
 

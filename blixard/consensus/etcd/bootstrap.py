@@ -1,4 +1,4 @@
-"""Checks that the log under the etcd prefix belongs to this node's cluster, or starts a new log."""
+"""Finds the log of this node's cluster in etcd, or starts a new log if there is none."""
 
 from __future__ import annotations
 

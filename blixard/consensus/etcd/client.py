@@ -53,7 +53,10 @@ class EtcdClient:
         return f"etcd has not responded for {self.failing_seconds:.0f} s: {self._last_error}"
 
     def outage_error(self) -> BlixardError:
-        """Return `outage` as the error for a caller whose command is definitely not in the log."""
+        """Return an error that describes the outage.
+
+        The error invites a retry, so use it only for a command that is definitely not in the log.
+        """
         return BlixardError(Code.UNAVAILABLE, self.outage, retry_after=1.0)
 
     @property
@@ -160,7 +163,7 @@ class EtcdClient:
 
         :raises LeaseLost, Compacted: if the call raises them.
         :raises BlixardError: only while `retry_timeout` is set (during startup), if etcd rejects
-            the call or has not responded for that long.
+            the call or has not responded for `retry_timeout` seconds.
         """
         while True:
             try:
@@ -193,7 +196,10 @@ class EtcdClient:
 
     @contextmanager
     def _track_outage(self) -> Iterator[None]:
-        """Count a call without a response toward `failing_seconds`; a response ends the outage."""
+        """Record whether the enclosed etcd call gets a response.
+
+        A call without a response starts or continues an outage. A successful call ends the outage.
+        """
         try:
             yield
         except UncertainOutcome as error:

@@ -10,8 +10,8 @@ from pathlib import Path
 class ClientConfig:
     """The endpoint URLs and credentials of an etcd.
 
-    The certificate files apply to https endpoints. Files are read on demand so that they can be
-    renewed. Without `ca_file`, the host's trusted certificates are used.
+    The certificate files apply to https endpoints. The files are read on demand, so a renewed
+    certificate needs no restart. Without `ca_file`, the host's trusted certificates are used.
     """
 
     endpoints: tuple[str, ...]

@@ -1,7 +1,7 @@
 """Makes authenticated gRPC calls to etcd, switching to the next endpoint when one fails.
 
-This is the only module outside the gRPC transport that imports grpc, because gRPC is the API that
-etcd supports best.
+This module uses gRPC because that is the API that etcd supports best. Apart from this module, only
+the gRPC transport imports grpc.
 """
 
 from __future__ import annotations
@@ -36,8 +36,8 @@ _OPTIONS = (
     ("grpc.max_reconnect_backoff_ms", 1000),
     # Despite its name, this option is the timeout of one connection attempt.
     ("grpc.min_reconnect_backoff_ms", 5000),
-    # Keepalives let a watch that is idle for hours detect a broken connection. etcd accepts at most
-    # one ping every 5 s.
+    # A watch can be idle for hours, so keepalives are needed to detect a broken connection. etcd
+    # accepts at most one ping every 5 s.
     ("grpc.keepalive_time_ms", 10_000),
     ("grpc.keepalive_timeout_ms", 5000),
     ("grpc.http2.max_pings_without_data", 0),
@@ -106,7 +106,7 @@ class Connection:
             response_deserializer=REPLIES[method].FromString,
         )
         # The hasleader header makes an etcd member end the stream when it loses its leader.
-        # Otherwise a partitioned member would keep the stream open but send nothing.
+        # Without the header, a partitioned member would keep the stream open but send nothing.
         call = stub(timeout=timeout_seconds, metadata=(*_metadata(token), ("hasleader", "true")))
         try:
             await call.write(request)
@@ -130,7 +130,7 @@ class Connection:
         self._channels, self._retired = {}, []
 
     def _channel(self) -> _Channel:
-        """Return the current endpoint's channel, creating it from the current files if needed."""
+        """Return the current endpoint's channel, creating it from the TLS files if needed."""
         channel = self._channels.get(self._endpoint_index)
         if channel is None:
             channel = self._channels[self._endpoint_index] = _Channel(
@@ -151,7 +151,8 @@ class Connection:
         if failed_index in self._channels and self._have_files_changed(
             self._channels[failed_index]
         ):
-            # Do not close the channel yet, because that would cancel calls that still use it.
+            # The TLS files have changed, so retire the channel. Do not close it yet, because
+            # closing would cancel the calls that still use it.
             self._retired.append(self._channels.pop(failed_index))
         self._endpoint_index = (failed_index + 1) % len(self._config.endpoints)
 

@@ -73,9 +73,9 @@ class EtcdEngine:
         :param name_of: returns the name of a member, given its ID.
         :param on_fatal: terminates the process. If it returns, as in a test, the engine halts and
             applies and acknowledges nothing more.
-        :param before_snapshot: makes data derived from the entries up to an index durable before
-            this node's snapshot removes those entries from the log. Runs in a thread and may block.
-            If it raises OSError, the log is not compacted.
+        :param before_snapshot: called with an index before this node's snapshot removes the entries
+            up to that index from the log. Must sync any data that was derived from those entries.
+            Runs in a thread and may block. If it raises OSError, the log is not compacted.
         """
         self._directory = directory
         self._bootstrap_identity = bootstrap_identity
@@ -133,7 +133,7 @@ class EtcdEngine:
         self._member.start()
 
     async def stop(self) -> None:
-        """Finish the accepted proposals and stop. May be called again, even if cancelled."""
+        """Finish the accepted proposals and stop. May be repeated, even after a cancelled call."""
         if self._phase is Phase.SERVING:
             self._phase = Phase.STOPPING
         if self._phase is Phase.STOPPING and self._member is not None:
@@ -256,7 +256,7 @@ class EtcdEngine:
 
     @property
     def follow_error(self) -> str:
-        """Always '', because only agent nodes follow a member, and this engine has none."""
+        """Always '', because only agent nodes follow a member, and this engine has no agents."""
         return ""
 
     def _require_serving(self) -> Member:

@@ -8,7 +8,7 @@ class EtcdError(Exception):
 
 
 class UncertainOutcome(EtcdError):
-    """There was no response, or none that shows whether the call took effect. Retry the call."""
+    """The call may or may not have taken effect, for example after a timeout. Retry the call."""
 
 
 class RequestRejected(EtcdError):
@@ -26,6 +26,6 @@ class Compacted(RequestRejected):
 class DatabaseFull(RequestRejected):
     """etcd's database has reached its quota.
 
-    The write that reached the quota may still have taken effect: etcd checks the quota again when
-    applying a write, but then only changes the response.
+    The write that reached the quota may still have taken effect. etcd checks the quota a second
+    time while it applies a write. If that check fails, etcd reports the error but keeps the write.
     """

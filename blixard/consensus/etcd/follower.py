@@ -57,7 +57,7 @@ class Follower:
         self._revision = 0  # the etcd revision that the local state reflects
 
     async def load(self) -> None:
-        """Catch up with etcd, restoring its snapshot first if the local state is older."""
+        """Catch up with the log. First restore the snapshot if it is ahead of this node."""
         while True:
             try:
                 await self._load()
@@ -84,7 +84,7 @@ class Follower:
                 await self._client.back_off(error)
 
     async def _check_history(self) -> None:
-        """Fail if etcd was restored to an earlier revision, which a watch would not report."""
+        """Fail if etcd was restored to an earlier revision. A watch does not report a restore."""
         revision = (await self._client.get(self._layout.head)).revision
         if revision < self._revision:
             raise _diverged_log_error(f"its revision decreased from {self._revision} to {revision}")
@@ -157,7 +157,7 @@ class Follower:
                 await asyncio.sleep(0)  # let other tasks run
 
     def _apply_item(self, item: m.Item) -> None:
-        """Apply the entries of one append."""
+        """Apply the entries in one log key, which were appended in one transaction."""
         batches = unpack(item, tuple[CommandBatch, ...])
         last = self._layout.last_index(item.key)
         index = last - sum(len(batch.payloads) for batch in batches)

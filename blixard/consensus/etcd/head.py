@@ -13,7 +13,7 @@ from blixard.model.errors import BlixardError, Code
 
 
 class HeadReader:
-    """Provides the index of the last entry appended by any node before the call."""
+    """Reads the log's last index. The result covers all appends that finished before the call."""
 
     def __init__(self, client: EtcdClient, layout: Layout) -> None:
         self._client = client

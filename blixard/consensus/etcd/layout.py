@@ -67,7 +67,8 @@ class CommandBatch(msgspec.Struct, frozen=True, array_like=True):
     """A batch of commands from one node that are appended to the log together.
 
     `origin` identifies one run of the node's daemon, and `number` counts the batches of that run. A
-    value without payloads is a marker that the batch with this number has been appended.
+    `CommandBatch` without payloads is a marker: it says that the batch with this number has been
+    appended.
     """
 
     origin: str

@@ -50,7 +50,7 @@ class EtcdMembership:
                 yield status
 
     def member_progress(self) -> Mapping[int, MemberProgress]:
-        """Report every member as caught up, because etcd tracks no progress per node."""
+        """Report every member as caught up, because etcd does not track each node's progress."""
         if self._session.term is None:
             return {}
         configuration, registered = self._configuration(), self._session.node_ids

@@ -7,8 +7,9 @@ from dataclasses import dataclass
 MIB = 1024 * 1024
 
 BATCH_BYTES_MAX = 960 * 1024
-"""Maximum payload bytes in one etcd value, which stays below 1 MiB including framing. By default
-etcd accepts requests of up to 1.5 MiB.
+"""Maximum payload bytes in one etcd value.
+
+With its framing, such a value stays below 1 MiB. By default etcd accepts requests of up to 1.5 MiB.
 """
 
 
@@ -35,7 +36,10 @@ class Options:
     """Maximum payload bytes waiting for etcd."""
 
     batch_entries: int = 512
-    """Maximum number of entries written together, and applied without yielding to the loop."""
+    """Maximum number of entries in one append.
+
+    The entries of one append are applied without yielding to the event loop.
+    """
 
     start_seconds: float = 60.0
     """How long `start` waits for an unresponsive etcd."""

@@ -3,8 +3,8 @@
 Proposals are sent in batches, one batch at a time, to the appender (the elected node that writes to
 the log). Each node has an offer key in etcd, which holds either the node's latest batch or a marker
 that the batch has been appended. The appender writes that marker in the same transaction as the
-append, and every step is conditional on the key's mod revision. A batch is therefore never appended
-twice, even if any node repeats a step.
+append. Every write to the key is conditional on the key's mod revision. A batch is therefore never
+appended twice, even if any node repeats a step.
 """
 
 from __future__ import annotations
@@ -118,12 +118,12 @@ class Outbox:
         self.offered = stored.origin == self.origin
 
     def mark_offered(self, revision: int) -> None:
-        """Record that the current batch was offered at `revision`, unless that is outdated."""
+        """Record that the current batch was offered at `revision`. Ignores an old revision."""
         if revision > self.revision:
             self.revision, self.offered = revision, True
 
     def mark_appended(self, number: int, revision: int) -> None:
-        """Record that a batch was appended, and the offer key updated, at `revision`."""
+        """Record that a batch was appended at `revision`, which also updated the offer key."""
         if revision > self.revision:
             self.revision, self.offered = revision, False
         if self._current is not None and self._current.number == number:
@@ -170,7 +170,10 @@ class Outbox:
         self._check_drained()
 
     def _fail_lost(self) -> None:
-        """Fail the batches that a restored snapshot covered, because their results are unknown."""
+        """Fail the batches whose entries this node skipped by restoring a snapshot.
+
+        This node never applied those entries, so their results are unknown.
+        """
         lost = [n for n, sent in self._sent.items() if 0 < sent.revision <= self._applied_revision]
         for number in lost:
             _fail_all(self._sent.pop(number).proposals, _result_lost_error)

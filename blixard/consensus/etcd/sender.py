@@ -55,7 +55,7 @@ class Sender:
         if term is None or term.ended:
             return own_batch is not None and await self._offer(own_batch)
         if term.head is None:
-            # No other node can have appended since this node was elected.
+            # One read of the head is enough, because no other node can append during this term.
             term.head = self._parse_head(await self._client.get(self._layout.head))
         return await self._append(term, term.head, own_batch)
 
@@ -154,7 +154,11 @@ class Sender:
         then: Iterable[Any],
         else_: Iterable[Any],
     ) -> m.TxnResult | None:
-        """Run a transaction. Return None if etcd rejected it and the outbox has been updated."""
+        """Run a transaction and return its result.
+
+        Returns None if etcd rejected the transaction and the fate of `own_batch` is known. The
+        outbox has then been updated.
+        """
         try:
             return await self._client.commit(conditions, then, else_)
         except UncertainOutcome:

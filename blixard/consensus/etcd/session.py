@@ -4,8 +4,8 @@ The appender is the one node that writes to the log. The other nodes offer their
 to the appender through etcd keys.
 
 If the lease is not renewed in time, etcd deletes this node's leased keys and another node can
-become the appender. The old appender is fenced because every append is conditional on the election
-key. Safety does not depend on any node's clock.
+become the appender. The old appender is then fenced: an append succeeds only while the appender's
+election key exists. Safety does not depend on any node's clock.
 """
 
 from __future__ import annotations
@@ -148,7 +148,10 @@ class LeaseSession:
         self.changes.advance(self.changes.value + 1)
 
     async def deregister(self) -> None:
-        """Revoke the lease, if etcd responds, to release the name and the appender role now."""
+        """Revoke the lease, which releases the name and the appender role immediately.
+
+        If etcd does not respond, the lease is left to expire.
+        """
         if self._lease:
             try:
                 await self._client.revoke_lease(self._lease)
@@ -158,7 +161,7 @@ class LeaseSession:
                 )
 
     async def _supersede(self, existing: m.Item) -> None:
-        """Free this node's name, which the key `existing` still registers.
+        """Free this node's name, which is still registered in the key `existing`.
 
         If an earlier run of this node wrote the key, revoke that run's lease. Otherwise wait for
         the lease to expire.

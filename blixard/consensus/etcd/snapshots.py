@@ -25,7 +25,7 @@ _log = structlog.get_logger(__name__)
 
 
 class Snapshotter:
-    """Takes snapshots, which any node may do.
+    """Takes snapshots. Any node may take a snapshot, not only the node that writes the log.
 
     The pieces of a snapshot are written first. One transaction then makes the snapshot current and
     deletes the data that it replaces.
@@ -64,7 +64,7 @@ class Snapshotter:
 
     @property
     def is_due(self) -> bool:
-        """Whether enough has been applied since the last snapshot and none is in progress."""
+        """Whether a snapshot should start: a threshold is reached and no snapshot is running."""
         return not self._tasks and (
             self._entries >= self._options.snapshot_entries
             or self._bytes >= self._options.snapshot_bytes
@@ -105,7 +105,7 @@ class Snapshotter:
                 ) from error
 
     async def _save(self, index: int, data: bytes) -> None:
-        """Write the snapshot, retrying if an older snapshot concurrently became current."""
+        """Write the snapshot, and retry if an older snapshot became current during the write."""
         while True:
             result = await self._client.retry(partial(self._client.get, self._layout.snapshot))
             pointer_revision = result.items[0].revision if result.items else 0
@@ -128,7 +128,11 @@ class Snapshotter:
         return SnapshotPointer(name, index, len(pieces), digest)
 
     async def _set_current(self, pointer: SnapshotPointer, expected_revision: int) -> bool:
-        """Make the snapshot current, and delete the log up to its index and all other pieces."""
+        """Make the snapshot current. Return False if another snapshot became current first.
+
+        The same transaction deletes the log up to the snapshot's index, and the pieces of all other
+        snapshots.
+        """
         layout = self._layout
         first = layout.piece_key(pointer.id, 0)
         outcome = await self._client.retry(

@@ -1,7 +1,7 @@
 """Delays commit index updates briefly so that they can be piggybacked on the next append.
 
-Otherwise a leader that receives one command at a time would send each member two messages per
-command and receive two responses (docs/development/decisions/043).
+Without the delay, a leader that receives one command at a time would send each member two messages
+per command and receive two responses (docs/development/decisions/043).
 """
 
 from __future__ import annotations
@@ -17,7 +17,10 @@ _APP = MessageKind.APP
 
 
 class CommitDelay:
-    """Holds back appends without entries, at most one per recipient. Performs no I/O."""
+    """Holds back APP messages that carry only a commit index. Performs no I/O.
+
+    At most one message is held per recipient.
+    """
 
     def __init__(self) -> None:
         self._held: dict[int, Message] = {}
@@ -28,7 +31,10 @@ class CommitDelay:
         return bool(self._held)
 
     def mark_awaited(self, index: int) -> None:
-        """Record that a caller on another node awaits ``index``, so its commit is not delayed."""
+        """Record that a caller on another node is waiting for the entry at ``index``.
+
+        Each member then gets commit index updates at once, until it knows of that entry's commit.
+        """
         self._awaited_index = max(self._awaited_index, index)
 
     def filter_messages(self, messages: Iterable[Message]) -> list[Message]:

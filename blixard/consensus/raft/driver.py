@@ -98,7 +98,8 @@ class Driver:
         self._stopping = self._halted = False
         self._busy_since = 0.0
         self._leader_seen_at = self._now()
-        # If only the commit index changed, it is saved with the next batch or when idle.
+        # A hard state in which only the commit index changed is not saved at once. It is saved with
+        # the next batch, or when the driver is idle.
         self._unsaved_hard_state: HardState | None = None
         self._commit_save_due = False
         self._is_idle = False
@@ -206,8 +207,9 @@ class Driver:
         self.wake()
 
     def _schedule_tick(self) -> None:
-        # Schedule each tick relative to the previous tick. After a stall of the event loop or the
-        # host, missed ticks then do not fire in a burst, and queued messages are handled first.
+        # Schedule each tick only when the previous tick runs. If the event loop or the host stalls,
+        # the missed ticks are skipped instead of firing in a burst, so queued messages are handled
+        # before an election can start.
         self._timer = asyncio.get_running_loop().call_later(self._options.tick_seconds, self._tick)
 
     def _tick(self) -> None:
@@ -295,8 +297,8 @@ class Driver:
             ready = saved
             if ready.snapshot is not None:
                 # Install the snapshot before acknowledging it. Installing a large snapshot keeps a
-                # member busy for seconds. After an early acknowledgement, the member would look
-                # caught up and could be promoted to voter while it is still busy.
+                # member busy for seconds. If the member acknowledged first, the leader would
+                # consider it caught up and could promote it to voter while it is still busy.
                 await self._install_snapshot(ready.snapshot)
             self._sender.send(ready.messages_after_sync)
         else:
@@ -319,8 +321,9 @@ class Driver:
             )
 
     def _apply_conf_change(self, change: ConfChange) -> ConfState:
-        # Send the delayed commit index updates first. The leader sends nothing to a member after
-        # applying its removal, so the member would otherwise never learn that it was removed.
+        # Send the delayed commit index updates first. Once the leader has applied a member's
+        # removal, it sends nothing more to that member. The delayed update is how the member learns
+        # that its removal is committed.
         self._sender.flush()
         return self._core.apply_conf_change(change)
 
@@ -403,7 +406,7 @@ class Driver:
                 return None if self._halted else ready
 
     async def _wait_for_space(self, error: BlixardError) -> None:
-        """Fail pending requests, then wait for the next request or tick before a retry."""
+        """Fail pending requests. Then wait for a request or a tick before the write is retried."""
         if self.disk_full_error is None:
             _log.error("no_space_for_the_log", reason=str(error))
         self.disk_full_error = error

@@ -58,9 +58,9 @@ class RaftEngine:
         :param name_of: returns the name of a member, given its ID.
         :param on_fatal: terminates the process. If it returns, as in a test, the engine halts and
             writes, sends and acknowledges nothing more.
-        :param before_snapshot: makes data derived from the entries up to an index durable before a
-            snapshot removes those entries from the log. Runs in a thread and may block. If it
-            raises OSError, the log is not compacted.
+        :param before_snapshot: called with an index before a snapshot removes the entries up to
+            that index from the log. Must sync any data that was derived from those entries. Runs in
+            a thread and may block. If it raises OSError, the log is not compacted.
         :param worker: creates a worker thread with the given name.
         """
         self._machine = machine
@@ -178,7 +178,8 @@ class RaftEngine:
     def submit(self, payload: bytes) -> asyncio.Future[object]:
         """Propose a command and return a future for its result.
 
-        Cheaper than a task per `propose` call for a caller that awaits many commands together.
+        Use this method to await many commands together. It is cheaper than creating a task for each
+        `propose` call.
         """
         return self._require_serving().submit(payload)
 

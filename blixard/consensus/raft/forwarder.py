@@ -1,4 +1,4 @@
-"""Forwards proposals to the leader, one batch at a time while the next batch accumulates."""
+"""Forwards proposals to the leader. While one batch is in flight, the next batch accumulates."""
 
 from __future__ import annotations
 

@@ -131,7 +131,8 @@ class Member(NodeBase):
     async def finish(self) -> None:
         """Transfer leadership and finish pending requests.
 
-        Unless this member is the sole voter, the wait is limited because there may be no quorum.
+        The wait has a time limit, because there may be no quorum. A sole voter is its own quorum
+        and waits without a limit.
         """
         if successor := self.members.best_successor():
             with suppress(BlixardError):
@@ -201,8 +202,9 @@ class Member(NodeBase):
 
     def _status_update(self) -> Update:
         status = self._core.basic_status()
-        # A partitioned or removed learner keeps its last known leader. Report no leader after a
-        # long silence, so that the learner's agents switch to another member.
+        # A partitioned or removed learner keeps its last known leader. If that leader has been
+        # silent for a long time, report that there is no leader, so that the learner's agents
+        # switch to another member.
         has_leader_contact = (
             self._core.ticks_since_leader_contact <= 2 * self._options.election_ticks
         )

@@ -19,8 +19,8 @@ from blixard.consensus.storage.raft.snapshot_receiver import SnapshotOffer
 class LogPosition(msgspec.Struct, frozen=True, array_like=True):
     """The position of a batch of commands in the leader's log: consecutive entries from `index`.
 
-    The commands are committed if the entries committed at those indexes have this `term`. Otherwise
-    the commands will never be committed.
+    Once the entries at those indexes are committed, their term shows the outcome. If it equals
+    `term`, the commands are committed. If it differs, the commands will never be committed.
     """
 
     term: int
@@ -33,10 +33,10 @@ class Network(Protocol):
     def send(self, to: int, messages: Sequence[Message]) -> None:
         """Queue messages for one member and return immediately.
 
-        Messages arrive in order, except that a heartbeat may overtake larger messages and replaces
-        a heartbeat that is still queued. Messages can be lost; `Inbox.report_unreachable` is then
-        called later, once per interruption. Each member's queue is bounded, and messages that do
-        not fit are dropped.
+        Messages arrive in order, except that a heartbeat may overtake larger messages. A new
+        heartbeat replaces a heartbeat that is still queued. Messages can be lost;
+        `Inbox.report_unreachable` is then called later, once per interruption. Each member's queue
+        is bounded, and messages that do not fit are dropped.
         """
         ...
 
@@ -98,7 +98,7 @@ class Inbox(Protocol):
     """The methods that a transport calls for authenticated input from another node."""
 
     def receive(self, sender: int, messages: Sequence[Message]) -> None:
-        """Handle a member's messages in order, dropping any that name a different sender."""
+        """Handle a member's messages in order. Drop messages that are not from ``sender``."""
         ...
 
     def report_unreachable(self, node: int) -> None:
@@ -124,8 +124,8 @@ class Inbox(Protocol):
         The frames carry the current leader and the committed entries after ``after``. If those
         entries have been compacted, a snapshot is sent separately.
 
-        The transport requests each frame when it can send it. The stream continues until closed.
-        Raises UNAVAILABLE if this node is stopping or is not a Raft member.
+        The transport requests the next frame only when it is ready to send. The stream continues
+        until closed. Raises UNAVAILABLE if this node is stopping or is not a Raft member.
         """
         ...
 

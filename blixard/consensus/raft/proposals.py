@@ -1,7 +1,7 @@
 """Tracks proposals while they wait to be appended to the log and then to be applied.
 
-Terms never decrease along a log. An unapplied entry of term t is therefore definitely lost once an
-entry of a later term is applied, and its command is then proposed again.
+Terms never decrease along a log. So once an entry of a later term is applied, every unapplied entry
+of an earlier term is definitely lost. The command of a lost entry is proposed again.
 """
 
 from __future__ import annotations
@@ -59,8 +59,8 @@ class Proposals:
         # By term, then index.
         self._appended: dict[int, dict[int, Proposal]] = {}
         self._applied = self._term = 0
-        # Results of entries applied while a forwarded batch is unanswered. The leader's reply with
-        # the batch's position may arrive after the entries have been applied.
+        # The results of the entries that are applied while a forwarded batch is unanswered. The
+        # leader's reply with the batch's position may arrive after the entries have been applied.
         self._forwards_in_flight = 0
         self._results: dict[int, tuple[int, object]] = {}
 
@@ -206,7 +206,10 @@ class Proposals:
         return result
 
     def expire(self, before: float) -> None:
-        """Fail proposals submitted up to ``before``. Called after a long time without a leader."""
+        """Fail the proposals that were submitted at or before the time ``before``.
+
+        Called when there has been no leader for a long time.
+        """
         while self._queue and self._queue[0].submitted_at <= before:
             proposal = self._queue.popleft()
             self._bytes -= len(proposal.payload)
@@ -230,7 +233,7 @@ class Proposals:
                 )
 
     def fail_withdrawn(self, after: int, error: BlixardError) -> None:
-        """Fail proposals after index ``after``, which the leader withdrew before replication."""
+        """Fail the proposals above index ``after``, whose entries the leader has withdrawn."""
         for by_index in self._appended.values():
             for index in [entry_index for entry_index in by_index if entry_index > after]:
                 by_index.pop(index).fail(copy_error(error))
@@ -238,8 +241,9 @@ class Proposals:
     def fail_all(self, error: BlixardError, unknown_outcome_message: str) -> None:
         """Fail all proposals.
 
-        Queued proposals fail with ``error``. Appended proposals may still be committed, so an
-        UNAVAILABLE ``error`` becomes `OutcomeUnknown` with ``unknown_outcome_message`` for them.
+        Queued proposals fail with ``error``. Appended proposals may still be committed. If
+        ``error`` is UNAVAILABLE, they fail with `OutcomeUnknown` and ``unknown_outcome_message``
+        instead.
         """
         while batch := self.take_batch():
             for proposal in batch:

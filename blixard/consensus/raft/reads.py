@@ -56,7 +56,10 @@ class PendingReads:
         self._started_at = self._now()
 
     def retry_round(self, before: float = float("inf")) -> None:
-        """Retry the current round if it began before ``before``; its request may have been lost."""
+        """Retry the current round, because its request may have been lost.
+
+        Does nothing unless the round began earlier than the time ``before``.
+        """
         if self._in_flight and self._started_at < before:
             # The new round has a new context, so a late response to the old round is ignored.
             self._queued[:0], self._in_flight = self._in_flight, []
@@ -76,7 +79,7 @@ class PendingReads:
                     result.set_result(index)
 
     def expire(self, before: float) -> None:
-        """Fail unconfirmed reads that were submitted up to ``before``."""
+        """Fail unconfirmed reads that were submitted at or before the time ``before``."""
         self._queued = _expire_waiters(self._queued, before)
         self._in_flight = _expire_waiters(self._in_flight, before)
 

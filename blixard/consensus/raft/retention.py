@@ -1,7 +1,8 @@
 """Limits log compaction so that a node receiving a snapshot can continue from the log.
 
-Without this limit, if snapshots are taken faster than they can be sent, the entries after a
-received snapshot would already be compacted, and the node would need new snapshots forever.
+Snapshots may be taken faster than they can be sent. Without this limit, the entries after a
+snapshot would already be compacted when the snapshot arrives. The node would then need another
+snapshot, and would never catch up.
 """
 
 from __future__ import annotations

@@ -84,7 +84,8 @@ class Worker(Protocol):
 class WorkerThread:
     """A `Worker` with a dedicated thread.
 
-    The overhead per call, which every log batch incurs, is lower than with an executor.
+    A dedicated thread has less overhead per call than an executor. That matters because every write
+    to the log is such a call.
     """
 
     def __init__(self, name: str) -> None:

@@ -22,12 +22,13 @@ class Snapshotter:
     """Saves snapshots and compacts the log in the background, one snapshot at a time.
 
     A failed save leaves the log and earlier snapshots unchanged. The count of entries toward the
-    next snapshot restarts anyway. Otherwise, on a full disk, a save would be attempted after every
-    batch. A failed fsync halts the engine.
+    next snapshot restarts even after a failure, so that a full disk does not cause a new attempt
+    after every batch. A failed fsync halts the engine.
 
     :param compaction_limit: given a snapshot's index, returns the index up to which the log may be
         compacted.
-    :param before_snapshot: makes data derived from the entries up to an index durable. Blocking.
+    :param before_snapshot: given an index, syncs any data that was derived from the entries up to
+        that index. Blocking.
     :param log_worker: the log thread.
     :param snapshot_worker: the snapshot thread.
     :param on_failure: called with the exception from a failed sync or a bug.
@@ -90,7 +91,7 @@ class Snapshotter:
         )
 
     async def drain(self) -> None:
-        """Wait for the running save."""
+        """Wait until the snapshot in progress, if any, has been saved or has failed."""
         if self._save_task is not None:
             await asyncio.wait([self._save_task])
 

@@ -30,7 +30,10 @@ def _fatal_unless_full(path: Path) -> Iterator[None]:
 
 
 def sync_file(fd: int, path: Path) -> None:
-    """Make a file durable. Raises OSError if the disk is full, else `StorageError` on failure."""
+    """Make a file durable.
+
+    Raises OSError if the disk is full, and `StorageError` for any other failure.
+    """
     with _fatal_unless_full(path):
         os.fsync(fd)
 
@@ -67,10 +70,10 @@ def make_directory(directory: Path) -> None:
 def atomic_write(path: Path) -> Iterator[int]:
     """Yield the descriptor of a temporary file that atomically and durably replaces ``path``.
 
-    If the block, the file sync or the rename fails, the temporary file is removed and ``path`` is
-    unchanged. If only the directory sync fails, the new file is in place but may not survive a
-    power loss. Raises OSError if writing fails, and `StorageError` if a sync fails for a reason
-    other than a full disk.
+    If the ``with`` block raises, or the file sync or the rename fails, the temporary file is
+    removed and ``path`` is unchanged. If only the directory sync fails, the new file is in place
+    but may not survive a power loss. Raises OSError if writing fails, and `StorageError` if a sync
+    fails for a reason other than a full disk.
     """
     temporary = path.with_name(path.name + TEMPORARY_SUFFIX)
     try:

@@ -51,7 +51,7 @@ class DirectoryLock:
 
 
 def _write_pid(fd: int) -> None:
-    """Write this process's PID to the lock file, for the error message of a competing process."""
+    """Write this process's PID to the lock file, so that a competing process can report it."""
     os.ftruncate(fd, 0)
     try:
         os.write(fd, f"{os.getpid()}\n".encode())

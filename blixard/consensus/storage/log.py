@@ -9,8 +9,8 @@ preallocate space by writing zeros after the last record, which later writes ove
 halves the median fdatasync time for 64 records (from 226 to 128 µs). The length of the last file
 thus does not indicate the end of the log: the log ends after the last valid record.
 
-The caller can supply an opening record that is published atomically with each new segment. Later
-segments can then be read without the earlier segments, which can be deleted.
+The caller can supply an opening record: the first record of each new segment, which is published
+atomically with the segment. If that record summarizes the earlier segments, they can be deleted.
 
 All methods block on disk I/O and must be called from one thread at a time.
 """
@@ -76,7 +76,7 @@ class Log:
         self._opening = opening
         self._preallocate_bytes = zero_bytes
         # `_file_size` is the length of the last file, including preallocated zeros. Preallocation
-        # is turned off for a segment once a write to it runs out of space.
+        # is turned off for a segment once a write to that segment runs out of space.
         self._file_size = segments[-1].size
         self._can_preallocate = True
         self._open_for_append(segments[-1])
@@ -128,7 +128,7 @@ class Log:
 
     @property
     def first_index(self) -> int:
-        """Index of the first entry present, or of the next one when there is none."""
+        """Index of the first entry, or of the next entry to be written if the log is empty."""
         return self._segments[0].first_index
 
     @property
@@ -138,7 +138,7 @@ class Log:
 
     @property
     def last_index(self) -> int:
-        """Index of the last entry; one less than `first_index` when there is none."""
+        """Index of the last entry, or `first_index` - 1 if the log is empty."""
         return self._segments[-1].last_index
 
     def entries(self, after: int) -> Iterator[Record]:
@@ -246,8 +246,8 @@ class Log:
     def _preallocation_size(self, size: int) -> int:
         """Return the number of zero bytes to preallocate after a batch that ends at ``size``.
 
-        Large batches get none because they would not benefit. A segment that has run out of space
-        gets none either, which leaves the remaining space for records.
+        The result is 0 for a large batch, which would not benefit. It is also 0 after a write to
+        this segment has run out of space, so that the remaining space is left for records.
         """
         batch_bytes = size - self._segments[-1].size
         large = batch_bytes > min(self._preallocate_bytes // 2, ZEROED_BATCH_BYTES_MAX)

@@ -20,8 +20,9 @@ undo earlier records (see `blixard.consensus.storage.raft.record`), but record i
 reused, so a witness stays valid.
 
 Both record checksums are seeded with the segment's random salt, so neither a crafted payload nor
-a stale disk block can pass as a record. The head has its own checksum, so that the cost of
-searching for a witness does not depend on the payloads.
+a stale disk block can pass as a record. The head of a record (length, payload CRC, index and
+``synced``) has its own checksum. The search for a witness therefore does not have to verify any
+payloads.
 
 The checksum is zlib's CRC-32. Like CRC-32C it detects every burst error of up to 32 bits, and the
 standard library implements it in C. CRC-32C would add a dependency without being stronger.
@@ -170,7 +171,10 @@ def decode_record(data: bytes, offset: int, salt: int) -> Record | str:
 
 
 def _find_witness(data: bytes, start: int, salt: int, index: int) -> int | None:
-    """Return the offset of a record head written after ``index`` was synced, or None."""
+    """Find a record that was written after the record ``index`` had been synced.
+
+    Returns the offset of that witness, or None if there is no witness.
+    """
     while (start := data.find(MARKER, start)) != -1:
         head = _decode_head(data, start, salt)
         if not isinstance(head, str) and head[3] >= index:

@@ -47,8 +47,9 @@ _log = structlog.get_logger(__name__)
 class Segment:
     """A segment file's index range and size. ``last_index`` is first_index - 1 if it is empty.
 
-    ``size`` counts only valid records. ``torn_bytes`` more bytes follow until they are truncated.
-    ``torn_detail`` explains why those bytes are invalid, and is empty if they are all zeros.
+    ``size`` counts only valid records. ``torn_bytes`` counts the invalid bytes after those records,
+    and becomes 0 when the file is truncated. ``torn_detail`` explains why those bytes are invalid,
+    and is empty if they are all zeros.
     """
 
     path: Path
@@ -60,7 +61,7 @@ class Segment:
 
     @property
     def first_index(self) -> int:
-        """Index of the first record, or of the next one when there is none."""
+        """Index of the first record, or of the next record if the segment is empty."""
         return self.header.first_index
 
     @property
@@ -77,9 +78,10 @@ class Segment:
         return result.records
 
     def record_at(self, data: bytes, start: int, offset: int) -> Record:
-        """Return the record at file offset ``offset``, given ``data`` read from offset ``start``.
+        """Return the record at the file offset ``offset``.
 
-        Raises INTERNAL if the record is invalid, which means that it was corrupted after writing.
+        ``data`` holds the file's bytes from the offset ``start`` onwards. Raises INTERNAL if the
+        record is invalid, which means that it was corrupted after writing.
         """
         record = decode_record(data, offset - start, self.header.salt)
         if isinstance(record, str):
@@ -151,9 +153,9 @@ def read_segment(path: Path, *, is_last: bool) -> tuple[Segment, tuple[Record, .
 def _sync_and_drop_cache(path: Path) -> None:
     """Sync the file and drop its cached pages, so that the next read matches the disk.
 
-    A killed process can leave unsynced records in the page cache, which must be durable before
-    anything depends on them. After a failed sync, the cache can also hold pages that are marked
-    clean but never reached the disk.
+    A killed process can leave unsynced records in the page cache. Those records must be durable
+    before anything depends on them. After a failed sync, the cache can also hold pages that are
+    marked clean but never reached the disk.
     """
     fd = os.open(path, os.O_RDWR)
     try:
@@ -164,7 +166,10 @@ def _sync_and_drop_cache(path: Path) -> None:
 
 
 def corruption_error(path: Path, offset: int, detail: str) -> BlixardError:
-    """Return the INTERNAL error for a corrupt log, whose use could lose acknowledged entries."""
+    """Return the INTERNAL error for a corrupt log.
+
+    Such a log is not used, because acknowledged entries may be missing.
+    """
     return BlixardError(
         Code.INTERNAL,
         f"the log is damaged: {path}, offset {offset}: {detail}. Acknowledged entries may be "
@@ -196,7 +201,10 @@ def create_segment(directory: Path, first_index: int, opening: OpeningRecord | N
 
 
 def truncate_tail(segment: Segment) -> None:
-    """Truncate a torn, unacknowledged last write or preallocated zeros, and sync the rest."""
+    """Truncate the segment after its last valid record, and sync the file.
+
+    The removed bytes are either preallocated zeros or a torn write that was never acknowledged.
+    """
     if segment.torn_detail:
         _log.warning(
             "log_torn_write_removed",

@@ -1,9 +1,10 @@
 """Implements the data channel handshake: mutual TLS, then a ticket, then frames.
 
 The client sends a one-time ticket, which the server's node issued earlier, and the channel's
-subject. Each has 32 bytes. The subject says what the channel carries: it is the SHA-256 of an image
-or of a tunnel identifier. The server answers with a length byte and that many ASCII characters.
-These give the reason for a refusal, and are absent if the channel is accepted.
+subject. The ticket and the subject are 32 bytes each. The subject says what the channel carries: it
+is the SHA-256 of an image or of a tunnel identifier. The server answers with a length byte and that
+many ASCII characters. The characters give the reason for a refusal. A length of 0 means that the
+channel is accepted.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ _BBR = b"bbr"  # on a lossy path, many times faster than the default congestion 
 
 
 class PeerUnreachableError(Exception):
-    """The peer is unreachable over TCP, or the server there is not the peer's listener."""
+    """The peer is unreachable over TCP, or a different server answers at the peer's address."""
 
 
 def dial(

@@ -17,8 +17,8 @@ IMAGE_ALPN = "blixard/image-lane/1"
 TUNNEL_ALPN = "blixard/tunnel/1"
 """The ALPN names of the data channel protocols.
 
-Never use the name ``blixard/image-lane/2``. Blixard 0.10.0 offers that name in preference to
-`IMAGE_ALPN`, and stops using TLS if the server chooses it.
+Never use the name ``blixard/image-lane/2``. A client of Blixard 0.10.0 prefers that name to
+`IMAGE_ALPN`. If the server selects that name, the client stops using TLS.
 """
 
 

@@ -1,8 +1,8 @@
 """Sends and receives frames over a connected TCP, TLS or Unix socket.
 
 A frame consists of the header length and the body length (four bytes each, big-endian), the header,
-and the body. A special end frame marks a clean close, because the end of the stream does not
-distinguish a clean close from a killed process.
+and the body. A special end frame marks a clean close. The end of the stream cannot serve as that
+mark, because the stream also ends when the peer's process is killed.
 """
 
 from __future__ import annotations
@@ -108,7 +108,10 @@ class SocketLink:
             return bytes(self._header[:header_bytes]), self._body[:body_bytes]
 
     def send_stats(self) -> SendStats:
-        """Return the send statistics from TCP_INFO or, without it, from timing `send`."""
+        """Return the send statistics.
+
+        They come from TCP_INFO if it is available, and otherwise from the duration of `send` calls.
+        """
         if self._is_tcp:
             with suppress(OSError, struct.error):  # the socket is closed, or the kernel is too old
                 info = self._socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, _TCP_INFO.size)
@@ -122,7 +125,7 @@ class SocketLink:
             if self._closed:
                 return
             self._closed = True
-        # The end frame cannot be inserted into a frame that another thread is sending.
+        # Skip the end frame if another thread is in the middle of sending a frame.
         if self._send_lock.acquire(blocking=False):
             with suppress(LinkBrokenError):
                 self._send_all(_END_FRAME, wait_seconds=_CLOSE_TIMEOUT_SECONDS)
@@ -143,7 +146,7 @@ class SocketLink:
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, 0)
 
     def _cork(self, on: bool) -> None:
-        """Set TCP_CORK, which batches TLS records instead of sending a packet each (tcp(7))."""
+        """Set or clear TCP_CORK, which lets several TLS records share a packet (tcp(7))."""
         with suppress(OSError):  # a closed socket is reported by the next write
             self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_CORK, on)
 
@@ -181,7 +184,7 @@ class SocketLink:
                 raise self._broken_error(error) from error
 
     def _set_low_watermark(self, expected_bytes: int) -> None:
-        """Avoid wakeups until the bytes that are certain to come have arrived (SO_RCVLOWAT).
+        """Set SO_RCVLOWAT, so that the reader is not woken until most expected bytes have arrived.
 
         Part of a TLS record may already have been read from the socket, so one record length is
         subtracted from `expected_bytes`. See socket(7).
@@ -193,7 +196,7 @@ class SocketLink:
                 self._low_watermark = watermark
 
     def _wait(self, event: int, seconds: float | None = None) -> None:
-        """Wait until the socket is ready. `close` interrupts the wait by shutting it down."""
+        """Wait until the socket is ready. `close` ends the wait by shutting the socket down."""
         poll = select.poll()
         poll.register(self._socket, event)
         if not poll.poll(None if seconds is None else seconds * 1000):

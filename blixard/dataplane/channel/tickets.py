@@ -1,4 +1,4 @@
-"""Issues short-lived one-time tickets that each admit one node to one data channel.
+"""Issues short-lived one-time tickets. Each ticket allows one node to open one data channel.
 
 A ticket is valid for one *subject*: the SHA-256 that identifies the image or tunnel that the
 channel will carry.
@@ -76,7 +76,8 @@ class TicketIssuer:
     def redeem(self, ticket: bytes, uri: str, subject: str) -> str:
         """Consume a ticket and return the name of the node that presented it.
 
-        A ticket presented by the wrong node stays valid for the node that it was issued to.
+        If the wrong node presents a ticket, the ticket is not consumed. The right node can still
+        use it.
 
         :param uri: the node URI in the certificate of the presenting node.
         :raises TicketRefusedError: if the ticket is not valid.

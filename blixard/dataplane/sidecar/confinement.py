@@ -1,8 +1,9 @@
 """Permanently drops the privileges of the current process (capabilities(7), landlock(7)).
 
-The process can still write below at most one directory, read Python and system libraries, and use
-the network. If the kernel lacks Landlock or the service manager blocks Landlock, only the
-capabilities are dropped, and ordinary file permissions are the only limit on file access.
+Afterwards, the process can still read Python and system libraries and use the network. It can write
+only inside one directory tree, if the caller names a directory. If the kernel lacks Landlock or the
+service manager blocks Landlock, only the capabilities are dropped, and ordinary file permissions
+are the only limit on file access.
 """
 
 from __future__ import annotations
@@ -86,7 +87,7 @@ def confine(writable: str = "", *, program: str | None = None) -> bool:
     header = _CapabilityHeader(_CAPABILITY_VERSION_3, 0)
     _call(_libc.capset, ctypes.byref(header), ctypes.byref((ctypes.c_uint32 * 6)()))
     readable = {*sys.path, sys.prefix, sys.base_prefix, "/usr/lib", "/lib"}
-    # The kernel also checks the execute right for the dynamic loader.
+    # To run a program, the process also needs the right to execute the dynamic loader.
     executable = [program, *glob.glob("/lib*/ld-linux*")] if program else []  # noqa: PTH207
     return _restrict_files(writable, readable, executable)
 

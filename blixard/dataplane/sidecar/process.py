@@ -24,11 +24,11 @@ _log = structlog.get_logger(__name__)
 EXIT_TIMEOUT_SECONDS = 45.0
 """How long a sidecar may take to exit before it is killed.
 
-The timeout is long because a kill is costly: the part of an image that the sidecar had received
-must be hashed again.
+The timeout is long because a kill is costly: if the sidecar was receiving an image, the data
+received so far must be hashed again.
 """
 ABANDON_SECONDS = 1.0
-"""How long to wait for the exit of a sidecar that may hang."""
+"""How long to wait for a sidecar with `SidecarKind.may_hang` to exit before abandoning it."""
 
 
 @dataclass(frozen=True)
@@ -38,8 +38,9 @@ class SidecarKind(Generic[MessageT]):
     :param module: the Python module to run. Its argument is the control socket's file descriptor.
     :param name: the name used in log and error messages.
     :param decoder: decodes the messages that the sidecar sends.
-    :param may_hang: the sidecar uses a mount that can block it in the kernel, where even SIGKILL
-        has no effect. Such a sidecar must need no cleanup: it is abandoned if it does not exit.
+    :param may_hang: true if the sidecar accesses a mount that can hang. The sidecar is then blocked
+        in the kernel, where even SIGKILL has no effect. Such a sidecar is abandoned if it does not
+        exit, so it must not need any cleanup.
     """
 
     module: str

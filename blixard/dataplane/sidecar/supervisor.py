@@ -153,7 +153,7 @@ class Supervisor(Generic[MessageT]):
             self._on_exit(process)
 
     def _stop_if_idle(self, process: Sidecar[MessageT]) -> None:
-        """Stop an idle sidecar, unless it was requested within the last `KEEP_ALIVE_SECONDS`."""
+        """Stop an idle sidecar, unless `ensure_running` ran in the last `KEEP_ALIVE_SECONDS`."""
         if asyncio.get_running_loop().time() - self._used_at >= KEEP_ALIVE_SECONDS:
             process.request_stop()
             self._process = None  # the next call of `ensure_running` starts a new sidecar

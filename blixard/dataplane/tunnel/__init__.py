@@ -1,8 +1,8 @@
 """Forwards the Unix sockets of a migration from the source host to the target host.
 
-The tunnel process, a helper process of blixardd, forwards the data. That process opens no local
-sockets itself: blixardd passes them to it. Replication uses tunnels too. Each tunnel has one
-heartbeat channel. When the heartbeat stops, all connections of the tunnel are cut at once.
+The tunnel process, a helper process of blixardd, forwards the data. That process does not open
+local sockets itself. It receives them from blixardd. Replication uses tunnels too. Each tunnel has
+one heartbeat channel. When the heartbeat stops, all connections of the tunnel are cut at once.
 
 Start reading at `blixard.dataplane.tunnel.client`, the daemon's side. A tunnel is used in these
 steps:

@@ -19,8 +19,8 @@ from blixard.dataplane.tunnel.worker import Worker
 
 def main() -> None:
     """Serve the daemon until the control socket is closed."""
-    # A service manager or terminal signals all processes at once. Ignore these signals, because
-    # blixardd decides when this process shuts down.
+    # A service manager or a terminal sends its signal to blixardd and this process at once. Ignore
+    # these signals, because blixardd decides when this process shuts down.
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     control = socket.socket(fileno=int(sys.argv[1]))

@@ -37,7 +37,10 @@ _FIREWALL_HINT = (
 _log = structlog.get_logger(__name__)
 
 StreamConnector = Callable[[str], Awaitable[socket.socket]]
-"""Connects to the local destination of a stream in `subjects.STREAMS`. Raises BlixardError."""
+"""Given a name from `subjects.STREAMS`, connects to that stream's local destination.
+
+Raises BlixardError on failure.
+"""
 
 
 async def start(begin: m.Begin, listen_socket: socket.socket) -> TunnelProcess:
@@ -49,7 +52,7 @@ class Observer(Protocol):
     """Receives events for metrics."""
 
     def on_bytes_forwarded(self, sent: int, received: int) -> None:
-        """Count additional bytes sent to and received from other nodes."""
+        """Count the bytes that were sent to and received from other nodes since the last call."""
         ...
 
     def on_channel_refused(self, reason: str) -> None:

@@ -50,7 +50,7 @@ def forward(local: socket.socket, link: Link, counter: ByteCounter) -> None:
 
 
 def shut_down(local: socket.socket) -> None:
-    """Shut down a connection in both directions, or a listening socket, waking blocked threads."""
+    """Shut down a connected or listening socket, which wakes the threads that are blocked on it."""
     with suppress(OSError):  # already closed
         local.shutdown(socket.SHUT_RDWR)
 

@@ -25,7 +25,7 @@ class Begin(Message, frozen=True):
 
 
 class Present(Message, frozen=True):
-    """Present a different certificate on new data channels."""
+    """Tells the tunnel process to use a different certificate for new data channels."""
 
     credentials: Credentials
 

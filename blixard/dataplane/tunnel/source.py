@@ -19,9 +19,10 @@ from blixard.dataplane.tunnel.forwarding import ByteCounter, forward
 from blixard.dataplane.tunnel.tunnel import Tunnel, start_thread
 
 Dial = Callable[[str, bytes], SocketLink]
-"""Opens a data channel to the target, given the SHA-256 that identifies the channel, and a ticket.
+"""Opens a data channel to the target.
 
-Raises PeerUnreachableError or LinkBrokenError.
+The arguments are the SHA-256 that identifies the channel, and a ticket. Raises PeerUnreachableError
+or LinkBrokenError.
 """
 
 

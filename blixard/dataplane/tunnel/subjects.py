@@ -1,7 +1,7 @@
 """Derives the ticket subjects for the data channels of a tunnel.
 
-A *subject* is a SHA-256 that identifies what a data channel carries. A ticket admits a channel only
-for the subject that the ticket was issued for.
+A *subject* is a SHA-256 that identifies what a data channel carries. Each ticket is issued for one
+subject, and is valid only for a channel with that subject.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Runs the heartbeat of a tunnel end and cuts all its connections when the tunnel ends."""
+"""Runs the heartbeat on one side of a tunnel, and cuts all connections when the tunnel ends."""
 
 from __future__ import annotations
 
@@ -145,7 +145,7 @@ class Tunnel:
 
 
 def printable_reason(payload: memoryview) -> str:
-    """Return the reason sent by a peer as printable text of limited length."""
+    """Convert a peer's reason for ending the tunnel to printable text of limited length."""
     text = bytes(payload[:_REASON_CHARACTERS_MAX]).decode(errors="replace")
     return "".join(character if character.isprintable() else "?" for character in text)
 

@@ -1,7 +1,7 @@
-"""Which backup a restore takes when the caller gives no backup ID. Pure.
+"""Chooses the backup to restore when the caller gives no backup ID. Pure.
 
-A VM's name can be reused, and a store can be shared by several clusters. The name alone therefore
-does not say whose backup it is: the VM's UUID and the cluster's ID do.
+A VM's name can be reused, and a store can be shared by several clusters. The name therefore does
+not identify the VM that was backed up. The VM's UUID and the cluster's ID are needed for that.
 
 All functions take the backups that match the requested name, oldest first.
 """
@@ -22,7 +22,8 @@ def choose_for_replacement(
     """Return the backup that may overwrite an existing VM, or None if the caller has to choose.
 
     :param source: the VM that has the requested name now.
-    :param target: the VM to overwrite. It differs from `source` if the caller named both.
+    :param target: the VM to overwrite. It differs from `source` if the caller asked to restore one
+        VM's backup over another VM.
     """
     local = [backup for backup in backups if backup.cluster_id == cluster_id]
     uuids = {backup.uuid for backup in local}
@@ -40,8 +41,8 @@ def choose_for_copy(
 ) -> VmBackup | None:
     """Return the backup for a restore that overwrites nothing.
 
-    Backups of `source` and of this cluster are preferred. Others are accepted, because that is how
-    a VM comes back on a new cluster.
+    Backups of `source` and of this cluster are preferred. Other backups are accepted too, so that a
+    VM can be restored on a new cluster.
     """
     uuid = "" if source is None else source.uuid
     return max(
@@ -52,7 +53,7 @@ def choose_for_copy(
 
 
 def describe_origin(backup: VmBackup, cluster_id: str) -> str:
-    """Describe the VM that a backup was taken of, and its cluster if that is a different one."""
+    """Describe the VM that was backed up. Name its cluster unless that is this cluster."""
     other = "" if backup.cluster_id == cluster_id else f" of cluster {backup.cluster_id}"
     return f"VM {backup.uuid}{other}"
 

@@ -32,7 +32,7 @@ OVERDUE_AFTER_MS = 6 * 3600 * 1000
 
 
 class DueBackup(NamedTuple):
-    """A backup that is due at `due_ms` and that the node may start from `earliest_start_ms` on."""
+    """A backup that is due at `due_ms`. The node must not start it before `earliest_start_ms`."""
 
     due_ms: int
     earliest_start_ms: int
@@ -44,17 +44,18 @@ class DueBackup(NamedTuple):
 def next_scheduled_ms(schedule: ScheduleRecord, after_ms: int, zone: tzinfo) -> int:
     """Return the first scheduled time after `after_ms`.
 
-    A time of day that daylight saving time skips is delayed by the length of the jump. A time that
-    occurs twice counts at its first occurrence.
+    When daylight saving time begins, the clocks skip some times of day. A skipped time is delayed
+    by the length of the jump. When daylight saving time ends, some times occur twice. Only the
+    first occurrence counts.
     """
     spec = schedule.spec
     if every_ms := spec.every_seconds * 1000:
         return schedule.since_ms + ((after_ms - schedule.since_ms) // every_ms + 1) * every_ms
     today = datetime.fromtimestamp(after_ms // 1000, zone).date()
     times_ms: list[int] = []
-    # Start at yesterday, because daylight saving time may delay one of its times into today.
-    # Continue for one day after the first match, because a time of the next day may come before
-    # such a delayed time.
+    # Start at yesterday, because daylight saving time may delay one of yesterday's scheduled times
+    # into today. Continue for one day after the first match, because a scheduled time of the next
+    # day may come before such a delayed time.
     for day in (today + timedelta(days) for days in range(-1, 9)):
         was_found = bool(times_ms)
         if not spec.weekdays or WEEKDAYS[day.weekday()] in spec.weekdays:
@@ -72,8 +73,9 @@ def next_due_ms(
 ) -> int:
     """Return the first scheduled time, past or future, for which the VM has no backup.
 
-    A timestamp in the future means that the writer's or the reader's clock is wrong. The age of the
-    last backup is then unknown, so a backup is due now.
+    If the stored time of the last backup is in the future, either this node's clock or the clock
+    that recorded the time is wrong. The age of the last backup is then unknown, so a backup is due
+    now.
     """
     if run is None:
         after_ms = max(schedule.since_ms, vm.created_at_ms) - 1
@@ -97,7 +99,7 @@ def next_retry_ms(
     """
     if run is None or not run.failures or _is_in_future(run.ended_ms, now_ms):
         return 0
-    # The schedule was edited after the failure, which may have fixed the cause.
+    # Retry at once if the schedule was edited after the failure. The edit may have fixed the cause.
     if run.ended_ms < schedule.since_ms <= now_ms:
         return 0
     seconds = RETRY_SECONDS[min(run.failures, len(RETRY_SECONDS)) - 1]
@@ -129,7 +131,10 @@ def next_backups_on(
 def schedule_statuses(
     state: ClusterState, schedule: ScheduleRecord, now_ms: int, zone: tzinfo
 ) -> Iterator[ScheduledVm]:
-    """Yield the schedule's status for each of its VMs, and for listed names that match no VM."""
+    """Yield the backup status of each VM that the schedule covers.
+
+    If the schedule lists a name that matches no VM, that name gets the status MISSING.
+    """
     vms = covered_vms(state, schedule)
     yield from (_vm_status(state, schedule, vm, now_ms, zone) for vm in vms)
     for name in set(schedule.spec.vms) - {vm.name for vm in vms}:

@@ -19,7 +19,7 @@ _TAG_DIGITS = 6
 
 
 def scheduled_backup_id(cluster_id: str, schedule: ScheduleRecord, run: RunRecord) -> str:
-    """Return the ID of the backup that an attempt takes. Every node computes the same ID."""
+    """Return the backup ID for one attempt of a schedule. Every node computes the same ID."""
     if schedule.uuid is UNSET:
         return backup_id(run.began_ms, f"{cluster_id} {run.schedule} {run.uuid} {run.number}")
     time, _, digits = backup_id(run.began_ms, f"{schedule.uuid} {run.uuid}").rpartition("-")
@@ -30,7 +30,7 @@ def scheduled_backup_id(cluster_id: str, schedule: ScheduleRecord, run: RunRecor
 
 
 def is_owned_by_schedule(cluster_id: str, schedule: ScheduleRecord, backup: VmBackup) -> bool:
-    """Return whether this cluster's schedule took the backup, so that its retention applies."""
+    """Return whether this schedule took the backup. Only then does its retention policy apply."""
     if (backup.schedule, backup.cluster_id) != (schedule.name, cluster_id):
         return False
     if schedule.tenant not in {"", backup.tenant}:

@@ -25,7 +25,10 @@ from blixard.state.vm.disk_damage import known_damage
 
 @dataclass(frozen=True)
 class AdaptedSpec:
-    """The adapted spec, with the backup's disks in order, and warnings about the differences."""
+    """The adapted spec, and warnings about how it differs from the spec in the backup.
+
+    The disks are in the same order as in the backup.
+    """
 
     spec: VmSpec
     warnings: tuple[str, ...]
@@ -46,7 +49,7 @@ def adapt_spec(
 
     :param replaced_vm: the VM that the restore replaces.
     :param keep_identity: whether the restored VM keeps the UUID in the backup.
-    :param discs: by drive, the hash of the image that was inserted.
+    :param discs: for each CD-ROM drive, the hash of the image that was inserted at backup time.
     :param used_volume_names: the names of all volumes of all tenants.
     :param lost_node: the node of `replaced_vm`, if its host is off.
     """
@@ -122,7 +125,10 @@ def check_takeover(
 
 
 def takeover_warnings(state: ClusterState, vm: VmRecord) -> Iterator[str]:
-    """Yield warnings about the data that a VM loses when restored away from its dead host."""
+    """Yield warnings about the data that is lost if a VM is restored on another node.
+
+    Used when the VM's own host is off.
+    """
     yield f"data that VM {vm.name} wrote after the backup remains on node {vm.node} as an old disk"
     if vm.kept_snapshots:
         names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)

@@ -1,7 +1,8 @@
 """Decides which of a VM's backups a schedule keeps. Pure.
 
 Only days, weeks and months that have a backup are counted; periods are never counted back from
-today. So neither a gap without backups nor a clock that runs ahead removes the old backups.
+today. Old backups are therefore kept even if no backup was taken for a long time, or if a clock
+runs ahead.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ _PERIODS: Mapping[str, Callable[[date], Hashable]] = {
 
 
 class BackupSummary(NamedTuple):
-    """The facts about a backup that retention needs. `is_intact`: no damage is known."""
+    """The facts about a backup that retention needs. `is_intact` means no known damage."""
 
     id: str
     at_ms: int
@@ -53,7 +54,8 @@ def select_retained(
             newest.setdefault(period_of(day), backup)
         for backup in list(newest.values())[: getattr(keep, rule)]:
             retained[backup.id] = (*retained.get(backup.id, ()), rule)
-    # A damaged backup may be partly recoverable, so keep it within the retained time span.
+    # A damaged backup may be partly recoverable, so keep it if it is newer than the oldest intact
+    # backup that is kept.
     oldest_ms = min((backup.at_ms for backup in intact if backup.id in retained), default=0)
     return retained | {
         backup.id: ("damaged",)

@@ -1,7 +1,7 @@
-"""Selects the migrations that even out memory load, using as few as possible. Pure.
+"""Selects as few migrations as possible to even out the memory use of the nodes. Pure.
 
 A VM's home is the node that the VM returns to after a drain. A VM is settled when its node has
-reported that the newest power request is done.
+reported that the latest start, stop or other power request has finished.
 """
 
 from __future__ import annotations
@@ -29,14 +29,17 @@ from blixard.state.placement.capacity import node_capacity
 from blixard.state.tables import vms as vm_table
 
 BALANCED_SPREAD_PERCENT = 20
-"""Nodes whose memory use differs by less count as balanced.
+"""Nodes are balanced if their memory use differs by fewer percentage points than this.
 
 The threshold is high because a migration is expensive: it also copies the VM's disks.
 """
 TARGET_CANDIDATES = 3
 """Number of least loaded nodes that are considered as targets for each VM."""
 MIGRATIONS_MAX = 100
-"""Maximum migrations per plan. The load will have changed by the time they finish."""
+"""Maximum number of migrations per plan.
+
+A longer plan would be outdated, because the load changes while the migrations run.
+"""
 
 _UNCONSTRAINED = PlacementSpec()
 
@@ -54,10 +57,11 @@ class _NodeLoad(NamedTuple):
 
 
 class _Candidate(NamedTuple):
-    """A candidate migration. `percent` is the higher memory use of its two nodes afterwards.
+    """A candidate migration.
 
-    Candidates sort best first. A migration that keeps the VM's replicas wins. Ties are broken by
-    `percent`, then by the target's load, then by disk size.
+    `percent` is the memory use of the source or the target after the migration, whichever is
+    higher. Candidates sort best first. A migration that keeps the VM's replicas wins. Ties are
+    broken by `percent`, then by the target's load, then by disk size.
     """
 
     drops_replica: bool
@@ -74,12 +78,13 @@ def select_rebalance_steps(
     excluded_nodes: Mapping[str, Collection[str]] | None = None,
     unmovable_vms: Collection[str] = (),
 ) -> list[StepRecord]:
-    """Return migrations that fix placement violations, then those from full to empty nodes.
+    """Return the migrations of a rebalance, in order.
 
-    VMs that have a home node or are off are not migrated.
+    Migrations that fix placement violations come first. The rest go from the fullest nodes to
+    emptier nodes. A VM is not migrated if it has a home node or is off.
 
     :param max_migrations: maximum number of migrations; 0 for no limit other than `MIGRATIONS_MAX`.
-    :param excluded_nodes: by VM UUID, the nodes that policies forbid to the caller.
+    :param excluded_nodes: for each VM UUID, the nodes that policies do not allow the caller to use.
     :param unmovable_vms: UUIDs of VMs that cannot be live-migrated.
     """
     migrations = islice(
@@ -148,7 +153,10 @@ def _best_migration(
     excluded_nodes: Mapping[str, Collection[str]],
     excluded_vms: Collection[str],
 ) -> tuple[VmRecord, _NodeLoad] | None:
-    """Return the best migration off `fullest` that has no objection, or None."""
+    """Return the best VM to migrate away from `fullest`, and its target.
+
+    Returns None if no migration both lowers the load and passes all checks.
+    """
     candidates = []
     for vm in state.vms_on(fullest.name):
         if not _can_migrate(state, vm, excluded_vms):

@@ -22,7 +22,7 @@ def plan_rebalance(
 ) -> BatchPlan:
     """Plan a rebalance with few migrations. The plan has no command if none are needed.
 
-    :param max_migrations: maximum number of migrations; 0 for as many as help.
+    :param max_migrations: maximum number of migrations; 0 for as many as improve the balance.
     :raises BlixardError: while a node is drained for maintenance, because its VMs will return.
     """
     for node, cordon in sorted(state.cordons.items()):

@@ -1,6 +1,7 @@
-"""Provides the planning that drains, moves back after a drain, and rebalancing share. Pure.
+"""Provides the planning code that all multi-VM operations share. Pure.
 
-A VM's home is the node that the VM returns to after a drain.
+These operations are a drain, the return of VMs after a drain, and a rebalance. A VM's home is the
+node that the VM returns to after a drain.
 """
 
 from __future__ import annotations
@@ -37,11 +38,15 @@ from blixard.state.placement.cordons import is_on
 CONCURRENCY_MAX = 1000
 """Upper limit for concurrent migrations. The nodes' own settings allow fewer."""
 ITEMS_SHOWN = 10
-"""Number of items that a message names before it only counts the rest."""
+"""Maximum number of items that a message lists by name. Further items are only counted."""
 
 
 class VmMeasurement(NamedTuple):
-    """Facts from a VM's node: disk usage in bytes, and why live migration is impossible."""
+    """Facts that a VM's node reports about the VM.
+
+    `bytes` is the disk usage. `live_blocker` is the reason why live migration is impossible, or ''
+    if it is possible.
+    """
 
     bytes: int = 0
     live_blocker: str = ""
@@ -61,9 +66,10 @@ class BatchPlan(NamedTuple):
 class BatchOptions:
     """Constraints and inputs for a multi-VM plan.
 
-    `measurements` is keyed by VM UUID and omits VMs whose node did not respond. `excluded_nodes`,
-    also by UUID, has the target nodes that policies forbid to the caller. `explain` requests an
-    explanation for each rejected node, which is slow for many VMs in a large cluster.
+    `measurements` is keyed by VM UUID and omits VMs whose node did not respond. `excluded_nodes` is
+    also keyed by VM UUID. It has the target nodes that policies do not allow the caller to use.
+    `explain` requests an explanation for each rejected node, which is slow for many VMs in a large
+    cluster.
     """
 
     concurrency: int = CONCURRENCY_MAX
@@ -84,7 +90,10 @@ def check_node(state: ClusterState, node: str) -> None:
 
 
 def hardest_first_key(vm: VmRecord) -> tuple[int, bool, str]:
-    """Return a sort key: the most memory first, and among equals VMs without a home node."""
+    """Return a sort key that puts the VMs with the most memory first.
+
+    Among VMs of equal size, those without a home node come first.
+    """
     return -taken(vm).memory_mib, vm.home is not UNSET, vm.name
 
 
@@ -93,7 +102,7 @@ def plan_migration_step(
 ) -> tuple[StepRecord, ClusterState]:
     """Return a VM's migration step and the resulting state.
 
-    :raises BlixardError: if refused.
+    :raises BlixardError: if the VM cannot migrate.
     """
     measured = options.measurements.get(vm.uuid, VmMeasurement())
     excluded = _excluded_nodes(state, vm, options, measured.bytes)
@@ -105,8 +114,8 @@ def plan_migration_step(
         target=target,
         force=options.force,
         excluded_nodes=excluded,
-        # With a fixed target, ignore affinity to the plan's other VMs. VMs that belong together
-        # migrate one at a time, so otherwise the first could never leave.
+        # With a fixed target, ignore affinity to the plan's other VMs. VMs that must stay together
+        # migrate one at a time, so their affinity rule would block the first migration.
         parent_operation=PLANNED_OPERATION_ID if target else "",
     )
     migration = plan_migration(state, request).operation
@@ -135,7 +144,8 @@ def _excluded_nodes(
 ) -> Mapping[str, str]:
     """Return the nodes excluded by policy or by measured disk size, with the reasons.
 
-    The cluster state contains neither of these inputs.
+    The migration planner cannot exclude these nodes itself, because it sees only the cluster state.
+    The caller's policy results and the measured sizes are not in that state.
     """
     excluded = dict.fromkeys(options.excluded_nodes.get(vm.uuid, ()), FORBIDDEN_BY_POLICY)
     per_mille = state.placement_rules.free_disk_per_mille

@@ -124,7 +124,7 @@ def _stopped_vm_warnings(state: ClusterState, node: str, all_vms: bool) -> Itera
 
 
 def _spare_capacity_warnings(after: ClusterState, node: str) -> Iterator[str]:
-    """Yield a warning if the VMs of a second node would not fit while this node is drained.
+    """Yield a warning if, after this drain, the cluster could not absorb another node's VMs.
 
     The estimate compares memory totals; it does not check that each VM fits.
     """

@@ -30,7 +30,7 @@ from blixard.state.placement.cordons import cordon_message, lift_cordon
 
 
 def vms_to_return(state: ClusterState, node: str, selection: Returning) -> list[VmRecord]:
-    """Return the VMs to migrate back, first those whose home is `node`.
+    """Return the VMs to migrate back. The VMs whose home is `node` come first.
 
     Each record shows the VM as it will be once its pending changes are done.
     """
@@ -58,7 +58,9 @@ def plan_return(
     *,
     uncordon: bool = False,
 ) -> BatchPlan:
-    """Plan the return of a node's VMs. VMs that cannot return keep running and are not an error.
+    """Plan the return of a node's VMs.
+
+    A VM that cannot return stays on its current node. That causes a warning, not an error.
 
     :param uncordon: whether to uncordon the node as well.
     :raises BlixardError: if the node is cordoned or unreachable.

@@ -1,4 +1,4 @@
-"""Estimates the duration of a migration from the cluster state before it starts. Pure."""
+"""Estimates the duration of a planned migration, using only the cluster state. Pure."""
 
 from __future__ import annotations
 
@@ -16,9 +16,12 @@ from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of
 
 SAMPLES = 5
-"""The fixed cost of a migration is estimated from this many earlier ones."""
+"""The number of earlier migrations from which a migration's fixed overhead is estimated."""
 OVERHEAD_SECONDS_MAX = 30.0
-"""Cap on the time outside copying. A migration that took longer was waiting for something."""
+"""Upper limit for the overhead, which is the time that a migration does not spend copying.
+
+A longer time means that the migration was waiting for something.
+"""
 
 
 class MigrationEstimate(NamedTuple):
@@ -54,11 +57,13 @@ def estimate_migration(
 
 
 def _overhead_seconds(migration: OperationRecord) -> float:
-    """Return the time that a completed migration spent outside copying, as in starting QEMU.
+    """Return the time that a completed migration spent on work other than copying.
+
+    An example is the time to start QEMU.
 
     Time in the queue and in failed attempts is excluded, because it does not predict the next
-    migration. Records from older versions lack `sent_at_ms` and include that time, so the result is
-    also capped.
+    migration. That time cannot be excluded for records from older versions, which lack
+    `sent_at_ms`. The result is therefore also capped.
     """
     took = (migration.since_ms - (migration.sent_at_ms or migration.created_at_ms)) / 1000
     copying = migration.progress.bytes_total / migration.progress.bytes_per_second

@@ -22,7 +22,8 @@ from blixard.state.vm.addresses import is_free_on
 class NetworkRefusal(Value, frozen=True):
     """A reason not to migrate a VM.
 
-    `forcible` is set if the migration may still work, or the guest would run with some loss.
+    `forcible` is set if the caller can override the refusal: either the migration may still work,
+    or the guest would run with a degraded network.
     """
 
     message: str
@@ -71,8 +72,8 @@ def check_networks(
 def conflicting_addresses(state: ClusterState, record: VmRecord, node: str) -> frozenset[str]:
     """Return the VM's addresses that another VM already has on `node`.
 
-    This happens only if two nodes assigned the same address before addresses were allocated
-    cluster-wide, or if the subnet is too small for all VMs.
+    A conflict has two possible causes. Older versions allocated addresses per node, so two nodes
+    may have assigned the same address. Or the subnet is too small for all VMs of the cluster.
     """
     addresses = assigned_addresses(record.spec.nics)
     return frozenset(

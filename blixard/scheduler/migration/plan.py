@@ -70,7 +70,8 @@ def plan_migration(state: ClusterState, request: MigrationRequest) -> c.BeginMig
     vm = state.vm(request.vm)
     if vm is None:
         raise BlixardError(Code.NOT_FOUND, f"there is no VM {request.vm}", field="vm_name")
-    # Checked first, because nodes with older versions do not report the facts used below.
+    # Check the feature level first, because nodes with older versions do not report the facts that
+    # the later checks need.
     if reason := level_blocker(state, c.MOVING_LEVEL):
         raise BlixardError(Code.FAILED_PRECONDITION, reason)
     way = _migration_mode(vm, request)
@@ -108,7 +109,7 @@ def _side_effect_notes(
 def _migration_mode(vm: VmRecord, request: MigrationRequest) -> MigrationWay:
     """Return the kind of migration.
 
-    :raises BlixardError: if the VM's state does not allow it.
+    :raises BlixardError: if the VM's state does not allow the requested kind.
     """
     if not vm.settled:
         raise BlixardError(
@@ -178,7 +179,7 @@ def _resolve_target(
 ) -> tuple[str, tuple[str, ...]]:
     """Return the target and the overridden objections.
 
-    :raises BlixardError: if there is none.
+    :raises BlixardError: if there is no suitable target.
     """
     if request.target:
         if request.target not in state.nodes:
@@ -207,7 +208,7 @@ def _override_objections(
 ) -> tuple[str, ...]:
     """Return notes on overridden objections.
 
-    :raises BlixardError: for any other objection.
+    :raises BlixardError: if an objection is hard, or if there is an objection and `force` is false.
     """
     overridden = []
     for objection in objections:
@@ -238,7 +239,8 @@ def migration_objections(
 ) -> Iterator[Objection]:
     """Yield the objections to migrating a VM to `target`, the most serious first.
 
-    :param migrating_vms: UUIDs of VMs that migrate with this VM and so do not tie it to a node.
+    :param migrating_vms: UUIDs of the VMs that migrate together with this VM. Affinity to these VMs
+        does not keep this VM on its node.
     """
     field = "target_node_id"
     if reason := migration_blocker(state, vm, target):

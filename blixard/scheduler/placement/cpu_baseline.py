@@ -11,7 +11,9 @@ from blixard.model.host_cpu import HostCpu
 from blixard.model.platform import GuestCpu
 
 _REMOVED_BY_UPDATES = frozenset({"hle", "rtm", "tsx-ctrl", "taa-no", "mpx"})
-"""Features that updates have removed from hosts: TSX by microcode, MPX by Linux 5.6.
+"""CPU features that a host loses when it is updated.
+
+Microcode updates remove TSX, and Linux 5.6 removes MPX.
 
 A guest started with such a feature could not migrate to a host that is already updated.
 """
@@ -51,11 +53,11 @@ def common_machine(hosts: Iterable[Iterable[str]]) -> str:
 
 
 def common_cpu(accelerator: str, hosts: Sequence[HostCpu]) -> GuestCpu | None:
-    """Return the CPU with the most features that all hosts, which share a vendor, can provide.
+    """Return the most capable guest CPU that all hosts can provide.
 
-    Returns None if the hosts' libvirt versions know no common model. The result uses the host model
-    that needs the fewest added and removed features, so that a guest detects the closest model and
-    selects the right workarounds.
+    The hosts must have the same CPU vendor. Returns None if the hosts' libvirt versions have no CPU
+    model in common. The result is based on the host CPU model that needs the fewest features added
+    or removed. A guest then detects the closest model and selects the right workarounds.
     """
     common = frozenset(hosts[0].features).intersection(*(host.features for host in hosts))
     common -= EXCLUDED_FEATURES
@@ -76,10 +78,11 @@ def common_cpu(accelerator: str, hosts: Sequence[HostCpu]) -> GuestCpu | None:
 
 
 def _guest_cpu_for(hosts: Sequence[HostCpu], features: frozenset[str]) -> GuestCpu:
-    """Describe the wanted features as additions to and removals from these hosts' model.
+    """Return a guest CPU that has exactly `features`, based on the CPU model of `hosts`.
 
-    A model's features are inferred from how each host differs from the model. A feature on which
-    two libvirt versions disagree is listed explicitly.
+    The result lists the features to add to the model and to remove from it. The model's own
+    features are inferred from how each host differs from the model. Two libvirt versions may
+    disagree on whether the model has a feature. Such a feature is listed explicitly.
     """
     first, *others = (
         frozenset(host.features) - frozenset(host.added) | frozenset(host.missing) for host in hosts

@@ -1,6 +1,6 @@
 """Chooses the best node that can take a VM. Pure.
 
-New VMs, single migrations and multi-VM plans all use the same choice.
+The same code chooses the node for a new VM, for a single migration and in a multi-VM plan.
 """
 
 from __future__ import annotations
@@ -26,9 +26,9 @@ T = TypeVar("T")
 _UNCONSTRAINED = PlacementSpec()
 FORBIDDEN_BY_POLICY = "a policy forbids the VM on this node"
 REFUSALS_SHOWN = 10
-"""Number of nodes with reasons in an error message. A dry run lists more."""
+"""Maximum number of rejected nodes that an error message explains. A dry run lists more."""
 NODES_EXPLAINED_MAX = 100
-"""Maximum number of nodes to explain. Each one takes time during which other requests wait."""
+"""Maximum number of nodes to explain. Other requests wait while the nodes are evaluated."""
 
 
 class Objection(NamedTuple):
@@ -78,10 +78,12 @@ def choose_node(
 
     :param check_node: plans the VM on a node, and raises BlixardError if the node is unsuitable.
     :param preferred_node: the node that wins a tie.
-    :param excluded_nodes: nodes that policies forbid to the caller, or a map from excluded node to
-        reason.
-    :param migrating_vms: UUIDs of VMs that migrate with this VM and so do not tie it to a node.
-    :param explain: also evaluate nodes after the best, up to `NODES_EXPLAINED_MAX` in total.
+    :param excluded_nodes: the nodes that policies do not allow the caller to use. To exclude nodes
+        for other reasons, pass a map from node to reason.
+    :param migrating_vms: UUIDs of the VMs that migrate together with this VM. Affinity to these VMs
+        does not keep this VM on its node.
+    :param explain: keep evaluating nodes after the best node is found, up to `NODES_EXPLAINED_MAX`
+        in total.
     :raises BlixardError: INVALID_ARGUMENT for errors that would apply on every node.
     """
     refusals: dict[str, BlixardError] = {}
@@ -150,7 +152,8 @@ def check_new_vm(
 ) -> tuple[str, ...]:
     """Check a new VM against a node, and return the warnings.
 
-    :param clone: a clone must start on its source's node, so placement rules only warn.
+    :param clone: whether the VM is a clone. A clone must be created on its source's node, so a
+        violated placement rule causes only a warning.
     :raises BlixardError: if the node cannot take the VM.
     """
     warnings = []

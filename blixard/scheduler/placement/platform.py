@@ -24,9 +24,10 @@ FEATURES_SHOWN = 4
 
 
 def newest_common_platform(state: ClusterState) -> Platform | None:
-    """Return the newest platform that all nodes support, with the number that it would get.
+    """Return the newest platform that all nodes support, numbered as the cluster's next platform.
 
-    Returns None if the nodes have nothing in common or some have not reported (`unreported_nodes`).
+    Returns None if the nodes have no machine type or CPU model in common. Also returns None if some
+    nodes have not reported their hardware yet (see `unreported_nodes`).
     """
     nodes = sorted(state.nodes.values(), key=lambda node: node.name)
     if state.level < PLATFORM_LEVEL or not nodes or unreported_nodes(nodes):
@@ -117,10 +118,11 @@ def _cpu_mismatch(cpu: GuestCpu, host: HostCpu) -> str:
 def platform_for_new_vm(
     state: ClusterState, node: NodeRecord
 ) -> tuple[int | UnsetType, Platform | None]:
-    """Return a new VM's platform number, and the platform if it is the cluster's first.
+    """Return the platform number for a new VM, and the platform to create, if any.
 
-    The number is UNSET on a node that cannot provide the platform, such as an older host that
-    joined later. There the VM gets the host's own CPU, as all VMs did before platforms existed.
+    A platform is created only if the cluster has no platform yet. The number is UNSET on a node
+    that cannot provide the platform, such as an older host that joined later. On such a node, the
+    VM gets the host's own CPU.
     """
     current = state.platform
     platform = newest_common_platform(state) if current is None else current
@@ -209,7 +211,8 @@ def live_migration_blocker(
 def _machine_blocker(record: VmRecord, source: NodeRecord, target: NodeRecord) -> str:
     """Check the machine types that the guest runs with now and would start with next.
 
-    Without a platform, the type is whichever was newest on the node when the VM was defined.
+    A VM without a platform has the machine type that was the newest on its node when the VM was
+    defined. The target must therefore support all machine types of the source.
     """
     running = {record.report.machine} if record.report.machine else set()
     needed = running if running and record.platform else running | set(source.machines)

@@ -75,7 +75,7 @@ def plan_warnings(state: ClusterState, steps: Iterable[StepRecord]) -> Iterator[
 
 
 def cordoned_replica_notes(state: ClusterState, vm: VmRecord) -> Iterator[str]:
-    """Yield a status note for each replica that a failover without force would not use."""
+    """Yield a status note for each complete replica that is on a cordoned node."""
     for replica in vm.kept_standbys:
         if replica.is_whole and replica.node != vm.node and replica.node in state.cordons:
             yield (

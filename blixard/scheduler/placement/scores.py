@@ -1,7 +1,7 @@
 """Scores and ranks the nodes for a VM. A lower score is better. Pure.
 
 A cluster may have a thousand nodes, and the ranking runs for every creation and migration. So data
-that does not depend on the VM is cached, and per-node checks run only on affected nodes.
+that does not depend on the VM is cached, and each check runs only for the nodes that it can affect.
 """
 
 from __future__ import annotations
@@ -22,14 +22,14 @@ from blixard.state.placement import affinity, capacity
 from blixard.state.scope import ScopedState
 
 IMAGE_FETCH_COST = 10
-"""Cost of having to fetch an image, in percent of a node's memory."""
+"""Cost of having to fetch an image. One unit of cost equals one percent of a node's memory."""
 IMAGE_FETCH_COST_PER_GIB = 2
-"""Additional cost per GiB of that image."""
+"""Additional cost per GiB of an image that must be fetched."""
 RESIDENT_VM_COST = 10
-"""Cost of each resident VM under the spread strategy."""
+"""Cost of each VM that is already on the node. Applies only to the spread strategy."""
 
 _REPLICA_DROP_COST = 5_000
-"""Cost of migrating to a node that stores the VM's replica, which drops that replica.
+"""Cost of migrating to a node that stores the VM's replica. The migration drops that replica.
 
 This outweighs all memory costs, but not `_SOFT_AFFINITY_COST`.
 """
@@ -158,8 +158,8 @@ def _last_resort_nodes(
 ) -> Iterator[int]:
     """Yield the indexes of nodes that store a replica of the VM or lack capacity for the VM.
 
-    Both kinds of node get the same cost. Otherwise a forced migration would overload a full node
-    just to keep a replica.
+    Both kinds of node get the same cost. If only replica nodes had that cost, a forced migration
+    would overload a full node just to keep a replica.
 
     :param percents: each node's memory use with this VM, if all its VMs were on.
     """
@@ -203,7 +203,11 @@ def _constraint_costs(
 def soft_affinity_counts(
     state: ClusterState, vm: VmRecord, migrating_vms: Collection[str] = ()
 ) -> Mapping[str, int]:
-    """Return, per node, the number of soft anti-affinity groups minus soft affinity groups."""
+    """Return each node's score under the VM's soft affinity rules. Lower is better.
+
+    A node gains one point for each of the VM's `prefer_apart` groups that has another VM on the
+    node. It loses one point for each such `prefer_together` group.
+    """
     counts: Counter[str] = Counter()
     for constraint in affinity.group_constraints(state, vm, "prefer_apart"):
         counts.update(constraint.others.keys())

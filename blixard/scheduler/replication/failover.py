@@ -58,7 +58,8 @@ def plan_failover(
     :param node: the node whose replica to use; '' for the newest. An older replica is used only if
         its node is named.
     :param stays_off: whether the guest had shut itself down; None to derive this from `state`. A
-        caller that stops the guest for the failover must determine this first.
+        caller that stops the guest for the failover must determine this value before stopping the
+        guest.
     :raises BlixardError: if the failover is impossible; the error names the field.
     """
     if reason := failover_blocker(state, vm, host_is_off=host_is_off):
@@ -76,8 +77,8 @@ def plan_failover(
         )
         candidates.append((candidate_replica, new, list(_objections(state, vm, new))))
     refusals = []
-    # Among replicas of the same age, try those without objections first. Force then overrides an
-    # objection only if every such node has one.
+    # Among replicas of the same age, try those without objections first. Force is then used only if
+    # there is an objection to every one of those replicas.
     for candidate_replica, new, objections in sorted(
         candidates, key=lambda candidate: bool(candidate[2])
     ):
@@ -153,13 +154,17 @@ def _candidate_replicas(
 
 
 def _objections(state: ClusterState, vm: VmRecord, new_vm: VmRecord) -> Iterator[Objection]:
-    """Yield objections to the node of `new_vm`. Disk space is not checked: the replica is there."""
+    """Yield the objections to running the VM on the node of `new_vm`.
+
+    Disk space is not checked, because the replica is already stored on that node.
+    """
     target = state.nodes[new_vm.node]
     general = placement.placement_objections(state, new_vm, new_vm.node)
     cordoned = cordon_message(state, new_vm.node)
     for objection in general:
         if objection.reason == cordoned and state.level >= INTEGRITY_LEVEL:
-            # The replica's node may be the only place where the VM can still run.
+            # Let force override the cordon, because the replica's node may be the only node where
+            # the VM can still run.
             yield Objection(f"node {new_vm.node} is cordoned", "node", is_hard=False)
         elif objection.field != placement.CAPACITY_FIELD:
             yield objection

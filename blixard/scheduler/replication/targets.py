@@ -1,7 +1,7 @@
 """Chooses the nodes that store a VM's replicas. Pure.
 
-A replica stays on its node unless another node is better for an important reason, because a new
-replica costs a full transfer of the disks.
+A new replica costs a full transfer of the disks. An existing replica therefore moves only for an
+important reason, such as an unsuitable node or a shared failure domain.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.placement import capacity
 
 REPLACE_UNREACHABLE_MS = 600_000
-"""A replica node that is unreachable for this long is replaced. A reboot takes less time."""
+"""How long a replica node may be unreachable before it is replaced. Longer than a reboot."""
 _FAILURE_DOMAIN_LABELS = ("region", "zone")
 """The node labels that define a failure domain."""
 _REASONS_SHOWN = 3
@@ -47,9 +47,10 @@ class _Rank(NamedTuple):
 def choose_replica_nodes(
     state: ClusterState, vm: VmRecord, *, size_bytes: int, now_ms: int
 ) -> tuple[str, ...]:
-    """Return the nodes that should have a replica: the chosen nodes, then nodes being replaced.
+    """Return the nodes that should have a replica of the VM.
 
-    A node being replaced keeps its replica until the chosen nodes have enough complete replicas.
+    The chosen nodes come first, followed by the nodes that they replace. A replaced node keeps its
+    replica until the chosen nodes have enough complete replicas.
 
     :param size_bytes: the space that a new replica would take.
     """
@@ -65,7 +66,7 @@ def choose_replica_nodes(
 
 
 def replica_placement_warning(state: ClusterState, vm: VmRecord) -> str:
-    """Describe how the placement of a VM's replicas falls short; '' if it does not."""
+    """Return a warning if a VM has too few replicas or they share its zone; otherwise ''."""
     nodes = [replica.node for replica in vm.kept_standbys]
     if len(nodes) < vm.spec.protect.copies:
         others = (node for node in sorted(state.nodes) if node != vm.node and node not in nodes)
@@ -147,7 +148,11 @@ def _best_replica_nodes(
 def _replica_node_blocker(
     state: ClusterState, vm: VmRecord, node: str, size_bytes: int, now_ms: int
 ) -> str:
-    """Return why a node is unsuitable for a replica. Current replica nodes get more leeway."""
+    """Return why a node is unsuitable for a replica; '' if it is suitable.
+
+    A node that already has the replica stays suitable while it is briefly unreachable or low on
+    disk space.
+    """
     replica, since = vm.standby_on(node), unreachable_since(state, node)
     if since and (replica is None or now_ms - since >= REPLACE_UNREACHABLE_MS):
         return unreachable_reason(state, node)
@@ -163,7 +168,10 @@ def _replica_node_blocker(
 
 
 def _replica_disk_blocker(state: ClusterState, node: str, needed_bytes: int) -> str:
-    """Return why a replica does not fit, if the node has a separate file system for replicas."""
+    """Return why a replica does not fit on the node's separate file system for replicas.
+
+    Returns '' if the replica fits, or if the node has no such file system.
+    """
     disk_space = state.rooms.get(node)
     if disk_space is None or disk_space.replica_disk is UNSET:
         return ""

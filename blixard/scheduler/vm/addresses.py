@@ -23,11 +23,12 @@ from blixard.state.vm.addresses import is_free_on, other_vms_with_address
 def assign_addresses(
     state: ClusterState, node: NodeRecord, record: VmRecord | None, nics: Sequence[NicSpec]
 ) -> tuple[NicSpec, ...]:
-    """Return the requested interfaces, which already have MACs, with addresses assigned.
+    """Return the requested interfaces with IP addresses assigned.
 
-    An interface that stays on nat keeps its address. A new interface gets an address that is unused
-    in the cluster or, failing that, unused on its node. If the node has no free address either, the
-    node's DHCP server decides.
+    The interfaces must already have MACs. An interface that stays on nat keeps its address. A new
+    interface gets an address that is unused in the cluster or, failing that, unused on its node. If
+    the node has no free address either, the address is left unset, and the node's DHCP server
+    chooses it.
 
     :param record: the existing VM, or None for a new VM.
     :raises BlixardError: if an interface cannot have the requested address.
@@ -63,8 +64,8 @@ def pick_free_address(
 ) -> str | UnsetType:
     """Return a free address for an interface on nat, or UNSET if there is none.
 
-    The address is derived from the MAC, which is derived from the VM's name, so a dry run shows the
-    address that the real request gets.
+    The address is derived from the MAC, and a generated MAC is derived from the VM's name. A dry
+    run therefore shows the same address that the real request gets.
 
     :param used_addresses: addresses to exclude.
     :param allow_used_elsewhere: accept an address that is free on the node even if it is used

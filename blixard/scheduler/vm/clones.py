@@ -23,7 +23,10 @@ from blixard.state.vm.snapshots import find_snapshot
 
 
 def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
-    """Plan a VM with its own identity that inherits every field that the request does not set.
+    """Plan the creation of a clone.
+
+    The clone has its own identity. Fields that the request does not set are inherited from the
+    source VM.
 
     :raises BlixardError: if the source cannot be cloned or the request cannot be met.
     """
@@ -79,7 +82,11 @@ def plan_clone(state: ClusterState, desired: DesiredVm) -> VmPlan:
 def _plan_disk_copy(
     state: ClusterState, source: VmRecord, desired: DesiredVm, copies: dict[str, str]
 ) -> Cloning | UnsetType:
-    """Return how to copy the disks; UNSET if the single-file copy of older versions suffices."""
+    """Return the instructions for copying the source's disks.
+
+    Returns UNSET if a plain copy of one disk file is enough. Older versions support only that kind
+    of copy.
+    """
     if source.moving is not UNSET:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -126,7 +133,8 @@ def _clone_disks(
 ) -> tuple[tuple[DiskSpec, ...], dict[str, str]]:
     """Return the clone's disks, and a map from each copied volume to its source volume.
 
-    If the request lists disks, a new volume with the name of a copy becomes that copy.
+    The request may list the clone's disks. A listed volume is then copied from a source volume if
+    it does not exist yet and has the name that `cloned_volume_name` gives to that copy.
     """
     originals = {
         cloned_volume_name(disk.volume, source.name, desired.spec.name): disk

@@ -124,7 +124,7 @@ def _with_defaults(state: ClusterState, desired: DesiredVm, image: ImageRecord) 
 
 
 def _disk_bytes(spec: VmSpec, image: ImageRecord) -> int:
-    """Return the root disk's size; an image that ends in mid-sector is rounded up."""
+    """Return the root disk's size. The default is the image's size, rounded up to a sector."""
     if not spec.disk_mib:
         return -(-image.virtual_size_bytes // SECTOR_BYTES) * SECTOR_BYTES
     if spec.disk_mib * MIB < image.virtual_size_bytes:

@@ -83,7 +83,10 @@ def _new_volume(name: str, size_mib: int, node: str) -> VolumeRecord:
 
 
 def is_same_disc(record: VmRecord, reference: str, drive: str = "cdrom") -> bool:
-    """Return whether `reference` names the image that is in `drive`, a field of the spec."""
+    """Return whether `reference` names the image that is in a CD-ROM drive of the VM.
+
+    `drive` is the name of the drive's field in the spec.
+    """
     disc, content = _image_in_drive(record, drive)
     if not content or not reference:
         return not reference and not disc
@@ -95,7 +98,7 @@ def is_same_disc(record: VmRecord, reference: str, drive: str = "cdrom") -> bool
 
 
 def _image_in_drive(record: VmRecord, drive: str) -> tuple[str, str]:
-    """Return the name and version of the drive's image, and its hash; both '' if it is empty."""
+    """Return the drive's image as ("name:version", hash), or ('', '') if the drive is empty."""
     return getattr(record.spec, drive), getattr(record, f"{drive}_sha256") or ""
 
 
@@ -137,7 +140,8 @@ def _plan_volume_deletion(volume: VolumeRecord | None) -> VolumePlan:
 def _check_replica_kept(record: VmRecord, spec: VmSpec) -> None:
     """Refuse to detach a damaged volume from a replicated VM.
 
-    The next update would remove the volume from the replica, which has its only good copy.
+    The next replication would remove the volume from the replica, and the replica holds the only
+    intact copy of that volume.
     """
     if not (record.has_copy and spec.protect.copies):
         return
@@ -202,7 +206,10 @@ def _with_volume_size(disk: DiskSpec, volume: VolumeRecord, field: str) -> DiskS
 def _resolve_disc(
     state: ClusterState, spec: VmSpec, record: VmRecord | None, node: str, tenant: str, drive: str
 ) -> tuple[VmSpec, str]:
-    """Return the spec with the drive's image resolved to name and version, and its hash."""
+    """Resolve the image in a CD-ROM drive.
+
+    Returns the spec with the image's name and version filled in, and the image's hash.
+    """
     reference, field = getattr(spec, drive), f"spec.{drive}"
     if not reference:
         return spec, ""
@@ -222,7 +229,7 @@ def _resolve_disc(
 
 
 def fetch_blocker(state: ClusterState, image: ImageRecord, node: str) -> str:
-    """Return a sentence fragment on why a node cannot fetch an image; '' if it can."""
+    """Return why a node cannot fetch an image, as part of a sentence; '' if the node can."""
     sources = {
         source
         for source in source_nodes_of_record(state, image)
@@ -265,7 +272,8 @@ def check_image_available(state: ClusterState, image: ImageRecord, node: str, fi
 def check_image_unchanged(state: ClusterState, record: VmRecord, reference: str) -> None:
     """Check that the VM's image name still has its original content.
 
-    Before feature level 8, a name could be bound to other content while VMs used it.
+    Before feature level 8, an image name could be reassigned to other content while VMs still used
+    the name.
 
     :raises BlixardError: FAILED_PRECONDITION if `reference` is the VM's image and was rebound.
     """
@@ -282,8 +290,9 @@ def check_image_unchanged(state: ClusterState, record: VmRecord, reference: str)
 def find_image(state: ClusterState, reference: str, field: str, tenant: str) -> ImageRecord:
     """Resolve an image reference for a VM of `tenant` ('' if the tenant is not known yet).
 
-    A reference without a version means the newest of the tenant's own and the shared images.
-    Otherwise a caller who sees all tenants could boot another tenant's image by accident.
+    A reference without a version means the newest version among the tenant's own images and the
+    shared images. Other tenants' images are left out, so that a caller with access to all tenants
+    does not boot such an image by accident.
 
     :raises BlixardError: NOT_FOUND.
     """

@@ -27,7 +27,7 @@ PRESETS: Mapping[GuestOs, Mapping[str, object]] = {
     GuestOs.WINDOWS_SERVER: _WINDOWS,
     GuestOs.WINDOWS_11: {**_WINDOWS, "tpm": True, "secure_boot": True},
 }
-"""Per guest OS, the values that replace the defaults, which suit Linux."""
+"""For each guest OS, the values that replace the defaults. The defaults are meant for Linux."""
 
 
 def apply_preset(spec: VmSpec, given: frozenset[str]) -> VmSpec:
@@ -87,7 +87,9 @@ def check_change(record: VmRecord, spec: VmSpec, *, keeps_running: bool) -> None
 
 
 def check_clone(source: VmRecord, given: frozenset[str]) -> None:
-    """Require an explicit ``tpm`` value: a TPM is a VM's identity and is never cloned.
+    """Require an explicit ``tpm`` value when the source VM has a TPM.
+
+    A TPM is part of a VM's identity and is never cloned.
 
     :raises BlixardError: FAILED_PRECONDITION.
     """

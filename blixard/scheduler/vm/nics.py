@@ -26,10 +26,11 @@ def assign_macs(
 ) -> tuple[NicSpec, ...]:
     """Return the requested interfaces of a VM, each with a MAC.
 
-    An interface without a MAC keeps the MAC that the VM has at the same position, unless another
-    requested interface specifies that MAC. So repeating a list is idempotent, and changing a
-    network in the list moves the interface. A generated MAC is derived from the VM's name, so a dry
-    run shows the real MAC, and a VM that is deleted and recreated gets the same MAC.
+    A requested interface without a MAC gets the MAC of the VM's current interface at the same list
+    position, unless another requested interface specifies that MAC. Repeating a request therefore
+    changes nothing. Changing a network in the list moves the existing interface to that network. A
+    generated MAC is derived from the VM's name, so a dry run shows the real MAC, and a VM that is
+    deleted and recreated gets the same MAC.
 
     :param current: the current interfaces; empty for a new VM.
     """
@@ -67,10 +68,10 @@ def _free_macs(state: ClusterState, name: str, used_macs: Set[str]) -> Iterator[
 def check_nics(
     state: ClusterState, node: NodeRecord, record: VmRecord | None, nics: Sequence[NicSpec]
 ) -> None:
-    """Check that the node has each network and that no other VM has a MAC or forwarded port.
+    """Check that the networks exist on the node, and that MACs and forwarded ports are free.
 
     Unchanged interfaces are not checked again: a network can be removed from the configuration
-    while VMs use it, and their other fields must remain editable.
+    while VMs use it, and the other fields of those VMs must remain editable.
 
     :param record: the existing VM, or None for a new VM.
     :raises BlixardError: NOT_FOUND for a network, ALREADY_EXISTS for a MAC; the field is named.

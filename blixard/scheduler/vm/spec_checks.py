@@ -21,7 +21,10 @@ _FIELD_LEVELS = {
     "protect": PROTECT_LEVEL,
     **dict.fromkeys(quiesce.FIELDS, c.INTEGRITY_LEVEL),
 }
-"""The feature level (version of the log's commands) that nodes need to read each spec field."""
+"""For each spec field, the lowest feature level at which nodes can read the field.
+
+A feature level is a version of the commands in the replicated log.
+"""
 
 
 def check_memory_fits(node: NodeRecord, spec: VmSpec) -> None:

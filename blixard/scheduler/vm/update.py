@@ -120,9 +120,10 @@ class DeclaredVm(NamedTuple):
 class VmPlan(Struct, frozen=True, kw_only=True):
     """The command (None: nothing to do), the VM before and after, and the actions as text.
 
-    New objects in the command have no UUID yet, and user-data is not encrypted yet: the proposer
-    does both (`blixard.services.base.generated_values`). `nodes` reports the node chosen for a new
-    VM and, if requested, why other nodes were not chosen.
+    New objects in the command have no UUID yet, and user-data is not encrypted yet. The node that
+    proposes the command generates the UUIDs and encrypts the user-data
+    (`blixard.services.base.generated_values`). `nodes` reports the node chosen for a new VM and, if
+    requested, why other nodes were not chosen.
     """
 
     body: c.Body | None
@@ -135,7 +136,10 @@ class VmPlan(Struct, frozen=True, kw_only=True):
 
 
 def given_fields(spec: VmSpec, mask: tuple[str, ...]) -> frozenset[str]:
-    """Return the fields that the caller set: the mask, or without a mask all non-empty fields."""
+    """Return the fields that the caller set.
+
+    These are the fields in `mask`. If the mask is empty, they are all non-empty fields.
+    """
     if mask:
         return frozenset(mask)
     return frozenset([field.name for field in differing(_EMPTY, spec) if field.name != "name"])
@@ -157,7 +161,7 @@ def plan_delete(record: VmRecord | None, desired: DesiredVm) -> VmPlan:
 
 
 def name_in_use_error(vm: VmRecord, field: str) -> BlixardError:
-    """Return the error for a name that this VM already has."""
+    """Return the error for a request that wants a name that belongs to `vm`."""
     status = "is being deleted" if vm.deleting else "already exists"
     return BlixardError(
         Code.ALREADY_EXISTS, f"VM {vm.name} {status}", field=field, reason=Reason.NAME_IN_USE
@@ -167,7 +171,7 @@ def name_in_use_error(vm: VmRecord, field: str) -> BlixardError:
 def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> VmPlan:
     """Plan new fields and power state for an existing VM.
 
-    :raises BlixardError: if refused.
+    :raises BlixardError: if the change is not possible.
     """
     if record.deleting:
         raise BlixardError(
@@ -189,7 +193,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         if reason := level_blocker(state, c.USER_DATA_LEVEL):
             raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.user_data")
         changed.append(BY_NAME["user_data"])
-        # Encrypted when the command is proposed.
+        # The user-data is plain text here. It is encrypted when the command is proposed.
         spec = replace(spec, user_data=desired.spec.user_data)
     for field in changed:
         if change_of(field, record.spec, spec) is Change.NEVER:
@@ -287,7 +291,10 @@ def _new_home_node(
 
 
 def _placement_warnings(state: ClusterState, record: VmRecord, spec: VmSpec) -> tuple[str, ...]:
-    """Return a warning if the VM violates its new placement rules; it is not migrated for that."""
+    """Return a warning if the VM violates its new placement rules on its current node.
+
+    A violation does not trigger a migration.
+    """
     if spec.placement == record.spec.placement:
         return ()
     why = placement.placement_violation(state, replace(record, spec=spec))
@@ -332,7 +339,7 @@ def _is_equivalent(record: VmRecord, name: str, value: object) -> bool:
 
 
 def effective_power(record: VmRecord) -> Power:
-    """Return the power state as a user sees it: the current state, or the imminent state."""
+    """Return the power state as a user sees it, counting a change in progress as finished."""
     state = record.state
     if state is VmState.PAUSED:
         return Power.PAUSED

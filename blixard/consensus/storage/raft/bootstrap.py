@@ -40,8 +40,8 @@ from blixard.consensus.storage.raft.snapshots import SnapshotDirectory
 from blixard.model.errors import BlixardError, Code, invalid
 
 # Every founding member starts with a snapshot at this index and term. The initial members are
-# recorded only in that snapshot and in no log entry, so a joining node must receive a snapshot.
-# Because entry 1 is never in the log, the leader has to send a snapshot to every joining node.
+# recorded only in that snapshot, so a joining node cannot learn them from the log. Entry 1 is never
+# in the log, which forces the leader to send a snapshot to every joining node.
 BOOTSTRAP_INDEX, BOOTSTRAP_TERM = 1, 1
 
 
@@ -71,8 +71,8 @@ def create_for_bootstrap(
 def create_for_join(directory: Path, identity: Identity, members: Iterable[int] = ()) -> None:
     """Initialize ``directory`` for a joining node, which gets all state from the cluster.
 
-    :param members: the Raft members. Needed for an agent node (a non-member), because no leader
-        contacts an agent node first.
+    :param members: the Raft members. Needed for an agent node (a non-member), which must open the
+        connection itself and so needs to know the members.
 
     Raises the same errors as `create_for_bootstrap`, except INVALID_ARGUMENT.
     """
@@ -144,7 +144,10 @@ def clear_incomplete(directory: Path) -> None:
 
 
 def _is_incomplete(directory: Path) -> bool:
-    """Return whether the directory has at most an empty log left by an interrupted attempt."""
+    """Return whether the directory is safe to overwrite.
+
+    That is the case if it has no log, or only the empty log that an interrupted attempt left.
+    """
     segments = list((directory / ENTRIES).glob("*.log"))
     states = [int(path.stem) for path in (directory / STATES).glob("*.snapshot")]
     return all(path.stat().st_size <= SEGMENT_START_BYTES for path in segments) and all(

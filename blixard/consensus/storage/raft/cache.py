@@ -10,7 +10,7 @@ from blixard.consensus.core.storage import ENTRY_OVERHEAD_BYTES
 
 
 def size_of(entry: Entry) -> int:
-    """Return the size that an entry counts towards a byte limit."""
+    """Return the size of an entry for the purpose of byte limits, including its overhead."""
     return len(entry.data) + ENTRY_OVERHEAD_BYTES
 
 

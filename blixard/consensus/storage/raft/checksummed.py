@@ -15,7 +15,7 @@ T = TypeVar("T")
 
 
 def write_checksummed(path: Path, value: msgspec.Struct) -> None:
-    """Write ``value`` to ``path`` atomically and durably. Raises like `atomic_write`."""
+    """Write ``value`` to ``path`` atomically and durably. See `atomic_write` for the errors."""
     line = msgspec.json.encode(value) + b"\n"
     with atomic_write(path) as fd:
         write_all(fd, line + f"sha256 {hashlib.sha256(line).hexdigest()}\n".encode())

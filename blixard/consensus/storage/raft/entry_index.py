@@ -19,7 +19,10 @@ _RECORD_BYTES = RECORD_HEADER_BYTES + ENTRY_HEADER_BYTES
 
 
 class EntryIndex:
-    """The index of entries ``base + 1`` to ``last``. ``base_term`` is None if unknown."""
+    """The locations and terms of the entries from ``base + 1`` to ``last``.
+
+    ``base_term`` is the term of the entry ``base``, or None if that term is unknown.
+    """
 
     def __init__(self, base: int, base_term: int | None) -> None:
         self.reset(base, base_term)
@@ -29,7 +32,7 @@ class EntryIndex:
         self.base = base
         self.base_term = base_term
         self._offsets = array("Q")
-        # _totals[k] is the cumulative size of the first k entries, from an arbitrary origin.
+        # _totals[k] is the total size of the first k entries plus an arbitrary constant.
         self._totals = array("Q", [0])
         self._terms: RunLengthMap[int] = RunLengthMap()
         self._segments: RunLengthMap[Segment] = RunLengthMap()
@@ -42,9 +45,10 @@ class EntryIndex:
     def extend(self, entries: Sequence[Entry], segment: Segment, offset: int) -> None:
         """Make ``entries`` the end of the log. Their consecutive records start at ``offset``.
 
-        ``entries`` must be non-empty and ordered, and must leave no gap. An entry at or below
-        ``base`` lowers the base and drops all indexed entries. That happens when replaying a log
-        whose first segments were deleted, if a later record overwrote the entries replayed so far.
+        ``entries`` must be non-empty and ordered, and must leave no gap. If the first entry is at
+        or below ``base``, the base is lowered and all indexed entries are dropped. That can happen
+        during the replay of a log whose first segments were deleted: a later record may overwrite
+        an entry that was in a deleted segment.
         """
         first = entries[0].index
         if first <= self.base:
@@ -102,7 +106,7 @@ class EntryIndex:
         """
         start, end = lo - self.base, hi - self.base
         limit = self._totals[start - 1] + max_bytes
-        # The first position whose cumulative size exceeds the limit is the first excluded.
+        # The prefix ends before the first entry whose cumulative size exceeds the limit.
         fitting = bisect_left(self._totals, limit + 1, start, end)
         return self.base + max(fitting, min(start + 1, end))
 

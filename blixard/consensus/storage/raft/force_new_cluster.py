@@ -1,7 +1,7 @@
 """Creates a new single-voter log from one member's data after its cluster has lost quorum.
 
-The new log is built in a separate directory and then replaces the old log, which is kept. The new
-log continues from the old log's last index, so indexes never go backwards.
+The new log is built in a separate directory and then replaces the old log. The old log is kept as a
+backup. The new log continues from the old log's last index, so indexes never go backwards.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ _READ_BYTES = 16 * 1024 * 1024
 def all_entries(store: RaftStore) -> Iterator[Entry]:
     """Yield every entry after the newest snapshot, whether known to be committed or not.
 
-    The cluster may have committed an entry that this member acknowledged, without this member
-    learning of the commit.
+    Entries above the commit index are included because the cluster may have committed them without
+    this member learning of the commit.
     """
     newest, last = store.newest_snapshot, store.last_index()
     index = store.first_index() if newest is None else newest.meta.index + 1

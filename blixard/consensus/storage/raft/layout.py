@@ -70,7 +70,10 @@ def old_segments(directory: Path) -> list[Path]:
 
 
 def write_guard(directory: Path) -> None:
-    """Write the guard file that stops the single-node engine. Raises like `atomic_write`."""
+    """Write the guard file that keeps the single-node engine from starting.
+
+    Raises the same errors as `atomic_write`.
+    """
     with atomic_write(directory / OLD_LOG / _GUARD) as fd:
         write_all(fd, _GUARD_TEXT)
 

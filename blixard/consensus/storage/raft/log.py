@@ -120,7 +120,7 @@ class RaftLog:
         return opened
 
     def _align_with_snapshot(self, directory: Path, newest: SnapshotMeta) -> None:
-        """Align the log with the snapshot ``newest``, and the hard state with both."""
+        """Make the log consistent with the snapshot ``newest``, then correct the hard state."""
         entries = self._view.entries
         if newest.index < entries.base:
             raise BlixardError(
@@ -146,13 +146,13 @@ class RaftLog:
             )
             reset = Reset(newest.index, newest.term)
         elif entries.base_term is None:
-            # The term of the entry before the first is unknown. The snapshot also covers the first
-            # entry, so make that entry the base.
+            # The base, which is the entry just before the log's first entry, has an unknown term.
+            # Make the first entry the base instead. That is safe because the snapshot covers it.
             self._view.compact(entries.base + 1)
         self._align_hard_state(directory, newest, reset)
 
     def _align_hard_state(self, directory: Path, newest: SnapshotMeta, reset: Reset | None) -> None:
-        """Advance the hard state to the term and commit index implied by snapshot and entries."""
+        """Raise the term and commit index to the values that the snapshot and the log imply."""
         view = self._view
         state = view.hard_state
         last, last_term = (
@@ -187,13 +187,13 @@ class RaftLog:
 
     @property
     def first_index(self) -> int:
-        """Index of the first entry present, or of the next one when there is none."""
+        """Index of the first entry, or of the next entry to be written if the log is empty."""
         with self._lock:
             return self._view.entries.base + 1
 
     @property
     def last_index(self) -> int:
-        """Index of the last entry; one less than `first_index` when there is none."""
+        """Index of the last entry, or `first_index` - 1 if the log is empty."""
         with self._lock:
             return self._view.entries.last
 
@@ -208,8 +208,9 @@ class RaftLog:
     ) -> None:
         """Write the changes as one batch with at most one fdatasync. See `RaftStore.save`.
 
-        :param stored_by_quorum: true if a quorum of other nodes already stores this data. New
-            entries or a new term or vote then do not force an fsync. A reset is always synced.
+        :param stored_by_quorum: true if a quorum of other nodes already stores this data. In that
+            case, no fsync is forced for new entries, a new term or a new vote. A reset is always
+            synced.
 
         Raises ValueError, without writing anything, for changes that a correct core never makes.
         """

@@ -1,6 +1,7 @@
-"""Encodes the Raft log's payloads, which are stored in `blixard.consensus.storage.record` records.
+"""Encodes the payloads of the Raft log's records.
 
-Payloads are little endian, and the first byte gives the type::
+`blixard.consensus.storage.record` defines the record around each payload. Payloads are little
+endian, and the first byte gives the type::
 
     1 entry       entry kind u8 | reserved 6s | term u64 | index u64 | data
     2 hard state  reserved 7s | term u64 | vote u64 | commit u64
@@ -10,8 +11,8 @@ Payloads are little endian, and the first byte gives the type::
 Records are replayed in the order of writing, and later records override earlier records:
 
 - An *entry* becomes the end of the log and discards earlier entries with the same or a higher
-  index. A conflicting suffix is thus truncated by appending its replacement. The file is never
-  truncated or overwritten for this, so a power loss cannot leave a partial truncation.
+  index. A conflicting suffix is thus truncated by appending its replacement. The file itself is not
+  truncated or overwritten, so a power loss cannot leave a partial truncation.
 - A *hard state* replaces the previous hard state.
 - A *reset* records an installed snapshot. The log is emptied and continues after the named entry.
 - A *checkpoint* starts each segment and summarizes all earlier records, so that earlier segments
@@ -21,7 +22,7 @@ One write contains an optional reset, then the entries, then the hard state. A c
 a prefix of the write on disk. Because the hard state comes last, the commit index in such a prefix
 is never beyond the end of the log. The prefix may lack the hard state that belongs to its entries.
 `RaftLog.open` then infers the term from the entries, and the Raft core infers which configuration
-change must be committed.
+changes were already committed.
 """
 
 from __future__ import annotations
@@ -49,7 +50,10 @@ SEGMENT_START_BYTES = SEGMENT_HEADER_BYTES + RECORD_HEADER_BYTES + _CHECKPOINT.s
 
 @dataclass(frozen=True, slots=True)
 class Reset:
-    """Empties the log, which continues after this entry. A snapshot covers the entry."""
+    """A record that empties the log.
+
+    The log continues after the entry (``index``, ``term``), which a snapshot covers.
+    """
 
     index: int
     term: int
@@ -94,7 +98,7 @@ def encode_checkpoint(checkpoint: Checkpoint) -> bytes:
 
 
 def decode_payload(data: bytes) -> Payload | str:
-    """Decode a payload, or describe why that failed; a newer version may have written it."""
+    """Return the decoded payload, or a description of why it cannot be decoded."""
     tag = data[0] if data else 0
     try:
         match tag:

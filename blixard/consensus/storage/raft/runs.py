@@ -9,7 +9,10 @@ T = TypeVar("T")
 
 
 class RunLengthMap(Generic[T]):
-    """Maps each index, from the first that was set, to a value. Stores one item per run."""
+    """Maps indexes to values. A run of consecutive indexes with one value is stored once.
+
+    Indexes below the first run have no value.
+    """
 
     __slots__ = ("_starts", "_values")
 

@@ -1,8 +1,8 @@
 """Streams snapshot files to and from disk. A file is published atomically.
 
 Format: magic 8s | version u16 | reserved u16 | length of the metadata u32 | `SnapshotMeta` as
-msgpack | the state machine's data | SHA-256 of all preceding bytes. A follower is sent the file
-unchanged.
+msgpack | the state machine's data | SHA-256 of all preceding bytes. The leader sends the file to a
+follower unchanged.
 """
 
 from __future__ import annotations
@@ -135,7 +135,10 @@ def read_snapshot(path: Path) -> SnapshotFile | str:
 
 
 def read_head(content: bytes) -> tuple[SnapshotMeta, int] | str:
-    """Return the metadata and data offset from a file's start, or a description of the problem."""
+    """Parse the first bytes of a snapshot file.
+
+    Returns the metadata and the offset of the data, or a description of the problem.
+    """
     if len(content) < _HEAD.size:
         return f"it is truncated after {len(content)} bytes"
     magic, version, _, length = _HEAD.unpack_from(content)

@@ -101,7 +101,8 @@ class SnapshotReceiver:
                 "piece", f"the piece extends beyond the offered size of {self.offer.ref.size} bytes"
             )
         if not piece:
-            # An already complete snapshot accepts only an empty piece, and has no open file.
+            # Skip the write, because no file is open if the snapshot is already complete. In that
+            # case, only an empty piece passes the checks above.
             return
         with translate_write_errors(self._directory):
             try:

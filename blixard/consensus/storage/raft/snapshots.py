@@ -4,8 +4,9 @@ The two newest snapshots are kept, along with the log since the older snapshot. 
 newest snapshot therefore causes a longer replay but no data loss.
 
 A snapshot at index 0 has no data. A joining member starts with such a snapshot and an empty
-configuration. A node that is upgraded from the single-node engine without a snapshot also starts
-with such a snapshot, with itself as the only voter (see `blixard.consensus.storage.raft.upgrade`).
+configuration. A node that is upgraded from the single-node engine also gets such a snapshot if the
+old engine had taken no snapshot. The configuration then has that node as the only voter (see
+`blixard.consensus.storage.raft.upgrade`).
 """
 
 from __future__ import annotations
@@ -104,7 +105,7 @@ class SnapshotDirectory:
         return saved
 
     def adopt(self, received: SnapshotFile) -> None:
-        """Move a durable snapshot received from the leader into the directory.
+        """Move a snapshot from the leader into the directory. The file must already be durable.
 
         Older snapshots become useless because the entries between them and this snapshot are
         missing. Safe to repeat after a crash.
@@ -117,7 +118,7 @@ class SnapshotDirectory:
             self.newest = SnapshotFile(path, received.meta, received.ref, received.data_offset)
 
     def delete_older(self) -> None:
-        """Delete all snapshots but the newest. Call only after the log has been reset to it."""
+        """Delete all snapshots but the newest. The log must already be reset to that snapshot."""
         with self._lock:
             self._prune(1)
 

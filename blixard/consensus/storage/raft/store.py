@@ -90,8 +90,9 @@ class RaftStore:
 
         :param expected: the identity of this node, or None to accept the stored identity.
 
-        Raises FAILED_PRECONDITION if the directory is in use, unusable, uninitialized or another
-        member's, INTERNAL if it is corrupt, and UNAVAILABLE if the disk is full.
+        Raises FAILED_PRECONDITION if the directory is in use, unusable or uninitialized, or belongs
+        to another member. Raises INTERNAL if the directory is corrupt, and UNAVAILABLE if the disk
+        is full.
         """
         with translate_directory_errors(directory):
             make_directory(directory)
@@ -179,7 +180,8 @@ class RaftStore:
     def newest_snapshot(self) -> SnapshotFile | None:
         """The newest snapshot, or None if there is none with data.
 
-        Only a node that has joined or was upgraded without a snapshot can have none.
+        The result can be None only on a node that has just joined, or on a node that had no
+        snapshot when it was upgraded from the single-node engine.
         """
         newest = self._snapshots.newest
         return newest if newest.meta.index else None
@@ -201,8 +203,8 @@ class RaftStore:
         snapshot covers are skipped. Without ``must_sync``, a change of only the commit index is not
         synced.
 
-        Any entry size that a record can hold is accepted, because it is too late to reject an entry
-        that the cluster may have committed. The driver limits commands to
+        This method accepts any entry that fits in a record, because it is too late to reject an
+        entry that the cluster may have committed. The driver limits commands to
         `blixard.consensus.storage.record.PAYLOAD_BYTES_MAX` before proposing them.
 
         Raises UNAVAILABLE if the disk is full. Nothing may then be sent or acknowledged, and the

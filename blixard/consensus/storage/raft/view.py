@@ -1,7 +1,8 @@
 """Maintains the in-memory state of the Raft log by replaying its records.
 
-Recovery passes every record it reads to the view, and each write passes every record it wrote. The
-state of a running node therefore matches the state that it recovers after a restart.
+The view is given every record that is read during recovery, and every record that is written
+afterwards. The state of a running node therefore matches the state that it recovers after a
+restart.
 """
 
 from __future__ import annotations
@@ -167,7 +168,7 @@ def _ordering_error(entries: Sequence[Entry]) -> str:
 
 
 def _overwrite_error(view: LogView, entries: Sequence[Entry]) -> str:
-    """Describe the committed entry that would be replaced or truncated, or return ''."""
+    """Describe how ``entries`` would replace or truncate committed entries; '' if they do not."""
     for entry in entries:
         if entry.index > view.hard_state.commit:
             break
