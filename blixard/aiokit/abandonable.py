@@ -1,4 +1,4 @@
-"""Runs blocking calls that a cancelled caller does not wait for."""
+"""Runs blocking calls in a thread, and abandons a call if its caller is cancelled."""
 
 from __future__ import annotations
 
@@ -14,9 +14,11 @@ async def run_abandonable(call: Callable[[], T], *, undo: Callable[[T], object],
     """Run ``call`` in a dedicated thread and return its result.
 
     Neither a cancelled caller nor process exit waits for the thread. Use this function for calls
-    that wait for another host and use no resource that the caller cleans up.
+    that wait for another host. The call must not use a resource that the caller cleans up, because
+    the call may outlive the caller.
 
-    :param undo: called in a background thread with a result that the caller never received.
+    :param undo: cleans up the result if the caller is no longer waiting for it. Runs in a
+        background thread.
     """
     loop = asyncio.get_running_loop()
     future: asyncio.Future[T] = loop.create_future()

@@ -16,7 +16,7 @@ async def in_thread(call: Callable[[], T], *, undo: Callable[[T], object] | None
     has finished. A thread cannot be stopped, and cleanup code must not close a file descriptor that
     the thread still uses. Because cancellation waits for the call, pass only short calls.
 
-    :param undo: called, also in a thread, with a result that a cancelled caller never received.
+    :param undo: cleans up the result if the caller was cancelled. Also runs in a thread.
     """
     loop = asyncio.get_running_loop()
     future = loop.run_in_executor(None, call)

@@ -24,7 +24,9 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class FileWatch:
-    """Reports when a file in a directory is created or written, until the directory is gone.
+    """Reports when a file in a directory is created or written.
+
+    The watch ends when the directory is deleted or moved.
 
     Level-triggered: all changes between two calls of `changed` count as one. Supports one consumer.
     """

@@ -21,7 +21,7 @@ class Watch(Protocol):
 
 
 class Watermark:
-    """An integer that only increases until it is closed. Must be used from a single event loop.
+    """An integer that never decreases. Must be used from a single event loop.
 
     Waiters are level-triggered: a late or slow waiter sees the latest value, and no queue forms.
     """
@@ -29,8 +29,8 @@ class Watermark:
     def __init__(self, value: int = 0) -> None:
         self._value = value
         self._closed = False
-        # Created by the first waiter and replaced after each wake-up, because a waiter could miss
-        # an event that is set and then cleared.
+        # The first waiter creates this event. Each wake-up discards the event instead of clearing
+        # it, because a waiter could miss an event that is set and then cleared.
         self._changed: asyncio.Event | None = None
         self._watchers: dict[asyncio.Future[None], tuple[WatchedValues, tuple[object, ...]]] = {}
 
@@ -59,7 +59,9 @@ class Watermark:
         return self._value >= value
 
     def watch(self, watched: WatchedValues | None = None) -> AsyncIterator[int]:
-        """Yield the current value, then the latest value after each increase, until closed.
+        """Yield the current value, and then the latest value after each increase.
+
+        The iteration ends when the watermark is closed.
 
         If `watched` is given, yield only when its result has changed too. This filter saves time,
         because calling `watched` is cheaper than waking a task that has nothing to do.

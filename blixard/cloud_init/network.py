@@ -134,7 +134,7 @@ def _address_nodes_v2(config: yaml.Node | None) -> Iterator[yaml.Node | None]:
     devices = distinct(device for section in sections for _, device in entries(section))
     for addresses in distinct(value(device, "addresses") for device in devices):
         for address in items(addresses):
-            # An address with options is the key of a mapping.
+            # If an address has options, the list item is a mapping whose key is the address.
             yield next((key for key, _ in entries(address)), address)
 
 
@@ -147,7 +147,10 @@ def _parse_address(node: yaml.Node | None) -> str:
 
 
 def with_macs(text: str, macs: Mapping[str, str]) -> str:
-    """Return the text with each MAC in `macs` (lower case) replaced, and no other change."""
+    """Replace MAC addresses in the text, and leave everything else unchanged.
+
+    `macs` maps each old address, in lower case, to its new address.
+    """
     if not text or not macs:
         return text
     pattern = re.compile("|".join(map(re.escape, macs)), re.IGNORECASE)

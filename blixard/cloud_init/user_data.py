@@ -87,7 +87,10 @@ def _document_problems(text: str) -> tuple[str, ...]:
 
 
 def _mime_problems(text: str) -> Iterator[str]:
-    """Yield the problems of the MIME parts whose format cloud-init detects by the first line."""
+    """Yield the problems in the parts of a MIME message.
+
+    A part is checked only if it has the type text/plain or starts with the cloud-config header.
+    """
     if _is_costly_mime(with_line_feeds(text)):
         return
     try:
@@ -124,7 +127,7 @@ def _is_costly_mime(text: str) -> bool:
 
 
 def _option_conflicts(user_config: str, options: str) -> Iterator[str]:
-    """Report settings in the user's cloud-config that defeat the generated keys or password."""
+    """Report the user's settings that make the generated keys or password ineffective."""
     try:
         root, generated = parse_root(with_line_feeds(user_config)), parse_root(options)
     except InvalidYaml:

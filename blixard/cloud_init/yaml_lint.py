@@ -1,4 +1,4 @@
-"""Finds valid YAML that does not mean what it appears to. Messages never quote values."""
+"""Finds likely mistakes in syntactically valid YAML. Messages never quote values."""
 
 from __future__ import annotations
 
@@ -11,7 +11,9 @@ from blixard.cloud_init.yaml_nodes import distinct, entries, line
 from blixard.model.saved_text import DASHES, INVISIBLE, QUOTES, SPACES, lookalike
 
 SHOWN_MAX = 5
-# Positions of YAML syntax: the start or end of a scalar, and after a key's colon or an item's dash.
+# Matches a character that only looks like a quote, space or dash, at a position where YAML syntax
+# was probably intended: at the start or end of a scalar, after a key's colon, or after an item's
+# dash.
 _LOOKALIKE = re.compile(
     rf"\A(?P<first>[{QUOTES}{SPACES}{INVISIBLE}]|[{DASHES}](?=\s))"
     rf"|\A(?:-|[\w-]+:)(?P<second>[{SPACES}{INVISIBLE}])"
@@ -45,7 +47,8 @@ def miscased_keys(keys: Iterable[yaml.Node], known: Collection[str]) -> Iterator
 def duplicate_keys(top: yaml.Node | None, known: Collection[str]) -> Iterator[str]:
     """Report duplicate keys, because YAML parsers silently drop the first value.
 
-    :param known: the keys that a message may name; any other key could be a secret.
+    :param known: the keys that may be quoted in a message. Other keys are not quoted, because they
+        could be secrets.
     """
     for node in walk(top):
         lines: dict[tuple[str, str], int] = {}

@@ -14,7 +14,8 @@ N = TypeVar("N", bound=yaml.Node | None)
 
 _Loader = getattr(yaml, "CSafeLoader", yaml.SafeLoader)  # the C loader is thirty times faster
 _TOO_DEEP = "nested too deeply"
-# Lookalike characters in an indent, in place of an item's dash, or after a dash or a key's colon.
+# Matches a character that only looks like a space or a dash. The character may be in the
+# indentation, in place of an item's dash, or after a dash or a key's colon.
 _LOOKALIKE = re.compile(rf" *(?:(?:- +)?[\w-]+:|-)?([{SPACES}{INVISIBLE}]|[{DASHES}](?= ))")
 _ERROR_MESSAGES = {
     "found character that cannot start any token": (
@@ -60,7 +61,10 @@ def parse_root(text: str) -> yaml.Node | None:
 
 
 def entries(node: yaml.Node | None) -> Iterator[tuple[yaml.Node, yaml.Node]]:
-    """Yield the entries of a mapping that have scalar keys; nothing for any other node."""
+    """Yield a mapping's entries, skipping those whose key is not a scalar.
+
+    Yield nothing if the node is not a mapping.
+    """
     for key, value in node.value if isinstance(node, yaml.MappingNode) else ():
         if isinstance(key, yaml.ScalarNode):
             yield key, value

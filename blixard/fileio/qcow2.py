@@ -11,7 +11,8 @@ import struct
 import msgspec
 
 MAGIC = b"QFI\xfb"
-# One default cluster, which holds the header, its extensions and the backing file name.
+# The default size of a cluster. The first cluster holds the header, its extensions and the backing
+# file name.
 HEADER_READ_BYTES = 65536
 MAX_NAME_BYTES = 1023
 V2_HEADER_BYTES = 72
@@ -30,8 +31,9 @@ _BITMAPS_VALID = 1  # a bit of `Qcow2Header.autoclear_features`
 class Qcow2Header(msgspec.Struct, frozen=True):
     """The fields of a header, in file order. Offsets and lengths are in bytes.
 
-    `size_bytes` is the virtual size. Fields that the header's version lacks are 0. Only
-    `parse_header` sets the backing file's path and format, which are '' if there is none.
+    `size_bytes` is the virtual size. A field is 0 if it does not exist in the header's qcow2
+    version. Only `parse_header` sets `backing_path` and `backing_format`. Both are '' if there is
+    no backing file.
     """
 
     magic: bytes
@@ -74,8 +76,8 @@ def decode_fields(data: bytes) -> Qcow2Header:
         return Qcow2Header(*_FIELDS.unpack(data[:length].ljust(_FIELDS.size, b"\0")))
 
     header = first(_FIELDS.size)
-    # A shorter header is followed directly by header extensions. Cut those bytes off, so that they
-    # are not decoded as fields.
+    # If the header is shorter than `_FIELDS`, the remaining bytes belong to header extensions.
+    # Decode again without those bytes, so that they are not mistaken for fields.
     if header.version < 3:
         return first(V2_HEADER_BYTES)
     return header if header.header_length > V3_HEADER_BYTES else first(V3_HEADER_BYTES)

@@ -51,7 +51,8 @@ def data_runs(data: bytes | bytearray | memoryview) -> Iterator[tuple[int, int]]
     view, start = memoryview(data), 0
     if len(view) <= len(_ZEROS) and _ZEROS.startswith(view):  # stops at the first non-zero byte
         return
-    # Few data blocks begin with a zero byte, so only blocks that do are compared in full.
+    # Only a block whose first byte is zero can be all zeros. Checking the first bytes rules out
+    # most data blocks without a full comparison.
     first_bytes, block = bytes(view[::BLOCK_BYTES]), -1
     while (block := first_bytes.find(0, block + 1)) >= 0:
         position = block * BLOCK_BYTES

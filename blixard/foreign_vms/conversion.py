@@ -23,7 +23,10 @@ from blixard.model.volume import MIB
 EXPLICIT_FIELDS = frozenset(
     {"vcpus", "memory_mib", "nics", "disks", "firmware", "graphics", *hardware.FIELDS}
 )
-"""Fields that the import sets even if they are empty, so that no guest OS preset changes them."""
+"""Fields that the import always sets, even to an empty value.
+
+Setting them explicitly prevents a guest OS preset from changing them.
+"""
 
 _NAME_MAX = BY_NAME["name"].maximum
 _BUSES = {bus.value: bus for bus in DiskBus}
@@ -46,7 +49,7 @@ def name_for(machine: Machine) -> str:
 
 
 def spec_for(machine: Machine, name: str, used_macs: Container[str]) -> VmSpec:
-    """Return the spec, without an image. Each disk but the boot disk becomes a volume.
+    """Return the VM's spec, with no image set. All disks except the boot disk become volumes.
 
     :param used_macs: the MAC addresses that other VMs already use.
     """
@@ -98,7 +101,10 @@ def with_overrides(spec: VmSpec, overrides: Mapping[str, Any]) -> VmSpec:
 
 
 def connected_networks(machine: Machine, networks: tuple[str, ...]) -> tuple[str, ...]:
-    """Return the networks for `assign_networks`, omitting those given for unplugged NICs."""
+    """Return `networks` without the entries for disconnected NICs.
+
+    The result is the input for `assign_networks`.
+    """
     if len(networks) == len(machine.cards):
         return tuple(compress(networks, (foreign_nic.connected for foreign_nic in machine.cards)))
     all_unplugged = machine.cards and not any(
@@ -108,7 +114,10 @@ def connected_networks(machine: Machine, networks: tuple[str, ...]) -> tuple[str
 
 
 def assign_networks(nics: Sequence[NicSpec], networks: Sequence[str]) -> tuple[NicSpec, ...]:
-    """Assign networks to NICs: one per NIC or one for all. Without networks, change nothing.
+    """Assign networks to NICs.
+
+    `networks` holds either one network per NIC or a single network for all NICs. If `networks` is
+    empty, the NICs are returned unchanged.
 
     :raises BlixardError: INVALID_ARGUMENT for any other number of networks.
     """
@@ -170,7 +179,8 @@ def _mac(nic: ForeignNic) -> str:
 
 def _volume_spec(part: MachineFile, name: str, bus: DiskBus) -> DiskSpec:
     return DiskSpec(
-        # `name` starts with the disk number, because a guest sees only its first 20 characters.
+        # The disk number is at the start of `name`, because a guest sees only the first 20
+        # characters of a volume's name.
         volume=name[:_NAME_MAX].rstrip("-"),
         size_mib=max(1, -(-part.size_bytes // MIB)),
         read_only=part.read_only and bus is not DiskBus.SATA,

@@ -126,7 +126,10 @@ def source_of(disk: Element) -> str:
 def differences(
     root: Element, disks: Sequence[Element], interfaces: Sequence[Element]
 ) -> Iterator[str]:
-    """Yield one sentence per difference; `disks` and `interfaces` are in the VM's order."""
+    """Yield one sentence per difference.
+
+    `disks` and `interfaces` must be in the order in which the imported VM has them.
+    """
     if root.get("id", "-1") != "-1":
         yield (
             "the domain was running when its XML was written: shut it down first, because a copy "

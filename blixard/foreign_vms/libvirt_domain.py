@@ -37,7 +37,7 @@ _OS_IDENTIFIERS = (
     ("microsoft.com/win/2k", GuestOs.WINDOWS_SERVER),
 )
 _LAST_BOOT_ORDER = 9999
-"""Sorts after every boot order."""
+"""The boot order for a disk that specifies none. Such a disk sorts last."""
 
 
 def platform_problem(root: Element) -> str:
@@ -53,8 +53,9 @@ def platform_problem(root: Element) -> str:
 def hard_disks(root: Element) -> list[Element]:
     """Return the disks other than CD-ROM and floppy drives, the boot disk first.
 
-    Disks without a boot order are sorted as libvirt sorts them: buses in the order of their first
-    disk, and on each bus by target name (vda, vdb, ..., vdaa).
+    Disks without a boot order are sorted as libvirt sorts them. They are grouped by bus, and the
+    buses keep the order in which they first appear. Within a bus, disks are sorted by target name
+    (vda, vdb, ..., vdaa).
     """
     disks = _disk_elements(root)
     buses = {bus: rank for rank, bus in enumerate(dict.fromkeys(map(_bus, disks)))}

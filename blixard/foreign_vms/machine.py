@@ -47,7 +47,10 @@ class MachineFile(Value, frozen=True):
 
     @property
     def file_names(self) -> tuple[str, ...]:
-        """The names to look for. Some exporters do not URL-encode a name that contains ``%``."""
+        """The possible names of the file: with and without URL decoding.
+
+        Both are needed because some exporters do not URL-encode a name that contains ``%``.
+        """
         return tuple(dict.fromkeys((self.file_name, base_name(self.href or self.file))))
 
 
@@ -94,9 +97,9 @@ class Machine(Value, frozen=True):
     def parts(self) -> tuple[MachineFile, ...]:
         """The VM's files: firmware variables, TPM state, then the disks.
 
-        Clients name the files of an upload by their index in this tuple, so the order must be the
-        same in every version. The order follows `MachineFile.position`, not the order in which the
-        guest gets its disks.
+        In an upload, each file's name is its index in this tuple. Client and daemon must agree on
+        the index, so the order must be the same in every Blixard version. The order follows
+        `MachineFile.position`, not the order in which the guest gets its disks.
         """
         disks = sorted(self.disks, key=lambda disk: disk.position)
         files = (self.variables, self.tpm_state, *disks)

@@ -13,8 +13,8 @@ from blixard.model.errors import invalid
 COMMON_ALGORITHMS = ("sha1", "sha256", "sha512")
 """The algorithms that OVF tools use.
 
-A file that precedes the manifest in an archive is hashed with all of them, because the required
-algorithm is not known yet.
+If a file comes before the manifest in an archive, the required algorithm is not known yet. Such a
+file is therefore hashed with all of these algorithms.
 """
 
 BYTES_MAX = 4 << 20
@@ -91,7 +91,11 @@ class Manifest:
         return tuple(self._sums)
 
     def description_names(self, name: str) -> tuple[str, ...]:
-        """Return the manifest's names for the OVF file `name`, which users often rename."""
+        """Return the names under which to look up the checksums of the OVF file `name`.
+
+        Users often rename the OVF file. So if the manifest lists exactly one .ovf file, that entry
+        is used regardless of `name`.
+        """
         listed = [known for known in self._sums if known.lower().endswith(".ovf")]
         return tuple(listed) if len(listed) == 1 else (name,)
 

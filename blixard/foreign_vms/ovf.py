@@ -44,7 +44,7 @@ _WINDOWS_PATTERNS = (
 )
 _LINUX = re.compile(r"linux|ubuntu|debian|rhel|red ?hat|centos|sles|suse|fedora|photon")
 _NO_ADDRESS = 1 << 32
-"""Sorts after every address."""
+"""The address for an item that specifies none. Such an item sorts last."""
 
 
 def read(root: Element) -> Machine:
@@ -98,7 +98,10 @@ def _read_machine(envelope: Envelope) -> Machine:
 
 
 def _required_item(envelope: Envelope, kind: str, label: str) -> Element:
-    """Return the last item of a type, since a deployment option's item overrides earlier ones."""
+    """Return the last item of a resource type.
+
+    The items that are specific to a deployment option come last and override the general items.
+    """
     matching = envelope.items_of_type(kind)
     if not matching:
         raise description_error(f"its VirtualHardwareSection has no Item for the {label}")
@@ -131,7 +134,7 @@ def _guest_os(system_name: str, *, windows: bool) -> GuestOs:
 
 
 def _address(item: Element | None, *tags: str) -> int:
-    """Return the number in the first of these fields that holds one, or `_NO_ADDRESS`."""
+    """Return the first numeric value among the fields `tags`, or `_NO_ADDRESS` if there is none."""
     for tag in tags:
         text = "" if item is None else text_at(item, tag)
         if re.fullmatch(r"[0-9]{1,9}", text):
@@ -142,8 +145,8 @@ def _address(item: Element | None, *tags: str) -> int:
 def _read_disks(envelope: Envelope, items: list[Element]) -> tuple[tuple[MachineFile, ...], bool]:
     """Return the disks with the boot disk first, and whether the boot disk is a guess.
 
-    The order is by controller type, controller number and address on the controller. OVF does not
-    rank controller types, so they keep the order of their first disks.
+    The order is by controller type, controller number and address on the controller. OVF defines no
+    order for controller types, so the types keep the order in which they first appear in `items`.
     """
     by_id = {text_at(item, "InstanceID"): item for item in envelope.items}
     by_id.pop("", None)

@@ -1,4 +1,6 @@
-"""Indexes an OVF envelope with one virtual system, so that references resolve without a search.
+"""Indexes the elements of an OVF envelope, so that references can be resolved without a search.
+
+The envelope must contain exactly one virtual system.
 
 Sources: DMTF DSP0243 (OVF), and CIM_ResourceAllocationSettingData for the types of resources.
 """
@@ -18,7 +20,7 @@ ITEMS = frozenset({"Item", "StorageItem", "EthernetPortItem"})
 
 _TPM = re.compile(r"(?<![a-z])v?tpm|trusted platform module", re.IGNORECASE)
 _OTHER_DEVICES = frozenset({"", "0", "1", "34"})
-"""The resource types under which exporters list devices that CIM has no type for."""
+"""The resource types that exporters use when CIM defines no type for a device."""
 
 
 class Envelope:
@@ -70,7 +72,7 @@ class Envelope:
         return [*self.items_of_type(DISK), *logical]
 
     def parse_quantity(self, text: str, label: str) -> int:
-        """Parse an integer, or the default value of the property that ``${key}`` refers to."""
+        """Parse an integer. For a ``${key}`` reference, use that property's default value."""
         text = text.strip()
         if text.startswith("${") and text.endswith("}"):
             if not self._properties.get(text[2:-1]):
@@ -99,7 +101,10 @@ class Envelope:
 
 
 def resource_type(item: Element) -> str:
-    """Return an item's CIM resource type; '' for an NVDIMM, which is not RAM or a controller."""
+    """Return an item's CIM resource type.
+
+    Return '' for an NVDIMM, so that it is not mistaken for RAM or for a disk controller.
+    """
     kind = text_at(item, "ResourceType")
     nvdimm = kind != DISK and "nvdimm" in text_at(item, "ResourceSubType").lower()
     return "" if nvdimm else kind

@@ -63,7 +63,10 @@ _RECOGNIZED_VALUES = {
     **dict.fromkeys(("acpi", "kvm", "tablet"), _TRUE_VALUES),
     **dict.fromkeys(("numa", "protection", "template"), _FALSE_VALUES),
 }  # fmt: skip
-"""Settings with the values that are imported, or that every Blixard VM has."""
+"""For each setting, the values that need not be reported as a difference.
+
+Each value is either imported or already true of every Blixard VM.
+"""
 _VOLUME_OPTIONS = ("file", "volume", "format", "size")
 _DISK_OPTIONS = (*_VOLUME_OPTIONS, "media", "ro")
 _NIC_OPTIONS = ("model", "macaddr", "bridge", "tag", "firewall", "link_down")

@@ -17,7 +17,7 @@ _DECLARATION = re.compile(r"\A\s*<\?xml[^>]*\?>")
 
 
 def decode_text(data: bytes) -> str:
-    """Decode text as editors and shells save it.
+    """Decode text in any of the encodings that editors and shells commonly write.
 
     :raises BlixardError: INVALID_ARGUMENT.
     """
@@ -50,7 +50,7 @@ def parse_xml(text: str) -> Element:
 
 
 class _BoundedBuilder:
-    """Builds the tree, and stops at a document that is far larger than any real description."""
+    """Builds the element tree. Rejects a document that is far larger than any real description."""
 
     def __init__(self) -> None:
         self.tree = TreeBuilder()

@@ -19,9 +19,10 @@ _NAMES_PER_LINE = 10
 class Vocabulary:
     """The elements and attributes that a reader recognizes below some element.
 
-    :param paths: for each element's path ('' for the top element), its recognized attributes,
-        separated by spaces. ``name`` accepts any value and ``name=a|b`` only these values;
-        ``=a|b`` restricts the element's text. `ANYTHING` accepts the element with all its content.
+    :param paths: maps each element's path to its recognized attributes, separated by spaces. The
+        top element has the path ''. The rule ``name`` accepts any value for the attribute, and
+        ``name=a|b`` accepts only the listed values. The rule ``=a|b`` restricts the element's text.
+        `ANYTHING` accepts the element with all its content.
     """
 
     def __init__(self, paths: Mapping[str, str]) -> None:

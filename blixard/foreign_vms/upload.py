@@ -27,7 +27,10 @@ SAMPLE_BYTES_MAX = _SIZE.size + HEAD_BYTES + TAIL_BYTES
 
 
 class DiskSample(NamedTuple):
-    """A disk file's length and its first and last bytes, where disk formats have their headers."""
+    """The length, the first bytes and the last bytes of a disk file.
+
+    Disk formats keep their headers at the start or the end of the file.
+    """
 
     size: int
     head: bytes

@@ -1,4 +1,4 @@
-"""Reads the vbox:Machine element, in which VirtualBox exports what OVF has no field for.
+"""Reads the vbox:Machine element, which holds the VirtualBox settings that OVF cannot express.
 
 Source: VirtualBox-settings.xsd in VirtualBox's sources.
 """
@@ -39,7 +39,7 @@ _MACHINE = Vocabulary({
 
 
 class VirtualBoxSettings:
-    """The settings of a virtual system; empty if VirtualBox did not export it."""
+    """The VirtualBox settings of a virtual system. Empty if another program exported the OVF."""
 
     def __init__(self, system: Element) -> None:
         self._machine = next(system.iterfind("Machine"), Element("Machine"))

@@ -38,7 +38,7 @@ class ImageScrubber:
     :param interval_seconds: the time between two verifications of an image; 0 disables them.
     :param bytes_per_second: the limit on the average read rate per image.
     :param report: reports the store's damaged images; called before and after each verification.
-        If it raises BlixardError, the next call serves as the retry.
+        A BlixardError from `report` is only logged, because the next call repeats the report.
     :param observe: called with the number of bytes read.
     :param clock: returns the time in Unix seconds.
     """

@@ -228,7 +228,10 @@ class ImageStore:
             return await in_thread(lambda: path.exists() and not damage_marker.exists())
 
     async def last_verified(self) -> dict[str, float]:
-        """Return when each image was last verified, or else stored, in Unix seconds."""
+        """Return the time of each image's last verification, in Unix seconds.
+
+        For an image that was never verified, return the time at which it was stored.
+        """
         with storage_errors(self.root, "list the images"):
             return await in_thread(lambda: last_verified(self._layout))
 
@@ -247,7 +250,9 @@ class ImageStore:
 
     @asynccontextmanager
     async def claim(self, sha256: str) -> AsyncIterator[Callable[[], Awaitable[bool]]]:
-        """Lock an image while the caller decides on its deletion; yield a function that deletes it.
+        """Lock an image exclusively, and yield a function that deletes the image.
+
+        The lock lets the caller decide whether to delete the image while nothing else can use it.
 
         Callers of `hold` wait until the claim is released. The yielded function returns False if
         the image does not exist.
@@ -309,7 +314,8 @@ class ImageStore:
             check_sha256(expected_sha256)
         can_verify_only = options is None or not (options.sha512 or options.saved_prefix)
         if can_verify_only and expected_sha256 and await self._is_usable(expected_sha256):
-            # Older versions stored an archive as a raw disk, but this import has to unpack it.
+            # The stored image may be an archive that an older version stored as a raw disk. Such an
+            # image cannot be reused if this import has to unpack the archive.
             form = await in_thread(
                 lambda: _stored_source_format(self.path(expected_sha256), declared_format)
             )

@@ -25,13 +25,13 @@ if _rich is None:
 
 Level = Literal["debug", "info", "warning", "error"]
 
-# These loggers write a line per request or frame, which is only useful for debugging. hpack is not
-# listed, because it must stay silent even at debug level, where it would log API tokens. The HTTP/2
-# session code silences hpack.
+# These loggers write a line per request or frame, which is only useful for debugging. The hpack
+# logger is not listed, because it would log API tokens at debug level. The HTTP/2 session code
+# silences hpack at every level instead.
 _NOISY_LOGGERS = ("aiohttp.access", "asyncio", "grpc")
 _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 _RESERVED_KEYS = ("_record", "_from_structlog")
-# The lowest level of each syslog priority, highest first: sd-daemon(3).
+# Pairs of a minimum log level and its syslog priority, most severe first; see sd-daemon(3).
 _PRIORITIES = ((logging.CRITICAL, 2), (logging.ERROR, 3), (logging.WARNING, 4), (logging.INFO, 6))
 _DEBUG_PRIORITY = 7
 
@@ -48,8 +48,9 @@ class _JournalHandler(logging.StreamHandler[TextIO]):
 def _is_journal(stream: TextIO) -> bool:
     """Return whether the stream is connected to journald.
 
-    Device and inode are compared because processes with redirected output also inherit
-    JOURNAL_STREAM. See systemd.exec(5).
+    The presence of JOURNAL_STREAM is not enough, because a process inherits that variable even if
+    its output is redirected. The variable's device and inode must therefore match the stream. See
+    systemd.exec(5).
     """
     try:
         status = os.fstat(stream.fileno())

@@ -332,10 +332,12 @@ class MigrationMetrics:
         )
 
     def count_finished(self, operations: Iterable[OperationRecord]) -> None:
-        """Count the newly finished operations, given all operations that finished on this node.
+        """Count the operations that have finished since the last call.
 
-        The first call counts nothing, because an earlier daemon process has counted the operations
-        that it receives, or they finished before this node joined.
+        `operations` must contain all operations that have finished on this node.
+
+        The first call counts nothing. Its operations either were counted by an earlier daemon
+        process or finished before this node joined the cluster.
         """
         by_id = {operation.id: operation for operation in operations}
         for key in by_id.keys() - (
@@ -404,7 +406,11 @@ class TransportMetrics:
         return lambda is_reachable: gauge.inc(1 if is_reachable else -1)
 
     def samples(self) -> Mapping[tuple[str, str], Mapping[str, float]]:
-        """Return the sample values by (transport, group), keyed by sample name without prefix."""
+        """Return the current values of the call metrics.
+
+        The outer key is ``(transport, group)``. The inner key is the sample's name without the
+        prefix ``blixard_transport_``.
+        """
         values: dict[tuple[str, str], dict[str, float]] = {}
         for metric in (self.calls, self.fallbacks, self.errors, self.seconds):
             for family in metric.collect():

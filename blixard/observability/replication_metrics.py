@@ -61,7 +61,11 @@ class ReplicationMetrics:
         )
 
     def set_vms(self, late: Collection[bool], lag_seconds: Collection[int]) -> None:
-        """Set the gauges from each replicated VM's late flag and replication lag in seconds."""
+        """Set the gauges for the replicated VMs.
+
+        For each VM, `late` says whether its replicas are late, and `lag_seconds` holds its
+        replication lag.
+        """
         self._vms.labels("late").set(sum(late))
         self._vms.labels("in_time").set(len(late) - sum(late))
         self._lag.set(max(lag_seconds, default=0))

@@ -1,8 +1,8 @@
 """Creates and loads a node's copy of the cluster CA. Only Raft voters have the CA key. Blocking.
 
 A missing or damaged CA is an error and is never replaced automatically, because clients and nodes
-have pinned the CA. A node without the key has a marker file, which distinguishes it from a node
-that has lost the key.
+have pinned the CA. A node that was never given the key has a marker file instead. The marker
+distinguishes such a node from one that has lost the key.
 """
 
 from __future__ import annotations

@@ -200,7 +200,10 @@ class PolicySet:
         ]
 
     def may_permit(self, action: str, permission: str) -> bool:
-        """Return whether the action scope of any operator-defined permit covers a method."""
+        """Return whether any of the operator's `permit` policies could apply to a method.
+
+        Only the action scope of each policy is checked.
+        """
         return any(
             scope["op"] == "All"
             or any(

@@ -1,4 +1,7 @@
-"""Finds valid Cedar that can never match, such as an unknown caller or role. Does no I/O."""
+"""Finds expressions in valid Cedar policies that can never match. Does no I/O.
+
+An example is a comparison with a caller or role that does not exist.
+"""
 
 from __future__ import annotations
 
@@ -77,7 +80,7 @@ def _suggest_callers(name: str, callers: Collection[str]) -> str:
 
 
 def _comparison_warnings(attribute: Any, values: Any) -> Iterator[tuple[str, str]]:
-    """Yield a warning for each impossible value with which a caller attribute is compared."""
+    """Warn if a caller attribute is compared with a value that the attribute can never have."""
     access = attribute.get(".") if isinstance(attribute, dict) else None
     if (
         not access

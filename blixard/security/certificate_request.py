@@ -2,8 +2,8 @@
 
 A request proves that its sender has the key. It contains the node's name and the host names and
 addresses at which clients reach the node. The cluster, not the sender, assigns the identity in the
-certificate. The node's peer ID (its Ed25519 public key) needs a separate proof of possession, which
-is in an attribute that versions before 0.4.0 ignore.
+certificate. The node's peer ID (its Ed25519 public key) needs a separate proof of possession. That
+proof is stored in an attribute of the request. Versions before 0.4.0 ignore the attribute.
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ NAMES_MAX = 100
 
 
 class CertificateRequest(msgspec.Struct, frozen=True, kw_only=True):
-    """A parsed request for a certificate of `key` for the node `name`, valid for `names`.
+    """A parsed certificate request.
+
+    `key` is the public key to certify, `name` is the node's name, and `names` are the node's host
+    names and addresses.
 
     `peer_id` has been verified. It is empty if the sender has no peer ID.
     """

@@ -70,7 +70,8 @@ def alternative_names(names: Sequence[str]) -> list[x509.GeneralName]:
             addresses.add(ipaddress.ip_address(name.partition("%")[0]))
         except ValueError:
             host = name.lower().rstrip(".")
-            # A last label of digits is a mistyped IPv4 address, never a DNS name (RFC 3696, 2).
+            # If the last label has only digits, the name is a mistyped IPv4 address and not a DNS
+            # name (RFC 3696, 2).
             if (
                 _DNS_NAME.fullmatch(host) is None
                 or len(host) > 253
@@ -145,7 +146,7 @@ def new_caller_certificate(
     now: datetime,
     not_after: datetime,
 ) -> x509.Certificate:
-    """Create a certificate for TLS clients only, which expires no later than the CA."""
+    """Create a client-only TLS certificate that expires no later than the CA."""
     names = x509.SubjectAlternativeName([x509.UniformResourceIdentifier(uri)])
     uses = (ExtendedKeyUsageOID.CLIENT_AUTH,)
     not_before = now - BACKDATE

@@ -1,8 +1,8 @@
 """Issues and verifies console tickets, which browsers use instead of a token. Does no I/O.
 
-A browser cannot set headers on a WebSocket. A ticket represents a token for one method and one VM,
-for 30 seconds. Tickets are signed with a key that all nodes share, so a ticket is valid on any node
-that a proxy selects.
+A browser cannot set headers on a WebSocket. The browser therefore presents a ticket in place of its
+API token. A ticket is valid for 30 seconds, for one method and one VM. Tickets are signed with a
+key that all nodes share, so a ticket is valid on any node that a proxy selects.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class Tickets:
         self._redeemed: dict[bytes, int] = {}
 
     def encode(self, ticket: Ticket) -> str:
-        """Sign a ticket and encode it in characters valid in a WebSocket subprotocol name."""
+        """Sign a ticket, and encode it as text that is valid as a WebSocket subprotocol name."""
         data = msgspec.msgpack.encode(ticket)
         return PREFIX + base64.urlsafe_b64encode(self._sign(data) + data).decode().rstrip("=")
 

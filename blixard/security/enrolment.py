@@ -4,7 +4,8 @@ The ID and secret are as in API tokens (`blixard.security.tokens`). The pin is t
 the SHA-256 of the cluster's CA certificate. A joining host sends the secret only to a server whose
 certificate comes from that CA, so a man in the middle learns nothing.
 
-Attempts are not limited, because 256 random bits cannot be guessed.
+The number of join attempts is not limited, because the secret has 256 random bits and cannot be
+guessed.
 """
 
 from __future__ import annotations

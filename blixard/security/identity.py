@@ -98,8 +98,8 @@ def from_enrolment(
 ) -> Principal:
     """Authenticate a joining host by enrolment token.
 
-    The state machine checks whether the token is still usable, because only the state machine can
-    recognize a retry of the request that consumed the token.
+    This function does not check whether the token is still usable. The state machine does that,
+    because only the state machine can recognize a retry of the request that consumed the token.
 
     :param record: the record with the token's ID, or None if there is none.
     :raises BlixardError: UNAUTHENTICATED if the token does not belong to this cluster.

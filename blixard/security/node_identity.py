@@ -1,4 +1,4 @@
-"""Encodes a node's identity for its certificate, and reads it from a peer's. Does no I/O.
+"""Encodes and parses the node identity that a certificate contains. Does no I/O.
 
 The identity is the URI ``blixard://CLUSTER/NAME/NUMBER``. Each node also has a synthetic host name
 that is independent of its address, so that TLS host name verification can check that a connection

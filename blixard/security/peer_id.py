@@ -1,9 +1,9 @@
 """Manages a node's Ed25519 key, whose public half is the node's ID in peer-to-peer networks.
 
 The CA binds this peer ID to the node's certificate as an additional host name, so that TLS can
-verify a connection to a peer ID. The requester must prove possession of the Ed25519 key by signing
-the public key that is to be certified. An attacker therefore cannot reuse the proof in a request
-for another key.
+verify a connection to a peer ID. A node that requests a certificate must prove possession of its
+Ed25519 key. To do so, the node uses that key to sign the certificate's public key. An attacker
+therefore cannot reuse the proof in a request for another public key.
 """
 
 from __future__ import annotations
@@ -30,7 +30,8 @@ _ID = re.compile(r"[0-9a-f]{64}")
 # A node's own host name (`NodeIdentity.host`) has one more label and does not match.
 _HOST = re.compile(rf"([a-z2-7]{{52}}){re.escape(NODE_HOST_SUFFIX)}")
 _PROOF = re.compile(rb"blixard-peer:([0-9a-f]{64}):([0-9a-f]{128})")
-# Domain separation: the key signs other data too, which must not be usable as this proof.
+# This prefix provides domain separation. The peer key also signs other data, and those signatures
+# must not be usable as a proof of possession.
 _CONTEXT = b"blixard: this peer id is for the node with the key\0"
 
 
@@ -118,7 +119,10 @@ def certified_id(certificate: x509.Certificate) -> str:
 
 
 def create_proof(key: PeerKey, certified: ec.EllipticCurvePublicKey) -> bytes:
-    """Return the proof of possession of `key` for a certificate request for `certified`."""
+    """Return a proof of possession of `key`.
+
+    The proof is valid only in a certificate request for the public key `certified`.
+    """
     signature = key.sign(_proof_payload(certified))
     return f"blixard-peer:{id_of(key)}:{signature.hex()}".encode()
 

@@ -256,9 +256,10 @@ def _renewal_reason(
 
 
 def renewal_time(certificate: x509.Certificate, ca: x509.Certificate) -> datetime | None:
-    """Return when a node's certificate is due for renewal: with a third of its lifetime left.
+    """Return the renewal time of a node's certificate: when a third of its lifetime is left.
 
-    Return None if the certificate expires with the CA, because a new one would not last longer.
+    Return None if the certificate expires at the same time as the CA, because a new one would not
+    last longer.
     """
     not_before, not_after = certificate.not_valid_before_utc, certificate.not_valid_after_utc
     return not_after - (not_after - not_before) / 3 if not_after < ca.not_valid_after_utc else None

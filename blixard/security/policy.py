@@ -45,8 +45,8 @@ class Permission(StrEnum):
 class Resource(Value, frozen=True):
     """The object on which a permission is checked.
 
-    `tenant` is empty for cluster-wide objects, and for lists that are filtered by what the caller
-    may see. `labels` are sorted ``KEY=VALUE`` strings.
+    `tenant` is empty for cluster-wide objects. It is also empty for a list whose entries are
+    filtered to those that the caller is allowed to see. `labels` are sorted ``KEY=VALUE`` strings.
     """
 
     kind: str
@@ -66,7 +66,10 @@ _BY_CALLER_KIND: Mapping[Permission, tuple[str, str]] = {
     _P.CLUSTER_ENTER: ("unix", "a local caller on the host's Unix socket"),
     _P.VM_ALONE: ("unix", "a local caller on the host's Unix socket"),
 }
-"""Permissions granted by authentication kind, regardless of role: (kind, description)."""
+"""Permissions that depend on how the caller authenticated, and not on its role.
+
+Each value is the required `Principal.kind` and a description of that kind for error messages.
+"""
 BY_ROLE = tuple(permission for permission in Permission if permission not in _BY_CALLER_KIND)
 """Permissions that are granted by roles, tenants and policies."""
 _ROLE_PERMISSIONS: Mapping[Role, frozenset[Permission]] = {
@@ -84,7 +87,9 @@ TENANT_PERMISSIONS = frozenset(
 )
 """Permissions that a tenant-scoped caller can hold. All others are cluster-wide."""
 DELEGABLE = frozenset({_P.TOKEN_READ, _P.TOKEN_WRITE, _P.AUDIT_READ})
-"""Additional permissions that a delegated token has within its tenants, if its role has them.
+"""Additional permissions of a delegated token, which apply only within the token's tenants.
+
+The token's role must also grant the permission.
 
 The services behind these permissions show and change only those tenants' objects.
 """

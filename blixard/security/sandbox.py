@@ -5,8 +5,8 @@ A disk image is written by its uploader or by a guest, and QEMU's parsers have h
 none of this process's environment, has resource limits, and receives open descriptors instead of
 paths.
 
-util-linux's prlimit(1) and setpriv(1) apply these restrictions. They are used because Python code
-between fork and exec (a ``preexec_fn``) could deadlock in a process that has threads.
+util-linux's prlimit(1) and setpriv(1) apply these restrictions. A ``preexec_fn`` is not used,
+because Python code that runs between fork and exec could deadlock in a process that has threads.
 """
 
 from __future__ import annotations
@@ -35,7 +35,8 @@ _FALLBACK_UIDS = range(65519, 61183, -1)
 _PATH = "/usr/sbin:/usr/bin:/sbin:/bin"
 
 # glibc's malloc reserves 64 MiB of address space per thread, which counts against the memory limit.
-# qemu-img starts one thread per request and would run out of address space.
+# qemu-img starts one thread per request, so it would run out of address space unless malloc is
+# limited to one arena.
 _ENVIRONMENT = {"MALLOC_ARENA_MAX": "1"}
 
 # A shell sets the umask, because uvloop rejects subprocess's `umask` argument. The shell would

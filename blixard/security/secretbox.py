@@ -41,8 +41,9 @@ class SecretBox:
         self.key_id = _derive(root, b"id")[:8].hex()
         self._wrapping_key = AESGCM(_derive(root, b"wrap"))
         self._fingerprint_hmac = hmac.new(_derive(root, b"fingerprint"), digestmod="sha256")
-        # Console tickets have their own key. Anyone who creates a VM can obtain the fingerprint (an
-        # HMAC) of an arbitrary text, so with a shared key that user could forge ticket signatures.
+        # Console tickets have their own key. Any user who creates a VM can obtain the fingerprint
+        # (an HMAC) of an arbitrary text. If fingerprints and tickets used the same key, that user
+        # could forge ticket signatures.
         self._ticket_key = _derive(root, b"ticket")
         self._random = random
 
@@ -50,7 +51,10 @@ class SecretBox:
         return f"SecretBox(key_id={self.key_id!r})"
 
     def fingerprint(self, text: str) -> str:
-        """Return the HMAC (hex) that replaces a text in views, diffs and digests; '' for ''."""
+        """Return the HMAC (hex) of a text, or '' if the text is empty.
+
+        Views, diffs and digests use this fingerprint in place of the secret text.
+        """
         if not text:
             return ""
         mac = self._fingerprint_hmac.copy()  # several times faster than initializing from the key

@@ -1,6 +1,6 @@
 """Encrypts secrets to a certificate's public key, so that only the key's holder can read them.
 
-An ephemeral P-256 key and the recipient's key agree on a secret (ECDH, NIST SP 800-56A).
+ECDH (NIST SP 800-56A) derives a shared secret from an ephemeral P-256 key and the recipient's key.
 HKDF-SHA-256 derives a single-use AES-256-GCM key from that secret. The format is the ephemeral
 public key (65 bytes), the nonce (12 bytes), and the ciphertext with its tag.
 """

@@ -24,7 +24,10 @@ KEEP_SECONDS = 7 * 86400.0
 """How long an abandoned transfer is kept, unless its space is needed."""
 
 ABANDONED_SECONDS = 600.0
-"""A file not written for this long counts as free space, because `evict_unused` can delete it."""
+"""A transfer counts as abandoned if its file has not been written for this long.
+
+The file then counts as free space, because `evict_unused` can delete it.
+"""
 
 _MODE = 0o600
 
@@ -55,7 +58,9 @@ def open_locked(layout: Layout, manifest: Manifest) -> int:
 
 
 def _make_writable(path: Path) -> None:
-    """Make a file writable again if its process died while adding the file to the store.
+    """Make an incoming file writable again after a crash.
+
+    A process that dies while adding the file to the store leaves the file read-only.
 
     If the file is already linked into the store, it must never change, so `path` is unlinked.
     """
@@ -81,7 +86,10 @@ def is_same_file(path: Path, fd: int) -> bool:
 
 
 def recover(layout: Layout, manifest: Manifest, fd: int) -> Bitmap:
-    """Return the chunks already in the file, from the map or else by hashing the data extents."""
+    """Return the chunks that the file already contains.
+
+    The answer comes from the map file. Without a valid map, the file's data is hashed.
+    """
     path = _map_path(layout, manifest.sha256)
     with suppress(FileNotFoundError, BlixardError):
         data = path.read_bytes()
@@ -124,7 +132,10 @@ def remove(layout: Layout, sha256: str) -> None:
 
 
 def remove_expired(layout: Layout, now: float) -> None:
-    """Remove unused files last written at least `KEEP_SECONDS` before ``now`` (Unix seconds)."""
+    """Remove the unused files that have not been written for `KEEP_SECONDS`.
+
+    ``now`` is in Unix seconds.
+    """
     for changed_at, path in _files(layout):
         if now - changed_at >= KEEP_SECONDS:
             _remove_unused(layout, path)
@@ -139,7 +150,7 @@ def evict_unused(layout: Layout, needed_bytes: int) -> None:
 
 
 def measure(layout: Layout, now: float) -> tuple[int, int]:
-    """Return the bytes used by active transfers and by abandoned ones, which are reclaimable."""
+    """Return the disk usage of active transfers and of abandoned transfers, in bytes."""
     active_bytes, abandoned_bytes = 0, 0
     for changed_at, path in _files(layout):
         with suppress(FileNotFoundError):
@@ -157,8 +168,8 @@ def measure(layout: Layout, now: float) -> tuple[int, int]:
 def _files(layout: Layout) -> list[tuple[float, Path]]:
     """Return the modification time (Unix seconds) and path of each incoming file, oldest first.
 
-    A file sorts first if its process added it to the store but died before unlinking it from
-    `arriving/`.
+    A process may die after linking a file into the store, but before unlinking it from `arriving/`.
+    Such a leftover file gets the time 0, so it sorts first.
     """
     files = []
     for path in layout.incoming.iterdir():

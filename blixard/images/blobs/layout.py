@@ -12,8 +12,8 @@
       damaged/                 0700   an empty marker file for each damaged image
       verified/                0700   an empty file per image; its mtime is the last verification
 
-QEMU runs under another uid. It may traverse the directories to a path that it was given, but may
-not list them.
+QEMU runs under another uid. These modes let QEMU open an image whose path it knows, but not list
+the directories.
 """
 
 from __future__ import annotations
@@ -124,7 +124,7 @@ def set_marker(marker: Path, exists: bool) -> None:
 
 
 def make_directory(directory: Path, mode: int) -> None:
-    """Create ``directory`` unless it is there, durably, and set its mode. Raises OSError."""
+    """Create ``directory`` if missing, set its mode, and sync its parent. Raises OSError."""
     directory.mkdir(exist_ok=True)
     directory.chmod(mode)
     sync_directory(directory.parent)

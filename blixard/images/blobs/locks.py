@@ -1,8 +1,8 @@
 """Locks stored images so that an image in use cannot be deleted.
 
-A hold (shared lock, for use) and a claim (exclusive lock, for deletion) exclude each other. Both
-use flock(2) on the image file, which works within and between processes. The kernel releases the
-locks of a process that dies.
+A "hold" is a shared lock, taken to use an image. A "claim" is an exclusive lock, taken to delete an
+image. Both use flock(2) on the image file, which works within and between processes. The kernel
+releases the locks of a process that dies.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ def _open_locked(path: Path, operation: int) -> int | None:
         except BaseException:
             os.close(fd)
             raise
-        os.close(fd)  # deleted between open and flock; the path may have a new inode by now
+        os.close(fd)  # deleted between open and flock; retry, as the path may exist again
 
 
 def _close_if_open(fd: int | None) -> None:

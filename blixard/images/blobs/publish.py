@@ -27,10 +27,11 @@ def publish(
 ) -> StoredImage:
     """Flush a file, hard-link it into the store with its manifest, and return the stored image.
 
-    An existing image is kept, because the VM disks based on it have the file open and
-    `ImageStore.hold` may have locked it. A rename would replace that file, so a hard link is used.
-    A damaged image is repaired in place, and replaced only if the repair fails. The damage marker
-    is removed after the correct file is durable, so a crash never leaves a damaged image unmarked.
+    If the store already has the image, the existing file is kept. Running VMs may have that file
+    open, and `ImageStore.hold` may have locked it. This function uses a hard link because a rename
+    would replace the existing file. A damaged image is repaired in place, and replaced only if the
+    repair fails. The damage marker is removed after the correct file is durable, so a crash never
+    leaves a damaged image unmarked.
 
     :param path: the file's temporary name, on the same file system. The caller removes that name.
     """

@@ -47,7 +47,10 @@ def repair_in_place(path: Path, source: int, sha256: str) -> bool:
 
 
 def _open_for_writing(path: Path) -> int:
-    """Open the read-only image for writing. Without CAP_DAC_OVERRIDE, a chmod must come first."""
+    """Open the read-only image file for writing.
+
+    The file is made writable first, because the process may lack CAP_DAC_OVERRIDE.
+    """
     fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
     try:
         os.fchmod(fd, 0o644)

@@ -23,10 +23,11 @@ def next_due(
 ) -> DueImage | None:
     """Return the image that is due first, normally the least recently verified image.
 
-    Verification times are stored on disk, so the schedule survives a daemon restart. An image
-    whose time is in the future, because the clock was ahead, is due immediately.
+    Verification times are stored on disk, so the schedule survives a daemon restart. If the clock
+    was ahead, an image's verification time may lie in the future. Such an image is due immediately.
 
-    :param verified: the time at which each image was last verified (intact or not) or stored.
+    :param verified: the time of each image's last verification, whatever the result. For an image
+        that was never verified, this is the time at which it was stored.
     :param postponed: the retry time of each image that could not be read.
     """
     due = [

@@ -1,4 +1,4 @@
-"""Decides whether an import fits, allowing for the space reserved by other imports. No I/O."""
+"""Decides whether an import fits in the space that other imports have not reserved. No I/O."""
 
 from __future__ import annotations
 

@@ -18,7 +18,7 @@ from blixard.model.image import ImageFormat, SourceFile
 class StoredImage(msgspec.Struct, frozen=True, kw_only=True):
     """One image of the store.
 
-    :param size_bytes: the file's length including holes, all of which the SHA-256 covers.
+    :param size_bytes: the file's length, including holes. The SHA-256 covers the holes too.
     :param allocated_bytes: the disk space that the file uses.
     :param virtual_size_bytes: the size of the disk that a guest sees.
     :param manifest_digest: the digest of the image's manifest, or '' if there is none yet.
@@ -76,7 +76,8 @@ def read(layout: Layout, path: Path) -> StoredImage | None:
         image = describe(fd, path.name)
         return replace(image, manifest_digest=manifests.manifest_digest(layout, path.name))
     except BlixardError as error:
-        # The image was valid when it was stored, so the disk is at fault and not the caller.
+        # Report INTERNAL instead of INVALID_ARGUMENT. The image was valid when it was stored, so
+        # the disk is at fault and not the caller.
         message = f"the stored image {path} is damaged: {error.message}"
         raise BlixardError(Code.INTERNAL, message) from error
     finally:

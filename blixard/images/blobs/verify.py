@@ -93,7 +93,9 @@ def record_result(fd: int, path: Path, damage_marker: Path, stamp: Path, problem
 
 
 def last_verified(layout: Layout) -> dict[str, float]:
-    """Return when each image was last verified, or else stored, in Unix seconds. Blocking.
+    """Return the time of each image's last verification, in Unix seconds. Blocking.
+
+    For an image that was never verified, return the time at which it was stored.
 
     :raises OSError: if the directory cannot be listed.
     """

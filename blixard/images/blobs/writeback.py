@@ -26,10 +26,10 @@ class Writeback:
     """Starts writeback in a background thread while other threads write a file.
 
     :param fd: remains owned by the caller, and must stay open until `close`.
-    :param evictable_bytes: returns the length of the prefix that will not be read soon. That prefix
-        is dropped from the page cache once it is on disk. The prefix would otherwise evict useful
-        pages. Dropping it also lets the kernel reuse its pages for later writes, which is cheaper
-        than filling memory that has not been used recently.
+    :param evictable_bytes: returns how many bytes at the start of the file will not be read soon.
+        Once these bytes are on disk, they are dropped from the page cache, so that they do not
+        evict more useful pages. The kernel can then also reuse the freed pages for later writes.
+        Reusing them is faster than writing to memory that has not been used recently.
     """
 
     def __init__(self, fd: int, evictable_bytes: Callable[[], int] = lambda: 0) -> None:

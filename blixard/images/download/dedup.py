@@ -17,8 +17,8 @@ from blixard.images.formats.manifest import HashKind, Manifest, chunk_digest
 SAMPLES = 32
 """The sample size for a stored image whose manifest uses another hash algorithm.
 
-This many chunks from the start of the image, and the same number spread across the image, are read
-to find out whether any chunks match.
+The sample shows whether the stored image shares any chunks with the incoming image. It consists of
+this many chunks from the start of the image, plus the same number spread across the image.
 """
 
 
@@ -33,8 +33,9 @@ def reuse_local_chunks(
 
     :param root: the directory of the image store.
     :param progress: called for each chunk that is read or copied; may raise to stop the copying.
-    :return: the SHA-256 hashes of those images, the image with the most shared chunks first. These
-        images are likely bases for delta patches of the remaining chunks.
+    :return: the SHA-256 hashes of the images that share chunks, sorted by the number of shared
+        chunks in descending order. These images are likely bases for delta patches of the remaining
+        chunks.
     :raises BlixardError: RESOURCE_EXHAUSTED if the disk is full.
     """
     layout, shared_counts = Layout(root), Counter[str]()
@@ -69,7 +70,8 @@ def _match_by_rehashing(
     """Yield ``(index, source_index)`` for each chunk that the image `source` also contains.
 
     The manifest of `source` uses another hash algorithm, so its chunks must be read and hashed
-    again. The entire image is read only if a sample contains a match.
+    again. A sample of the chunks is hashed first. The entire image is read only if the sample
+    contains a match.
     """
 
     def digests(indexes: Iterable[int]) -> Iterator[tuple[int, bytes]]:

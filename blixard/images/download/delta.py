@@ -1,8 +1,9 @@
 """Encodes chunks as deltas for a receiver that has an older version of the image. No I/O.
 
 A patch is a Zstandard frame (RFC 8878) whose dictionary is the reference: a concatenation of
-chunks of the older version, which both sides have. Similar chunks are found through content
-samples that do not depend on position, so moved files and rebuilt programs still match.
+chunks of the older version, which both sides have. Similar chunks are found by comparing short
+samples of their content. The samples do not depend on their position in the image, so files that
+were moved and programs that were rebuilt still match.
 """
 
 from __future__ import annotations
@@ -20,11 +21,13 @@ REFERENCES_MAX = 8
 WORKERS_MAX = 4
 _ZSTD_LEVEL = 3
 _SAMPLES_MAX = 300_000  # about 100 bytes of memory each
-# Approximate, for a 64 KiB chunk when one in `_SAMPLING_INTERVAL_MIN` samples is kept.
+# The approximate number of samples kept for a 64 KiB chunk at the minimum sampling interval. An
+# interval of N keeps one in N samples.
 _SAMPLES_PER_CHUNK = 16
 _SAMPLING_INTERVAL_MIN = 32
 
-# A sample starts at one of four byte values common in code and text: about one position in 64.
+# A sample is 16 bytes long and starts with one of four byte values that are common in code and
+# text. About one position in 64 holds such a value.
 _SAMPLE = re.compile(rb"[%m\xb9\xe8].{15}", re.DOTALL)
 
 

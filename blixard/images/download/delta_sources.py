@@ -1,4 +1,6 @@
-"""Splits images into the parts that delta patches refer to: chunks or decompressed clusters.
+"""Splits an image into numbered parts, which delta patches can refer to.
+
+A part is a chunk or, in a compressed image, a decompressed cluster.
 
 Two versions of a compressed image share almost no bytes, but their decompressed qcow2 clusters are
 largely the same.
@@ -18,11 +20,11 @@ from blixard.images.download.qcow2_clusters import (
 from blixard.images.formats.manifest import Manifest
 
 _COMPRESSED_BYTES_MIN = 2048
-"""Patching a smaller compressed cluster costs more time than the saved bytes are worth."""
+"""Compressed clusters below this size are not patched, because the saving is not worth the time."""
 
 
 class DeltaSource(Protocol):
-    """An older image that patches refer to, as parts numbered from 0."""
+    """An older image that patches refer to. The image is divided into parts, numbered from 0."""
 
     count: int
 
@@ -86,7 +88,10 @@ class ClusterSource:
         return self._clusters.read(number)[0]
 
     def is_intact(self, number: int) -> bool:
-        """Return False, because the qcow2 tables that locate the cluster may be corrupt too."""
+        """Return False, because a cluster cannot be proven intact.
+
+        Even if the cluster's bytes are unchanged, the qcow2 tables that locate it may be corrupt.
+        """
         return False
 
 
@@ -103,8 +108,8 @@ class Slice(NamedTuple):
     """A range of a file's bytes, with the cluster content that they were compressed from.
 
     :param data: the bytes in the file.
-    :param content: compressing this yields `data`, starting at byte ``start`` of the result.
-        None if `data` is not treated as compressed.
+    :param content: the decompressed cluster, or None if `data` is not treated as compressed. When
+        `content` is compressed again, `data` appears at offset ``start`` of the result.
     """
 
     data: memoryview

@@ -6,8 +6,9 @@ no map, and the file's content is hashed again. So no received data is lost when
 killed, and no data is trusted unchecked after a power loss.
 
 Each chunk is verified against the image's manifest (the list of its chunk digests). The SHA-256 of
-the complete file is verified too. That second check is skipped if two nodes have confirmed that the
-manifest belongs to the image and this process wrote all of the file.
+the complete file is verified too. That second check is skipped only if both of these conditions
+hold: two nodes have confirmed that the manifest belongs to the image, and this process wrote all of
+the file.
 """
 
 from __future__ import annotations
@@ -243,7 +244,8 @@ def open_incoming(root: Path, manifest: Manifest, *, is_confirmed: bool = False)
     with storage_errors(root, "start receiving an image", needed_bytes=manifest.size_bytes):
         fd = incoming_files.open_locked(layout, manifest)
         try:
-            # Data from an earlier run may have changed on disk, even where holes are expected.
+            # If an earlier run left data in the file, the file's SHA-256 must be verified. The file
+            # may have changed on disk since then, even in ranges that should be holes.
             is_empty = next_data(fd, 0, manifest.size_bytes) == manifest.size_bytes
             done = incoming_files.recover(layout, manifest, fd)
             verify_sha256 = not (is_confirmed and is_empty and not done)

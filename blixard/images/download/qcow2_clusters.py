@@ -32,7 +32,8 @@ _WINDOW_BITS = -12  # without zlib's header
 def compress_cluster(content: bytes) -> bytes:
     """Compress a cluster with the parameters that QEMU uses.
 
-    The bytes equal QEMU's only if both use an equivalent zlib; see `zlib_fingerprint`.
+    The output equals QEMU's output only if this node's zlib is equivalent to the zlib that QEMU
+    used; see `zlib_fingerprint`.
     """
     compressor = zlib.compressobj(zlib.Z_DEFAULT_COMPRESSION, zlib.DEFLATED, _WINDOW_BITS, 9)
     return compressor.compress(content) + compressor.flush()

@@ -1,8 +1,8 @@
 """Recognises the disk, compression or archive format of an import source. No I/O.
 
-A raw disk can begin with any bytes, so only content that is known not to be a disk is rejected.
-This module classifies the files that users supply. `blixard.images.formats.detect` validates the
-stored images, during and after their import.
+A raw disk can begin with any bytes, so unrecognised content counts as raw. Content is rejected only
+if it is known not to be a disk. This module classifies the files that users supply.
+`blixard.images.formats.detect` validates the stored images, during and after their import.
 """
 
 from __future__ import annotations
@@ -114,8 +114,9 @@ def recognise(header: bytes, *, declared_raw: bool = False) -> SourceFormat:
     """Return the format of the file that begins with `header`.
 
     :param header: the first `HEADER_BYTES` of the file, or all of a shorter file.
-    :param declared_raw: the user declared a raw disk. Archives and content that is not a disk then
-        count as raw too, because programs use such disks to pass data to guests.
+    :param declared_raw: whether the user declared the file to be a raw disk. If so, archives and
+        other non-disk content count as raw too, because programs attach such files as disks to pass
+        data to guests.
     :raises BlixardError: INVALID_ARGUMENT, field ``source``, if the content is known not to be a
         usable disk.
     """

@@ -1,8 +1,8 @@
 """Defines the image manifest: the chunk digests that let a node verify data from any source.
 
 A chunk is the unit of verification: an aligned range of `chunk_bytes` bytes. The last chunk may be
-shorter. The manifest's own digest is stored in the image's record in the cluster state, so the node
-that sends a manifest does not have to be trusted either.
+shorter. The digest of the manifest itself is stored in the image's record in the cluster state. A
+node can therefore also verify a manifest that comes from an untrusted peer.
 
 There are two kinds of manifest, named after the hash algorithm of their chunks. A manifest's own
 digest uses the same algorithm and identifies the kind.
@@ -77,10 +77,11 @@ def zero_digest(length: int, kind: HashKind = HashKind.SHA256) -> bytes:
 
 
 def digest_at_level(digest: str, level: int) -> str:
-    """Return a manifest digest if all nodes support its kind at this feature level, otherwise ''.
+    """Return `digest` if its hash algorithm is supported at feature level `level`, otherwise ''.
 
-    The feature level is the set of features that every node of the cluster supports. A joining host
-    may bring an image store from a cluster with a higher level, and so have newer manifests.
+    The feature level is the set of features that every node of the cluster supports. The check is
+    needed because a joining host may come from a cluster with a higher level. Its image store may
+    then contain manifests of a newer kind.
     """
     return (
         digest

@@ -38,7 +38,10 @@ class ImportOptions:
 
 
 def check_hashes(source: SourceFile, sha256: str, sha512: str) -> None:
-    """Raise INVALID_ARGUMENT if a source's hashes differ from the non-empty expected hashes."""
+    """Raise INVALID_ARGUMENT if a source's hashes differ from the expected hashes.
+
+    An expected hash that is empty is not checked.
+    """
     if sha256 not in {"", source.sha256}:
         raise invalid(
             "sha256", f"checksum mismatch: expected {sha256}, the content has {source.sha256}"

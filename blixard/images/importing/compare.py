@@ -17,10 +17,10 @@ if TYPE_CHECKING:
 
 
 class VerifyOnlyUpload:
-    """Replaces `Upload` when the store already has an image with the expected hash.
+    """Used instead of `Upload` when the store already has an image with the expected hash.
 
-    The source is still read completely, because the user asked for the source's content and the
-    expected hash may be out of date.
+    The source is still read and hashed completely, because the expected hash may be out of date.
+    Without this check, the import could return a stored image that differs from the source.
 
     :param get_image: returns the stored image with the given hash, or None.
     :param size: the expected number of bytes, or None if unknown.

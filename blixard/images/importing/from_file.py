@@ -23,7 +23,9 @@ def precheck(
     max_virtual_size_bytes: int = MAX_VIRTUAL_SIZE_BYTES,
     any_format: bool = False,
 ) -> int:
-    """Validate a source file and estimate the bytes that a copy needs, from its allocated size.
+    """Validate a source file, and return an estimate of the disk space that a copy needs.
+
+    The estimate is based on the file's allocated size.
 
     :param any_format: also accept formats that have to be unpacked or converted.
     :raises BlixardError: INVALID_ARGUMENT if the source is not a regular file or `probe` rejects

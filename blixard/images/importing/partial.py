@@ -1,10 +1,11 @@
 """Manages the temporary file of an import, which is deleted unless it is added to the store.
 
-A partial file in use has a shared flock(2), which the kernel releases when the process dies. The
-files left by killed imports are therefore exactly those that can be locked exclusively, even if
-another process imports into the same directory. The lock is shared because it is still held just
-after the file is added to the store (published). An exclusive lock would then block
-`ImageStore.hold` on the new image.
+A partial file in use has a shared flock(2), which the kernel releases when the process dies. So a
+file can be locked exclusively only if its import was killed. This test for leftover files works
+even while another process imports into the same directory.
+
+An import still holds its lock for a moment after adding the file to the store (publishing it). The
+import uses a shared lock so that it does not block `ImageStore.hold` on the new image.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
 The import's temporary file gets a hard link in the image store's `arriving/` directory, which
 outlives the original name. That link expires or is evicted like an incomplete transfer from other
-nodes; see `blixard.images.blobs.incoming_files`. A metadata file next to the link records the
-length and hash of the prefix, which is the first part of the file that has been flushed to disk.
+nodes; see `blixard.images.blobs.incoming_files`. The part of the file that has been flushed to disk
+is called the prefix. A metadata file next to the link records the length and hash of the prefix.
 """
 
 from __future__ import annotations
@@ -60,7 +60,10 @@ class ResumeState:
         return None
 
     def restore(self, saved_prefix: SavedPrefix, partial: Path) -> int | None:
-        """Link the saved prefix to `partial` and return its descriptor, or None if unavailable."""
+        """Hard-link the saved file to the path `partial`, and return a descriptor for the file.
+
+        Return None if the saved prefix is no longer available.
+        """
         try:
             fd = os.open(self._path, os.O_RDWR | os.O_NOFOLLOW | os.O_CLOEXEC)
         except (FileNotFoundError, PermissionError):

@@ -1,8 +1,8 @@
-"""Safely opens an import source by path, beneath the directories that the administrator allows.
+"""Safely opens a local import source, which must be in a directory that the administrator allows.
 
-Symbolic links below such a directory are never followed, so a user with write access there cannot
-point the daemon at another file. openat2(2) enforces this in one step. If the kernel lacks that
-call or a seccomp profile denies it, the path is walked one component at a time.
+Symbolic links below such a directory are never followed, so a user who can write to the directory
+cannot make the daemon read a file outside it. openat2(2) enforces this in one step. If the kernel
+lacks that call or a seccomp profile denies it, the path is walked one component at a time.
 """
 
 from __future__ import annotations
@@ -99,7 +99,8 @@ def _open_path(root_fd: int, relative: PurePosixPath) -> int:
     try:
         return open_path_with_openat2(root_fd, relative)
     except OSError as error:
-        # Seccomp profiles that predate openat2 return EPERM, which openat2 with O_PATH never does.
+        # EPERM also means that openat2 is unavailable. Seccomp profiles that predate openat2 return
+        # this error, and openat2 itself never returns it with O_PATH.
         if error.errno not in (errno.ENOSYS, errno.EPERM):
             raise
         return open_path_by_walking(root_fd, relative)

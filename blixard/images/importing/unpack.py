@@ -44,7 +44,8 @@ async def unpack(
 
     The caller can read the progress from the file position of `source`.
 
-    :param as_tar: write all files of a compressed tar or a zip archive instead, as a plain tar.
+    :param as_tar: instead of extracting a disk, convert the source to a plain tar archive. The
+        source must be a compressed tar archive or a zip archive.
     :raises BlixardError: INVALID_ARGUMENT, field ``source``, if the source is damaged or does not
         contain exactly one disk.
     :raises OSError: if a file cannot be read or written; EFBIG if the size limit is exceeded.

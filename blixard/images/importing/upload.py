@@ -50,7 +50,7 @@ class Upload:
     """An image upload for a single writer, created by `ImageStore.begin`.
 
     Use an upload as an async context manager. On exit, uncommitted data is deleted, unless
-    `options` asks to keep it for resuming and the data was not rejected.
+    `options` makes the upload resumable. Data that was rejected is always deleted.
 
     :param options: None if the bytes must be a raw or qcow2 image that is stored unchanged.
     """
@@ -144,7 +144,7 @@ class Upload:
             raise no_saved_prefix_error()
 
     async def copy_from(self, fd: int, progress: ProgressListener | None) -> None:
-        """Copy an entire open file, which must hold all of the image. Otherwise like `write`.
+        """Like `write`, but copy the complete image from an open file.
 
         :raises BlixardError: FAILED_PRECONDITION, field ``source``, if the file changes meanwhile.
         """
@@ -274,7 +274,9 @@ class Upload:
             )
 
         with storage_errors(self._space.root, "store an image", needed_bytes=received_bytes):
-            if self._is_resumable:  # record the prefix now: `finish` may leave the end unaligned
+            # Record the resume point before `finish`, which may write a final partial block. An
+            # upload can resume only at a block boundary.
+            if self._is_resumable:
                 self._last_sync_point = await in_thread(partial.writer.sync_point)
             sha256 = await in_thread(partial.writer.finish)
             source = SourceFile(sha256=sha256, sha512=partial.writer.sha512)

@@ -1,12 +1,13 @@
 """Writes a byte stream to a sparse file and computes its SHA-256 and manifest, in bounded memory.
 
 The caller's thread writes the non-zero blocks, a second thread hashes the file, and a third thread
-hashes the chunks. All three release the GIL for system calls and hashing, and the disk writes in
-parallel. An import therefore takes about as long as its slowest part, the SHA-256.
+hashes the chunks. All three threads release the GIL during system calls and hashing. Meanwhile, the
+kernel flushes the data to disk. An import therefore takes about as long as its slowest part, the
+SHA-256.
 
 ``copy_file_range`` would not help: hashing needs every byte in memory anyway, and writing from
-memory is cheap by comparison. A reflink would also make the stored image inherit the block
-allocation, including the holes, of a source file that another user owns.
+memory is cheap by comparison. A reflink has a further drawback: the stored image would inherit the
+block allocation and the holes of the source file, which another user owns.
 """
 
 from __future__ import annotations
@@ -76,7 +77,7 @@ class ImageWriter:
         return BUFFER_BYTES - self._filled
 
     def get_buffer(self) -> memoryview:
-        """Return the free part of the current buffer, to be read into. It is never empty."""
+        """Return the free part of the current buffer for the caller to fill. It is never empty."""
         return memoryview(self._buffers[self._slot])[self._filled :]
 
     def buffer_filled(self, count: int) -> None:

@@ -22,7 +22,8 @@ NICENESS = 5
 
 def main() -> None:
     """Serve the daemon until the control socket is closed."""
-    # A service manager or terminal signals all processes, but the daemon controls the shutdown.
+    # Ignore termination signals. A service manager or a terminal sends them to the daemon and the
+    # mover alike, but only the daemon should decide when the mover stops.
     for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP):
         signal.signal(number, signal.SIG_IGN)
     os.nice(NICENESS)

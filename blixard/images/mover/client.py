@@ -124,7 +124,11 @@ class MoverClient:
                 self._finish(order, Code.UNAVAILABLE, "the node is stopping")
 
     async def _submit(self, order: TrackedFetch) -> None:
-        """Send an order to the mover, with exponential backoff if earlier movers died during it."""
+        """Send a fetch order to the mover.
+
+        If earlier mover processes died while working on this order, first wait with exponential
+        backoff.
+        """
         if order.crashes:
             await asyncio.sleep(FIRST_PAUSE_SECONDS * 4 ** (order.crashes - 1))
         try:
@@ -138,7 +142,10 @@ class MoverClient:
                 await process.send(m.Fetch(order=order.order))
 
     async def _restart_with_priority(self, current: TrackedFetch, order: FetchOrder) -> None:
-        """Restart a transfer at a higher priority, because peers cannot be told of a change."""
+        """Restart a transfer at a higher priority.
+
+        A restart is needed because peers learn the priority only at the start of a connection.
+        """
         current.order = order
         if current.mover is not None:
             current.is_interrupted = True

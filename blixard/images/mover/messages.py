@@ -29,7 +29,7 @@ class Begin(Message, frozen=True):
 
 
 class Present(Message, frozen=True):
-    """Present a different certificate on new data channels."""
+    """Use these TLS credentials for all new data channels."""
 
     credentials: Credentials
 

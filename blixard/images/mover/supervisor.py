@@ -28,7 +28,9 @@ class MoverSupervisor(supervisor.Supervisor[m.ToDaemon]):
         )
 
     async def admit(self, peer: Peer, sha256: str) -> tuple[int, bytes]:
-        """Return the port and ticket for a peer's data channel. Port 0 means none is accepted.
+        """Return the port and ticket with which a peer can open a data channel.
+
+        Port 0 means that this node accepts no data channels.
 
         :raises BlixardError: if the mover cannot be started or has exited.
         """

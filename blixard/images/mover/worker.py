@@ -33,7 +33,7 @@ from blixard.model.errors import BlixardError, Code
 SHUTDOWN_SECONDS = 30.0
 """How long transfers may take to save their state during shutdown."""
 RELAY_FALLBACK_SECONDS = 60.0
-"""After a direct data channel to a peer fails, the daemon relays new connections for this long."""
+"""How long new connections to a peer are relayed by the daemon after a direct connection fails."""
 
 _DialReply = tuple[m.Lane | m.Carried | m.NoAnswer, list[int]]
 

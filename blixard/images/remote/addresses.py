@@ -21,11 +21,13 @@ Address = IPv4Address | IPv6Address
 Network = IPv4Network | IPv6Network
 
 # RFC 4291, 2.4 and the IANA registry: of the global unicast space, only 2000::/3 is allocated.
-# The rest that Python calls global is site-local, IPv4-compatible, local NAT64 or unassigned.
+# Python also classifies some addresses outside that block as global, but they are site-local,
+# IPv4-compatible, local NAT64 or unassigned.
 _GLOBAL_UNICAST = IPv6Network("2000::/3")
 _NAT64 = IPv6Network("64:ff9b::/96")  # RFC 6052, 2.1: the IPv4 address is the last 32 bits
-# Special-purpose blocks (IANA registries of RFC 6890) that Python versions classify differently,
-# and the deprecated 6to4 relays (RFC 7526). The few global addresses in them serve no files.
+# These blocks do not count as public. One holds the deprecated 6to4 relays (RFC 7526). The others
+# are special-purpose blocks (RFC 6890) whose classification differs between Python versions. The
+# blocks contain a few global addresses, but none of those is a file server.
 _SPECIAL_NETWORKS: tuple[Network, ...] = (
     IPv4Network("192.0.0.0/24"),
     IPv4Network("192.88.99.0/24"),

@@ -170,8 +170,8 @@ class Downloader:
             if problem.restart:
                 restarts += 1
                 await download.restart()
-            # Any progress resets the count, so only `total_seconds` stops a server that sends one
-            # byte per connection.
+            # Any progress resets the failure count. If a server sends one byte per connection, only
+            # the `total_seconds` limit ends the download.
             failures = 0 if download.position.offset > before else failures + 1
             if failures > self._limits.failures or restarts > self._limits.restarts:
                 raise BlixardError(
@@ -281,9 +281,9 @@ class _Download:
         options = self._options
         if options is not None:
             options = replace(options, saved_prefix=self._saved_prefix, etag=position.etag)
-            if (
-                not position.etag and not position.verified
-            ):  # a resumed download could not be validated
+            # Without an ETag or an expected hash, a resumed download could not be validated, so do
+            # not save data for resuming.
+            if not position.etag and not position.verified:
                 options = replace(options, resume_key="")
         try:
             return await self._store.begin(

@@ -25,8 +25,8 @@ class Position(msgspec.Struct, frozen=True, kw_only=True):
     :param offset: the number of bytes received.
     :param total: the total length, or None if no response has stated it.
     :param etag: the strong entity tag of the received content, or ''.
-    :param verified: whether the content's hash is known, so that a download resumed with other
-        content is detected.
+    :param verified: whether the expected hash of the content is known. If the file changes on the
+        server before a download resumes, that hash reveals the change.
     """
 
     offset: int = 0
@@ -40,7 +40,10 @@ class Position(msgspec.Struct, frozen=True, kw_only=True):
         return self.offset > 0 and (bool(self.etag) or self.verified)
 
     def request_headers(self) -> dict[str, str]:
-        """Return the request headers: for the remainder if `is_resumable`, else for all bytes."""
+        """Return the headers for the next request.
+
+        If `is_resumable` is true, the headers ask only for the remaining bytes.
+        """
         headers = {"Accept-Encoding": "identity"}
         if self.is_resumable:
             headers["Range"] = f"bytes={self.offset}-"

@@ -63,7 +63,11 @@ class Attributes:
 
 
 def encode_request(kind: int, id_: int, *fields: bytes | int) -> bytes:
-    """Encode a request, with bytes as strings and ints as uint32. INIT's `id_` is the version."""
+    """Encode a request.
+
+    A `bytes` field becomes an SFTP string, and an `int` field becomes a uint32. For an INIT
+    request, `id_` is the protocol version.
+    """
     body = struct.pack(">BI", kind, id_)
     for value in fields:
         body += struct.pack(">I", value if isinstance(value, int) else len(value))

@@ -87,7 +87,8 @@ class SftpFile:
     def _exchange(self) -> None:
         """Send all the requests that the window allows, and receive one reply."""
         for id_, offset, length in self._read_ahead.next_requests():
-            # Sending fails if the server has disconnected, but earlier replies may still be queued.
+            # Ignore a failed send. The server may have disconnected, but its earlier replies may
+            # still be waiting to be read.
             with suppress(DownloadInterruptedError):
                 self._send(sftp.encode_read_request(id_, self._handle, offset, length))
         with self._guard_exchange():

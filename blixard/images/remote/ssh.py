@@ -1,4 +1,6 @@
-"""Downloads a file over SFTP, requiring a permitted address, a known host key and key login.
+"""Downloads a file over SFTP.
+
+The server must have a permitted address and a known host key. This node logs in with a private key.
 
 paramiko blocks, so each connection has its own thread. When the caller is cancelled, the socket is
 shut down, which interrupts every blocked call.
@@ -136,7 +138,8 @@ class SftpClient:
 def _plan_resume(file: SftpFile, position: Position) -> Body | Retry:
     """Decide whether to resume at `position` or to start from the beginning."""
     if position.offset and not position.verified:
-        # Without a hash, an mtime in whole seconds cannot prove that the file is unchanged.
+        # No expected hash is known, so start from the beginning. The mtime cannot prove that the
+        # file is unchanged, because its resolution is one second.
         position = Position()
     size = file.attributes.size
     if size is None and not position.verified:

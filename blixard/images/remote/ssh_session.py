@@ -21,7 +21,8 @@ Key = paramiko.PKey
 
 HANDSHAKE_BYTES_MAX = 1 << 20
 
-# paramiko logs untrusted server text and tracebacks. This module raises the relevant errors.
+# Silence paramiko, because it logs tracebacks and untrusted text from the server. This module
+# reports the relevant errors as exceptions instead.
 logging.getLogger("paramiko").setLevel(logging.CRITICAL + 1)
 
 

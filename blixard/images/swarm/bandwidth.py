@@ -10,7 +10,7 @@ SAMPLE_BYTES_MIN = 400_000
 """The bytes to send before the first estimate.
 
 Some slow links absorb an initial burst at full speed, which makes a small sample look too fast.
-Some absorb more than this amount, but few absorb twice as much without stalling.
+On some links the burst is larger than `SAMPLE_BYTES_MIN`, but it is rarely twice as large.
 """
 
 SLOW_START_ROUND_TRIPS = 6
@@ -24,7 +24,7 @@ class BandwidthEstimator:
     """The lowest bandwidth measured on a link, in bytes per second; `inf` before any measurement.
 
     The estimate never rises. Once a link is known to be slow, it carries delta patches instead of
-    plain data, and those are too small for a reliable measurement.
+    plain data. The patches are too small for a reliable measurement.
     """
 
     def __init__(self) -> None:

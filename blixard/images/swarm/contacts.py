@@ -46,7 +46,10 @@ class Contacts:
         self._link_counts = {True: 0, False: 0}
 
     def add(self, node: str) -> None:
-        """Add a node that is also fetching the image. A known node's retry becomes due at once."""
+        """Add a node that is also fetching the image.
+
+        If the node is already known and is waiting for a retry, the retry becomes due immediately.
+        """
         if node not in self._is_holder:
             if len(self._is_holder) < KNOWN_NODES_MAX:
                 self._is_holder[node] = False

@@ -119,7 +119,8 @@ class Swarm:
         self._base_cache.close()
 
     def _serve(self, link: Link, sha256: str, begin: m.Begin) -> None:
-        # Two nodes that start at the same time must not wait for each other's manifest.
+        # If the reader asks for the manifest, do not wait for this node's own fetch to obtain it.
+        # Two nodes that start fetching at the same time would wait for each other.
         wait_seconds = 0.0 if begin.manifest else MANIFEST_WAIT_SECONDS
         kinds = begin.kinds if begin.manifest else tuple(HashKind)
         shared = self._acquire_incoming(link.peer, sha256, wait_seconds) or self._acquire_stored(
@@ -156,8 +157,8 @@ class Swarm:
     def _manifest(self, shared: SharedImage, kinds: Sequence[HashKind]) -> Manifest:
         """Return an image's manifest of one of `kinds`. All kinds use the same chunks and pieces.
 
-        :raises BlixardError: if the stored image is absent or damaged, which includes the case that
-            the image is still being fetched with another kind of manifest.
+        :raises BlixardError: if the stored image is absent or damaged. An image counts as absent
+            while it is still being fetched with another kind of manifest.
         """
         if shared.manifest.kind in kinds:
             return shared.manifest
@@ -167,7 +168,10 @@ class Swarm:
         return stored.manifest
 
     def _open_lock(self, sha256: str) -> threading.Lock:
-        """Return the lock for opening an image, so that a missing manifest is computed once."""
+        """Return the lock to hold while opening an image.
+
+        The lock prevents several threads from computing the same missing manifest.
+        """
         with self._lock:
             return self._open_locks.setdefault(sha256, threading.Lock())
 
@@ -190,7 +194,7 @@ class Swarm:
             return opened
 
     def _forget_closed(self) -> None:
-        """Drop the state of images that have no readers, which can take many megabytes."""
+        """Drop the state of images that have no readers. That state can take many megabytes."""
         with self._lock:
             self._stored = {
                 sha256: shared for sha256, shared in self._stored.items() if shared.is_open

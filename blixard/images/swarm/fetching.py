@@ -311,7 +311,9 @@ class ImageFetch:
             )
         finally:
             self._is_opening = False
-        if self.order.priority is not Priority.BOOT:  # for BOOT, a guest reads the image next
+        # With priority BOOT, a guest is about to read the image, so the data stays in the page
+        # cache. With other priorities, the data stays there only if other nodes may fetch it.
+        if self.order.priority is not Priority.BOOT:
             intake.incoming.will_be_read_soon = lambda: self._has_other_fetchers
         max_rate, now = self.order.max_bytes_per_second, time.monotonic()
         rate_limit = TokenBucket(

@@ -112,6 +112,7 @@ class PieceReceiver:
 
 def _close_or_discard(incoming: IncomingImage, error: BaseException | None) -> None:
     if isinstance(error, BlixardError) and error.code is Code.RESOURCE_EXHAUSTED:
-        incoming.discard()  # guests on a full disk are paused until space is freed
+        # Free the space now, because guests on a full disk are paused until space is available.
+        incoming.discard()
     else:
         incoming.close()

@@ -20,7 +20,7 @@ from blixard.images.formats.manifest import HashKind
 from blixard.model.transfer import Priority
 
 Node = Annotated[str, msgspec.Meta(max_length=253)]
-"""A node name received from a peer. The length is limited because the name is passed on."""
+"""A node name received from a peer. The length is limited because it is sent to other peers."""
 
 
 REASON_CHARACTERS_MAX = 300
@@ -35,8 +35,8 @@ class Begin(Message, tag=0, frozen=True):
     """The first message of the fetching side.
 
     :param manifest: whether the manifest is requested. If not, `RequestPieces` follows directly.
-    :param place: the serving node's index among the `places` holders that the fetching side knows,
-        so that each holder starts with different pieces.
+    :param place: the serving node's index in the fetching side's list of holders. `places` is the
+        length of that list. The index lets each holder start with different pieces.
     :param kinds: the accepted kinds of manifest. Older versions, which support only SHA-256,
         neither send nor read this field.
     """

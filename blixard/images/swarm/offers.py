@@ -3,11 +3,12 @@
 A holder is a node that has the complete image, a reader is a peer that fetches from it, and a piece
 is the unit of transfer. Sets of pieces are integer bit masks.
 
-The algorithm is BitTorrent's super-seeding (BEP 16). A reader is offered only pieces that no other
-reader was offered, and is offered more as it relays them (passes them on to other readers). The
-holder's bandwidth is thus spent once per piece, and is divided according to how much each reader
-relays. A piece that is not relayed in time is offered to another reader. If readers still lack
-pieces after all have been offered, a new round begins.
+The algorithm is BitTorrent's super-seeding (BEP 16). The holder offers each piece to only one
+reader. That reader is expected to relay the piece, which means passing it on to other readers. A
+reader gets further offers as it relays its pieces. The holder's bandwidth is thus spent once per
+piece, and is divided according to how much each reader relays. A piece that is not relayed in time
+is offered to another reader. If readers still lack pieces after all have been offered, a new round
+begins.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from blixard.images.swarm.pieces import first_piece, piece_set
 
 AHEAD_SECONDS = 0.5
 WINDOW_PIECES_MIN = 4
-"""The minimum window of pieces that a reader has been offered but has not yet received."""
+"""The minimum size of a reader's window, which limits the pieces offered but not yet received."""
 RATE_INTERVAL_SECONDS = 0.25
 INITIAL_ALLOWANCE = 8.0
 INITIAL_RELAY_SECONDS = 0.5
@@ -27,7 +28,8 @@ TIMEOUT_SECONDS_MAX = 4.0
 UNRESPONSIVE_SECONDS = 3.0
 """A reader with outstanding offers that sends nothing for this long is unresponsive.
 
-It may be frozen or disconnected, so it is not expected to relay, and no other reader waits for it.
+Such a reader may be frozen or disconnected. The holder does not expect it to relay pieces, and does
+not make other readers wait for it.
 """
 
 
@@ -72,14 +74,17 @@ class ReaderState:
         )
 
     def update_rate(self, pieces: int, now: float) -> None:
-        """Count received offered pieces and update the rate, averaged over about half a second."""
+        """Record that the reader has received `pieces` more of its offered pieces.
+
+        This updates `rate`, which is averaged over about half a second.
+        """
         self.received_count += pieces
         if (seconds := now - self.rate_updated_at) >= RATE_INTERVAL_SECONDS:
             self.rate += (self.received_count / seconds - self.rate) * 0.5
             self.received_count, self.rate_updated_at = 0, now
 
     def on_relayed(self) -> None:
-        """Increase the allowance because another reader has a piece offered to this reader."""
+        """Increase the allowance, because this reader has relayed a piece."""
         self.has_relayed = True
         self.allowance += 1.0 if self.in_slow_start else 1.0 / self.allowance
 
@@ -102,15 +107,17 @@ class SuperSeeder:
         self._offered = 0
         self._unrelayed: dict[str, dict[int, float]] = {}  # reader -> piece -> time of the offer
         self._late = 0  # pieces not relayed in time and not yet offered again
-        self._late_at_relayers = 0  # late pieces offered to a reader that has relayed other pieces
+        # The late pieces whose reader has relayed other pieces before.
+        self._late_at_relayers = 0
         self._round_at = 0.0  # the time of the last offer
         self._relay_seconds = INITIAL_RELAY_SECONDS
 
     def join(self, node: str, now: float, *, holder_index: int = 0, holder_count: int = 1) -> None:
         """Add a reader.
 
-        The reader knows `holder_count` holders, among which this node has the index `holder_index`.
-        Each holder offers different pieces first.
+        The reader has a list of `holder_count` holders, and `holder_index` is this node's position
+        in that list. The position selects the pieces to offer first, so that each holder starts
+        with different pieces.
         """
         preferred = sum(1 << piece for piece in range(holder_index, self._count, holder_count))
         self._readers[node] = ReaderState(preferred if holder_count > 1 else self._all_pieces, now)
@@ -155,7 +162,8 @@ class SuperSeeder:
             self._start_new_round(node, now)
         offers: list[int] = []
         while len(offers) < free_slots and (candidates := missing & ~self._offered):
-            # Avoid late pieces that a reader which usually relays may still pass on.
+            # If possible, skip a late piece whose reader has relayed other pieces before. That
+            # reader may still relay this piece too.
             candidates = candidates & ~(self._late & self._late_at_relayers) or candidates
             piece = first_piece(candidates & reader.preferred_pieces or candidates)
             self._offered |= 1 << piece

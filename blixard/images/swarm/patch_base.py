@@ -14,7 +14,10 @@ from blixard.images.swarm.shared import SharedImage
 from blixard.model.errors import BlixardError
 
 INDEX_WAIT_SECONDS = 4.0
-"""The longest that each piece waits for the index; far below the fetching peer's stall timeout."""
+"""How long the sending of a piece may wait for the index to be built.
+
+This is far below the time after which the fetching peer considers the link stalled.
+"""
 
 INDEXED_BYTES_MAX = 4 << 30
 """The maximum amount of an older version's data that is indexed, counted from its start."""

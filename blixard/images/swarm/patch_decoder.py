@@ -59,7 +59,8 @@ class PatchDecoder:
         :param chunk_indexes: the indexes of the chunks.
         :raises BadPatchError: if the peer sent invalid data.
         :raises LinkBrokenError: if this node may be at fault, because its base image is damaged or
-            its zlib compresses differently. That base, or recompression, is not offered again.
+            its zlib compresses differently. This node then stops offering that base image, or stops
+            offering to recompress.
         """
         expected = sum(map(self._manifest.length, chunk_indexes))
         if sum(part.length for part in message.parts) != expected:

@@ -21,20 +21,25 @@ from blixard.images.swarm.patch_base import PatchBase
 from blixard.images.swarm.shared import SharedImage
 
 PATCH_BELOW_BYTES_PER_SECOND = 40_000_000
-"""About the patching throughput of one core. On a faster link, plain chunks arrive sooner."""
+"""The link speed below which patches are sent.
+
+One core creates patches at about this rate. On a faster link, plain chunks arrive sooner.
+"""
 
 RECOMPRESS_BELOW_BYTES_PER_SECOND = 20_000_000
 """The link speed below which compressed images are sent as patches of decompressed clusters.
 
-The limit is lower because the reader has to recompress the clusters, which is the slowest step.
+This limit is lower than `PATCH_BELOW_BYTES_PER_SECOND` because the reader has to recompress the
+clusters, which is the slowest step.
 """
 
 _SIZE_RATIO_MAX = 0.95
 _SKIPPED_PIECES_MAX = 15
 """The maximum number of consecutive pieces that are sent without an attempt to patch them.
 
-Pieces are skipped after patching fails to shrink a piece, for example of compressed data. The
-number of skipped pieces doubles with each consecutive failure.
+Patching can fail to shrink a piece, for example if the data is already compressed. The encoder then
+skips patching for the next pieces. The number of skipped pieces doubles with each consecutive
+failure.
 """
 
 
@@ -129,7 +134,11 @@ class PatchEncoder:
                     yield Slice(run[offset : offset + manifest.chunk_bytes])
 
     def _patch(self, file_slice: Slice) -> tuple[m.PatchPart, bytes]:
-        """Patch a slice's decompressed content, unless the slice's own bytes are smaller."""
+        """Return the patch for one slice, with its description.
+
+        For a compressed slice, the patch encodes the decompressed content. If that patch is not
+        smaller than the slice, the compressed bytes are encoded instead.
+        """
         if file_slice.content is not None and self._base is not None:
             references, patch = self._base.patch(file_slice.content)
             if len(patch) < len(file_slice.data):

@@ -18,7 +18,8 @@ from blixard.images.ports import FetchOrder
 TARGET_PIECE_COUNT = 2048
 """The piece size grows if an image has more pieces than this.
 
-A node can pass on only complete pieces, so fewer and larger pieces would delay other nodes.
+The target is not lower because a node can pass on only complete pieces. Larger pieces would delay
+the other nodes.
 """
 
 

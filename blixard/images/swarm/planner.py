@@ -32,13 +32,17 @@ It may be frozen or disconnected. Its pieces may then be requested from others, 
 window shrinks to one piece. A slow neighbour gets more time; see `UNRESPONSIVE_PIECES`.
 """
 UNRESPONSIVE_PIECES = 4.0
-"""A slow neighbour becomes unresponsive only after the time that it needs for this many pieces."""
+"""A slow neighbour's timeout is the time that it needs to deliver this many pieces."""
 FIRST_PIECE_SECONDS = 5.0
 """The time allowed for a neighbour's first piece."""
 INITIAL_LATENCY_SECONDS = 1.0
 """The initial estimate of the latency from requesting a piece to receiving it."""
 NEARBY_SECONDS = 2.0
-"""After this long without data from nearby neighbours, any piece is fetched from distant ones."""
+"""How long to rely on nearby neighbours that deliver nothing.
+
+After this time, this node requests any missing piece from distant neighbours, not only its own
+share of the pieces.
+"""
 SPREAD_PIECES = 256
 """Each node picks at random within a window of this many pieces.
 
@@ -116,7 +120,8 @@ class RequestPlanner:
     def join(self, node: str, now: float, *, is_distant: bool = False) -> None:
         """Add a neighbour. Its pieces are reported later through `record_offer`.
 
-        :param is_distant: the neighbour is distant, so nearby nodes share the fetching from it.
+        :param is_distant: whether the neighbour is far away on the network. This node and the nodes
+            near it each fetch only a share of the pieces from such a neighbour.
         """
         if not self.neighbours:
             self._nearby_at = now
@@ -227,7 +232,10 @@ class RequestPlanner:
         )
 
     def stalled_since(self, node: str) -> float | None:
-        """Return since when a neighbour has delivered nothing, or None if nothing is requested."""
+        """Return the time since which this node has been waiting for a neighbour's next piece.
+
+        Return None if no request to the neighbour is outstanding.
+        """
         neighbour = self.neighbours[node]
         return neighbour.last_delivery_at if neighbour.requested_at else None
 
@@ -282,7 +290,10 @@ class RequestPlanner:
                     self._update_piece_state(piece)
 
     def _update_piece_state(self, piece: int) -> None:
-        """Recompute whether a piece is requested, and whether only from unresponsive neighbours."""
+        """Recompute whether a piece is requested and whether it is stalled.
+
+        A piece is stalled if it is requested only from unresponsive neighbours.
+        """
         bit = 1 << piece
         unresponsive_flags = [
             neighbour.is_unresponsive

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 
 class RarityCounter:
-    """Per-piece counters stored as bit planes: plane k is the set of pieces with count bit k set.
+    """Holds one counter per piece, stored as bit planes.
+
+    Plane k is the set of the pieces whose counter has a 1 in bit k.
 
     Adding or removing a set takes a few integer operations, regardless of its number of pieces.
     """

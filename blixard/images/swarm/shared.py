@@ -79,7 +79,9 @@ class SharedImage:
     def join(
         self, reader: str, node: str, holder_index: int, holder_count: int, wake: Callable[[], None]
     ) -> bool:
-        """Add a reader; return False if there are too many. Other readers learn of it either way.
+        """Add a reader. Return False if the image already has too many readers.
+
+        The other readers are told about `node` even if it is refused.
 
         :param reader: a name that is unique among the readers.
         :param wake: called when there may be new pieces to announce.

@@ -9,7 +9,8 @@ class TokenBucket:
     """A token bucket, counted in pieces, that saves unused tokens for up to `BURST_SECONDS`.
 
     A piece may be requested whenever the balance is not negative, even with less than one token.
-    Otherwise a very low rate would never save enough tokens for a piece.
+    If a whole token were required, a very low rate would block all requests, because the bucket
+    would be too small to hold one token.
 
     :param per_second: pieces per second, or None for no limit.
     """
@@ -33,5 +34,5 @@ class TokenBucket:
         self._tokens -= pieces
 
     def refund(self, pieces: float) -> None:
-        """Refund tokens for data that took fewer bytes on the network than its pieces contain."""
+        """Refund tokens, because the received pieces used less bandwidth than was charged."""
         self._tokens += pieces

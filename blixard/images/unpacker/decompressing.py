@@ -1,7 +1,8 @@
 """Decompresses an xz, gzip, zstd or bzip2 file as a stream, in bounded memory.
 
-The libraries' own readers silently return short content if a file is truncated (zstandard) or its
-second stream is damaged (lzma, bz2). This module requires every stream to end properly.
+The libraries' own readers can silently return incomplete content. zstandard does so if a file is
+truncated, and lzma and bz2 do so if the file's second stream is damaged. This module requires every
+stream to end properly.
 """
 
 from __future__ import annotations
@@ -23,7 +24,8 @@ from blixard.model.errors import BlixardError, invalid
 
 PIECE_BYTES = 1 << 20
 
-# zstd's output can be 32768 times its input, and only a small input keeps the output bounded.
+# The zstd decoder gets its input in small parts, because that is the only way to limit the output
+# of one call. The output can be 32768 times as large as the input.
 _ZSTD_INPUT_BYTES = 4096
 _ZSTD_WINDOW_BYTES = 1 << 31  # zstd --long=31
 _XZ_FOOTER = struct.Struct("<4xI2x2s")

@@ -31,10 +31,10 @@ from blixard.model.errors import BlixardError, invalid
 
 LAYERS_MAX = 4
 FILES_MAX = 200
-"""An archive with more files is rejected as a file tree.
+"""An archive with more files is rejected, because it probably holds a file tree and not a disk.
 
-A root file system can contain files that look like disks, and one of those would otherwise be
-imported.
+A root file system can contain files that look like disks. Without this limit, such a file could be
+imported by mistake.
 """
 
 _NAMES_SHOWN = 5
@@ -47,7 +47,8 @@ _SECONDARY_FILE_NAME = re.compile(r"\.(iso|bin)(\.\w+)?$", re.IGNORECASE)  # dri
 class FoundDisk(NamedTuple):
     """A disk, with its name in the archive and its enclosing layers, outermost first.
 
-    `extent` is the disk's offset and length if it can be read in place and so was not extracted.
+    If the disk can be read directly from the source file, it is not extracted. `extent` then holds
+    its offset and length in that file.
     """
 
     name: str

@@ -1,8 +1,9 @@
 """Encodes and verifies the lines of an audit hash chain. Does no I/O.
 
-A line is ``HASH JSON``: the SHA-256 (hex) of the JSON bytes, followed by one AuditEvent without its
-hash. The JSON contains the hash of the previous line, also across files. Changing, removing, adding
-or moving a line therefore invalidates the lines after it. ``sha256sum`` can check a line.
+A line has the form ``HASH JSON``. JSON is one AuditEvent without its `hash` field, and HASH is the
+SHA-256 (hex) of the JSON bytes. The JSON contains the hash of the previous line, even if that line
+is in the previous file. Changing, removing, adding or moving a line therefore invalidates the lines
+after it. ``sha256sum`` can check a line.
 """
 
 from __future__ import annotations
@@ -48,7 +49,9 @@ class ChainCursor:
         self.sequence += 1
         event = replace(event, sequence=self.sequence, previous=self.hash)
         body = {name: value for name, value in asdict(event).items() if name != "hash"}
-        if not event.tenant:  # older nodes omit the field, and all nodes must compute the same hash
+        # Omit an empty tenant, because older nodes do not have that field and all nodes must
+        # compute the same hash.
+        if not event.tenant:
             del body["tenant"]
         if not event.address:
             del body["address"]

@@ -141,8 +141,8 @@ def read(directory: Path, name: str, archives: Sequence[Path] = ()) -> Iterator[
     """Yield and verify the records of a chain. An incomplete last line is ignored.
 
     :param archives: directories with older files of the chain, starting at its first record.
-    :raises BrokenChain: if verification fails, including when files are missing that ``NAME.start``
-        does not record as removed.
+    :raises BrokenChain: if verification fails. A missing file is a failure too, unless
+        ``NAME.start`` records its removal.
     """
     start = ChainStart() if archives else read_start(directory, name)
     cursor = ChainCursor(start.sequence, start.hash)
@@ -169,7 +169,8 @@ def read_from(directory: Path, name: str, index: int) -> Iterator[AuditEvent]:
             if cursor is None:
                 first = decode(line)
                 cursor = ChainCursor(first.sequence - 1, first.previous)
-            # A record with a lower index may have been appended after the search.
+            # Check the index again, because a record with a lower index may have been appended
+            # after the bisection.
             if (event := cursor.verify_next(line)).index >= index:
                 yield event
 
@@ -257,9 +258,9 @@ def _read_lines(path: Path, offset: int = 0) -> Iterator[bytes]:
         if offset:
             file.seek(offset - 1)
             if not file.readline().endswith(b"\n"):
-                return  # the line is still being written; reading on would return its remainder
+                return  # the last line is still being written, so no complete line follows
         for line in file:
-            if line.endswith(b"\n"):  # otherwise a partial write, which open() removes
+            if line.endswith(b"\n"):  # skip an incomplete line, which `ChainFiles.open` removes
                 yield line[:-1]
 
 

@@ -1,7 +1,7 @@
 """Removes the oldest files of a hash-chained audit log and maintains ``NAME.start``. Blocking.
 
-The start file holds the sequence number and hash of the last removed record. The remaining records
-can be verified from that point on, and archived records up to that point.
+The start file holds the sequence number and hash of the last removed record. Verification of the
+remaining records starts from that hash. Verification of archived records must end at that hash.
 """
 
 from __future__ import annotations
