@@ -8,8 +8,8 @@ import sys
 GC_THRESHOLD = 200_000
 """The garbage collection threshold.
 
-With Python's default, collections during imports free nothing and take a fifth of a command's run
-time.
+With Python's default threshold, garbage collection runs during imports. Those runs free nothing,
+and take a fifth of a command's run time.
 """
 
 

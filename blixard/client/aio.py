@@ -66,8 +66,9 @@ class AsyncClient(
     :param ca_file: PEM file with the cluster's CA certificate; empty uses the system's trust store.
     :param cert_file: PEM file with a key and its certificate, which replaces the token for https.
     :param caller: the client's name in the audit log, such as ``AWX job 42``.
-    :param members: whether to learn the other members from a responding node, so that the client
-        keeps working if all of `endpoint` fail. Members are never learned through a Unix socket.
+    :param members: whether to ask a responding node for the other members' addresses. The client
+        then keeps working even if every address in `endpoint` fails. Members are never learned
+        through a Unix socket.
     :param timeout: the default time limit of a call, in seconds. Uploads, streams and imports have
         no time limit.
     :param wire: a transport to use for all calls, instead of connecting to `endpoint`.
@@ -93,7 +94,7 @@ class AsyncClient(
         credentials = Credentials(token=token, ca_file=ca_file, caller=caller, cert_file=cert_file)
         addresses = parse_all(endpoint)
         check_searches(addresses, credentials)
-        # With `wire`, no other transport is used, so none is opened or imported.
+        # If `wire` is given, it serves every address, so no other transport is opened or imported.
         self._endpoints = Failover(
             addresses, lambda address: wire or open_wire(address, credentials), ask_members=members
         )
@@ -110,7 +111,7 @@ class AsyncClient(
 
     @property
     def addresses(self) -> Sequence[Address]:
-        """The endpoints in the order in which they would be tried: the last responder first."""
+        """The endpoints in the order in which they are tried, starting with the last to respond."""
         return self._endpoints.addresses
 
     async def __aenter__(self) -> Self:

@@ -26,7 +26,8 @@ def open_wire(address: Address, credentials: Credentials) -> Endpoint:
 def check_searches(addresses: Iterable[Address], credentials: Credentials) -> None:
     """Require credentials and a CA for discovery addresses (``dns:`` and ``mdns:``).
 
-    Anyone can answer a lookup, so only the CA can show that a discovered node is genuine.
+    Anyone on the network can answer a DNS lookup, so only the CA can show that a discovered node is
+    genuine.
 
     :raises BlixardError: INVALID_ARGUMENT, naming the missing argument.
     """

@@ -2,8 +2,9 @@
 
 An archive is untrusted, because the guest may be hostile. It is unpacked into a new directory.
 Symbolic links are created only after all files are written, so that no write can follow a link out
-of that directory. The result is then merged into the target without following links. tarfile is
-used only to read the archive, because its extraction filters need Python 3.11.4.
+of that directory. The result is then merged into the target without following links. This module
+extracts the files itself and uses tarfile only for reading, because tarfile's safe extraction
+filters need Python 3.11.4.
 """
 
 from __future__ import annotations
@@ -151,7 +152,8 @@ class _Unpacker:
         if not parts or parts in self._files or parts in self._links or parts in self._directories:
             raise _unsafe_archive_error(f"contains {shown} twice")
         self._make_directory(parts[:-1], 0o777)
-        if member.issparse():  # never requested; holes could expand to any size
+        # The guest is never asked for sparse files, and their holes could expand to any size.
+        if member.issparse():
             raise _unsafe_archive_error(f"contains {shown} as a sparse file")
         if member.isreg():
             self._write_file(member, path, mode)
@@ -208,10 +210,10 @@ def _split_path(name: str) -> _Parts:
 
 
 def _stays_inside(link: _Parts, target: str) -> bool:
-    """Return whether a link stays inside the directory, wherever other accepted links point.
+    """Return whether a symbolic link stays inside the directory, even through other links.
 
-    ``..`` is allowed only at the start of the target. After a name, which may itself be a link, the
-    directory that ``..`` leads to is unknown.
+    ``..`` is allowed only at the start of the target. In ``name/..``, the name may itself be a
+    link, so the path could lead anywhere.
     """
     parts = [part for part in target.split("/") if part not in {"", "."}]
     descending = list(dropwhile("..".__eq__, parts))

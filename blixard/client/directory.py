@@ -55,7 +55,7 @@ class Directory:
             try:
                 result = await self._search(address)
             except BlixardError as error:
-                failure = error  # the earlier result may still be valid
+                failure = error  # keep the result of the previous lookup, which may still work
             else:
                 self._discovered[address] = (result, self._now())
         if not self.known and failure is not None:

@@ -31,9 +31,9 @@ _PROBE = method("ClusterService", "HealthCheck")
 class Failover:
     """A transport that fails over among several API endpoints, preferring the last to respond.
 
-    A repeatable call is tried at each endpoint in turn, under the same request ID, until an
-    endpoint responds. Any other call is made only once, at an endpoint that has already responded
-    or that first passes a health check.
+    A call that is safe to repeat is tried at each endpoint in turn, under the same request ID,
+    until an endpoint responds. Any other call is made only once. Such a call goes to an endpoint
+    that has already responded. If there is none, a health check finds a working endpoint first.
 
     :param open_wire: creates the client for one endpoint, which connects on first use.
     :param ask_members: whether to ask a responding node periodically for the other members, so that

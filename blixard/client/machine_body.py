@@ -27,7 +27,10 @@ _DISK_SUFFIXES = frozenset({".vmdk", ".vdi", ".vhd", ".vhdx", ".qcow2", ".raw", 
 
 
 class _Source(NamedTuple):
-    """The local files of a VM to import. `listed` has the files that the manifest may name."""
+    """The local files of a VM to import.
+
+    `listed` has the files that can be checked against the manifest, keyed by name.
+    """
 
     machine: Machine
     description: Slice
@@ -241,7 +244,8 @@ def _find_files(
 def _find_file(part: MachineFile, directories: Sequence[Path], proxmox_id: str) -> Path | None:
     """Find the file of one part in `directories`, or return None.
 
-    :param proxmox_id: the ID of a Proxmox VM, whose storage keeps its files in images/NUMBER.
+    :param proxmox_id: the ID of a Proxmox VM. Proxmox keeps a VM's files in the directory
+        images/ID.
     """
     subdirectories = ("", proxmox_id, f"images/{proxmox_id}") if proxmox_id.isdecimal() else ("",)
     matches: dict[str, Path] = {}
@@ -277,7 +281,7 @@ def _pack_source(source: _Source, dry_run: bool) -> Iterator[bytes | Slice]:
         yield vm_archive.header(name, size, 0)
         if isinstance(content, Slice):
             yield content
-        else:  # use frames of the usual size; an empty frame would end the body
+        else:  # send chunks, and never an empty chunk, which would end the upload
             yield from (content[at : at + CHUNK_BYTES] for at in range(0, size, CHUNK_BYTES))
         if padding := vm_archive.padding(size):
             yield bytes(padding)

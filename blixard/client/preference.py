@@ -10,7 +10,7 @@ from blixard.client.grammar import Address
 class Preference:
     """Ranks endpoints: the last to respond comes first, and failed endpoints come last.
 
-    Otherwise the given order is kept.
+    Endpoints of equal rank keep their given order.
     """
 
     def __init__(self) -> None:

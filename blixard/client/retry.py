@@ -28,12 +28,12 @@ class RetryPolicy:
         """Return the seconds to wait before the next attempt, or None to give up.
 
         UNAVAILABLE is retried, because it means that nothing happened or that the request ID can
-        safely be sent again. Calls that act on one node only (LOCAL) are never retried, because
-        their results are not stored, so a retry would repeat the action.
+        safely be sent again. Calls that act on one node only (LOCAL) are never retried. Their
+        results are not stored, so a retry would repeat the action.
 
         A rate-limited call with a `retry_after` is retried until the budget is spent, regardless of
-        `attempts`, because other clients with the same token may repeatedly use up the rate limit
-        first.
+        `attempts`. Other clients with the same token share the rate limit, so the call may be
+        refused many times in a row.
 
         :param failures: the number of failed attempts, including this one.
         :param waited: the seconds of delay already spent on this call.

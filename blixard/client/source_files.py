@@ -96,7 +96,10 @@ def _is_in_use(path: Path) -> bool:
 
 
 def _would_block(fd: int, kind: int, start: int, length: int) -> bool:
-    """Return whether another program's lock conflicts with this lock, without taking it."""
+    """Return whether another program holds a lock that conflicts with the described lock.
+
+    No lock is taken.
+    """
     if not hasattr(fcntl, "F_OFD_GETLK"):  # not Linux
         return False
     try:

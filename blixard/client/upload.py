@@ -142,7 +142,10 @@ class StreamBody:
                     self._progress(self._bytes_read, 0)
 
     def _read(self) -> bytes | None:
-        """Read a chunk, or return None after a short wait so that idle input can be cancelled."""
+        """Read a chunk, or return None if no input arrives within a short time.
+
+        The time limit lets the upload be cancelled while the input is idle.
+        """
         try:
             if not select.select([self._fd], [], [], _POLL_SECONDS)[0]:
                 return None

@@ -78,7 +78,7 @@ def find_conflicts(settings: Settings) -> Iterator[Conflict]:
 
 
 def _etcd_conflicts(settings: Settings) -> Iterator[Conflict]:
-    """Yield conflicts in the etcd settings: no endpoints, or half of a pair of credentials."""
+    """Yield conflicts in the etcd settings: missing endpoints, or incomplete credentials."""
     etcd = settings.consensus.etcd
     if not etcd.endpoints:
         yield Conflict(

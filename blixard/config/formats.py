@@ -31,7 +31,8 @@ def is_host(text: str) -> bool:
     return is_ip(text) or (
         len(text) <= 253
         and _DNS_NAME.fullmatch(text) is not None
-        # A last label of digits is a mistyped IPv4 address, never a DNS name (RFC 3696, 2).
+        # If the last label has only digits, the text is a mistyped IPv4 address, not a DNS name
+        # (RFC 3696, 2).
         and not text.rpartition(".")[2].isdigit()
     )
 

@@ -104,7 +104,8 @@ def from_file(path: Path) -> Layer:
     for key, value in _flatten(document, ()):
         line = next(lines[key[:end]] for end in range(len(key), 0, -1) if key[:end] in lines)
         source, name = f"{path}:{line}", ".".join(key)
-        # A quoted part may contain a dot. Such a key is unknown even if the joined name matches.
+        # Compare the path as well as the name. A quoted TOML key such as "node.name" has the same
+        # name as a setting, but is not that setting.
         if name in KEYS and KEYS[name].path == key:
             layer.put(name, value, source)
         elif key in TABLES:
@@ -152,7 +153,10 @@ def _syntax_hint(text: str, line: str, column: str) -> str:
 
 
 def from_environment(env: Mapping[str, str]) -> Layer:
-    """Read ``BLIXARD_*`` variables; a full name and its short form must not disagree."""
+    """Read the ``BLIXARD_*`` variables.
+
+    If a variable and its short form are both set, they must have the same value.
+    """
     layer = Layer()
     for variable in sorted(env):
         if not variable.startswith(PREFIX) or variable in CLIENT_VARIABLES:

@@ -75,9 +75,9 @@ def zone_or_utc(name: str) -> tzinfo:
 def _zone_names() -> dict[str, str]:
     """Map each lower-case name in the tz database to the name that Blixard stores for it.
 
-    Debian 13 ships the files of old names, such as US/Eastern, in a separate package, which a node
-    may lack. An old name is therefore mapped to the zone that it links to, which every node can
-    load.
+    Debian 13 ships the files for old zone names, such as US/Eastern, in a separate package. A node
+    may lack that package. An old name is therefore mapped to the zone's current name, which every
+    node can load.
     """
     links, installed = _zone_aliases(), available_timezones() - {"localtime"}
     known = {name.lower(): name for name in installed}

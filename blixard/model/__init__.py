@@ -12,5 +12,6 @@ The types appear in this order when a client creates a VM:
 5. The client receives a `Vm`, which is the public view of that record, or a `BlixardError`.
 
 Commands and the types named ``...Record`` are stored in the log and in state snapshots. Their
-encoding must stay stable, so a field that is added later defaults to UNSET, which is not encoded.
+encoding must stay stable. A field that is added later therefore defaults to UNSET, because msgspec
+does not encode an UNSET field.
 """

@@ -5,7 +5,11 @@ from __future__ import annotations
 from blixard.model.base import Value
 
 CHANGES, DENIED = "changes", "denied"
-"""The two hash chains: committed changes (identical on all nodes) and one node's denied calls."""
+"""The names of the two hash chains.
+
+CHANGES records committed changes, and is identical on all nodes. DENIED records the calls that one
+node has denied.
+"""
 
 CALLER_MAX = 128
 """Maximum length in bytes of the name that a caller declares for itself."""
@@ -17,13 +21,13 @@ class AuditEvent(Value, frozen=True):
     `sequence` counts from 1 within `chain`. `principal` is the authenticated identity, and `caller`
     is the name that the client declared. `method` is ``Service/Method``, or the name of a Raft
     command that blixardd proposed without a request. `fields` lists the changed fields. `code` is
-    ``ok`` or the error code. `index` is the Raft log index, or 0 for a denied call. `count` is the
-    number of repeats of a denied call in the period that the record covers.
+    ``ok`` or the error code. `index` is the Raft log index, or 0 for a denied call. `count` is how
+    many times a denied call was made in the period that the record covers.
 
     `hash` covers all other fields, including `previous`, the hash of the preceding record. `tenant`
     owns the resource; it is empty for cluster-wide resources and in records written before version
-    0.6.0. `address` is the caller's IP address, if the call came over the network and the caller is
-    known.
+    0.6.0. `address` is the caller's IP address, if the call came over the network and the caller
+    was identified.
     """
 
     chain: str = ""

@@ -1,4 +1,4 @@
-"""Extracts a VM's persistent state outside its disks: UEFI variables and TPM state."""
+"""Extracts UEFI variables and TPM state, the persistent VM state that is not on a VM's disks."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ class BootState(Value, frozen=True):
 
 
 def variables_in(data: bytes) -> bytes:
-    """Return the UEFI variables at the start of `data`, or b'' if this firmware cannot use them."""
+    """Return the UEFI variables at the start of `data`, or b'' if they do not suit OVMF 4 MiB."""
     if len(data) < VARIABLES_BYTES or _FIRMWARE_VOLUME_HEADER.unpack_from(data) != (
         VARIABLES_BYTES,
         b"_FVH",

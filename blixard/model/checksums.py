@@ -47,7 +47,10 @@ def is_url(text: str) -> bool:
 
 
 def list_url(text: str) -> str:
-    """Return the URL of a checksum list without the algorithm prefix of Ansible's get_url."""
+    """Return the URL of a checksum list, removing a prefix such as ``sha256:``.
+
+    Ansible's get_url module writes checksum URLs with that prefix.
+    """
     return re.sub(r"(?i)^sha\d+:", "", text)
 
 

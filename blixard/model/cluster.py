@@ -71,18 +71,18 @@ class MemberState(StrEnum):
     """A member's state as the leader sees it. Other nodes know only their own state."""
 
     JOINING = "joining"  # admitted, but not yet in the Raft configuration
-    CATCHING_UP = "catching_up"  # lacks more log entries than are in flight
+    CATCHING_UP = "catching_up"  # lags by more than the log entries that are being sent to it
     READY = "ready"
     UNREACHABLE = "unreachable"
-    UNKNOWN = "unknown"  # reported by a node that is not the leader; always for agent nodes
+    UNKNOWN = "unknown"  # the responding node is not the leader, or the member is an agent node
 
 
 class MemberClock(Value, frozen=True):
     """A member's clock skew.
 
-    `ahead_ms` is relative to the majority of voters or, if the voters disagree, to the responding
-    node. `wrong` is true if a majority of voters agree on a different time; a member with a wrong
-    clock accepts no changes.
+    `ahead_ms` is how far the clock is ahead of the majority of voters. If the voters disagree, the
+    reference is the clock of the responding node. `wrong` is true if a majority of voters agree on
+    a different time; a member with a wrong clock accepts no changes.
     """
 
     ahead_ms: int = 0

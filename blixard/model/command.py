@@ -6,10 +6,9 @@ Each command therefore carries its decision, its IDs and the time at which it wa
 A feature level is a version of the rules by which commands are applied. The cluster activates a
 level once every node supports it. Each ``..._LEVEL`` constant is the first level with one feature.
 
-A run permit is the exclusive right of one node to run a VM (a fencing token). A CPU baseline,
-``platform`` in field names, is the CPU model and machine type that all nodes support. The age of
-the state is the elapsed time as measured on monotonic clocks, which a wrong wall clock cannot
-distort.
+A run permit is the exclusive right of one node to run a VM (a fencing token). A CPU baseline is the
+CPU model and machine type that all nodes support; field names call it ``platform``. The age of the
+state is the elapsed time as measured on monotonic clocks, so a wrong wall clock cannot distort it.
 """
 
 from __future__ import annotations
@@ -66,12 +65,14 @@ Request results expire by the age of the state instead of by wall-clock time, an
 can be corrected.
 """
 IMAGE_NAMES_LEVEL = 8
-"""Feature level from which an image name is bound to one content while a VM refers to it."""
+"""Feature level from which an image's name cannot get other content while a VM refers to it."""
 SOURCE_LEVEL = 11
 """Feature level from which an image's record identifies its source file."""
 MENDING_LEVEL = 8
-"""Feature level from which only a node that has an image replica can report it as damaged, and the
-audit log records damage and repair.
+"""Feature level that restricts and audits reports of damaged image replicas.
+
+Only a node that has an image replica can report it as damaged. The audit log records damage and
+repair.
 """
 SAVED_LEVEL = 8
 """Feature level from which a VM's report shows that it is stopped with saved memory."""
@@ -84,8 +85,10 @@ POLICY_WORDS_LEVEL = 8
 QUIET_LEVEL = 8
 """Feature level from which error messages do not reveal other tenants' VM counts."""
 TELLING_LEVEL = 8
-"""Feature level from which the audit log records a resource's tenant, creations and deletions, and
-the new values of tokens, policies and quotas.
+"""Feature level from which audit records have more detail.
+
+The audit log records a resource's tenant, and whether the resource was created or deleted. It also
+records the new values of tokens, policies and quotas.
 """
 DEFAULT_QUOTA_LEVEL = 8
 """Feature level that adds a default quota for tenants without their own."""
@@ -94,8 +97,9 @@ TAKEN_LEVEL = 8
 PLATFORM_LEVEL = 9
 """Feature level from which VMs have a machine type and CPU that all nodes support."""
 TEAMS_LEVEL = 9
-"""Feature level that adds VM transfers between tenants, delegated tokens, and the tenants of
-changed tokens in the audit log.
+"""Feature level that adds delegated tokens and VM transfers between tenants.
+
+From this level on, the audit record of a changed token also names the token's tenants.
 """
 AUTOSTART_LEVEL = 9
 """Feature level that adds the autostart settings of VMs."""
@@ -112,12 +116,14 @@ CLONING_LEVEL = 11
 FORWARDS_LEVEL = 11
 """Feature level that adds port forwarding from a host to interfaces on network nat."""
 WITNESSES_LEVEL = 12
-"""Feature level from which image manifests may use BLAKE3, and an image's record lists the nodes
-that have confirmed its manifest.
+"""Feature level from which image manifests may use BLAKE3.
+
+From this level on, an image's record also lists the nodes that have confirmed its manifest.
 """
 INTEGRITY_LEVEL = 13
-"""Feature level from which the state records damaged disks, replicas and backups, and the leader
-enforces deadlines on operations.
+"""Feature level from which the state records damaged disks, replicas and backups.
+
+From this level on, the leader also enforces deadlines on operations.
 """
 REASONS_LEVEL = 14
 """Feature level from which a stored error has a `Reason`; see `blixard.state.legacy_messages`."""
@@ -161,8 +167,8 @@ class ChangeVm(Value, frozen=True, tag="change_vm"):
     `tenant` transfers the VM to another tenant, with its volumes and the images that no other VM
     needs: see :mod:`blixard.state.vm.tenant_transfer`. `platform` is the number of the CPU baseline
     to use from the next start, or 0 for none. `home` is the new home node, or '' for none. `again`
-    marks a restart after a host reboot. The VM was already running before the reboot, so no limit
-    prevents this start.
+    marks a restart after a host reboot. No capacity limit prevents such a restart, because the VM
+    was already running before the reboot.
     """
 
     uuid: str
@@ -216,8 +222,8 @@ class ReportVm(Value, frozen=True, tag="report_vm"):
 class PutImage(Value, frozen=True, tag="put_image"):
     """Records an image, or updates its metadata, replica nodes or tenant.
 
-    `owner` is the tenant that owned the image when the command was proposed, or the tenant of a new
-    image.
+    `owner` is the tenant that owned the image when the command was proposed. For a new image, it is
+    the tenant that will own the image.
     """
 
     image: ImageRecord
@@ -244,7 +250,10 @@ class RevokeToken(Value, frozen=True, tag="revoke_token"):
 
 
 class SealVm(Value, frozen=True, tag="seal_vm"):
-    """Encrypts user-data that a 0.1.0 log holds in clear text. Proposed by the VM's node."""
+    """Replaces a VM's clear-text user-data with its encrypted form. Proposed by the VM's node.
+
+    Only logs that version 0.1.0 wrote contain clear-text user-data.
+    """
 
     uuid: str
     user_data: Sealed
@@ -259,7 +268,9 @@ class ReportImage(Value, frozen=True, tag="report_image"):
 
 
 class NoteGuestAccess(Value, frozen=True, tag="note_guest_access"):
-    """Audits a command execution or file transfer in a guest before it happens. Changes no state.
+    """Records in the audit log that a guest is about to run a command or transfer a file.
+
+    Nothing else in the state changes.
 
     `subject` identifies the target, as in ``command=/bin/ls`` or ``path=/etc/motd``. It never
     contains arguments, input or file content.
@@ -287,7 +298,10 @@ class DeleteVmSnapshot(Value, frozen=True, tag="delete_vm_snapshot"):
 
 
 class RevertVm(Value, frozen=True, tag="revert_vm"):
-    """Requests that a VM at `expect_revision` revert to a snapshot and then be in `power`."""
+    """Requests that a VM at `expect_revision` revert to a snapshot.
+
+    `power` is the VM's desired power state after the revert.
+    """
 
     uuid: str
     expect_revision: int
@@ -357,8 +371,8 @@ class GiveAddresses(Value, frozen=True, tag="give_addresses"):
 class ReleaseVolumes(Value, frozen=True, tag="release_volumes"):
     """Reports that a VM has released its detached volumes. Proposed by the VM's node.
 
-    Neither the domain definition nor the running guest still has a disk that the VM's configuration
-    at `config_revision` lacks.
+    The VM's configuration at `config_revision` lists the disks that stay attached. All other disks
+    are gone from both the domain definition and the running guest.
     """
 
     uuid: str
@@ -419,9 +433,9 @@ class ChangeMember(Value, frozen=True, tag="change_member"):
 class RemoveMember(Value, frozen=True, tag="remove_member"):
     """Removes a learner from the cluster, and permanently rejects its member `id`.
 
-    `data_lost` accepts the loss of the VMs, volumes and images that only this node has. Without it,
-    a node that has any of them is not removed. `id` is 0 for a node that is no longer a member
-    because the cluster was recovered without it.
+    `data_lost` accepts the loss of the VMs, volumes and images that only this node has. Without
+    `data_lost`, a node that has any of them is not removed. `id` is 0 if the node is no longer a
+    member because a disaster recovery left it out.
     """
 
     name: str
@@ -504,7 +518,7 @@ class NoteSilence(Value, frozen=True, tag="note_silence"):
 
 
 class ReportClock(Value, frozen=True, tag="report_clock"):
-    """Reports whether the proposing node's clock differs from the clocks of most voters."""
+    """Reports whether the proposer's clock differs from the clocks of most voters."""
 
     wrong: bool
 
@@ -529,11 +543,12 @@ class BeginMigration(Value, frozen=True, tag="begin_migration"):
 class AdvanceOperation(Value, frozen=True, tag="advance_operation"):
     """Reports the progress of an operation that was in state `seen`. Proposed by a participant.
 
-    COMPLETING transfers the run permit, so the VM belongs to the target from then on. `arrived`, if
-    not None, sets whether the target has received the complete guest. `turn` is the operation's
-    transition counter when the command was proposed, by which a stale command is recognized.
-    `sends` means that the source is about to send the guest; a command with `sends` invalidates
-    earlier commands that are still in flight.
+    A change to COMPLETING transfers the run permit, so the VM belongs to the target from then on.
+    `arrived` says whether the target has received the complete guest; None keeps the stored value.
+
+    `turn` is the value that the operation's transition counter had when the command was proposed.
+    The command is stale if the counter has changed since. `sends` means that the source is about to
+    send the guest. A command with `sends` invalidates earlier commands that are still in flight.
     """
 
     id: str
@@ -564,9 +579,9 @@ class ResolveOperation(Value, frozen=True, tag="resolve_operation"):
 class ExpireOperation(Value, frozen=True, tag="expire_operation"):
     """Reports that a migration missed a deadline. Proposed by the leader.
 
-    `seen` and `turn` are the operation's state and transition counter when the deadline passed. If
-    `cancelled` is true, the deadline was for confirming a cancellation, so the migration counts as
-    cancelled instead of failed.
+    `seen` and `turn` are the operation's state and transition counter when the deadline passed.
+    `cancelled` is true if the migration missed the deadline for confirming a cancellation. The
+    migration then counts as cancelled instead of failed.
     """
 
     id: str
@@ -612,8 +627,8 @@ class BeginPlan(Value, frozen=True, tag="begin_plan"):
     """Starts a plan: a drain, return or rebalance of several VMs, which the leader drives.
 
     A drain also cordons its node. The command is rejected if another plan is in progress.
-    `uncordon` uncordons the target in the same command, so that no other caller can migrate a VM
-    there in between.
+    `uncordon` uncordons the target node in the same command. With two commands, another caller
+    could migrate a VM to that node before the plan starts.
     """
 
     operation: OperationRecord
@@ -721,7 +736,7 @@ class Command(Value, frozen=True):
 
     `age_ms` is the current age of the state, and `seen_age_ms` is the age of the state on which the
     decision was based. `address` is the caller's IP address. These three fields stay UNSET at older
-    feature levels, whose members cannot decode them.
+    feature levels, because members that run an older version cannot decode them.
 
     `memo` is data that is stored with the result, so that a retried request gets the same reply.
     """
@@ -758,6 +773,6 @@ def encode(command: Command) -> bytes:
 def decode(data: bytes) -> Command:
     """Decode a log entry.
 
-    :raises msgspec.DecodeError: if neither this version nor an older one wrote the bytes.
+    :raises msgspec.DecodeError: if the bytes are not a command of this or an older version.
     """
     return _decoder.decode(data)

@@ -8,7 +8,7 @@ from blixard.model.base import Value
 class DiskDamageRecord(Value, frozen=True):
     """One damaged disk: the volume of that name, or the root disk if `volume` is ''.
 
-    `problem` is the predicate of a sentence about the disk, such as "has a damaged header".
+    `problem` is the text that follows the disk's name in a message, such as "has a damaged header".
     """
 
     volume: str

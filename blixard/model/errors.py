@@ -29,7 +29,7 @@ class Code(StrEnum):
 
 
 class Reason(StrEnum):
-    """The cause of an error whose code and field do not identify it.
+    """The specific cause of an error, for cases in which the code and the field are not enough.
 
     A value never changes its meaning. Later versions add values, so expect unknown ones.
     """

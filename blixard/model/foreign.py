@@ -10,8 +10,8 @@ class ForeignDomain(Value, frozen=True):
 
     `macs` are the addresses of its interfaces, in order. `disk_paths` are its disks; the first is
     the boot disk, `disk_path`. `problem` explains why the domain cannot be adopted (copied into a
-    new VM), and is empty if it can. `left_over` means that the node defined the domain for a VM
-    that the cluster no longer has, so the domain can also be discarded.
+    new VM), and is empty if it can. `left_over` means that this node created the domain for a VM,
+    but the cluster no longer has that VM. Such a domain can be discarded as well as adopted.
     """
 
     name: str = ""

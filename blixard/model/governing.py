@@ -65,8 +65,8 @@ class QuotaRecord(Value, frozen=True):
 class TenantQuota(Value, frozen=True):
     """A tenant's limits and current usage. If `own` is false, the limits are the default quota.
 
-    `backup_used` is None in three cases: the tenant has no backup limit, the value is part of the
-    reply to a change, or a backup store does not respond.
+    `backup_used` is None if the tenant has no backup limit, or if a backup store does not respond.
+    It is also None in the reply to a request that changes the quota.
     """
 
     tenant: str = ""

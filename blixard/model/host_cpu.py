@@ -12,9 +12,9 @@ class HostCpu(Value, frozen=True):
     are available features that the model lacks, and `missing` are features of the model that are
     unavailable. `models` are the model names that the node's libvirt knows. All lists are sorted.
 
-    `signature` is the processor's family, model and stepping, which guests that use the host CPU
-    see; '' under emulation. `address_bits` is the physical address width, which limits guest
-    memory; 0 if QEMU determines it.
+    `signature` is the processor's family, model and stepping; '' under emulation. A guest sees the
+    signature if it uses the host's CPU. `address_bits` is the physical address width, which limits
+    guest memory; 0 if QEMU determines it.
     """
 
     vendor: str
@@ -28,7 +28,7 @@ class HostCpu(Value, frozen=True):
 
 
 class HostOffer(Value, frozen=True):
-    """A host's capabilities: its guest CPU, and its QEMU's versioned machine types (`machines`)."""
+    """The CPU and the versioned QEMU machine types (`machines`) that a host offers to guests."""
 
     machines: tuple[str, ...]
     cpu: HostCpu

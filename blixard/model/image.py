@@ -7,7 +7,7 @@ from enum import StrEnum
 from blixard.model.base import Value
 
 RESUMED_BYTES_MIN = 4 << 20
-"""An interrupted import that has received fewer bytes restarts instead of resuming."""
+"""An interrupted import resumes only if it has received this many bytes. Otherwise it restarts."""
 
 
 class ImageFormat(StrEnum):
@@ -43,9 +43,10 @@ class ImageRules(Value, frozen=True):
     """The cluster's default rules for image replicas.
 
     `replicas` is the number of replicas per image. `predict` prefetches images that a node is
-    likely to need. A replica that no VM or placement requires is evicted after `unused_days`
-    without a VM start, or when `versions` newer versions are present; 0 disables that rule.
-    Regardless of these rules, an unneeded replica is evicted when the image store is full.
+    likely to need. A replica is unneeded if no VM or placement requires it. An unneeded replica is
+    evicted after `unused_days` without a VM start. It is also evicted when the number of newer
+    versions reaches `versions`. In both fields, 0 disables the rule. Regardless of these rules, an
+    unneeded replica is evicted when the image store is full.
     """
 
     replicas: int = 1
@@ -55,7 +56,9 @@ class ImageRules(Value, frozen=True):
 
 
 class SourceFile(Value, frozen=True):
-    """The file that an image was imported from, if the image's SHA-256 does not fully identify it.
+    """The file that an image was imported from.
+
+    The file is recorded only if the image's own SHA-256 does not fully identify it.
 
     `form` names the container formats, such as ``vmdk in tar``; '' if the file is the image itself.
     `sha512` is set if it was verified.

@@ -18,7 +18,7 @@ class MemberRole(StrEnum):
 
 
 VOTERS_MAX = 7
-"""Each further voter slows every change, and seven already tolerate three failures."""
+"""Maximum number of voters. Seven tolerate three failures, and more would slow every change."""
 MEMBER_ID_MAX = 2**53 - 1
 """The largest member ID. JSON parsers lose precision on larger integers."""
 
@@ -27,7 +27,7 @@ class MemberRecord(Value, frozen=True):
     """A node that belongs to the cluster.
 
     `id` is its Raft ID, from 1 to 2**53 - 1, generated when it joined and never reused. `role` is
-    the desired role, to which the leader reconciles the Raft configuration. `address` is the
+    the desired role, and the leader changes the Raft configuration to match it. `address` is the
     ``HOST:PORT`` at which other members reach it.
     """
 

@@ -1,7 +1,8 @@
 """Rewrites JSON requests into the form used before 0.4.0, if their newer fields are empty.
 
 During a rolling upgrade, a new client may call an old daemon, which rejects unknown fields. Also, a
-request that is retried at a leader of the other version must still compare as the same request.
+retry may reach a leader that runs the other version. That leader must recognize the retry as the
+same request.
 """
 
 from __future__ import annotations
@@ -31,7 +32,10 @@ _EMPTY_REQUEST_SUFFIXES = (
     b',"tenant":""}',
     b',"tenants":[],"certificate_request":""}',
 )
-"""Suffixes of requests whose newer fields, which come last, are empty. Newest first."""
+"""The endings of encoded requests whose newer fields are empty, newest first.
+
+Newer fields are always encoded last.
+"""
 _EMPTY_SPEC_SUFFIXES = (
     b',"quiesce_replicas":"never","quiesce_backups":"auto"}',
     b',"protect":{"copies":0,"every_seconds":0}}',
@@ -41,8 +45,9 @@ _EMPTY_SPEC_SUFFIXES = (
     b'"node_labels":{}}}',
     b',"autostart":"previous","autostart_order":0,"autostart_delay_seconds":0}',
 )
-"""Suffixes of a VM spec whose newer fields are empty, newest first. They cannot occur inside a
-string value, because quotes are escaped there.
+"""The endings of an encoded VM spec whose newer fields are empty, newest first.
+
+These byte sequences cannot occur inside a string value, because JSON escapes quotes in strings.
 """
 
 

@@ -81,12 +81,14 @@ class StepState(StrEnum):
 
 
 class StepRecord(Value, frozen=True):
-    """A plan's step for one VM. `vm` is its UUID; `reason` explains the target, or why it has none.
+    """A plan's step for one VM.
+
+    `vm` is the VM's UUID. `reason` explains why the target was chosen, or why there is no target.
 
     `operation` is the VM's migration; UNSET if none has started. `attempts` counts failed attempts.
-    `barred` are the nodes that authorization policies forbid as targets, recorded in case the step
-    needs another target. `bytes` is the amount to copy as estimated at planning time; UNSET if
-    unknown.
+    `barred` are the nodes that authorization policies forbid as targets. They are stored because
+    the step may need another target later. `bytes` is the amount to copy as estimated at planning
+    time; UNSET if unknown.
     """
 
     vm: str
@@ -107,7 +109,7 @@ class StepRecord(Value, frozen=True):
 
 
 class PlanRecord(Value, frozen=True):
-    """The ordered steps of an operation on several VMs, of which `at_once` run concurrently.
+    """The ordered steps of an operation on several VMs. Up to `at_once` steps run concurrently.
 
     `deadline_age_ms` is the deadline; 0 for none. It is expressed as an age of the cluster state
     (elapsed monotonic time), so that a wrong wall clock does not affect it. `force` overrides
@@ -136,14 +138,15 @@ class Progress(Value, frozen=True):
 class OperationRecord(Value, frozen=True):
     """An operation in the replicated state.
 
-    Without a `plan`, it migrates one VM from `source`, which drives it, to `target`. With a `plan`,
-    the leader drives it for several VMs: `source` is the drained node, and `target` is the node to
-    which VMs return. `part_of` is the parent operation of a migration.
+    Without a `plan`, the operation migrates one VM from `source` to `target`, and the source node
+    drives it. With a `plan`, the operation covers several VMs, and the leader drives it. In that
+    case, `source` is the drained node, and `target` is the node to which VMs return. `part_of` is
+    the parent operation of a migration.
 
-    `vm` is the VM's UUID. `name` is the VM's name and `epoch` is the source's run permit epoch,
-    both from when the operation started. `notes` list the migration's consequences and the
-    overridden checks. `volumes` are the UUIDs of the volumes that migrate with the VM. `attempts`
-    counts the attempts that failed with a transient error.
+    `vm` is the VM's UUID. `name` is the VM's name, and `epoch` is the epoch of the source's run
+    permit. Both are recorded when the operation starts. `notes` list the migration's consequences
+    and the overridden checks. `volumes` are the UUIDs of the volumes that migrate with the VM.
+    `attempts` counts the attempts that failed with a transient error.
 
     `sending` means that the source has begun to send the guest, which may now be on either node.
     `arrived` means that the target has the complete guest, but does not know whether it may resume
@@ -154,8 +157,8 @@ class OperationRecord(Value, frozen=True):
     stale, even if the operation is in the same state again. UNSET means false or none.
 
     From feature level 13 (INTEGRITY_LEVEL) on, `sent_at_ms` is when the source last began to send.
-    `overdue` is the deadline that a migration has missed at a point where the leader could not end
-    it.
+    `overdue` describes a missed deadline. It is set if the leader could not end the migration when
+    the deadline passed.
     """
 
     id: str

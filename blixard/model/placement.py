@@ -21,10 +21,10 @@ class Strategy(StrEnum):
 class PlacementRules(Value, frozen=True):
     """The cluster's overcommit limits and placement strategy.
 
-    `memory_per_mille` limits guest memory relative to a node's memory minus `host_memory_mib`,
-    which is reserved for the host. `cpus_per_mille` limits virtual CPUs relative to physical CPUs.
-    `free_disk_per_mille` is the share of the disk that must stay free. If `enforced` is true, a
-    request that exceeds a limit is rejected; otherwise it causes a warning.
+    `host_memory_mib` is reserved for the host on each node. `memory_per_mille` limits guest memory
+    relative to the rest of the node's memory. `cpus_per_mille` limits virtual CPUs relative to
+    physical CPUs. `free_disk_per_mille` is the share of the disk that must stay free. If `enforced`
+    is true, a request that exceeds a limit is rejected; otherwise it causes a warning.
     """
 
     strategy: Strategy = Strategy.MOST_FREE
@@ -67,8 +67,8 @@ class RoomRecord(Value, frozen=True):
     """A node's disk capacity: the last reported size and free space for VMs and images.
 
     `replica_disk` is the size and the free space in MiB of the file system that holds the node's VM
-    replicas. It is UNSET if the replicas share the file system of the data directory, and before
-    feature level 13.
+    replicas. It is UNSET if the replicas are on the same file system as the data directory. It is
+    always UNSET before feature level 13.
     """
 
     node: str
@@ -82,7 +82,7 @@ class CordonRecord(Value, frozen=True):
 
     `stopped` are the UUIDs of the VMs that were shut down because they could not migrate; they
     restart when the node returns. `operation` is the drain that cordoned the node; UNSET if an
-    operator did.
+    operator cordoned the node directly.
     """
 
     node: str

@@ -51,7 +51,8 @@ class Platform(Value, frozen=True):
     created.
 
     `nic_boot_rom` is NO_BOOT_ROM if network interfaces have no boot ROM. It is UNSET in baselines
-    created before feature level 13, whose interfaces have the ROM of the host's distribution.
+    created before feature level 13. With such a baseline, interfaces have the ROM that the host's
+    distribution provides.
     """
 
     number: int = 0

@@ -11,5 +11,5 @@ FIELDS = ("quiesce_replicas", "quiesce_backups")
 class Quiesce(StrEnum):
     """Whether the guest agent freezes a VM's file systems before its disks are read."""
 
-    AUTO = "auto"  # if the guest agent answers, and its last freeze was neither slow nor failed
+    AUTO = "auto"  # if the guest agent responds, unless its last freeze was slow or failed
     NEVER = "never"

@@ -23,7 +23,7 @@ from blixard.model.vm import BUILT_IN_NETWORKS, Power, PowerAction, VmSpec, VmSt
 from blixard.model.vm_recovery import RecoveryRecord
 
 LAUNCHES_FORGOTTEN_MS = 14 * 86_400_000
-"""Time without a guest start after which the count in a LaunchRecord restarts."""
+"""The count in a LaunchRecord restarts if no guest has started for this long."""
 
 
 class VmReport(Value, frozen=True):
@@ -34,10 +34,10 @@ class VmReport(Value, frozen=True):
     which the running guest was started, or 0 if it is stopped. `console_offset` is the size in
     bytes of the serial log when the guest last started.
 
-    `agent_connected` is UNSET without a guest agent, so that older reports keep their encoding.
-    `vcpus` and `memory_mib` are the running guest's values; UNSET if unknown. `saved` is True if
-    the VM is stopped and its next start resumes from saved memory; it is UNSET otherwise, and
-    before SAVED_LEVEL.
+    `agent_connected` is UNSET if there is no guest agent. UNSET fields are not encoded, so older
+    reports keep their encoding. `vcpus` and `memory_mib` are the running guest's values; UNSET if
+    unknown. `saved` is True if the VM is stopped and its next start resumes from saved memory; it
+    is UNSET otherwise, and before SAVED_LEVEL.
 
     `machine` is the running guest's versioned machine type, and `platform` is the CPU baseline that
     it started with. Both are UNSET if unknown or absent, and before PLATFORM_LEVEL.
@@ -72,8 +72,9 @@ class Restoring(Value, frozen=True):
     """A pending restore from `backup` in `store`. The files are staged on the node under `id`.
 
     `revision` is the revision of the VM being replaced; 0 for a new VM. `volumes` are the UUIDs of
-    that VM's volumes that are replaced. `host_is_off` is True if that VM is on another node, whose
-    host an operator has confirmed to be off; it is UNSET otherwise, and before INTEGRITY_LEVEL.
+    that VM's volumes that are replaced. `host_is_off` is True if that VM is on another node, and an
+    operator has confirmed that this other host is off. It is UNSET otherwise, and always before
+    INTEGRITY_LEVEL.
     """
 
     id: str
@@ -89,16 +90,17 @@ class VmRecord(Value, frozen=True):
 
     `revision` counts all changes by callers, `config_revision` counts changes to the domain
     definition, and `power_generation` counts power requests. A power request is carried out once: a
-    guest that later powers itself off stays off. A restart is two requests, off and then on, so
-    that a crash in between does not repeat it.
+    guest that later powers itself off stays off. A restart is two requests, off and then on. If the
+    node crashes between the two, it therefore does not repeat the restart.
 
-    `action` refines a request to run. Optional fields are UNSET instead of None because unset
-    fields are not encoded, so the state snapshot of an older log keeps its encoding.
+    `action` says how a request to run is carried out, if it is not a plain start. Optional fields
+    default to UNSET instead of None. UNSET fields are not encoded, so the state snapshot of an
+    older log keeps its encoding.
 
     `reboot_revision` is the newest config revision that needs a guest start to take effect; UNSET
     if it equals `config_revision`.
 
-    `revert` is the snapshot to which the action REVERT returns. It has no meaning once a newer
+    `revert` names the snapshot to restore if `action` is REVERT. It has no meaning once a newer
     power request exists. Like a restart, a revert is two requests; the second begins once the
     completed revert is recorded in the libvirt domain.
 
@@ -106,21 +108,23 @@ class VmRecord(Value, frozen=True):
     names volumes that were removed from the spec but that the guest may still hold; no other VM can
     attach them until the node reports their release. All three are UNSET when empty.
 
-    The user-data is in `sealed_user_data` (UNSET if there is none, so that states without secrets
-    keep their encoding and digest), and `spec.user_data` is empty. Only logs of 0.1.0 have
-    user-data in the spec; the VM's node encrypts it at the next start.
+    The encrypted user-data is in `sealed_user_data`, and `spec.user_data` is empty. Without
+    user-data, `sealed_user_data` is UNSET, so that states without secrets keep their encoding and
+    digest. Only logs of 0.1.0 have user-data in the spec; the VM's node encrypts it at the next
+    start.
 
     `clone_of` is the UUID of the VM whose disk is being copied, and `cloning` has the details (from
     CLONING_LEVEL on). Both are UNSET once the copy is complete. `restoring` is set only while the
     VM waits for its files from a backup.
 
     `platform` is the number of the CPU baseline that the guest gets at a start. If it is UNSET, the
-    guest gets the host's CPU, and the default machine type of the host's QEMU at definition time.
+    guest gets the host's CPU. Its machine type is then QEMU's default at the time when the domain
+    is defined.
 
     `epoch` counts how often the run permit has moved to another node; UNSET if it never has.
     `moving` is the ID of the migration that controls the VM; the node's worker leaves the VM
-    untouched until the operation ends. `home` is the node that the VM was explicitly placed on, and
-    returns to; UNSET if it has none.
+    untouched until the operation ends. `home` is the node on which the VM was explicitly placed,
+    and to which it returns after a drain; UNSET if there is none.
 
     `standbys` are the VM's replicas on other nodes, and `recovery` is its last failover; each is
     UNSET if there is none.
@@ -207,12 +211,12 @@ class VmRecord(Value, frozen=True):
 
     @property
     def reboot_required(self) -> bool:
-        """Whether the running guest was started before a change that needs a start."""
+        """Whether the running guest must be restarted for a change to take effect."""
         return 0 < self.report.boot_revision < self.needs_boot_of
 
     @property
     def needs_boot_of(self) -> int:
-        """The config revision that a guest must have been started from to be up to date."""
+        """The oldest config revision that a running guest may use without needing a restart."""
         needed = self.reboot_revision
         return self.config_revision if isinstance(needed, UnsetType) else needed
 
@@ -247,7 +251,7 @@ class VmRecord(Value, frozen=True):
 
     @property
     def rest(self) -> str:
-        """A version token for a VM at rest; '' unless the VM is stopped or failed.
+        """A token that identifies the state of a stopped or failed VM; '' for any other VM.
 
         The token stays the same while the VM stays stopped and unchanged. Equal tokens therefore
         show that the guest has not run in between.
@@ -289,12 +293,12 @@ class ImageRecord(Value, frozen=True):
     """An image: a name and version that are permanently bound to `sha256`. Metadata may change.
 
     `holders` are the nodes that store the image. `damaged` names the holders whose replica is
-    damaged or missing; UNSET if there are none, so that states without damage keep their encoding.
-    `manifest` is the digest of the image's manifest (the list of its chunk hashes); it is UNSET
-    until a holder reports it, and never changes afterwards. `placing` is the requested placement;
-    UNSET if there is none. `source` is UNSET if the image is the imported file itself and no other
-    hash is known. `witnesses` are the first nodes that confirmed `manifest` against their own
-    replica: see `blixard.state.images.witnesses`.
+    damaged or missing. It is UNSET if there are none, so that states without damage keep their
+    encoding. `manifest` is the digest of the image's manifest (the list of its chunk hashes); it is
+    UNSET until a holder reports it, and never changes afterwards. `placing` is the requested
+    placement; UNSET if there is none. `source` is UNSET if the image is the imported file itself
+    and no other hash is known. `witnesses` are the first nodes that confirmed `manifest` against
+    their own replica: see `blixard.state.images.witnesses`.
     """
 
     name: str
@@ -311,7 +315,8 @@ class ImageRecord(Value, frozen=True):
     manifest: str | UnsetType = UNSET
     placing: Placing | UnsetType = UNSET
     source: SourceFile | UnsetType = UNSET
-    # This is the 15th field. A 16th would change the MessagePack header of every record.
+    # This is the 15th field, and no more fit. MessagePack uses a longer header for 16 fields, so
+    # another field would change the encoding of every record.
     witnesses: tuple[str, ...] | UnsetType = UNSET
 
     @property
@@ -346,9 +351,9 @@ class ImageRecord(Value, frozen=True):
 
 
 class LaunchRecord(Value, frozen=True):
-    """How often guests were started on a node from any version of an image.
+    """The number of guest starts on one node from one image, counting all its versions.
 
-    `count` is the number of starts since the last gap of at least `LAUNCHES_FORGOTTEN_MS`.
+    `count` restarts if no guest has started for `LAUNCHES_FORGOTTEN_MS`.
     """
 
     image: str
@@ -370,8 +375,9 @@ class NodeRecord(Value, frozen=True):
     if the node neither serves nor fetches images; otherwise UNSET. `silent_since_ms` is when the
     leader recorded the node as unreachable; UNSET while it is reachable. `offer` is the CPU and the
     machine types that it can provide; UNSET if unknown, and before PLATFORM_LEVEL. `nat_subnet` is
-    the IPv4 subnet of its network nat. `mtus` is the MTU of each of the `networks` whose bridge
-    existed when the node started. Both are UNSET before ADDRESSES_LEVEL.
+    the IPv4 subnet of its network nat. `mtus` maps each of the `networks` to its MTU, if the
+    network's bridge existed when the node started. `nat_subnet` and `mtus` are UNSET before
+    ADDRESSES_LEVEL.
     """
 
     name: str

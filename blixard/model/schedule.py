@@ -24,8 +24,9 @@ MESSAGE_MAX = 1000
 class Retention(Value, frozen=True):
     """Which backups of each VM to keep.
 
-    Keeps the `last` backups, plus the newest backup of each of the given number of days, weeks and
-    months that have backups. If all fields are 0, every backup is kept.
+    `last` is the number of most recent backups to keep. `daily` is the number of days for which the
+    newest backup of the day is kept. Only days that have a backup count. `weekly` and `monthly`
+    work in the same way. If all fields are 0, every backup is kept.
     """
 
     last: int = 0
@@ -37,9 +38,10 @@ class Retention(Value, frozen=True):
 class BackupScheduleSpec(Value, frozen=True):
     """Which VMs are backed up, to which store, and when.
 
-    VMs are selected by name (`vms`), by having all `labels`, or with `all_vms`. Backups are due
-    `every_seconds`, or `at` times of day (``HH:MM``) on `weekdays` (``mon``; empty means daily).
-    `time_zone` applies to these times, and to the day boundaries of `keep`.
+    A schedule selects the VMs named in `vms`, the VMs that have all the `labels`, or every VM
+    (`all_vms`). Backups are due either at intervals of `every_seconds`, or at the times of day in
+    `at` (``HH:MM``). `weekdays` restricts those times to certain days, such as ``mon``; empty means
+    daily. `time_zone` applies to these times, and to the day boundaries of `keep`.
     """
 
     name: str = ""
@@ -121,7 +123,7 @@ class RunState(StrEnum):
 class ScheduledVm(Value, frozen=True):
     """The status of a schedule for one VM.
 
-    `due_at_ms` is the past or future due time that has no backup yet. `retry_at_ms` is when a
+    `due_at_ms` is when the next backup is due, which may be in the past. `retry_at_ms` is when a
     failed backup is retried. `backup` is the newest backup that the schedule took.
     """
 

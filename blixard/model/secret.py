@@ -10,8 +10,9 @@ class Sealed(Value, frozen=True):
 
     `box` is the text encrypted with its own data key. `wrapped_key` is that data key encrypted with
     the cluster key `key_id`. Both are a 12-byte nonce followed by the AES-256-GCM output.
-    `fingerprint` (hex) is the text's HMAC-SHA-256 under a separate cluster key: equal texts have
-    equal fingerprints, but a guess cannot be checked without that key.
+    `fingerprint` (hex) is the text's HMAC-SHA-256 under a separate cluster key. Equal texts have
+    equal fingerprints. Without that key, the fingerprint cannot be used to check a guess of the
+    text.
     """
 
     key_id: str

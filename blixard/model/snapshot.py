@@ -16,16 +16,16 @@ DESCRIPTION_MAX = 1024  # bytes
 class SnapshotRecord(Value, frozen=True):
     """A VM snapshot in the replicated state. Times are Unix ms, and sizes are bytes.
 
-    The snapshot is taken after power request `after` was carried out or abandoned, and before any
-    later request, so that it captures the VM as it was when requested. `created_at_ms` is the
-    request time until the snapshot is ready, then the time at which the hypervisor took it.
-    `boot_revision` is the config revision from which the saved guest was started; 0 if the VM was
-    stopped.
+    `after` is the number of the VM's newest power request when the snapshot was requested. The node
+    takes the snapshot once that request is carried out or abandoned, and before any later request.
+    The snapshot therefore captures the VM as the caller expected it. `created_at_ms` is the request
+    time until the snapshot is ready, then the time at which the hypervisor took it. `boot_revision`
+    is the config revision from which the saved guest was started; 0 if the VM was stopped.
 
     `disc` (name and version) and `disc_sha256` identify the image in the CD-ROM drive; UNSET if the
     drive is empty. A revert that restores the guest's memory needs that image too. `drivers` is the
-    same pair for the second drive. `vcpus` and `memory_mib` are the saved guest's values; UNSET
-    without memory, and before feature level 8 (TAKEN_LEVEL).
+    same pair for the second drive. `vcpus` and `memory_mib` are the saved guest's values; UNSET if
+    the snapshot includes no memory, and before feature level 8 (TAKEN_LEVEL).
     """
 
     name: str
@@ -42,7 +42,8 @@ class SnapshotRecord(Value, frozen=True):
     disc_sha256: str | UnsetType = UNSET
     vcpus: int | UnsetType = UNSET
     memory_mib: int | UnsetType = UNSET
-    # No more fields fit: a 16th would change the MessagePack header of every record.
+    # No more fields fit. MessagePack uses a longer header for 16 fields, so another field would
+    # change the encoding of every record.
     drivers: tuple[str, str] | UnsetType = UNSET
 
     @property

@@ -67,8 +67,9 @@ class Protection(Value, frozen=True):
 class StandbyRecord(Value, frozen=True):
     """A VM's replica on one node, as last reported by the VM's own node.
 
-    The replica node may already have a newer checkpoint, but never an older one. `checkpoint` is ''
-    until the replica is complete; until then `size_bytes` is the expected size.
+    The node that holds the replica may already have a newer checkpoint than this record lists, but
+    never an older checkpoint. `checkpoint` is '' until the replica is complete; until then
+    `size_bytes` is the expected size.
 
     :param epoch: the epoch of the run permit under which the checkpoint was taken.
     :param volumes: the sorted UUIDs of the volumes in the replica.
@@ -109,7 +110,7 @@ class ReportStandbys(Value, frozen=True, tag="report_standbys"):
 
 
 class LoseStandby(Value, frozen=True, tag="lose_standby"):
-    """Reports that a node does not have the replica at `checkpoint` that the state lists for it."""
+    """Reports that a node lacks the replica at `checkpoint`, although the state lists it."""
 
     uuid: str
     node: str

@@ -36,7 +36,8 @@ def is_guests(subnet: str, address: str) -> bool:
 def in_turn(subnet: str, mac: str) -> Iterator[str]:
     """Yield all guest addresses, in the order in which dnsmasq tries them for this MAC.
 
-    A guest created before the cluster assigned addresses thus keeps the address that it had.
+    Before the cluster assigned addresses, dnsmasq chose them. Using the same order lets a guest
+    from that time keep its address.
     """
     start = int(IPv4Address(guests(subnet)[0]))
     count = room(subnet)
@@ -46,7 +47,7 @@ def in_turn(subnet: str, mac: str) -> Iterator[str]:
 
 
 def _sdbm(data: bytes) -> int:
-    """Return the 32-bit sdbm hash, which dnsmasq computes of a MAC address."""
+    """Return the 32-bit sdbm hash, which dnsmasq applies to a MAC address."""
     value = 0
     for byte in data:
         value = (byte + (value << 6) + (value << 16) - value) & _UINT32_MASK

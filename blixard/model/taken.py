@@ -1,4 +1,4 @@
-"""Computes the CPU and memory that a VM counts against a host's capacity and a quota."""
+"""Computes a VM's CPU and memory usage, for host capacity checks and for quotas."""
 
 from __future__ import annotations
 
@@ -22,9 +22,10 @@ class Taken(NamedTuple):
 
 
 def taken(vm: VmRecord, *, revert_to: str = "") -> Taken:
-    """Return the vCPUs and memory that a VM counts as using.
+    """Return the vCPUs and memory that are accounted to a VM.
 
-    Each is the maximum over the VM's spec, its running guest, and the target of a pending revert.
+    Each amount is the largest of three values: the value in the VM's spec, in its running guest,
+    and in the snapshot of a pending revert.
 
     A running guest keeps the resources that it started with until it restarts, even if the spec
     shrinks. A revert restores the resources that the guest had when the snapshot was taken.

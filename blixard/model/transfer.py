@@ -19,7 +19,7 @@ class TransferPhase(StrEnum):
     """The phase of a transfer."""
 
     WAITING = "waiting"  # queued, or no source node is available
-    COPYING = "copying"  # copying chunks that other images on this node contain
+    COPYING = "copying"  # copying chunks locally from other images on this node
     FETCHING = "fetching"
     VERIFYING = "verifying"  # rereading the complete file
     DONE = "done"

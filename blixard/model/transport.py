@@ -69,8 +69,9 @@ class TransportLink(Value, frozen=True):
 class TransportUse(Value, frozen=True):
     """Call statistics for one transport and service group since the daemon started.
 
-    `fallbacks` counts calls taken over from the preferred transport, and `errors` counts calls lost
-    in transport. `answer_us` is the mean time to the start of a reply; 0 if no call was timed.
+    `fallbacks` counts the calls that used this transport because the preferred transport failed.
+    `errors` counts the calls that were lost in transit. `answer_us` is the mean time to the start
+    of a reply; 0 if no call was timed.
     """
 
     transport: TransportKind = TransportKind.GRPC

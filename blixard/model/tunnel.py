@@ -1,4 +1,4 @@
-"""Defines the offer with which a migration's target admits the source's tunnel.
+"""Defines the offer that tells a migration's source how to open a tunnel to the target.
 
 The tunnel is the TLS connection that carries a migration's data between the two nodes.
 """

@@ -239,7 +239,9 @@ def _check_networks(value: tuple[str, ...], field: str) -> None:
 
 
 def tenant(value: str, field: str = "tenant", *, shared: bool = False) -> None:
-    """Check that a tenant name is a DNS label (RFC 1123). The shared tenant requires `shared`.
+    """Check that a tenant name is a DNS label (RFC 1123).
+
+    The name of the shared tenant is accepted only if `shared` is true.
 
     :raises BlixardError: INVALID_ARGUMENT.
     """
@@ -363,7 +365,11 @@ def seconds(value: float, field: str, *, maximum: int) -> None:
 
 
 def _string_rule(check: Callable[[Any, str], object], pattern: str, *, exclusion: str = "") -> Rule:
-    """Return the rule for a required string. `pattern` must mean the same in ECMA 262."""
+    """Return the rule for a required string.
+
+    `pattern` is copied into JSON Schema, so it must have the same meaning in JavaScript (ECMA 262)
+    as in Python.
+    """
     return Rule(check, {"pattern": f"^{exclusion}(?:{pattern})$"}, required=True)
 
 

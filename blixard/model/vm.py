@@ -89,9 +89,9 @@ _S = VmState
 _SETTLED = frozenset({_S.RUNNING, _S.PAUSED, _S.STOPPED, _S.FAILED, _S.UNKNOWN, _S.DELETING})
 
 TRANSITIONS: dict[VmState, frozenset[VmState]] = {
-    # Guests change state outside Blixard (power button, crash, virsh), so every state that a
-    # hypervisor can report is reachable from every other settled state. The table excludes
-    # returning to CREATING, leaving DELETING, and migrating a guest that is not running.
+    # Guests change state outside Blixard (power button, crash, virsh), so any state that a
+    # hypervisor can report may follow any other. The table excludes returning to CREATING, leaving
+    # DELETING, and migrating a guest that is not running.
     _S.CREATING: _SETTLED | {_S.STARTING},
     _S.STARTING: _SETTLED | {_S.STOPPING},
     _S.RUNNING: _SETTLED | {_S.STOPPING, _S.STARTING, _S.MIGRATING},
@@ -126,8 +126,8 @@ class NicSpec(Value, frozen=True):
 
     `address` is the interface's address on the built-in network nat. In a request, UNSET means any
     address. In a record, UNSET means that the node's DHCP server chooses, as it did before feature
-    level 9. In a record, '' means that the VM came from a node where it had a different address, so
-    its current node must assign a new address.
+    level 9. In a record, '' means that the VM has moved from another node and cannot keep its
+    address. Its current node must then assign a new address.
 
     `forwards` are the host ports that are forwarded to the interface on network nat; UNSET if there
     are none.
@@ -205,7 +205,10 @@ class VmSpec(Value, frozen=True):
 
     @property
     def most_memory_mib(self) -> int:
-        """The maximum memory that the guest can have without a restart; the host must fit it."""
+        """The maximum memory that the guest can have without a restart.
+
+        The host must have this much memory.
+        """
         return self.max_memory_mib or self.memory_mib
 
 
@@ -264,11 +267,12 @@ class VmSnapshot(Value, frozen=True):
 class Vm(Value, frozen=True):
     """The public view of a VM, with secrets replaced by their fingerprints.
 
-    `user_data_sha256` is an HMAC-SHA-256 (hex) under a cluster key: equal texts have equal values
-    within the cluster, but a guess cannot be checked without that key. `reverting_to` is the
-    snapshot of a pending revert, if any. `platform` is the number of the CPU baseline that the
-    guest gets at a start; 0 for the host's CPU. `home` is the node that the VM was explicitly
-    placed on, and returns to; '' if it has none.
+    `user_data_sha256` is an HMAC-SHA-256 (hex) of the user-data under a cluster key. Equal texts
+    have equal values within the cluster. Without that key, the value cannot be used to check a
+    guess of the text. `reverting_to` is the snapshot of a pending revert, if any. `platform` is the
+    number of the CPU baseline that the guest gets at a start; 0 for the host's CPU. `home` is the
+    node on which the VM was explicitly placed, and to which it returns after a drain; '' if there
+    is none.
     """
 
     uuid: str = ""

@@ -1,4 +1,6 @@
-"""Defines the VM archive format: an uncompressed tar file for ``tar`` and ``sha256sum -c``.
+"""Defines the VM archive format: an uncompressed tar file.
+
+``tar`` can unpack an archive, and ``sha256sum -c`` can verify its files.
 
 An archive has exactly three regular files, in this order:
 

@@ -37,7 +37,7 @@ class VmBackup(Value, frozen=True):
 
     `damage` explains why the backup cannot be restored. It is set only in lists, and only if damage
     is known. It must stay UNSET in the manifest that the backup store keeps, because version 0.10.0
-    rejects unknown fields there.
+    rejects a manifest with unknown fields.
     """
 
     id: str = ""

@@ -20,7 +20,7 @@ from blixard.model.standby import COPIES_MAX, PROTECT_LEVEL
 from blixard.model.vm import Autostart, Firmware, Graphics, VmSpec
 
 VCPUS_MAX = 255
-"""Maximum number of vCPUs. libvirt 9.0 defines a guest with more only if it has an IOMMU."""
+"""Maximum number of vCPUs. For more, libvirt 9.0 requires the guest to have an IOMMU."""
 STORED_VCPUS_MAX = 512
 """The vCPU limit up to version 0.10.0. Existing VMs and their backups may have this many."""
 
@@ -30,7 +30,7 @@ class Change(StrEnum):
 
     LIVE = "live"  # immediately
     REBOOT = "reboot"  # at the guest's next start
-    FIRST_BOOT = "first_boot"  # when cloud-init in the guest next treats a boot as the first
+    FIRST_BOOT = "first_boot"  # at the next boot that cloud-init treats as a first boot
     NEVER = "never"  # only by deleting the VM and creating it again
 
 
@@ -53,8 +53,8 @@ class Field(Value, frozen=True):
 
     `change` is for documentation; :func:`change_of` gives the effect of a specific change.
     `redefines` marks a field that is part of the domain definition but can change live.
-    `changes_from_level` is the feature level from which the field may change; older logs keep their
-    older rule.
+    `changes_from_level` is the first feature level at which the field may be changed. Log entries
+    from lower levels are still applied under the older rule.
     """
 
     name: str

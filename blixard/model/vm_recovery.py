@@ -18,7 +18,7 @@ RECOVERY_LEVEL = 12
 
 
 class RecoveryRecord(Value, frozen=True):
-    """A VM's failover from node `source` to the node that got the run permit of `epoch`.
+    """A VM's failover away from node `source`. `epoch` is the epoch of the new run permit.
 
     `copy_at_ms` is the time of the replica's checkpoint. The replica node may have a newer
     checkpoint than the state lists, so this time is final only once the replica is promoted.
@@ -33,9 +33,10 @@ class RecoveryRecord(Value, frozen=True):
 class VmRecovery(Value, frozen=True):
     """The public view of a failover.
 
-    Data that the guest wrote after `copy_at_ms` is lost, as is anything that `notes` list. `starts`
-    means that the guest is started on the target. `off_since` means that the VM's node confirms
-    that the guest has been stopped since that checkpoint, and so has written nothing more.
+    Data that the guest wrote after `copy_at_ms` is lost. `notes` lists any other losses. `starts`
+    means that the guest is started on the target. `off_since` means that the guest has been stopped
+    since `copy_at_ms`, as confirmed by the VM's node. The guest has then written nothing that the
+    replica lacks.
     """
 
     name: str = ""
@@ -54,7 +55,7 @@ class OldDiskState(StrEnum):
     AWAITED = "awaited"  # its node has not yet reported which files it still has
     KEPT = "kept"
     DELETING = "deleting"
-    REMOVED = "removed"  # its node was removed; the former state returns if the node rejoins
+    REMOVED = "removed"  # its node was removed from the cluster; undone if the node rejoins
 
 
 class OldDiskRecord(Value, frozen=True):
@@ -63,9 +64,10 @@ class OldDiskRecord(Value, frozen=True):
     `vm` is the VM's UUID, and `name` is its name at that time. `volumes` maps the UUID of each
     volume that failed over with the VM to its name.
 
-    `paths` are the disk files after the node has set them aside. Until then, the node may still
-    have the VM's domain, and even a running guest. `split_brain_at_ms` is when the node reported
-    that this guest was still running; UNSET if it was not, and before INTEGRITY_LEVEL.
+    `paths` lists the disk files, and is empty until the node has set them aside. While it is empty,
+    the node may still have the VM's domain, and even a running guest. `split_brain_at_ms` is when
+    the node reported that this guest was still running; UNSET if it was not, and before
+    INTEGRITY_LEVEL.
     """
 
     id: str
@@ -120,8 +122,8 @@ class RecoverVm(Value, frozen=True, tag="recover_vm"):
     them. `forced` overrides the VM's placement constraints and, from INTEGRITY_LEVEL on, a cordon
     of `node`.
 
-    `stays_off` is True if the guest had shut itself down, so that the VM is not started although
-    its desired state is running. It is UNSET otherwise, and before INTEGRITY_LEVEL.
+    `stays_off` is True if the guest had shut itself down. The VM is then not started, although its
+    desired state is running. It is UNSET otherwise, and before INTEGRITY_LEVEL.
     """
 
     uuid: str

@@ -34,7 +34,8 @@ V = TypeVar("V", bound=Value)
 class _FieldConverter(NamedTuple):
     """The converter for one field. `put(message, value)` writes it and `get(message)` reads it.
 
-    If `always` is true, an empty value is written too, because it differs from an absent value.
+    If `always` is true, even an empty value is written. This is needed for fields in which an empty
+    value differs from an absent value.
     """
 
     name: str

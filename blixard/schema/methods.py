@@ -69,11 +69,12 @@ class Method:
 
     - `permission`: a permission from `blixard.security.policy`.
     - `waits`: the call can last as long as the caller wants, and ends when the node stops.
-    - `needs_quorum`: false for a method that concerns only the local node or its view.
+    - `needs_quorum`: false for a method that needs only the local node and its own view of the
+      cluster.
     - `group`: selects the preferred transport when a node forwards the call.
-    - `equivalents`: for a declarative method such as ApplyVm, the keys of the imperative methods
-      that make the same changes, such as CreateVm. A caller that may make a change with those
-      methods may also make it declaratively.
+    - `equivalents`: set for a declarative method such as ApplyVm. It lists the keys of the
+      imperative methods that make the same changes, such as CreateVm. A caller who is allowed to
+      make a change with those methods is also allowed to make it with the declarative method.
     """
 
     service: str

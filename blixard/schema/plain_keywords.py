@@ -1,8 +1,8 @@
 """Rewrites validation keywords into the subset of JSON Schema that client generators support.
 
-`anyOf` or `not` next to `type` makes generators emit a class for a string, or code that does not
-compile. String alternatives are therefore merged into one pattern, and numeric alternatives into
-one range.
+Client generators mishandle a schema that combines `type` with `anyOf` or `not`. They emit a class
+for a plain string, or code that does not compile. String alternatives are therefore merged into one
+pattern, and numeric alternatives into one range.
 """
 
 from __future__ import annotations
@@ -36,7 +36,8 @@ def with_keywords(schema: Json, keywords: Mapping[str, Any]) -> Json:
 
 
 def _string_keywords(keywords: Json) -> Json:
-    # Generators turn each enum value into an identifier, so other strings need a pattern.
+    # Generators turn each enum value into an identifier. If a value is not a valid identifier,
+    # replace the enum with a pattern.
     if "enum" in keywords and not all(map(_WORD.fullmatch, keywords["enum"])):
         keywords["pattern"] = f"^(?:{'|'.join(map(_escape, keywords.pop('enum')))})$"
     if "anyOf" in keywords or "not" in keywords:
@@ -45,7 +46,7 @@ def _string_keywords(keywords: Json) -> Json:
 
 
 def _merged_pattern(keywords: Mapping[str, Any]) -> str:
-    """Return one pattern, starting with ``^``, for all string keywords except length limits."""
+    """Merge all string keywords except length limits into one pattern that starts with ``^``."""
     if "const" in keywords:
         return f"^{_escape(keywords['const'])}$"
     if "anyOf" in keywords:

@@ -73,7 +73,8 @@ async def create(
     else:
         vms = await session.client.list_vms(labels=mapping(label, "--label"))
         chosen = [vm.spec.name for vm in vms]
-    if label and not chosen:  # in a scheduled job, a mistyped label would go unnoticed
+    # Fail if no VM matches, so that a mistyped label in a scheduled job is noticed.
+    if label and not chosen:
         raise BlixardError(Code.NOT_FOUND, f"no VM has the label {', '.join(label)}", field="label")
     backups, failed = [], {}
     for name in chosen:
@@ -205,7 +206,10 @@ _NOT_IN_REQUEST = {"network", "label", "drop_label", "no_labels", "start", "wait
 
 
 async def _resolve_backup(session: Session, arguments: dict[str, Any]) -> None:
-    """Have a dry run select the backup, so that the restore uses the backup that was confirmed."""
+    """Select the backup with a dry run, before the user is asked for confirmation.
+
+    The restore then uses exactly the backup that the user has confirmed.
+    """
     arguments["new_name"] = arguments["new_name"] or arguments["name"]
     if arguments["backup"]:
         return

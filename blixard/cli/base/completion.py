@@ -1,6 +1,7 @@
 """Provides shell completion, by querying the daemon for names.
 
-Any error results in no suggestions, because an error message would end up in the command line.
+After an error, completion silently offers nothing, because an error message would be printed into
+the user's command line.
 """
 
 from __future__ import annotations

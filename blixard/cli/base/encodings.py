@@ -31,7 +31,10 @@ def is_unicode(stream: TextIO) -> bool:
 
 
 def decoding_error_message(error: BaseException | None) -> str:
-    """Return a message if undecodable bytes in an argument or variable caused `error`, else ''."""
+    """Explain `error` if it was caused by undecodable bytes in an argument or variable.
+
+    Return '' for any other error.
+    """
     while error is not None and not isinstance(error, UnicodeEncodeError):
         error = error.__cause__
     if error is None:

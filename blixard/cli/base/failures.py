@@ -46,7 +46,10 @@ class MultiTargetError(Exception):
         self._failures = failures
 
     def messages(self) -> list[tuple[str, str]]:
-        """Return (message, hint) pairs. Identical failures, as when no daemon runs, are merged."""
+        """Return (message, hint) pairs.
+
+        Identical failures are merged. For example, all targets fail alike if no daemon is running.
+        """
         names_by_failure: dict[tuple[str, str], list[str]] = {}
         for name, failed in self._failures.items():
             names_by_failure.setdefault((str(failed), failed.hint), []).append(name)

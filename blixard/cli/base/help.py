@@ -77,7 +77,10 @@ def build_page(
 
 
 def parameter_sections(command: Any, ctx: Any, groups: OptionGroups) -> dict[str, Rows]:
-    """Sort a command's visible parameters into sections. `groups` precede the common groups."""
+    """Sort a command's visible parameters into sections.
+
+    The sections for `groups` come before the sections that all commands share.
+    """
     sections: dict[str, Rows] = {
         title: [] for title in ("Arguments", *groups, _OTHER, *_COMMON_GROUPS)
     }

@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 _VM_NAME_FIELDS = {"name", "new_name"}
-"""The last components of the field paths that can name an existing VM."""
+"""The request fields that can name an existing VM, without their path prefix."""
 
 
 async def hint_for(session: Session, error: BlixardError) -> str:
@@ -144,7 +144,7 @@ _LISTINGS = {
 
 
 _NAME_FIELDS = {"name", "vm_name", "image", "clone_of", "new_name"}
-"""The last components of the field paths that name a VM, an image or a member."""
+"""The request fields that name a VM, an image or a member, without their path prefix."""
 
 
 async def _not_found_hint(session: Session, error: BlixardError) -> str:
@@ -164,7 +164,7 @@ async def _not_found_hint(session: Session, error: BlixardError) -> str:
         if about_image:
             images = await session.client.images()
             names = [f"{image.name}:{image.version}" for image in images]
-            if ":" not in wanted:  # the newest version
+            if ":" not in wanted:  # no version was given, so compare only the names
                 names = [image.name for image in images]
         else:
             names = [vm.spec.name for vm in await session.client.list_vms()]

@@ -1,4 +1,4 @@
-"""Handles Ctrl-C between the event loop's callbacks."""
+"""Handles Ctrl-C inside the event loop, so that the signal never interrupts a callback."""
 
 from __future__ import annotations
 
@@ -12,9 +12,9 @@ from typing import Any
 def run(work: Coroutine[Any, Any, None]) -> None:
     """Run a coroutine, and cancel it on Ctrl-C so that it can clean up.
 
-    Plain `asyncio.run` cancels from Python's signal handler, which can run in the middle of a
-    callback. If that callback has just checked that a future is pending, it then sets the result of
-    a cancelled future, which raises InvalidStateError.
+    Plain `asyncio.run` cancels the coroutine from Python's signal handler, which can run in the
+    middle of a callback. That callback may have just checked that a future is pending. It would
+    then set the result of a cancelled future, which raises InvalidStateError.
 
     :raises KeyboardInterrupt: after Ctrl-C. A second Ctrl-C does not wait for the cleanup.
     """

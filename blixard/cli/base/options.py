@@ -93,7 +93,7 @@ def build_command(path: str) -> HelpCommand:
         _run(definition, Settings(**shared).with_defaults(ctx.find_root().obj), given)
 
     run.__signature__ = _signature(definition)  # type: ignore[attr-defined]
-    run.__annotations__ = {}  # typer would use these instead of __signature__
+    run.__annotations__ = {}  # cleared, because typer would prefer them to __signature__
     help_text = inspect.getdoc(definition.body)
     app = typer.Typer(add_completion=False, rich_markup_mode=None)
     app.command(
@@ -131,7 +131,11 @@ def _format_prompt(prompt: str, arguments: Mapping[str, Any]) -> str:
 
 
 def _signature(definition: _Definition) -> inspect.Signature:
-    """Return the coroutine's signature, with a Context for its Session, plus the shared options."""
+    """Return the signature from which typer builds a command.
+
+    It is the coroutine's signature plus the shared options. A typer Context replaces the Session
+    parameter.
+    """
     signature = inspect.signature(definition.body, eval_str=True)
     parameters = list(signature.parameters.values())[1:]
     if pairs.LABEL in signature.parameters:

@@ -9,7 +9,7 @@ from typing import Any
 
 
 def skip_conversion(command: Any) -> None:
-    """Make a command's optional parameters pass on the values that need no conversion."""
+    """Make a command's optional parameters skip conversion for values that do not need it."""
     for parameter in command.params:
         if not parameter.required:
             _wrap(parameter)
@@ -27,7 +27,8 @@ def skip_conversion(command: Any) -> None:
 
 def _wrap(parameter: Any) -> None:
     convert = parameter.process_value
-    # typer does not document the descriptor. If it is missing, text is converted as usual.
+    # `type_descriptor` is an undocumented attribute of typer. If it is missing, text is converted
+    # as usual.
     descriptor = getattr(parameter, "type_descriptor", None)
     is_text = (
         descriptor is not None

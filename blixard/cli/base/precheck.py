@@ -23,7 +23,8 @@ async def lookup_failures(
         try:
             await look_up(name)
         except BlixardError as error:
-            # A policy may allow changing a resource and forbid reading it.
+            # Ignore a denied lookup: a policy may allow the caller to change a resource, but not to
+            # read it.
             if error.code is not Code.PERMISSION_DENIED:
                 raise
 

@@ -21,9 +21,9 @@ _NOT_ASCII = re.compile(r"[^\x00-\x7f]+")
 class Session:
     """The context of a running command.
 
-    `vm`, `image` and `member` are the names that the command acts on, which hints use after an
-    error. `new_name` is a VM's new name. `failure_code` overrides the exit code for all operational
-    errors, for commands in which the usual codes have another meaning.
+    `vm`, `image` and `member` are the names that the command acts on. After an error, the hint
+    refers to these names. `new_name` is a VM's new name. `failure_code` overrides the exit code for
+    all operational errors, for commands in which the usual codes have another meaning.
     """
 
     def __init__(self, settings: Settings) -> None:

@@ -1,4 +1,4 @@
-"""Writes bytes to standard output, and stays cancellable while the reader is slow."""
+"""Writes bytes to standard output. A write can be cancelled while it waits for a slow reader."""
 
 from __future__ import annotations
 

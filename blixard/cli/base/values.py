@@ -24,7 +24,7 @@ MEMBER_PORT = 7002
 """The default port of cluster.bind_address, at which members reach each other."""
 
 _consumed_streams: WeakSet[TextIO] = WeakSet()
-"""Contains standard input once an option has read it. A second reader would get no data."""
+"""The input streams that an option has already read. A second option would get no data."""
 
 
 def size_mib(text: str) -> int:

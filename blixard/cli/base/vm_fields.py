@@ -26,7 +26,7 @@ _FLAGS = {
     "memory_mib": "--memory",
     "vcpus": "--vcpus",
 }
-"""The options for the API field names that the shared field descriptions mention."""
+"""Maps each API field name that appears in a field's description to its command-line option."""
 _FIELD_NAME = re.compile(rf"(?<![\w-])(?:{'|'.join(_FLAGS)})\b")
 OPTION_GROUPS = {
     "Identity options": "--name --description --label --labels --no-labels --tenant",
@@ -222,7 +222,9 @@ def placement(
 
 
 def spec_from_options(**given: Any) -> tuple[VmSpec, tuple[str, ...]]:
-    """Return a spec of the fields that are not None, and their names except ``name``.
+    """Return a spec built from the arguments that are not None, and an update mask.
+
+    The mask lists the names of those arguments, except ``name``.
 
     :raises BlixardError: INVALID_ARGUMENT for the first invalid field.
     """

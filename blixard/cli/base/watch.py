@@ -73,7 +73,7 @@ async def repeat(
                 sys.stderr.write(f"blixard: warning: {error}; retrying\n")
             failing = True
         else:
-            # Printing after an outage shows that the list is current again.
+            # After an outage, print even an unchanged list, to show that it is current again.
             if current != previous or failing:
                 output, notes = current
                 sys.stdout.write(_frame(session, output, first=previous is None))
@@ -94,7 +94,10 @@ async def _capture(run: Awaitable[None]) -> tuple[str, str]:
 
 
 def _buffer(stream: TextIO) -> TextIO:
-    """Return a buffer with the encoding of `stream`, which decides how JSON output is escaped."""
+    """Return a buffer with the same encoding as `stream`.
+
+    The encoding matters because it determines how JSON output is escaped.
+    """
     return TextIOWrapper(BytesIO(), encoding=stream.encoding, errors="backslashreplace")
 
 

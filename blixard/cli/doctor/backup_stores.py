@@ -1,4 +1,8 @@
-"""Checks the backup stores by asking blixardd, whose systemd unit may see different mounts."""
+"""Checks the backup stores.
+
+The stores' state comes from blixardd, because the daemon's systemd unit may see different mounts
+than this command.
+"""
 
 from __future__ import annotations
 

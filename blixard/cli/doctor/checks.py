@@ -156,7 +156,7 @@ def check_libvirt(facts: Facts) -> Iterator[Finding]:
 
 
 def check_uefi(facts: Facts) -> Iterator[Finding]:
-    """Check for UEFI firmware, which only VMs with firmware=uefi need."""
+    """Check for UEFI firmware. Only VMs with firmware=uefi need it."""
     if facts.requirements.backend != "libvirt":
         return
     if facts.software.uefi:
@@ -170,7 +170,7 @@ def check_uefi(facts: Facts) -> Iterator[Finding]:
 
 
 def check_tpm(facts: Facts) -> Iterator[Finding]:
-    """Check for swtpm, which only VMs with a TPM, such as Windows 11, need."""
+    """Check for swtpm. Only VMs with a TPM need it, such as Windows 11 guests."""
     if facts.requirements.backend != "libvirt":
         return
     if facts.software.swtpm:
@@ -223,7 +223,7 @@ def check_kvm(facts: Facts) -> Iterator[Finding]:
 
 
 def check_kvm_device(facts: Facts) -> Iterator[Finding]:
-    """Check the permissions of /dev/kvm, which QEMU's own user opens through a group."""
+    """Check the permissions of /dev/kvm. QEMU's user normally gets access through a group."""
     device = facts.kvm.device
     if device.mode is None or facts.requirements.backend != "libvirt":
         return
@@ -241,7 +241,7 @@ def check_kvm_device(facts: Facts) -> Iterator[Finding]:
 
 
 def check_group(facts: Facts) -> Iterator[Finding]:
-    """Check that the group that owns the sockets exists, and that the caller is a member."""
+    """Check that the sockets' group exists, and that the caller is a member."""
     name, user = facts.access.group, facts.access.user
     if not facts.access.group_exists:
         yield _warn(

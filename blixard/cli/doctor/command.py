@@ -164,7 +164,7 @@ async def _query_daemon(session: Session, settings: Settings) -> Daemon:
         )
         daemon = Daemon(endpoint=endpoint, version=status.version, healthy=True, members=members)
         daemon = replace(daemon, split_brains=status.split_brains, accelerator=accelerator)
-        with suppress(BlixardError):  # the host's own findings matter more
+        with suppress(BlixardError):  # if listing the VMs fails, still check the host
             daemon = replace(daemon, vms=await client.list_vms())
         return await _with_stores(client, daemon) if settings.backup.stores else daemon
     except BlixardError as error:

@@ -188,7 +188,10 @@ def _is_accessible_directory(path: Path) -> bool:
 
 
 def filesystem_of(path: str, mountinfo: str) -> str:
-    """Return the file system type of `path`: the longest matching mount point, the last on a tie.
+    """Return the file system type of `path`.
+
+    The longest matching mount point decides. If several are equally long, the last one listed
+    decides.
 
     :param mountinfo: the text of /proc/PID/mountinfo (proc(5)).
     """

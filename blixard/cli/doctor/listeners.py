@@ -26,7 +26,10 @@ class _Process(NamedTuple):
 
 
 def ports(configured: Mapping[str, int], *, proc: Path = Path("/proc")) -> tuple[Port, ...]:
-    """Return the state of each port in `configured` (setting to port). Port 0 (any) is skipped."""
+    """Return the state of each configured port.
+
+    `configured` maps a setting's name to its port. Port 0, which means any free port, is skipped.
+    """
     tables = [proc / "net" / name for name in ("tcp", "tcp6")]
     listening = listening_inodes([table.read_text() for table in tables if table.exists()])
     inodes = {number: listening.get(number, set()) for number in configured.values()}

@@ -1,7 +1,7 @@
 """Checks the free space for scratch files.
 
-While a backup or replication reads a VM's disks, QEMU saves the old content of each block that the
-guest overwrites in a scratch file.
+The guest may overwrite a block while a backup or replication is reading its disks. QEMU then first
+saves the block's old content to a scratch file.
 """
 
 from __future__ import annotations

@@ -8,7 +8,11 @@ from blixard.cli.doctor.facts import Facts, Finding, Level
 
 
 def check_split_brains(facts: Facts) -> Iterator[Finding]:
-    """Warn about split brains. The host works, but an operator has diverged data to review."""
+    """Warn about split brains.
+
+    This is only a warning, because the host works. However, an operator must review the data that
+    has diverged.
+    """
     if count := facts.daemon.split_brains:
         yield Finding(
             check="split brain",

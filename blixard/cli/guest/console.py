@@ -115,7 +115,8 @@ async def _show_until_detached(
 ) -> None:
     """Show the guest's output until it ends or the user detaches."""
     loop = asyncio.get_running_loop()
-    # A TaskGroup would wrap the daemon's error in an ExceptionGroup.
+    # Create the tasks directly, because a TaskGroup would wrap the daemon's error in an
+    # ExceptionGroup.
     output_task, detach_task = (
         loop.create_task(_write_output(output)),
         loop.create_task(detached.wait()),

@@ -228,7 +228,10 @@ async def _copy_directory_from_guest(session: Session, origin: _GuestPath, targe
 
 
 def _target_name(path: str) -> str:
-    """Return a directory's name in the target, or '' for ``DIR/.``, which copies its contents."""
+    """Return the name that a copied directory gets in the target.
+
+    Return '' for ``DIR/.``, because that form copies only the directory's contents.
+    """
     name = posixpath.basename(path.rstrip("/"))
     return "" if name in {".", ".."} else name
 
@@ -272,7 +275,7 @@ def _parse_mode(text: str) -> int | None:
 
 
 async def _read_all(fd: int) -> bytes:
-    """Read standard input to its end or past the limit. The read can be cancelled."""
+    """Read standard input until it ends or exceeds the size limit. The read can be cancelled."""
     data = b""
     while len(data) < _STDIN_MAX:
         await _wait_readable(fd)

@@ -160,7 +160,8 @@ async def delete(
         reply = await session.client.delete_image(*parts[session.image])
         session.show_result(reply, f"{session.image} is deleted")
         return
-    for name, version in parts.values():  # a syntax error must not leave the deletion half done
+    # Validate all names first, so that a syntax error cannot leave the deletion half done.
+    for name, version in parts.values():
         validate.image_name(name)
         validate.image_version(version)
     sessions = {reference: session.for_vm("") for reference in parts}

@@ -194,7 +194,10 @@ def _file_name(source: str) -> str:
 
 
 def _resolve_checksum(given: str, file_name: str) -> str:
-    """Return the checksum to pass to the client, looking it up if `given` is a local list."""
+    """Return the checksum to pass to the client.
+
+    If `given` is the path of a local checksum list, the checksum is looked up in that list.
+    """
     if not given or checksums.is_url(given):
         return given
     if os.path.exists(given):  # noqa: PTH110 - pathlib raises for a name that is too long
@@ -237,7 +240,8 @@ def _resolve_login(user: str) -> tuple[str, str]:
             f"cannot prompt for the password without a terminal: set {PASSWORD_VARIABLE}",
             param_hint="--user",
         )
-    # With the event loop's SIGINT handler, Ctrl-C would not interrupt the prompt.
+    # Restore Python's default SIGINT handler during the prompt. With the event loop's handler,
+    # Ctrl-C would not interrupt the prompt.
     previous_handler = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:
         return name, getpass.getpass(f"Password for {name}: ")

@@ -292,7 +292,10 @@ def _split_reference(session: Session, reference: str) -> tuple[str, str]:
 
 
 def _selectors(nodes: list[str]) -> list[str]:
-    """Translate ``all`` to the API's ``*``, which a shell would expand to file names."""
+    """Translate ``all`` to the API's ``*``.
+
+    The command line uses ``all`` because a shell would expand ``*`` to file names.
+    """
     return ["*" if node == "all" else node for node in nodes]
 
 
@@ -321,7 +324,8 @@ async def _wait_and_show(
                             session.print_note(f"{reference} is waiting: {transfer.problem}")
         for transfer in sorted(pending, key=lambda transfer: not transfer.problem):
             why = transfer.problem or f"still {transfer.phase} after {timeout_seconds} s"
-            # Not UNAVAILABLE: that exit code tells a script that the daemon did not respond.
+            # Do not use UNAVAILABLE, because its exit code tells a script that the daemon did not
+            # respond.
             code = Code.FAILED_PRECONDITION if transfer.problem else Code.DEADLINE_EXCEEDED
             raise BlixardError(code, f"cannot transfer {reference} to {transfer.node}: {why}")
         image = await session.client.image(name, version=version)

@@ -132,7 +132,7 @@ async def _check_names(session: Session, names: list[str]) -> None:
         {name: session.for_vm(name) for name in names}, session.client.vm
     )
     if failed:
-        with suppress(BlixardError):  # the failed lookups are what to report
+        with suppress(BlixardError):  # the node list only improves the hints
             for node in (await session.client.nodes()).nodes:
                 if node.name in failed:
                     failed[node.name].hint = f"{node.name} is a node: use --to {node.name}"

@@ -184,7 +184,11 @@ async def resolve(
 
 
 async def _resolve_id(session: Session, reference: str) -> str:
-    """Return an operation's ID, given the ID itself, or a VM or node for its newest operation."""
+    """Return the ID of the operation that `reference` selects.
+
+    `reference` is an ID, or the name of a VM or node. A name selects the newest operation of that
+    VM or node.
+    """
     if _ID.fullmatch(reference):
         return reference
     operations = await session.client.operations(vm=reference)

@@ -195,7 +195,7 @@ def image_details(image: Image, pending: Iterable[ImageTransfer] = ()) -> str:
 
 
 def _source_rows(image: Image) -> list[tuple[str, str]]:
-    """Return the rows that describe an image's source file, if the image's hash does not."""
+    """Return the rows that describe an image's source file, if the image records one."""
     if (source := image.source) is None:
         return []
     rows = [("made of", source.form), ("source sha256", source.sha256)] if source.form else []

@@ -17,7 +17,8 @@ from blixard.cloud_init import first_boot, passwords, public_keys
 def _parse_keys(given: str) -> str:
     """Parse an --ssh-key value, which is a key or a file, into one key per line."""
     is_text = public_keys.is_key(given)
-    # pathlib would turn the file name "./-" into "-", which means standard input.
+    # Use os.path, because pathlib would turn the file name "./-" into "-", which means standard
+    # input.
     text = given if is_text else text_file(os.path.expanduser(given))  # noqa: PTH111
     try:
         return "\n".join(public_keys.read(text))

@@ -1,4 +1,7 @@
-"""``blixard vm list`` and ``show``. A separate module imports less, so they start quickly."""
+"""``blixard vm list`` and ``show``.
+
+These commands have their own module with few imports, so that they start quickly.
+"""
 
 from __future__ import annotations
 

@@ -71,9 +71,9 @@ class ClusterCalls(Calls):
     ) -> AsyncGenerator[AuditEvent, None]:
         """Stream the cluster's audit records that match all filters, in time order.
 
-        Times are Unix time in milliseconds. A record with method ``unread`` names a node that did
-        not respond, whose denied calls are therefore missing. With `from_index`, only changes are
-        returned, starting at that Raft log index.
+        Times are Unix time in milliseconds. If a node did not respond, a record with the method
+        ``unread`` names that node. The calls that the node denied are then missing from the stream.
+        With `from_index`, only changes are returned, starting at that Raft log index.
         """
         request = r.ListAuditEventsRequest(
             since_ms=since_ms,
@@ -101,7 +101,7 @@ class ClusterCalls(Calls):
         :raises BlixardError: for field ``path``: INVALID_ARGUMENT if the file cannot be written,
             ALREADY_EXISTS if it exists.
         """
-        # No other call needs the state machine, which is slow to import.
+        # Import the state machine here, because it is slow to import and no other method needs it.
         from blixard.state.nodes.state_backup import extract_snapshot  # noqa: PLC0415
 
         target = await in_thread(lambda: FileTarget(path, overwrite=overwrite, mode=0o600))

@@ -24,7 +24,7 @@ OnStep = Callable[[str, int, int], None]
 """Called with the node's current processing step, the bytes done, and the total bytes."""
 
 ASK_SECONDS = 0.5
-"""Interval at which the node is polled for its progress in processing a finished upload."""
+"""Interval between progress polls while the node processes an upload that it has received."""
 _UPLOAD_ATTEMPTS = 3
 
 
@@ -196,7 +196,10 @@ class ImageImportCalls(Calls):
         return reply
 
     async def _remote_upload_state(self, name: str, version: str) -> r.GetVmImageUploadReply | None:
-        """Return the node's state of an upload, or None if it gives none (an older daemon)."""
+        """Return the state of an upload on the node.
+
+        Return None if the node does not report the state, as with an older daemon.
+        """
         try:
             request = r.GetVmImageUploadRequest(name=name, version=version)
             return await self._unary(request, r.GetVmImageUploadReply)

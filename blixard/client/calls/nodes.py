@@ -77,9 +77,10 @@ class NodeCalls(Calls):
     ) -> r.PlanReply:
         """Start migrating VMs back to a node.
 
-        By default, these are the VMs whose home is the node, because they were explicitly placed on
-        it. With `which` ALL, the VMs that its last drain migrated away return too. VMs that cannot
-        return are listed in the operation's notes, and stay on their current node.
+        By default, only the VMs whose home is the node return. A VM's home is the node on which it
+        was explicitly placed. If `which` is ALL, the VMs that left during the node's last drain
+        also return. VMs that cannot return are listed in the operation's notes, and stay on their
+        current node.
 
         The call is rejected if the node is cordoned, unless `uncordon` is set. The other parameters
         are as for `drain_node`.

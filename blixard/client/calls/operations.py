@@ -107,7 +107,7 @@ class OperationCalls(Calls):
         return _operation_of(await self._unary(r.CancelOperationRequest(id=operation_id), _REPLY))
 
     async def resolve_operation(self, operation_id: str, *, host_is_off: bool) -> Operation:
-        """Finish a migration whose source host is confirmed off, and resume the VM on the target.
+        """Finish a migration by resuming the VM on the target. The source host must be off.
 
         If the source host is still running, the VM will run twice (split brain).
         """

@@ -104,8 +104,9 @@ class VmCopyCalls(Calls):
         """Create a VM from a local archive, or from another hypervisor's VM description.
 
         The file is an archive from `export_vm`, an OVA, or a description: an OVF file, a Proxmox
-        configuration or a libvirt domain XML. The files that a description refers to are looked up
-        next to it and in `directories`, or are given by label in `files`.
+        configuration or a libvirt domain XML. A description refers to other files, such as disks.
+        These are looked up in the description's directory and in `directories`. Alternatively,
+        `files` maps a disk's label to its path.
 
         Arguments override the file's values. `networks` has one network per interface, or one for
         all interfaces. `root_disk` is the label or file name of the disk that becomes the root
@@ -165,7 +166,9 @@ class VmCopyCalls(Calls):
         The method streams the progress, and the last item has the VM. `spec` has the VM's name and
         the fields to override. `networks`, `dry_run` and the warnings are as for `import_vm`.
         """
-        if dry_run or networks:  # over gRPC, an older daemon would ignore both and proceed
+        # Check the daemon's version first: over gRPC, an older daemon would ignore `dry_run` and
+        # `networks`, and create the VM. Such a daemon reports no `disk_paths`.
+        if dry_run or networks:
             domains = await self.foreign_domains()
             if any(
                 foreign.name == domain and not (foreign.problem or foreign.disk_paths)

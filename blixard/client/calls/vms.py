@@ -26,8 +26,8 @@ class VmCalls(Calls):
 
         If `power` is None, the daemon decides whether the VM starts. `on_node` places the VM on
         that node, which fetches the image if needed. That node becomes the VM's home node, to which
-        the VM returns after being migrated away. `given` names fields that are explicitly empty, so
-        that the defaults of `spec.os` do not apply to them.
+        the VM returns after being migrated away. `given` names the fields of `spec` that are empty
+        on purpose. The defaults for `spec.os` do not apply to these fields.
         """
         request = r.CreateVmRequest(
             spec=spec, power=power, tenant=tenant, on_node=on_node, given=tuple(given)
@@ -78,8 +78,8 @@ class VmCalls(Calls):
 
         `dry_run` only reports what would change. If the VM is created, its disks are copied from
         the VM `clone_of`, or from that VM's snapshot `from_snapshot`. `new_name` renames the VM.
-        `on_node` is the node for a new VM, and the home node for any VM. `new_tenant` transfers the
-        VM to that tenant.
+        `on_node` places a new VM on that node. It also sets the home node of a new or existing VM.
+        `new_tenant` transfers the VM to that tenant.
         """
         request = r.ApplyVmRequest(
             spec=spec,

@@ -1,4 +1,4 @@
-"""Discovers endpoints in DNS. SRV records give hosts and ports, and a TXT record the scheme.
+"""Discovers endpoints in DNS. SRV records give hosts and ports; a TXT record gives the scheme.
 
 _blixard._tcp.cluster.example.  SRV  0 0 8001 node1.example.
 _blixard._tcp.cluster.example.  TXT  "scheme=https"

@@ -34,7 +34,8 @@ T = TypeVar("T")
 LOGIN_SECONDS = 30.0
 KEEPALIVE_SECONDS = 15
 
-# Unless the program installs a handler, Python would print the tracebacks that paramiko logs.
+# Add a null handler, because Python prints the tracebacks that paramiko logs if no handler is
+# installed.
 logging.getLogger("paramiko").addHandler(logging.NullHandler())
 
 

@@ -56,7 +56,9 @@ class FarSocket:
             try:
                 return self._transport.open_channel(_STREAMLOCAL, timeout=CHANNEL_SECONDS)
             except paramiko.ChannelException:
-                pass  # the server gives no reason; the relay works or reports the errno
+                # The SSH server does not say why it refused. Try the relay, which either connects
+                # or reports the errno.
+                pass
         channel = self._connect_via_relay()
         self._use_relay = True
         return channel
@@ -85,7 +87,7 @@ class FarSocket:
 
 
 def _socket_error(host: str, path: str, error_number: int) -> BlixardError:
-    """Return the error for the errno with which opening the daemon's socket failed."""
+    """Return the error for a failure to open the daemon's socket, given the errno."""
     if error_number in {errno.EACCES, errno.EPERM}:
         return BlixardError(
             Code.PERMISSION_DENIED,

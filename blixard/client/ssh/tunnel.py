@@ -45,7 +45,10 @@ class Tunnel:
         return await run_abandonable(login.open, undo=socket.socket.close, name="ssh")
 
     def lost(self, reason: str) -> BlixardError:
-        """Return the error for a broken connection, which names SSH if the login was lost."""
+        """Return the error for a broken connection.
+
+        If the SSH login was lost, the error says so.
+        """
         if self._login is None or not self._login.alive:
             return broken(str(self._address).removeprefix("ssh://"), "the connection was lost")
         return unavailable(str(self._address), reason)
@@ -124,7 +127,10 @@ class _Login:
         return sock
 
     def _start_proxy_command(self, command: str) -> socket.socket:
-        """Start a ProxyCommand in a shell, like OpenSSH, and return its stdin and stdout socket."""
+        """Start a ProxyCommand in a shell, as OpenSSH does.
+
+        Return a socket that is connected to the command's stdin and stdout.
+        """
         own_end, child_end = socket.socketpair()
         with child_end:
             child_fd = child_end.fileno()

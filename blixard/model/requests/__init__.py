@@ -8,7 +8,7 @@ validation, not by decoding. An optional enum field has the type ``E | None``.
 
 `tenant` is the owner of a new resource, or the tenant whose resources to list. If it is empty, a
 new resource belongs to the caller's own tenant or the default tenant, and a list contains
-everything that the caller may see.
+everything that the caller is allowed to see.
 """
 
 from blixard.model.requests.audit import *

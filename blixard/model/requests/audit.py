@@ -13,8 +13,8 @@ class ListAuditEventsRequest(Value, frozen=True):
     `principal` is ``token:ci (operator)``, ``token:ci`` or ``ci``. `method` is ``Service/Method``
     or ``Method``. `result` is ``ok``, ``refused`` or an error code.
 
-    With `from_index`, only changes are listed, in log order from that Raft index on. Older records
-    are not read, so use it to poll for new records.
+    With `from_index`, only changes are listed, in log order, starting at that Raft index. The node
+    does not read older records, so `from_index` suits polling for new records.
     """
 
     since_ms: int = 0

@@ -18,7 +18,7 @@ class GetClusterStatusReply(Value, frozen=True):
     """An overview of the cluster.
 
     `old_disks` counts the disks that failovers left on former nodes. `split_brains` counts the VMs
-    that kept running there after the failover.
+    that kept running on their former node after the failover.
     """
 
     cluster_id: str = ""

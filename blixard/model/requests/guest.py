@@ -8,7 +8,8 @@ from blixard.model.base import Value
 class ReadVmConsoleRequest(Value, frozen=True):
     """`tail_bytes` 0 reads the complete log. `follow` keeps the stream open.
 
-    `from_byte` replaces `tail_bytes`: it is the 1-based start position in the newest log file.
+    If `from_byte` is given, it is used instead of `tail_bytes`. It is the 1-based start position in
+    the newest log file.
     """
 
     name: str = ""
@@ -20,8 +21,8 @@ class ReadVmConsoleRequest(Value, frozen=True):
 class ConsoleChunk(Value, frozen=True):
     """Console output, or a notice that the VM has migrated.
 
-    A notice has no data, and `moved_to` is the node that provides the output from then on.
-    `next_byte` is the `from_byte` with which a call would continue on that node.
+    A notice has no data, and `moved_to` is the node that provides the output from then on. To
+    continue on that node, make a new call with `next_byte` as its `from_byte`.
     """
 
     data: bytes = b""

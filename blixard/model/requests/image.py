@@ -10,8 +10,8 @@ class ShareVmImageRequest(Value, frozen=True):
     """Imports an image from the file at `path` on the node.
 
     If `format` is None, the format is detected. `sha256` and `checksum` apply to the source file as
-    published; empty means no check. `checksum` may be a SHA-512, and both may be lines of a list
-    such as SHA256SUMS.
+    published; empty means no check. `checksum` may be a SHA-512. Either field may also hold lines
+    of a checksum list such as SHA256SUMS.
     """
 
     name: str = ""
@@ -48,8 +48,8 @@ class FetchVmImageRequest(Value, frozen=True):
 class ImportProgress(Value, frozen=True):
     """Import progress. The last item has phase DONE and the fields of ImageReply.
 
-    In phase COPYING, `step` names what the byte counts measure if it is not received data:
-    resuming, unpacking, converting or hashing.
+    In phase COPYING, the byte counts normally measure received data. If they measure other work,
+    `step` names that work: resuming, unpacking, converting or hashing.
     """
 
     phase: ImportPhase = ImportPhase.COPYING

@@ -55,8 +55,8 @@ class ListVmImageCopiesRequest(Value, frozen=True):
 class ImageCopy(Value, frozen=True):
     """An image replica on a node.
 
-    `images` are the ``NAME:VERSION`` names of its content. `reason` explains why the node keeps the
-    replica; empty if the replica may be evicted when space is needed.
+    `images` lists the images that have this content, as ``NAME:VERSION``. `reason` explains why the
+    node keeps the replica; empty if the replica may be evicted when space is needed.
     """
 
     sha256: str = ""
@@ -124,7 +124,8 @@ class WatchImageTransfersRequest(Value, frozen=True):
     """Filters as in ListImageTransfersRequest. By default, streams until the caller disconnects.
 
     With `until_done`, the stream ends when no transfer is pending or a transfer fails. It always
-    ends after `timeout_seconds`, unless that is 0. Transfers in the last item did not complete.
+    ends after `timeout_seconds`, unless that is 0. If the last item still lists transfers, those
+    transfers did not complete.
     """
 
     name: str = ""
@@ -135,7 +136,7 @@ class WatchImageTransfersRequest(Value, frozen=True):
 
 
 class ImageTransfersReply(Value, frozen=True):
-    """`silent` lists the nodes that did not respond, whose transfers are therefore missing."""
+    """`silent` lists the nodes that did not respond. Their transfers are missing from the list."""
 
     transfers: tuple[ImageTransfer, ...] = ()
     silent: tuple[str, ...] = ()

@@ -104,10 +104,10 @@ class RenewMemberCertificateRequest(Value, frozen=True):
 class MemberCertificateReply(Value, frozen=True):
     """A member's certificate.
 
-    `renews_at_ms` is 0 if the certificate is not renewed automatically, because it already lasts
-    until the CA expires. `has_ca_key` is whether the member can issue certificates, as voters can.
-    `peer_id` is the Ed25519 public key (hex) that the certificate is bound to; empty if there is
-    none yet.
+    `renews_at_ms` is 0 if the certificate already lasts until the CA expires. Such a certificate is
+    not renewed automatically. `has_ca_key` is whether the member has the key to issue certificates.
+    Voters have that key. `peer_id` is the Ed25519 public key (hex) that the certificate is bound
+    to; empty if there is none yet.
     """
 
     name: str = ""

@@ -71,7 +71,7 @@ class OperationReply(Value, frozen=True):
 
 
 class AdmitMigrationRequest(Value, frozen=True):
-    """A source node's request that the target accept the tunnel for the migration `id`."""
+    """Asks the target node to accept the source node's tunnel for the migration `id`."""
 
     id: str = ""
 

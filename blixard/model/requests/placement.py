@@ -74,7 +74,10 @@ class Returning(StrEnum):
 
 
 class ReturnVmsRequest(Value, frozen=True):
-    """`which` None selects the VMs whose home is the node. `uncordon` also uncordons the node."""
+    """Migrates VMs back to the node `name`.
+
+    If `which` is None, the VMs whose home is that node return. `uncordon` also uncordons the node.
+    """
 
     name: str = ""
     which: Returning | None = None

@@ -20,7 +20,8 @@ class PlatformUse(Value, frozen=True):
 class PlatformMember(Value, frozen=True):
     """A node's closest named CPU model and its newest machine type.
 
-    `lacks` describes what the node lacks for the cluster's baseline; empty if it supports it.
+    `lacks` describes the parts of the cluster's baseline that the node does not support; empty if
+    there are none.
     """
 
     node: str = ""

@@ -10,8 +10,8 @@ from blixard.model.vm_backup import VmBackup
 class SetBackupScheduleRequest(Value, frozen=True):
     """`update_mask` names the fields of `spec` to apply; if it is empty, all fields apply.
 
-    A new schedule covers the VMs of `tenant`. Without `tenant`, it covers the caller's own tenant,
-    or every tenant if the caller acts for all.
+    A new schedule covers the VMs of `tenant`. Without `tenant`, it covers the caller's own tenant.
+    If the caller is not restricted to any tenant, it covers all tenants.
     """
 
     spec: BackupScheduleSpec = BackupScheduleSpec()
@@ -48,7 +48,7 @@ class ListBackupSchedulesReply(Value, frozen=True):
 
 
 class PruneBackupScheduleRequest(Value, frozen=True):
-    """`node` accesses the backup store; empty means the node that receives the request."""
+    """`node` is the node that opens the backup store; empty means the receiving node."""
 
     name: str = ""
     node: str = ""
@@ -56,7 +56,7 @@ class PruneBackupScheduleRequest(Value, frozen=True):
 
 
 class RetainedBackup(Value, frozen=True):
-    """A backup and the retention rules that keep it. If `kept_by` is empty, it is deleted."""
+    """A backup and the retention rules that keep it. If no rule does, the backup is deleted."""
 
     backup: VmBackup = VmBackup()
     kept_by: tuple[str, ...] = ()

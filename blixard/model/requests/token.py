@@ -9,10 +9,11 @@ from blixard.model.cluster import Role, Token
 class CreateTokenRequest(Value, frozen=True):
     """The caller generates `id` and the secret, and sends only the secret's SHA-256 (hex).
 
-    `ttl_seconds` 0 means that the token does not expire. With a `certificate_request` (PKCS #10,
-    PEM), the secret is the private key, the hash is that of the public key (DER), and the reply
-    contains a certificate. `delegated`, for a token with `tenants`, extends its role to those
-    tenants' tokens and audit records.
+    `ttl_seconds` 0 means that the token does not expire. If the token has `tenants`, `delegated`
+    extends its role to those tenants' tokens and audit records.
+
+    With a `certificate_request` (PKCS #10, PEM), the reply contains a certificate. The private key
+    then serves as the secret, and `secret_sha256` is the hash of the public key (DER).
     """
 
     id: str = ""

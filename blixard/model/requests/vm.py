@@ -11,10 +11,11 @@ from blixard.model.vm import DesiredState, Power, Vm, VmSpec, WaitCondition
 class CreateVmRequest(Value, frozen=True):
     """Creates a VM.
 
-    `on_node` places the VM on that node, whether or not the node has the image, and makes it the
-    VM's home node, to which the VM returns after being migrated away. Empty means any node. `given`
-    names fields of `spec` that are explicitly empty, so that the defaults of `os` do not apply to
-    them.
+    `on_node` places the VM on that node, whether or not the node has the image; empty means any
+    node. That node becomes the VM's home node, to which the VM returns after being migrated away.
+
+    `given` names the fields of `spec` that the caller left empty on purpose. The defaults for
+    `spec.os` do not apply to these fields.
     """
 
     spec: VmSpec = VmSpec()
@@ -46,11 +47,12 @@ class ApplyVmRequest(Value, frozen=True):
     `from_snapshot`. `new_name` renames the VM; it is not an error if the VM already has that name.
 
     `on_node` places a new VM on that node, and makes it the VM's home node. For an existing VM on
-    another node, it only sets the home node, and the VM stays until MigrateVm migrates it; '*'
-    removes the home node.
+    another node, `on_node` only sets the home node. The VM stays on its current node until
+    MigrateVm migrates it. The value '*' removes the home node.
 
-    `tenant` is the owner of a new VM; an existing VM of another tenant is rejected. `new_tenant`
-    transfers an existing VM and its volumes; it is not an error if that tenant already owns the VM.
+    `tenant` is the owner of a new VM; the request is rejected if the VM exists and belongs to
+    another tenant. `new_tenant` transfers an existing VM and its volumes; it is not an error if
+    that tenant already owns the VM.
     """
 
     spec: VmSpec = VmSpec()

@@ -51,8 +51,9 @@ class ListVmBackupsRequest(Value, frozen=True):
 class ListVmBackupsReply(Value, frozen=True):
     """The backups, oldest first. `warnings` name the backups that cannot be read.
 
-    `cluster_id` is the responding cluster's ID. `default_backup` is the ID that RestoreVm with
-    `replace` uses for the requested name if it is given no ID; empty if RestoreVm would refuse.
+    `cluster_id` is the responding cluster's ID. `default_backup` is the backup that RestoreVm would
+    choose for the requested name, if it were called with `replace` and without a backup ID. It is
+    empty if RestoreVm would refuse that call.
     """
 
     backups: tuple[VmBackup, ...] = ()
@@ -63,7 +64,11 @@ class ListVmBackupsReply(Value, frozen=True):
 
 
 class VerifyVmBackupsRequest(Value, frozen=True):
-    """`backups` are IDs. If empty: all backups of the VM `name`, or all that the caller can see."""
+    """`backups` are the IDs of the backups to verify.
+
+    Without IDs, all backups of the VM `name` are verified. If `name` is also empty, all backups
+    that the caller can see are verified.
+    """
 
     name: str = ""
     backups: tuple[str, ...] = ()
@@ -80,7 +85,10 @@ class VerifyVmBackupsProgress(Value, frozen=True):
 
 
 class DeleteVmBackupsRequest(Value, frozen=True):
-    """`backups` are IDs, of the VM `name` if given. Without IDs, only unused space is freed."""
+    """`backups` are the IDs of the backups to delete. Without IDs, only unused space is freed.
+
+    If `name` is given, the IDs refer to backups of that VM.
+    """
 
     name: str = ""
     backups: tuple[str, ...] = ()
@@ -100,9 +108,9 @@ class DeleteVmBackupsReply(Value, frozen=True):
 class RestoreVmRequest(Value, frozen=True):
     """Restores a VM from a backup.
 
-    `name` is the VM that was backed up. `backup` is the ID; empty selects the newest backup.
-    Without an ID, an existing VM is replaced only from a backup that this cluster took of the VM
-    `name`.
+    `name` is the VM that was backed up. `backup` is the ID; empty selects the newest backup. To
+    replace an existing VM without giving an ID, there must be a backup of the VM `name` that this
+    cluster took.
 
     By default a new VM is created, named `new_name` or as before. With `replace`, the stopped VM of
     that name gets the backup's disks and definition instead. `keep_identity` gives a new VM the old
@@ -110,12 +118,12 @@ class RestoreVmRequest(Value, frozen=True):
     is the owner of a new VM; empty uses the backup's tenant. `networks` has one network per
     interface, or one for all interfaces.
 
-    `host_is_off`, with `replace`, confirms that the host of the VM to replace is off; the VM is
-    then restored on `node`. `from_node` names that host, and the restore is rejected if the VM is
-    on another node.
+    `host_is_off` applies with `replace`. It confirms that the host of the existing VM is off, and
+    the VM is then restored on `node`. `from_node` names that host, and the restore is rejected if
+    the VM is on another node.
 
-    The VM gets the backup's labels without the keys in `drop_labels` (``*``: all), plus
-    `new_labels`.
+    The VM gets the backup's labels and `new_labels`. `drop_labels` names the backup's labels to
+    omit; ``*`` omits all of them.
     """
 
     name: str = ""

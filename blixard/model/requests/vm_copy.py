@@ -32,8 +32,9 @@ class ExportVmRequest(Value, frozen=True):
 class VmArchivePart(Value, frozen=True):
     """The next bytes of a VM archive: `zeros` zero bytes, then `data`.
 
-    Items before the first byte report in `prepared_bytes` how much of the disk has been assembled.
-    After that, `total_bytes` is the archive's size. The last item has the archive's `sha256` (hex).
+    The node assembles the disk before it sends any data. Meanwhile, items report the progress in
+    `prepared_bytes`. After that, `total_bytes` is the archive's size. The last item has the
+    archive's `sha256` (hex).
     """
 
     zeros: int = 0
@@ -47,9 +48,9 @@ class ImportVmRequest(Value, frozen=True):
     """Given fields override the archive's values; 0 and the empty string keep them.
 
     `networks` has one network per interface, or one for all interfaces. `dry_run` creates nothing,
-    and needs the archive only up to its first disk. The reply's warnings list how the VM differs
-    from the original on another hypervisor. `root_disk` is the label or file name of the disk that
-    becomes the root disk; empty selects the boot disk.
+    and needs only the part of the archive before the first disk. For a VM from another hypervisor,
+    the reply's warnings list how the new VM differs from the original. `root_disk` is the label or
+    file name of the disk that becomes the root disk; empty selects the boot disk.
     """
 
     name: str = ""
