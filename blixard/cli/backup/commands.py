@@ -456,6 +456,8 @@ def _restore_hint(error: BlixardError, name: str) -> str:
 def _format_backup_result(backup: VmBackup) -> str:
     read = f"{format_bytes(backup.read_bytes)} {'of changes ' if backup.incremental else ''}read"
     written = f"{format_bytes(backup.written_bytes)} written"
+    if backup.written_bytes > backup.read_bytes:
+        written += " (including metadata, and the image if the store lacked it)"
     return f"backup {backup.id} of {backup.name} is in store {backup.store}: {read}, {written}"
 
 

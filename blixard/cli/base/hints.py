@@ -33,7 +33,7 @@ async def hint_for(session: Session, error: BlixardError) -> str:
         return await _not_found_hint(session, error)
     if error.field == "agent":
         return (
-            "see docs/operations/troubleshooting.md, Guest agent; "
+            "see 'Guest agent' in the manual's troubleshooting page; "
             f"blixard vm wait {session.vm} --for agent"
         )
     if error.code is Code.ALREADY_EXISTS and error.field == "path":

@@ -248,9 +248,9 @@ def _replay_log(store: RaftStore, audit_log: AuditTrail) -> ClusterState:
     """Replay the complete log and return the state. Missing audit records are added."""
     machine = audited_state_machine(audit_log)
     if store.newest_snapshot is not None and (
-        data_dir := b"".join(store.newest_snapshot.read_data())
+        snapshot := b"".join(store.newest_snapshot.read_data())
     ):
-        machine.restore(machine.decode(data_dir), store.newest_snapshot.meta.index)
+        machine.restore(machine.decode(snapshot), store.newest_snapshot.meta.index)
     try:
         for entry in all_entries(store):
             if entry.kind is EntryKind.NORMAL and entry.data:

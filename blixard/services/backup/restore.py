@@ -154,8 +154,8 @@ def _label_warnings(
         return ()
     return (
         f"VM {name} keeps the backup's labels {', '.join(policy_labels(inherited))}: schedules, "
-        "inventory groups and VM sets that select by these labels will include the VM, and a set "
-        "with purge will delete it. To avoid that, drop or set labels in the restore",
+        "inventory groups and blixard_vms tasks that select by these labels will include the VM, "
+        "and a task with purge will delete it. To avoid that, drop or set labels in the restore",
     )
 
 
@@ -219,10 +219,8 @@ async def _decrypt_user_data(
 async def _check_no_orphaned_files(node_ctx: NodeContext, restore_plan: RestorePlan) -> None:
     """Reject the restore if files of an orphaned VM with the same UUID are still on this node."""
     directory = node_ctx.files.vm(restore_plan.uuid).directory
-    stored_outcome = node_ctx.state_machine.state.vms.get(restore_plan.uuid)
-    if (stored_outcome is None or stored_outcome.node != node_ctx.node) and await in_thread(
-        directory.exists
-    ):
+    record = node_ctx.state_machine.state.vms.get(restore_plan.uuid)
+    if (record is None or record.node != node_ctx.node) and await in_thread(directory.exists):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"{node_ctx.node} still has files of this VM in {directory}: restore the VM on another "

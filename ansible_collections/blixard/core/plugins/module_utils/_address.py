@@ -42,8 +42,8 @@ class AddressError(ValueError):
 class Address(NamedTuple):
     """An endpoint: the `path` of a Unix socket, or the `host` and `port` of a listener.
 
-    For ssh, `path` is the socket on the remote host; `port` 0 and an empty `user` defer to
-    OpenSSH's configuration. For dns, `path` is the name to look up, and `host` and `port`
+    For ssh, `path` is the socket on the remote host. If `port` is 0 or `user` is empty, OpenSSH's
+    configuration provides the value. For dns, `path` is the name to look up, and `host` and `port`
     optionally name the DNS server. For mdns, `path` is the cluster's ID, or empty for any cluster.
     """
 
@@ -198,6 +198,9 @@ def _parse_port(port: str, text: str) -> int:
 
 
 def _quote(text: str) -> str:
-    """Format an address for an error, without the part before an @, which may be a secret."""
+    """Format an address for an error message.
+
+    The part before an @ is omitted, because it may be a secret.
+    """
     scheme, found, rest = text.rpartition("://")
     return repr(f"{scheme}{found}{rest.rpartition('@')[2]}")

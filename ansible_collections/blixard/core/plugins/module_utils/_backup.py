@@ -167,7 +167,7 @@ def _select_vms(client: Client, params: dict) -> list:
 def _back_up_per_node(client: Client, params: dict, vms: list, check_mode: bool) -> dict:
     """Back up the VMs and return each result or error by VM name.
 
-    Each node takes one backup at a time. A failure does not stop the other backups.
+    Each node gets one request at a time. A failure does not stop the other backups.
     """
     fresh = None
     if params["max_age"] is not None:

@@ -44,7 +44,7 @@ class FirstBootError(ValueError):
 
 
 def kind_of(text: str) -> str:
-    """Return the header by which cloud-init recognizes the text's format; '' if there is none."""
+    """Return the text's format header, such as ``#cloud-config``, or '' if there is none."""
     start = text.lstrip()[:64].lower()
     return next(
         (
@@ -62,7 +62,7 @@ def is_mime(text: str) -> bool:
 
 
 def package_names(texts: Iterable[str]) -> list[str]:
-    """Return the package names in `texts`, which are separated by commas or spaces.
+    """Split `texts` at commas and spaces, and return the package names.
 
     :raises FirstBootError: for an invalid package name.
     """
@@ -78,8 +78,8 @@ def package_names(texts: Iterable[str]) -> list[str]:
 def user_data(own: str, keys: Sequence[str], password_hash: str, packages: Sequence[str]) -> str:
     """Return user-data that sets the default user's keys and password, and installs packages.
 
-    The user's `own` user-data is included unchanged, as the first of two parts that cloud-init
-    merges.
+    `own` is the user-data that the user wrote. If `own` is not empty, the result has two MIME
+    parts, which cloud-init merges: the unchanged `own` text, and then the generated settings.
 
     :raises FirstBootError: if `own` is not in a cloud-init format.
     """

@@ -30,7 +30,8 @@ _OPTIONS = {
 }
 _PLAIN_WORDS = {"conditions": "wait_for", "pins": "pinned", "prefetch": "prefetched"}
 """Translated only as a field name, because in a message these may be ordinary words."""
-_IN_TEXT = re.compile(r"(?<!\S)(?:spec\.)?({0})\b".format("|".join(_OPTIONS)))
+# The name of a quota keeps its suffix, such as _mib, which is the unit of the amounts that follow.
+_IN_TEXT = re.compile(r"(?<!\S)(?<!quota )(?:spec\.)?({0})\b".format("|".join(_OPTIONS)))
 
 
 def option_of(field: str) -> str:

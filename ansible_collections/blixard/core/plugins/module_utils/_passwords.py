@@ -84,7 +84,11 @@ def _repeat(digest: bytes, length: int) -> bytes:
 
 
 def _encode_digest(digest: bytes) -> str:
-    """Encode 64 bytes in crypt's base 64: triples of bytes 21 apart, in rotating order."""
+    """Encode a 64-byte digest in crypt's variant of base 64.
+
+    The bytes are encoded in groups of three. Group n holds the bytes at positions n, n + 21 and n +
+    42, rotated by n places. The last byte is encoded alone.
+    """
     text = ""
     for index in range(21):
         triple = bytes(digest[index + 21 * ((index + step) % 3)] for step in range(3))

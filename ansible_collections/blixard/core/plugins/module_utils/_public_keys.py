@@ -37,7 +37,8 @@ _OPTION = re.compile(
     r"|principals=|pty|restrict|tunnel=|user-rc|verify-required)",
     re.IGNORECASE,
 )
-# Stopping at the next marker keeps the search linear in a text with many beginnings and no end.
+# The pattern stops at the next BEGIN or END marker. This keeps the search time linear even if a
+# text has many BEGIN markers and no END marker.
 _RFC4716_BLOCK = re.compile(
     r"---- BEGIN SSH2 PUBLIC KEY ----\n((?:(?!---- (?:BEGIN|END) SSH2).)*)"
     r"---- END SSH2 PUBLIC KEY ----",
@@ -51,7 +52,10 @@ class PublicKeyError(ValueError):
 
 
 def is_key(given: str) -> bool:
-    """Return whether the argument is meant as a key, even an invalid key, and not a file name."""
+    """Return whether the argument looks like a key rather than a file name.
+
+    The key does not have to be valid.
+    """
     return bool(
         re.search(rf"(?:{_KIND})\s|\n|AAAA[\w+/]{{20}}", given) or _PRIVATE_KEY.search(given)
     )
@@ -110,7 +114,10 @@ def _decode_fields(key: str) -> list[bytes]:
 
 
 def _to_openssh_line(block: re.Match[str]) -> str:
-    """Convert an RFC 4716 key to OpenSSH's format, padded so that line numbers stay valid."""
+    """Convert an RFC 4716 key to one line in OpenSSH's format.
+
+    Blank lines are appended, so that the rest of the text keeps its line numbers.
+    """
     lines = [line.strip() for line in block[1].replace("\\\n", "").split("\n")]
     key = "".join(line for line in lines if ":" not in line)
     comments = [

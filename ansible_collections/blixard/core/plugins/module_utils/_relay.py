@@ -13,8 +13,9 @@ from __future__ import annotations
 import shlex
 
 MARK = b"blixard-relay:"
-"""Prefix of the relay's first line, which may follow output from a login shell. The rest of the
-line is 0, or the errno with which opening the socket failed.
+"""Prefix of the relay's first line. A login shell may print other output before that line.
+
+The rest of the line is 0 if the relay has opened the socket, and the errno if it could not.
 """
 
 NOISE_BYTES_MAX = 65536

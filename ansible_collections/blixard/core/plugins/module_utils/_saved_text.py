@@ -27,8 +27,9 @@ _LOOKALIKES = (
     (INVISIBLE, "an invisible character: delete it"),
     (DASHES, "a typographic dash: replace it with a plain hyphen"),
 )
-# UTF-32 comes first because its little-endian mark begins with that of UTF-16. Without a mark, the
-# zero bytes in the first characters identify the encoding (RFC 4627, 3); UTF-8 text has none.
+# UTF-32 is tested first, because its little-endian byte order mark begins with the same bytes as
+# the mark of UTF-16. Without a mark, the zero bytes in the first characters identify the encoding
+# (RFC 4627, 3); UTF-8 text has none.
 _ENCODINGS = (
     ("utf-32-le", codecs.BOM_UTF32_LE, rb"[^\0]\0\0\0"),
     ("utf-32-be", codecs.BOM_UTF32_BE, rb"\0\0\0[^\0]"),
@@ -99,5 +100,5 @@ def lookalike(character: str) -> str:
 
 
 def is_in_typographic_quotes(text: str) -> bool:
-    """Return whether a value is enclosed in typographic quotes, which were meant as delimiters."""
+    """Return whether a value begins and ends with a typographic quote."""
     return len(text) > 1 and text[0] in QUOTES and text[-1] in QUOTES

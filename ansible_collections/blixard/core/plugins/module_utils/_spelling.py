@@ -4,7 +4,8 @@
 
 """Parses user input: sizes, durations, MAC addresses, IPv6 addresses and key-value pairs.
 
-Unambiguous input is accepted. Ambiguous input is rejected with a message that shows both forms.
+Unambiguous input is accepted. Ambiguous input is rejected with a message that shows how to write
+each possible meaning.
 
 scripts/write-generated copies this file verbatim into the Ansible collection. It must therefore use
 only the standard library, and run on the Python versions of Ansible's managed hosts.
@@ -145,7 +146,8 @@ def bracketed(place: str) -> str:
     """
     host, port = place.rpartition(":")[::2]
     with_port = _is_ipv6(host) and re.fullmatch("0|[1-9][0-9]{0,4}", port) is not None
-    # Interface names contain no colon, so only a port can follow a zone.
+    # An IPv6 zone (%eth0) is an interface name, which contains no colon. A colon after a zone
+    # therefore always starts a port.
     without_port = "%" not in host and _is_ipv6(place)
     if with_port and without_port:
         raise SpellingError(

@@ -13,7 +13,7 @@ version_added: "0.10.0"
 description:
   - Backs up running or stopped VMs to a backup store. Backups are incremental, so only changed
     blocks are read, but each backup can be restored independently.
-  - Nodes take backups in parallel, and each node takes one backup at a time. If the backup of a VM
+  - The module requests backups from all nodes in parallel, and one at a time from each node. If the backup of a VM
     fails, the other backups continue and the task fails at the end.
   - An option that does not apply to the given O(state) is an error.
   - In check mode, a missing VM, a missing backup or an uninitialized store causes a warning instead
