@@ -109,8 +109,9 @@ class Consensus(Protocol):
     def watch(self, watched: WatchedValues | None = None) -> AsyncIterator[int]:
         """Yield the applied index now and after each increase, until the engine stops.
 
-        Level-triggered: a slow consumer sees only the latest index. If `watched` is given, the
-        consumer is woken only by entries that change the values that `watched` returns.
+        Level-triggered: a slow consumer sees only the latest index. `watched` is an optional
+        function. If it is given, an entry wakes the consumer only if it changes the function's
+        result.
         """
         ...
 

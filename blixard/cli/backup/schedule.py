@@ -101,8 +101,8 @@ async def set_(
 ) -> None:
     """Create or change a backup schedule.
 
-    Settings that you do not give are unchanged. Without any --keep option, all backups are kept.
-    With one, the schedule's other backups are deleted automatically.
+    Settings that you do not give are unchanged. A new schedule keeps all its backups. If you
+    give --keep options, the schedule deletes each of its backups that no such option retains.
 
     Examples:
         blixard vm backup schedule set nightly --all --at 02:30 --keep-daily 7

@@ -45,9 +45,10 @@ async def doctor(
     Each finding comes with a remedy. The daemon does not have to be running. The exit code is 1 if
     a problem prevents the node from working. See docs/operations/troubleshooting.md.
 
+    To check another node, run the command there, for example through SSH.
+
     Examples:
         sudo blixard doctor
-        ssh node1 sudo blixard doctor
     """
     facts = await gather_facts(session, config, probe=probe)
     if _has_remote_endpoint(session):

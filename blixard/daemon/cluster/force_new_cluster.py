@@ -185,7 +185,10 @@ def backup_bytes_max() -> int:
 
 
 def _read_backup(file: Path) -> bytes:
-    """Read a backup from a file or pipe. If the header does not match, return only the header.
+    """Read a backup from a file or pipe.
+
+    Reading stops early if the file does not begin with a backup's header. The caller then rejects
+    the bytes that were read.
 
     :raises ValueError: if the backup is too large.
     """

@@ -6,7 +6,7 @@ changes since the last checkpoint whose data it stored safely.
 
 A domain has one read session (`CheckpointExport`) at a time, and a session can be preempted. The
 unread extents then remain pending: at the next checkpoint the consumer reads those extents and the
-new changes. The consumer's data is complete as of the first checkpoint that leaves nothing pending.
+new changes. The consumer's data is complete once a session ends with no extent pending.
 """
 
 from __future__ import annotations
@@ -86,7 +86,7 @@ class CheckpointExport(Protocol):
 
     @property
     def quiesced(self) -> bool:
-        """Whether the guest was off, or its guest agent froze and thawed its file systems."""
+        """True if the guest was off, and also if its file systems were frozen meanwhile."""
         ...
 
     @property
@@ -142,7 +142,7 @@ class StoredDisk(Protocol):
         ...
 
     async def allocated_extents(self, offset: int, length: int) -> Sequence[Extent]:
-        """Return the blocks in this range that the file stores, as opposed to its base image."""
+        """Return the blocks in this range that are in the file itself, not in its base image."""
         ...
 
     async def read(self, offset: int, length: int) -> bytes:
@@ -159,8 +159,8 @@ class CheckpointBackend(Protocol):
         """Wait for earlier sessions, then take a checkpoint of a running or stopped domain.
 
         A running guest keeps running. The session ends immediately if it would block another
-        operation, such as a migration, a revert or a start. Another checkpoint waits until this
-        session has used its time slice.
+        operation, such as a migration, a revert or a start. A request for another checkpoint ends
+        the session too, but only after the session has run for `TIME_SLICE_SECONDS`.
 
         Only the new checkpoint and `since` are kept in this chain. They survive clean shutdowns,
         live migrations, hot-plugs and restarts of the daemon and libvirtd. A disk is not
@@ -171,8 +171,9 @@ class CheckpointBackend(Protocol):
         :param quiesce: whether to freeze the guest's file systems; see
             blixard.hypervisor.contract.freeze_backoff.
 
-        Raises FAILED_PRECONDITION for a stopped domain that has saved memory or a disk that fails
-        `check_disk`, RESOURCE_EXHAUSTED if the disk is full, and CONFLICT for retryable failures.
+        Raises FAILED_PRECONDITION if the domain is stopped and has either saved memory or a damaged
+        disk. Raises RESOURCE_EXHAUSTED if the host's storage is full, and CONFLICT for retryable
+        failures.
         """
         ...
 
@@ -197,7 +198,7 @@ class CheckpointBackend(Protocol):
     def write_disk(
         self, path: str, size_bytes: int, *, base: Overlay | None = None
     ) -> AbstractAsyncContextManager[DiskWriter]:
-        """Open the file of a volume or, with `base`, of a root disk on that overlay's image.
+        """Open a disk file. For a root disk, `base` names its image; a volume has no `base`.
 
         The file is created or grown as needed. When the context exits without an error, all data is
         on stable storage. After a crash, every block that was being written is undefined until it

@@ -66,7 +66,7 @@ class NodeContext:
     image_ports: ImagePorts
     backup_ports: BackupPorts
     guest_ports: Callable[[], GuestPorts]
-    """Raises UNAVAILABLE until the hypervisor is available; a node serves some calls earlier."""
+    """A function, because a starting node has no hypervisor yet. It then raises UNAVAILABLE."""
 
     @property
     def state(self) -> ClusterState:

@@ -139,7 +139,10 @@ class _NotifyingStream(FramedStream):
 
 
 class PeerStreamServer:
-    """Serves the peer streams that nodes open. Pass `accept` to an engine's `listen` for ALPNS."""
+    """Serves the peer streams that nodes open.
+
+    The QUIC listener must call `accept` for connections that use one of the protocols in `ALPNS`.
+    """
 
     def __init__(self, authenticator: QuicAuthenticator, serve_stream: ServeStream) -> None:
         self._authenticator = authenticator
@@ -169,7 +172,7 @@ class PeerStreamServer:
     def close(self) -> None:
         """Close all connections, because peer streams never end on their own.
 
-        The peers then send their Raft messages over gRPC.
+        Until this node has stopped, the peers send their remaining Raft messages over gRPC.
         """
         for connection in tuple(self._connections):
             connection.close(reason="the node is shutting down")
