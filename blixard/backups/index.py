@@ -8,6 +8,7 @@ grow with the store. The index can be deleted without losing data.
 from __future__ import annotations
 
 import sqlite3
+import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
@@ -29,6 +30,12 @@ CREATE TEMP TABLE chosen (pack INTEGER PRIMARY KEY);
 """
 _QUERY_BATCH = 512
 _BUSY_SECONDS = 100.0
+_schema_lock = threading.Lock()
+"""Lets one connection at a time set up an index.
+
+If two connections switch a new database to WAL mode at the same time, SQLite fails one of them
+immediately instead of waiting for `_BUSY_SECONDS`.
+"""
 
 
 class ChunkIndex:
@@ -44,7 +51,8 @@ class ChunkIndex:
         self._db = sqlite3.connect(path or "", timeout=_BUSY_SECONDS)
         self._db.set_progress_handler(heartbeat, 1_000_000)
         try:
-            self._db.executescript(_SCHEMA)
+            with _schema_lock:
+                self._db.executescript(_SCHEMA)
         except BaseException:
             self._db.close()
             raise
