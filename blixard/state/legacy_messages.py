@@ -233,13 +233,21 @@ LEGACY_WORDING = {
 The values of this table never change. Conflicts are not listed, because they are never stored.
 """
 
+_CORDON_REASON = re.compile(r"(?<= is cordoned \().+(?=\): no VM is placed)", re.DOTALL)
+
 
 def stored_message(level: int, message: str) -> str:
     """Return `message` as the state stores it at feature level `level`."""
-    if level < REASONS_LEVEL:
-        for pattern, replacement in _substitutions():
-            message = pattern.sub(replacement, message)
-    return message
+    if level >= REASONS_LEVEL:
+        return message
+    # A cordon's reason is the operator's own text, which must not be converted.
+    cordon_reason = ""
+    if found := _CORDON_REASON.search(message):
+        cordon_reason = found[0]
+        message = f"{message[: found.start()]}\0{message[found.end() :]}"
+    for pattern, replacement in _substitutions():
+        message = pattern.sub(replacement, message)
+    return message.replace("\0", cordon_reason, 1) if cordon_reason else message
 
 
 def stored_outcome(level: int, outcome: Outcome) -> Outcome:

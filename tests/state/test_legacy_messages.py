@@ -47,11 +47,13 @@ def test_table_has_no_unused_row() -> None:
 
 def test_composed_message_is_converted_part_by_part() -> None:
     message = (
-        "VM db is off, and node n1 is cordoned (new RAM): no VM is placed or started there until "
+        "VM db is off, and node n1 is cordoned (its disk was removed from the cluster): no VM is "
+        "placed or started there until "
         "you run 'blixard node uncordon n1'"
     )
     assert stored_message(12, message) == (
-        "VM db is off, and node n1 is cordoned (new RAM): it takes no new VMs, and starts none, "
+        "VM db is off, and node n1 is cordoned (its disk was removed from the cluster): it takes "
+        "no new VMs, and starts none, "
         "until somebody says 'blixard node uncordon n1'"
     )
 
