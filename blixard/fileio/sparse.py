@@ -27,7 +27,7 @@ def next_data(fd: int, offset: int, size: int) -> int:
     except OSError as error:
         if error.errno == errno.ENXIO:  # the rest of the file is a hole
             return size
-        if error.errno == errno.EINVAL:  # the file system does not report holes
+        if error.errno in (errno.EINVAL, errno.EOPNOTSUPP):  # the file system does not report holes
             return offset
         raise
 
@@ -37,7 +37,7 @@ def data_end(fd: int, offset: int, size: int) -> int:
     try:
         return os.lseek(fd, offset, os.SEEK_HOLE)
     except OSError as error:
-        if error.errno in (errno.EINVAL, errno.ENXIO):
+        if error.errno in (errno.EINVAL, errno.EOPNOTSUPP, errno.ENXIO):
             return size
         raise
 

@@ -25,7 +25,14 @@ PROGRAM = shutil.which("xz")
 THREADS_MAX = 8
 
 # The memory limit is for all decoder threads together. Large blocks reduce the number of threads.
-_OPTIONS = ("--decompress", "--format=xz", "--no-warn", "--memlimit-mt-decompress=512MiB")
+# Without --quiet, xz can print a warning per stream, and block when its stderr pipe is full.
+_OPTIONS = (
+    "--decompress",
+    "--format=xz",
+    "--no-warn",
+    "--quiet",
+    "--memlimit-mt-decompress=512MiB",
+)
 
 
 def is_available() -> bool:

@@ -10,6 +10,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import zlib
 from pathlib import Path
 
 import pytest
@@ -52,6 +53,15 @@ def test_concatenated_multi_block_and_empty_streams_are_decompressed(blocks: byt
         b"".join(decompress_streams(SourceFormat.XZ, small_pieces))
         == CONTENT + full_pieces + CONTENT
     )
+
+
+def test_thousands_of_warnings_do_not_block_the_program() -> None:
+    """xz warns about each stream with check type 2, which is reserved and as long as CRC32."""
+    stream = bytearray(lzma.compress(b"x", check=lzma.CHECK_CRC32))
+    stream[7] = stream[-3] = 2
+    stream[8:12] = zlib.crc32(stream[6:8]).to_bytes(4, "little")
+    stream[-12:-8] = zlib.crc32(stream[-8:-2]).to_bytes(4, "little")
+    assert content(bytes(stream) * 3000) == b"x" * 3000
 
 
 @pytest.mark.usefixtures("_decoder")
