@@ -40,6 +40,7 @@ _COMMON_ALIASES: Mapping[str, tuple[str, ...]] = {
     "get": ("show",),
     "delete": ("rm",),
     "remove": ("rm",),
+    "revoke": ("rm",),
 }
 _ALIASES: Mapping[str, tuple[str, ...]] = {
     "vm stop": ("shutdown",),

@@ -15,7 +15,8 @@ ENDPOINT_HELP = (
     "are tried in order. Default: unix:///run/blixard/api.sock."
 )
 CREDENTIAL_HELP = (
-    "API token for https, grpc and quic. Prefer the environment variable, because other users can "
+    "API token for https and grpc; quic needs a client certificate. Prefer the environment "
+    "variable, because other users can "
     "see arguments with ps."
 )
 CA_FILE_HELP = "CA certificate of the cluster (PEM)."

@@ -50,11 +50,11 @@ def field_help(name: str) -> str:
     field = BY_NAME[name]
     parts = [field.help]
     if field.default_text:
-        parts.append(f"Default for a new VM: {field.default_text}.")
+        parts.append(f"Default in vm create: {field.default_text}.")
     elif field.default not in {None, ""} and field.type is not FieldType.BOOLEAN:
         size = field.unit == "MiB" and isinstance(field.default, int)
         shown = format_mib(int(field.default or 0)) if size else field.default
-        parts.append(f"Default for a new VM: {shown}.")
+        parts.append(f"Default in vm create: {shown}.")
     if field.change in _CHANGE_NOTES:
         when = _CHANGE_NOTES[field.change]
         parts.append(f"Other {when[0].lower()}{when[1:]}" if field.redefines else when)

@@ -143,7 +143,9 @@ async def remove(
         typer.Option(
             "--data-lost",
             help="Remove the node even if it has the only copy of VMs, volumes or images, and "
-            "delete their records. VMs with a replica on another node are kept, stopped.",
+            "delete their records. VMs with a replica on another node are kept, stopped. "
+            "Power off the host first. If it still runs such a VM, the VM can run twice (split "
+            "brain).",
         ),
     ] = False,
 ) -> None:

@@ -48,8 +48,8 @@ async def migrate(
         bool,
         typer.Option(
             "--force",
-            help="Migrate even if advisory checks fail. The target node may then run short of "
-            "memory.",
+            help="Migrate even if advisory checks fail. The VM may then violate its placement "
+            "rules, and the target node may run short of memory.",
         ),
     ] = False,
     dry_run: Annotated[

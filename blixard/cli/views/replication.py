@@ -21,7 +21,7 @@ ReplicaCount = Annotated[
         "--copies",
         metavar="N",
         help="Number of other nodes that keep a replica of the VM's disks for failover: 0 "
-        f"to {COPIES_MAX}. 0 deletes the replicas. Default for a new VM: 0.",
+        f"to {COPIES_MAX}. 0 deletes the replicas. Default in vm create: 0.",
     ),
 ]
 ReplicationInterval = Annotated[
@@ -31,7 +31,7 @@ ReplicationInterval = Annotated[
         parser=seconds,
         metavar="TIME",
         help="Replication interval. A failover loses the writes since the last replication. "
-        "Implies --copies 1 for a VM without replicas. Default for a new VM: 1m.",
+        "Implies --copies 1 for a VM without replicas. Default in vm create: 1m.",
     ),
 ]
 QuiesceReplicas = Annotated[

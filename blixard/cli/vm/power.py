@@ -204,7 +204,7 @@ async def delete(
 ) -> None:
     """Delete VMs with their root disks and snapshots.
 
-    Volumes and backups are kept.
+    Their replicas are deleted too. Volumes and backups are kept.
 
     Examples:
         blixard vm delete web1 web2 --yes

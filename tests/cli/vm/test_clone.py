@@ -67,7 +67,7 @@ async def test_name_conflict_hints_at_the_existing_vm(
 
 async def test_help_states_the_defaults(run: Run) -> None:
     assert "Default: 1h." in " ".join((await run("vm", "clone", "--help")).out.split())
-    assert "Default for a new VM: 1." in " ".join((await run("vm", "update", "--help")).out.split())
+    assert "Default in vm create: 1." in " ".join((await run("vm", "update", "--help")).out.split())
 
 
 async def test_clone_from_a_snapshot_without_volumes(run: Run, cluster: ApiNode) -> None:

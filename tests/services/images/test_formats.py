@@ -24,7 +24,7 @@ from tests.support.images.published_formats import RECIPES, make_all, shell
 from tests.support.network.web_server import file, web_server
 
 PAGE = Path(__file__).parents[3] / "docs/guides/images.md"
-HEAD = "| the file | what comes of it |\n|---|---|\n"
+HEAD = "| file | result of the import |\n|---|---|\n"
 STORED_UNCHANGED = {"bare.img", "disc.iso"}
 
 

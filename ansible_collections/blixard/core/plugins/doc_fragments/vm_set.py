@@ -273,9 +273,8 @@ options:
             is converted to JSON.
           - User data may contain secrets, so it is neither logged nor returned. The cluster stores it
             encrypted and compares it by a keyed fingerprint.
-          - Since version 0.6.0, the user data of an existing VM can be changed. Cloud-init reads user
-            data only at a first boot. In a guest that has already booted, run C(cloud-init clean) and
-            reboot.
+          - The user data of an existing VM can be changed. Cloud-init reads user data only at a first
+            boot. In a guest that has already booted, run C(cloud-init clean) and reboot.
           - If cloud-init would be unable to parse the user data, the task prints a warning with the line
             number.
         type: str

@@ -31,6 +31,7 @@ argument_specs:
           - V(running) upgrades while guests are running, and drains the host afterwards if it needs
             a reboot.
           - V(drained) drains the host first if there is anything to upgrade.
+          - V(never) upgrades no packages. The host is still drained and rebooted if it needs a reboot.
         type: str
         choices: [running, drained, never]
         default: running
