@@ -52,7 +52,10 @@ CONVENTIONS = {
     "and each YAML document begins with three hyphens. The watch continues while the daemon is "
     "temporarily unreachable.",
 }
-EXEC_EXIT = "The exception is 'blixard vm exec', which exits with the guest program's exit code."
+EXEC_EXIT = (
+    "The exception is 'blixard vm exec', which exits with the guest program's exit code, or with "
+    "255 for any failure of its own."
+)
 
 _CODE = re.compile(
     r"(?<!\w)'([^']+)'(?!\w)|(?<![\w-])(--[a-z][a-z0-9-]*|docs/[\w/-]+\.md|https?://[\w:]+)"
