@@ -111,7 +111,7 @@ async def test_backup_commands_work_end_to_end(
     assert "web1 is in store local" in await run("vm backup web1 nope --store local --full", 1)
     first, _, last = json.loads(await run("vm backup list web1 --store local -o json"))
     assert first["id"] in await run("vm backup list --store local --node node1")
-    assert "--replace gives" in await run("vm backup restore web1 --store local", 1)
+    assert "--replace overwrites" in await run("vm backup restore web1 --store local", 1)
     assert "blixard vm stop web1" in await run(
         "vm backup restore web1 --store local --replace -y", 1
     )

@@ -16,7 +16,8 @@ from blixard.model.vm import Power, SnapshotState, VmSpec, VmState, WaitConditio
 from tests.support.programs.daemon import DaemonProcess
 from tests.support.programs.stale_domains import virsh
 
-pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
+# The tests build on each other, so they must run in the same leg.
+pytestmark = [pytest.mark.libvirt, pytest.mark.slow, pytest.mark.smoke]
 
 NAME = "e2e-snaps1"
 SECONDS = 120.0
@@ -64,7 +65,6 @@ def wait_for_step(node: DaemonProcess, step: str, times: int = 1) -> None:
         time.sleep(0.005)  # poll, because the log is a regular file
 
 
-@pytest.mark.smoke
 def test_snapshot_completes_after_a_daemon_crash(node: DaemonProcess, uuid: str) -> None:
     asyncio.run(run_on_console(node, "echo old > /tmp/x; cat /tmp/x", b"\nold\r\n"))
     with Client(endpoint=node.endpoint) as client:
