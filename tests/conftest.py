@@ -7,9 +7,10 @@ import hashlib
 import os
 import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from contextlib import ExitStack
 from pathlib import Path
+from threading import current_thread, main_thread
 from typing import Any
 
 import pytest
@@ -24,6 +25,7 @@ from tests.support.programs.daemon import DaemonProcess, scratch_directory, use_
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
+TEARDOWN_SECONDS = 180
 STARTING = frozenset({"daemons", "spawn", "complete", "begin"})
 """Fixtures that start blixardd, blixard or Ansible, which costs a second or more each time."""
 
@@ -58,6 +60,23 @@ def pytest_runtestloop() -> None:
     gc.freeze()
     gc.set_threshold(20_000)  # collect rarely: most of a test's objects are freed by then
     gc.enable()
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown() -> Generator[None, None, None]:
+    """Limit the teardown after a failure, when the alarm of pytest-timeout is no longer set.
+
+    The fixtures of a test that has timed out can wait forever for the work that the test left.
+    """
+    if signal.getitimer(signal.ITIMER_REAL)[0] or current_thread() is not main_thread():
+        return (yield)
+    previous = signal.signal(signal.SIGALRM, lambda *_: pytest.fail("the teardown timed out"))
+    signal.setitimer(signal.ITIMER_REAL, TEARDOWN_SECONDS, TEARDOWN_SECONDS)
+    try:
+        return (yield)
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, previous)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
