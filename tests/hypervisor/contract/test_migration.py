@@ -110,7 +110,8 @@ async def test_nat_nic_is_attached_to_the_targets_nat_network(pair: HostPair):
 async def test_aborted_migration_leaves_the_guest_on_the_source(pair: HostPair):
     domain = await running(pair.source)
     backend = pair.source.backend
-    async with asyncio.TaskGroup() as group:
+    # Unlike the time limit of the whole test, this one cancels the migration before the teardown.
+    async with asyncio.timeout(180), asyncio.TaskGroup() as group:
         stopping: list[asyncio.Task[bool]] = []
 
         def on_progress(progress: MigrationProgress) -> None:
