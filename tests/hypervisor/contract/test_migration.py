@@ -107,8 +107,13 @@ async def test_nat_nic_is_attached_to_the_targets_nat_network(pair: HostPair):
     assert await pair.target.reserved_addresses() == {mac: nat.address}
 
 
+# These make the disk transfer take seconds, so that an abort arrives well before the switchover.
+# libvirt 9.0 can miss the end of a migration that QEMU 7.2 aborts right at the switchover.
+SLOW_DISK, SLOW = b"abc" * 2048, MigrationLimits(mib_per_second=1)  # one sector per byte: 3 MiB
+
+
 async def test_aborted_migration_leaves_the_guest_on_the_source(pair: HostPair):
-    domain = await running(pair.source)
+    domain = await running(pair.source, SLOW_DISK)
     backend = pair.source.backend
     # Unlike the time limit of the whole test, this one cancels the migration before the teardown.
     async with asyncio.timeout(180), asyncio.TaskGroup() as group:
@@ -118,7 +123,7 @@ async def test_aborted_migration_leaves_the_guest_on_the_source(pair: HostPair):
             if not stopping:
                 stopping.append(group.create_task(backend.abort_migration(domain.uuid)))
 
-        assert not await pair.send(pair.on_target(domain), on_progress=on_progress)
+        assert not await pair.send(pair.on_target(domain), limits=SLOW, on_progress=on_progress)
     assert stopping[0].result()
     assert await backend.reclaim_guest(domain.uuid)
     assert await state(pair.source, domain) is DomainState.RUNNING
@@ -128,11 +133,13 @@ async def test_aborted_migration_leaves_the_guest_on_the_source(pair: HostPair):
 
 
 async def test_cancelled_migration_leaves_the_guest_on_the_source(pair: HostPair):
-    domain = await running(pair.source)
+    domain = await running(pair.source, SLOW_DISK)
     started = asyncio.Event()
     async with asyncio.TaskGroup() as group:
         sending = group.create_task(
-            pair.send(pair.on_target(domain), on_progress=lambda progress: started.set())
+            pair.send(
+                pair.on_target(domain), limits=SLOW, on_progress=lambda progress: started.set()
+            )
         )
         await started.wait()
         sending.cancel()

@@ -6,10 +6,12 @@ docs/development/decisions/052-vm-migration.md.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable
 from typing import Any, NamedTuple, TypeVar
 
 import libvirt
+import libvirt_qemu
 
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.contract.migration import (
@@ -133,6 +135,19 @@ def query_job(connect: Any, /, *, uuid: str) -> JobStatus | None:
 def abort(connect: Any, /, *, uuid: str) -> bool:
     """Abort the migration. Return False if it is too late or none is running."""
     return _query_if_present(lambda: connect.lookupByUUIDString(uuid).abortJob()) is not None
+
+
+def finish_abort(connect: Any, /, *, uuid: str) -> None:
+    """Wake up a QEMU that has missed an abort, and waits forever with its guest paused.
+
+    QEMU 7.2 misses an abort that arrives just as it pauses the guest for the switchover. It then
+    stays in the state "cancelling", and still waits for the command to continue. QEMU accepts this
+    command only in the given state, so the command cannot make a migration succeed.
+    """
+    command = json.dumps({"execute": "migrate-continue", "arguments": {"state": "cancelling"}})
+    _query_if_present(
+        lambda: libvirt_qemu.qemuMonitorCommand(connect.lookupByUUIDString(uuid), command, 0)
+    )
 
 
 def reclaim_guest(connect: Any, /, *, uuid: str, owner: str) -> bool | None:

@@ -39,6 +39,8 @@ POLL_SECONDS = 0.5
 """Polling interval, because libvirt has no event for migration progress."""
 
 ABORT_RETRY_SECONDS = 0.2
+STUCK_ABORT_ATTEMPTS = 10
+"""The number of aborts without effect after which QEMU may have missed the first one."""
 
 SWITCHOVER_TASK_SECONDS = 2.0
 """The most that the `on_switchover` task may add to the downtime."""
@@ -161,8 +163,14 @@ class LiveSender:
         """Abort the migration and wait for the outcome. Return False if it was too late."""
         self._stopped = True
         self._can_start.set()
-        migration = self._migration
+        migration, attempts = self._migration, 0
         while migration is not None and not migration.done():
+            attempts += 1
+            if attempts % STUCK_ABORT_ATTEMPTS == 0:
+                _log.warning("the migration of domain %s is slow to abort", self._uuid)
+                # A failure is harmless: the loop goes on aborting.
+                with suppress(BlixardError):
+                    await self._call_for_domain("finish the abort of", live.finish_abort)
             # Repeat the abort, because the job may not have started yet.
             await self._call_for_domain("abort the migration of", live.abort)
             await asyncio.wait({migration}, timeout=ABORT_RETRY_SECONDS)
