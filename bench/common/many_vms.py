@@ -12,7 +12,7 @@ from rpds import HashTrieMap
 from blixard.consensus.core.messages import SnapshotMeta
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.model.image import ImageFormat
-from blixard.model.record import VmRecord, VmReport
+from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import NicSpec, VmSpec, VmState
 from blixard.state import codec
 from blixard.state.cluster import ClusterState

@@ -20,7 +20,7 @@ from bench.common.processes import usage
 from bench.images.transfer import GB, MIB, time_fetch, two_nodes
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.model.errors import BlixardError
-from blixard.model.member import MemberRecord
+from blixard.model.replicated.members import MemberRecord
 from tests.support.migration.tunnels import TunnelHost
 from tests.support.programs.daemon import DaemonFailed, scratch_directory
 

@@ -12,14 +12,14 @@ from collections.abc import Callable, Mapping
 
 from msgspec.structs import replace
 
-from blixard.model import command as c
-from blixard.model import request_id as ids
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError
 from blixard.model.governing import PolicyRecord
 from blixard.model.image import ImageFormat
-from blixard.model.record import ImageRecord, NodeRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, NodeRecord
+from blixard.model.syntax import request_id as ids
 from blixard.model.vm import DesiredState, VmSpec
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm.update import DesiredVm, VmPlan, given_fields

@@ -16,11 +16,11 @@ from rpds import HashTrieMap
 
 from bench.common.many_vms import change_state, vm_record
 from bench.report import Progress, Report, Target
-from blixard.model.command import FEATURE_LEVEL
 from blixard.model.host_cpu import HostOffer
 from blixard.model.image import ImageFormat
 from blixard.model.placement import PlacementSpec
-from blixard.model.record import ImageRecord, NodeRecord, VmRecord, VmReport
+from blixard.model.replicated.commands import FEATURE_LEVEL
+from blixard.model.replicated.records import ImageRecord, NodeRecord, VmRecord, VmReport
 from blixard.model.vm import DesiredState, Power, VmSpec, VmState
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm.update import DesiredVm, given_fields

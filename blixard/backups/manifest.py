@@ -17,12 +17,12 @@ import msgspec
 from msgspec import Meta
 
 from blixard.backups.packs import CHUNK_BYTES, CorruptDataError, digest_of
-from blixard.model import validate
 from blixard.model.base import Value
 from blixard.model.boot_state import STATE_MAX
 from blixard.model.errors import BlixardError
 from blixard.model.image import ImageFormat
-from blixard.model.secret import Sealed
+from blixard.model.replicated.secret import Sealed
+from blixard.model.syntax import validate
 from blixard.model.vm_backup import ID_PATTERN, VmBackup
 from blixard.model.volume import MIB, SIZE_MIB_MAX
 

@@ -19,7 +19,7 @@ from blixard.backups.store_handle import OpenStore, StoreHandle, unresponsive_er
 from blixard.backups.store_io.path import Connection, StorePath
 from blixard.backups.store_io.process import IoProcess
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.validate import shown
+from blixard.model.syntax.validate import shown
 from blixard.model.vm_backup import VmBackupStore
 
 HANDLES_MAX = 64

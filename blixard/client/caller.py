@@ -10,9 +10,9 @@ from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing
 
 from blixard.client.retry import RetryPolicy
-from blixard.model import request_id as ids
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError
+from blixard.model.syntax import request_id as ids
 from blixard.schema.methods import Effect, Method
 from blixard.transport.calls import deadline_after, seconds_until
 from blixard.transport.endpoint import Endpoint

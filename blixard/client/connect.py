@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable
 
 from blixard.client.address import Address, Credentials, read_ca, tls_context
-from blixard.model import validate
 from blixard.model.errors import invalid
+from blixard.model.syntax import validate
 from blixard.transport.endpoint import Endpoint
 
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from blixard.model.spelling import SpellingError, bracketed
+from blixard.model.syntax.parse import SpellingError, bracketed
 
 DEFAULT_SOCKET = "/run/blixard/api.sock"
 DEFAULT_ENDPOINT = f"unix://{DEFAULT_SOCKET}"

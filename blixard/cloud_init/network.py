@@ -22,8 +22,8 @@ from blixard.cloud_init.yaml_nodes import (
     parse_root,
     value,
 )
-from blixard.model import spelling
-from blixard.model.saved_text import unmarked, with_line_feeds
+from blixard.model.syntax import parse
+from blixard.model.syntax.text_files import unmarked, with_line_feeds
 
 _IFUPDOWN_STANZA = re.compile(r"^[ \t]*(auto|allow-hotplug|iface|source)[ \t]+\S", re.MULTILINE)
 _EXPECTED_FORMAT = (
@@ -84,10 +84,10 @@ def _spelling_problems(top: yaml.Node) -> Iterator[str]:
         if not isinstance(mac, yaml.ScalarNode):
             continue
         # YAML 1.1 parses colon-separated numbers below 60 as a base-60 integer.
-        if mac.tag.endswith(":int") or spelling.mac(mac.value) != mac.value:
+        if mac.tag.endswith(":int") or parse.mac(mac.value) != mac.value:
             yield (
                 f"line {line(mac)}: cloud-init expects a MAC address in quotes, in lower case and "
-                f'with colons: "{spelling.mac(mac.value)[:17]}"'
+                f'with colons: "{parse.mac(mac.value)[:17]}"'
             )
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 import base64
 import re
 
-from blixard.model.saved_text import with_line_feeds
+from blixard.model.syntax.text_files import with_line_feeds
 
 _FIELD_COUNTS = {
     "ssh-ed25519": 2,

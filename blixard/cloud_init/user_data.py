@@ -25,7 +25,7 @@ from blixard.cloud_init.yaml_nodes import (
     parse_root,
     value,
 )
-from blixard.model.saved_text import with_line_feeds
+from blixard.model.syntax.text_files import with_line_feeds
 
 # A mistyped header (`# cloud-config`, `#cloud_config`, another dash), or a header below line 1.
 _HEADER_ATTEMPT = re.compile(

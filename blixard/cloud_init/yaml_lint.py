@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterable, Iterator
 import yaml
 
 from blixard.cloud_init.yaml_nodes import distinct, entries, line
-from blixard.model.saved_text import DASHES, INVISIBLE, QUOTES, SPACES, lookalike
+from blixard.model.syntax.text_files import DASHES, INVISIBLE, QUOTES, SPACES, lookalike
 
 SHOWN_MAX = 5
 # Matches a character that only looks like a quote, space or dash, at a position where YAML syntax

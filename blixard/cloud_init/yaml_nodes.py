@@ -8,7 +8,7 @@ from typing import TypeVar
 
 import yaml
 
-from blixard.model.saved_text import DASHES, INVISIBLE, SPACES, lookalike
+from blixard.model.syntax.text_files import DASHES, INVISIBLE, SPACES, lookalike
 
 N = TypeVar("N", bound=yaml.Node | None)
 

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
-from blixard.model.validate import NETWORK_NAME
+from blixard.model.syntax.validate import NETWORK_NAME
 from blixard.model.vm import BUILT_IN_NETWORKS
 
 _NODE_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?")

@@ -16,7 +16,7 @@ from msgspec import inspect
 from blixard.config import networks
 from blixard.config.formats import FORMATS, StringFormat, is_label_key
 from blixard.config.settings import Settings
-from blixard.model import spelling
+from blixard.model.syntax import parse
 
 _SHOWN_CHARACTERS = 80
 
@@ -168,8 +168,8 @@ def parse_text(key: Key, text: str) -> object:
         return [part.strip() for part in text.split(",")] if text.strip() else []
     if key.kind in {Kind.TABLE, Kind.NETWORKS}:
         try:
-            table = spelling.pairs(text)
-        except spelling.SpellingError:
+            table = parse.pairs(text)
+        except parse.SpellingError:
             return text
         return table if key.kind is Kind.TABLE else networks.from_pairs(table)
     return text

@@ -21,8 +21,8 @@ from blixard.config.keys import (
 from blixard.config.normalize import normalize_value
 from blixard.config.text_files import TooLarge, read_text
 from blixard.config.toml_lines import key_lines
-from blixard.model.saved_text import NotText, lookalike, with_line_feeds
-from blixard.model.spelling import SpellingError
+from blixard.model.syntax.parse import SpellingError
+from blixard.model.syntax.text_files import NotText, lookalike, with_line_feeds
 
 PREFIX = "BLIXARD_"
 # The client, the CLI and Ansible read these variables, which share the daemon's prefix.

@@ -8,15 +8,15 @@ from functools import partial
 
 from blixard.config.formats import FORMATS, is_ip
 from blixard.config.keys import Key, Kind, parse_text
-from blixard.model import spelling
+from blixard.model.syntax import parse
 
 _PARSER_BY_UNIT: Mapping[str, Callable[[str], int]] = {
-    "bytes": partial(spelling.size, unit=1),
-    "MiB": spelling.size,
-    "GiB": partial(spelling.size, unit=spelling.GIB),
-    "MiB/s": spelling.rate,
-    "seconds": spelling.duration,
-    "hours": partial(spelling.duration, unit=3600),
+    "bytes": partial(parse.size, unit=1),
+    "MiB": parse.size,
+    "GiB": partial(parse.size, unit=parse.GIB),
+    "MiB/s": parse.rate,
+    "seconds": parse.duration,
+    "hours": partial(parse.duration, unit=3600),
 }
 _BOOLEANS = {
     **dict.fromkeys(("true", "yes", "on", "1"), True),
@@ -58,10 +58,10 @@ def _normalize_string(key: Key, text: str) -> str:
 
 def _canonical_spelling(key: Key, text: str) -> str:
     if key.form in _FORMATS_WITH_PORT:
-        return spelling.bracketed(text)
+        return parse.bracketed(text)
     if key.form is FORMATS["host"] and text[:1] + text[-1:] == "[]" and is_ip(text[1:-1]):
         return text[1:-1]
     if key.form in _FORMATS_WITH_SCHEME and (url := _URL.fullmatch(text)):
         rest = "" if key.form is FORMATS["etcd"] and url[3] == "/" else url[3]
-        return f"{url[1].lower()}://{spelling.bracketed(url[2])}{rest}"
+        return f"{url[1].lower()}://{parse.bracketed(url[2])}{rest}"
     return text

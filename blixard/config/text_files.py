@@ -6,8 +6,8 @@ import os
 from pathlib import Path
 from typing import BinaryIO
 
-from blixard.model.saved_text import decode
-from blixard.model.sizes import format_bytes
+from blixard.model.syntax.sizes import format_bytes
+from blixard.model.syntax.text_files import decode
 
 BYTES_MAX = 4 << 20
 """Larger than any accepted text, including user-data encoded as UTF-32."""

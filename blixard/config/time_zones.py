@@ -9,8 +9,8 @@ from functools import cache
 from pathlib import Path
 from zoneinfo import TZPATH, ZoneInfo, ZoneInfoNotFoundError, available_timezones
 
-from blixard.model.spelling import SpellingError
-from blixard.model.validate import shown
+from blixard.model.syntax.parse import SpellingError
+from blixard.model.syntax.validate import shown
 
 _UTC = frozenset({"", "utc", "gmt", "z", "etc/utc"})
 _REGIONS = frozenset(

@@ -17,7 +17,7 @@ from blixard.consensus.storage.raft.identity import change_role
 from blixard.daemon.joining import staging
 from blixard.daemon.node import Node
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import MemberRole
+from blixard.model.replicated.members import MemberRole
 from blixard.security.node_identity import NodeIdentity
 from blixard.services.cluster.join import join_blocker
 

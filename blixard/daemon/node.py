@@ -23,8 +23,8 @@ from blixard.daemon.host.systemd import notify
 from blixard.daemon.telemetry.audit_writer import AuditWriter
 from blixard.daemon.telemetry.audited_state import audited_state_machine, open_audit_log
 from blixard.daemon.telemetry.consensus_metrics import MeteredConsensus
-from blixard.model import command as c
-from blixard.model.record import Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import Outcome
 from blixard.observability.metrics import Metrics
 from blixard.security.audit.trail import AuditTrail
 from blixard.security.node_identity import NodeIdentity

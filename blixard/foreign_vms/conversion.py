@@ -12,10 +12,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from blixard.foreign_vms.machine import ForeignNic, Machine, MachineFile, sanitize
-from blixard.model import hardware, validate
+from blixard.model import hardware
 from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.hardware import DiskBus, NicModel
+from blixard.model.syntax import validate
 from blixard.model.vm import Autostart, DiskSpec, Firmware, Graphics, NicSpec, VmSpec
 from blixard.model.vm_fields import BY_NAME
 from blixard.model.volume import MIB

@@ -7,7 +7,7 @@ from xml.etree.ElementTree import Element, TreeBuilder
 from xml.parsers import expat
 
 from blixard.foreign_vms.machine import description_error
-from blixard.model import saved_text
+from blixard.model.syntax import text_files
 
 DEPTH_MAX = 64
 NODES_MAX = 100_000
@@ -22,8 +22,8 @@ def decode_text(data: bytes) -> str:
     :raises BlixardError: INVALID_ARGUMENT.
     """
     try:
-        return saved_text.decode(data)
-    except saved_text.NotText as error:
+        return text_files.decode(data)
+    except text_files.NotText as error:
         raise description_error(str(error)) from error
 
 

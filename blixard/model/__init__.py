@@ -2,16 +2,27 @@
 
 The package performs no I/O. Start with `blixard.model.vm` (a VM's spec and status),
 `blixard.model.errors` (the error type) and `blixard.model.requests` (the API's messages).
+`replicated` holds the commands and records of the replicated state, and `syntax` the parsers and
+validators of user input.
 
 The types appear in this order when a client creates a VM:
 
 1. The client sends a `CreateVmRequest` that contains a `VmSpec`.
-2. The node validates the spec with `blixard.model.validate`.
-3. The leader appends a `CreateVm` command (`blixard.model.command`) to the Raft log.
-4. Every node applies the command and stores a `VmRecord` (`blixard.model.record`).
+2. The node validates the spec with `blixard.model.syntax.validate`.
+3. The leader appends a `CreateVm` command (`blixard.model.replicated.commands`) to the Raft log.
+4. Every node applies the command and stores a `VmRecord` (`blixard.model.replicated.records`).
 5. The client receives a `Vm`, which is the public view of that record, or a `BlixardError`.
 
 Commands and the types named ``...Record`` are stored in the log and in state snapshots. Their
 encoding must stay stable. A field that is added later therefore defaults to UNSET, because msgspec
 does not encode an UNSET field.
 """
+
+import sys
+from typing import TYPE_CHECKING
+
+from blixard.model import moved
+
+sys.meta_path.append(moved.MovedModuleFinder())
+if not TYPE_CHECKING:  # a module's __getattr__ would hide misspelled imports from the type checker
+    __getattr__ = moved.moved_module

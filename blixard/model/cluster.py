@@ -9,8 +9,8 @@ from __future__ import annotations
 from enum import StrEnum
 
 from blixard.model.base import Value
-from blixard.model.member import MemberRole
 from blixard.model.placement import NodeLoad, NodeState
+from blixard.model.replicated.members import MemberRole
 
 CLOCKS_DIFFER_MS = 300_000
 """Maximum tolerated clock skew between two hosts."""

@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from blixard.model.base import Value
 from blixard.model.errors import invalid
-from blixard.model.rule import Rule, check_fields, if_given
+from blixard.model.syntax.rule import Rule, check_fields, if_given
 
 LOOPBACK = "127.0.0.1"
 FORWARDS_MAX = 32

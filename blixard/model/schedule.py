@@ -7,7 +7,7 @@ from enum import StrEnum
 from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 
 SCHEDULES_LEVEL = 12
 """Feature level from which the state stores backup schedules and their last runs."""

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from msgspec import UNSET, UnsetType
 
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 
 QEMU_MIB = 96
 """Memory overhead of a QEMU process. 92 MiB was measured with two emulated CPUs after some load."""

@@ -26,7 +26,7 @@ from blixard.model.base import Value
 from blixard.model.boot_state import BootState, tpm_in
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.image import ImageFormat
-from blixard.model.validate import shown
+from blixard.model.syntax.validate import shown
 from blixard.model.vm import VmSpec
 
 KIND = "blixard-vm"

@@ -14,8 +14,8 @@ from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
 from blixard.model.errors import invalid
-from blixard.model.rule import Rule
-from blixard.model.validate import SPEC, shown
+from blixard.model.syntax.rule import Rule
+from blixard.model.syntax.validate import SPEC, shown
 
 ID_PATTERN = r"[0-9]{8}-[0-9]{6}-[0-9a-f]{8}"
 IDS_MAX = 1000

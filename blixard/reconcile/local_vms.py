@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 
 

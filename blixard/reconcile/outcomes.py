@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from blixard.model.errors import BlixardError
-from blixard.model.record import Outcome
+from blixard.model.replicated.records import Outcome
 
 
 def raise_if_refused(outcome: Outcome) -> Outcome:

@@ -10,8 +10,8 @@ from blixard.aiokit.watermark import Watch
 from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.permit_files import PermitFiles
-from blixard.model.command import Body
-from blixard.model.record import Outcome, VmRecord
+from blixard.model.replicated.commands import Body
+from blixard.model.replicated.records import Outcome, VmRecord
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.vm_locks import VmLocks
 from blixard.reconcile.volume_files import VolumeFiles

@@ -23,7 +23,7 @@ from blixard.hypervisor.disks import extents
 from blixard.hypervisor.disks.check import QUICK_CHECK_BYTES
 from blixard.hypervisor.host.files import make_directory, write_private
 from blixard.model.errors import BlixardError, Code
-from blixard.model.sizes import format_bytes
+from blixard.model.syntax.sizes import format_bytes
 from blixard.replication import boot as boot_file
 from blixard.replication import health as health_file
 from blixard.replication import index as index_file

@@ -26,7 +26,7 @@ from blixard.hypervisor.contract.checkpoints import (
 from blixard.hypervisor.disks import extents
 from blixard.model.errors import BlixardError, Code
 from blixard.model.quiesce import Quiesce
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.replication import boot, pieces
 from blixard.replication.index import ROOT_DISK_KEY, DiskFile, ReplicaCheckpoint
 from blixard.replication.pieces import PIECE_BYTES, Piece

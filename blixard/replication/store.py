@@ -35,7 +35,7 @@ from blixard.hypervisor.host.files import (
 )
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.replication import boot
 from blixard.replication import health as health_file
 from blixard.replication import index as index_file

@@ -9,9 +9,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.placement import ANY_NODE, NodeVerdict, Verdict
+from blixard.model.replicated import commands as c
 from blixard.model.vm import DesiredState
 from blixard.scheduler.placement.filters import choose_node, no_node_error, node_verdicts
 from blixard.scheduler.vm import clones

@@ -21,7 +21,7 @@ from blixard.model.operation import (
     StepRecord,
 )
 from blixard.model.placement import CordonRecord
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmState
 from blixard.model.volume import MIB
 from blixard.state.cluster import ClusterState

@@ -18,7 +18,7 @@ from google.protobuf.descriptor import FieldDescriptor
 from msgspec import UnsetType
 
 from blixard.model.base import Value
-from blixard.model.rule import NO_RULE, Rule
+from blixard.model.syntax.rule import NO_RULE, Rule
 from blixard.schema.descriptors import descriptor
 from blixard.schema.plain_keywords import with_keywords
 

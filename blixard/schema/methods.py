@@ -10,9 +10,9 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import NamedTuple
 
-from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.base import Value
+from blixard.model.requests import policies as g
 from blixard.model.transport import ServiceGroup
 
 

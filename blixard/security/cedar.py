@@ -15,14 +15,14 @@ from functools import lru_cache
 from typing import Any
 
 from blixard.model.cluster import Role
-from blixard.model.command import (
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.governing import PolicyRecord
+from blixard.model.replicated.commands import (
     FEATURE_LEVEL,
     POLICY_WORDS_LEVEL,
     TEAMS_LEVEL,
     TENANTS_LEVEL,
 )
-from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.governing import PolicyRecord
 from blixard.model.tenant import SHARED
 from blixard.security import cedar_warnings
 from blixard.security.cedar_text import PolicyText

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from blixard.model.saved_text import lookalike, place
+from blixard.model.syntax.text_files import lookalike, place
 
 _TOKEN = re.compile(r'//[^\n\r]*|(?P<token>"(?:\\.|[^"\\])*"|\w+|::|[=!<>]=|&&|\|\||\S)')
 _QUOTED_FRAGMENT = re.compile(r"`(?P<quoted>[^`]+)`|: (?P<last>\w+)$")

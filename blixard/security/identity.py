@@ -11,8 +11,8 @@ from msgspec import UNSET
 
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import EnrolmentRecord
-from blixard.model.record import TokenRecord
+from blixard.model.replicated.members import EnrolmentRecord
+from blixard.model.replicated.records import TokenRecord
 from blixard.security.caller_certificate import PresentedCertificate
 from blixard.security.enrolment import PresentedEnrolment
 from blixard.security.principal import Principal

@@ -13,7 +13,7 @@ from pathlib import Path
 import msgspec
 
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import TokenRecord
+from blixard.model.replicated.records import TokenRecord
 from blixard.security import authority, keyfiles
 from blixard.security.authority import Authority
 from blixard.security.caller_certificate import caller_uri

@@ -21,7 +21,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from cryptography.hazmat.primitives.kdf.hkdf import HKDF
 
 from blixard.model.errors import BlixardError, Code
-from blixard.model.secret import Sealed
+from blixard.model.replicated.secret import Sealed
 from blixard.security import keyfiles
 
 KEY_FILE = "secrets.key"

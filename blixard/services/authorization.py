@@ -10,8 +10,8 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import BlixardError
+from blixard.model.replicated import commands as c
 from blixard.model.requests import RestoreVmRequest
 from blixard.security import policy
 from blixard.security.policy import Resource

@@ -16,13 +16,13 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from blixard.model import request_id as ids
-from blixard.model import validate
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, Reason, invalid
-from blixard.model.older_form import older_form
-from blixard.model.record import VmRecord
+from blixard.model.replicated.legacy_json import older_form
+from blixard.model.replicated.records import VmRecord
 from blixard.model.requests import FetchVmImageRequest, JoinClusterRequest
+from blixard.model.syntax import request_id as ids
+from blixard.model.syntax import validate
 from blixard.model.vm import VmSpec
 from blixard.observability.metrics import Metrics
 from blixard.schema.methods import Effect, Routing

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any
 
 from blixard.model.base import Value
-from blixard.model.rule import check_fields
+from blixard.model.syntax.rule import check_fields
 from blixard.schema.methods import METHODS
 from blixard.services.access import rpcs as access
 from blixard.services.audit import rpcs as audit

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from blixard.aiokit.watermark import Watch
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.security.identity import check_active
 from blixard.security.principal import Principal
 from blixard.state.cluster import ClusterState

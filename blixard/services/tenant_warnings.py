@@ -8,7 +8,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from blixard.model.governing_requests import SetTenantQuotaRequest
+from blixard.model.requests.policies import SetTenantQuotaRequest
 from blixard.model.tenant import DEFAULT, SHARED
 from blixard.schema.methods import BY_KEY, Effect, Kind
 from blixard.services.base.context import CallContext

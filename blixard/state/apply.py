@@ -12,9 +12,9 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from blixard.model import command as c
 from blixard.model.errors import Code
-from blixard.model.record import Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import Outcome
 from blixard.state.access import quotas
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS

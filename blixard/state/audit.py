@@ -5,10 +5,10 @@ The functions are pure, so the record is the same on every node and at every rep
 
 from __future__ import annotations
 
-from blixard.model import command as c
 from blixard.model.audit import AuditEvent
 from blixard.model.errors import Code
-from blixard.model.record import Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import Outcome
 from blixard.state import audit_descriptions
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS

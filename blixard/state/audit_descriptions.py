@@ -11,13 +11,13 @@ from typing import Any
 from msgspec import UNSET
 from msgspec.structs import asdict, replace
 
-from blixard.model import command as c
 from blixard.model.governing import Amounts, BackupAmounts
 from blixard.model.image import Placing
 from blixard.model.operation import ENDED, OperationState, StepRecord, StepState
-from blixard.model.record import ImageRecord, TokenRecord, VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.backup_commands import NoteVmBackups
+from blixard.model.replicated.records import ImageRecord, TokenRecord, VmRecord
 from blixard.model.schedule import DropSchedule, PutSchedule
-from blixard.model.vm_backup_commands import NoteVmBackups
 from blixard.model.vm_fields import differing
 from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState

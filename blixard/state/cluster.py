@@ -17,11 +17,11 @@ from rpds import HashTrieMap, HashTrieSet, Queue
 
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules
-from blixard.model.member import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.model.operation import OperationRecord
 from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
-from blixard.model.record import (
+from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
+from blixard.model.replicated.records import (
     ImageRecord,
     LaunchRecord,
     NodeRecord,

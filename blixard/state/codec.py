@@ -15,14 +15,14 @@ from msgspec import UNSET, UnsetType
 from rpds import HashTrieMap, HashTrieSet, Queue
 
 from blixard.model.base import Value
-from blixard.model.command import FEATURE_LEVEL
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules
-from blixard.model.member import EnrolmentRecord, MemberRecord
 from blixard.model.operation import OperationRecord
 from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
-from blixard.model.record import (
+from blixard.model.replicated.commands import FEATURE_LEVEL
+from blixard.model.replicated.members import EnrolmentRecord, MemberRecord
+from blixard.model.replicated.records import (
     ImageRecord,
     LaunchRecord,
     NodeRecord,
@@ -30,8 +30,8 @@ from blixard.model.record import (
     TokenRecord,
     VmRecord,
 )
+from blixard.model.replicated.stored_spec import stored
 from blixard.model.schedule import RunRecord, ScheduleRecord
-from blixard.model.stored_spec import stored
 from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import VolumeRecord
 from blixard.state.backup import schedules

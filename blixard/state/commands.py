@@ -1,7 +1,7 @@
 """The command table: the rule, audit description and restrictions of each command type.
 
-To add a command, define its class, add the class to `Body` in :mod:`blixard.model.command`, write
-its rule, and add a row here.
+To add a command, define its class, add the class to `Body` in
+:mod:`blixard.model.replicated.commands`, write its rule, and add a row here.
 
 A feature level is a version of the log's commands and rules. A level becomes active once every node
 supports it.
@@ -12,12 +12,12 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
-from blixard.model import command as c
 from blixard.model import schedule as s
 from blixard.model import vm_recovery as recovery
 from blixard.model.disk_damage import ReportDiskDamage
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
-from blixard.model.vm_backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
 from blixard.state import audit_descriptions, failover, feature_levels, liveness
 from blixard.state.access import policies, quotas, tokens
 from blixard.state.backup import imports, restores, schedules

@@ -16,10 +16,10 @@ from datetime import UTC, datetime
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.operation import OperationState
-from blixard.model.record import VmRecord, VmReport
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import DiskSpec, Power, VmState
 from blixard.model.vm_recovery import FinishRecovery, RecoverVm, RecoveryRecord

@@ -16,8 +16,8 @@ from functools import cache
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model.command import REASONS_LEVEL
-from blixard.model.record import Outcome
+from blixard.model.replicated.commands import REASONS_LEVEL
+from blixard.model.replicated.records import Outcome
 
 LEGACY_WORDING = {
     "the limit of {} policies is reached: combine several policies into one": (

@@ -7,8 +7,8 @@ from datetime import UTC, datetime
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
+from blixard.model.replicated import commands as c
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 

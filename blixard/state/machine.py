@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 
-from blixard.model.command import Command, decode
-from blixard.model.record import Outcome
+from blixard.model.replicated.commands import Command, decode
+from blixard.model.replicated.records import Outcome
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import UNSET
 
 from blixard.model.errors import Code
-from blixard.model.record import Outcome
+from blixard.model.replicated.records import Outcome
 
 
 class Refused(Exception):

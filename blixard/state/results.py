@@ -16,11 +16,11 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import Queue
 
-from blixard.model import command as c
 from blixard.model.cluster import CLOCKS_DIFFER_MS
 from blixard.model.errors import Code
-from blixard.model.record import Outcome, ResultRecord
-from blixard.model.request_id import issued_at_ms
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import Outcome, ResultRecord
+from blixard.model.syntax.request_id import issued_at_ms
 from blixard.state.cluster import ClusterState
 from blixard.state.legacy_messages import stored_outcome
 

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from rpds import HashTrieMap
 
 from blixard.model.operation import OperationRecord
-from blixard.model.record import ImageRecord, VmRecord
+from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.schedule import ScheduleRecord
 from blixard.model.tenant import SHARED
 from blixard.model.volume import VolumeRecord

@@ -11,7 +11,7 @@ import pytest
 
 from blixard.hypervisor.fake import content
 from blixard.hypervisor.host.layout import Layout
-from blixard.model.member import MemberRole
+from blixard.model.replicated.members import MemberRole
 from tests.conftest import Daemons
 from tests.daemon.cluster.test_cluster import blixard, free_address, join, until
 from tests.support.programs.command import run_command

@@ -7,10 +7,10 @@ from typing import Any
 import pytest
 
 from blixard.hypervisor.fake import content
-from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.governing import Amounts
+from blixard.model.requests import policies as g
 from blixard.model.vm import DiskSpec
 from blixard.model.volume import VolumeState
 from tests.backups.conftest import FAR

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from blixard.model.cluster import Role
-from blixard.model.command import NoteSilence
 from blixard.model.errors import Code
+from blixard.model.replicated.commands import NoteSilence
 from blixard.model.requests import RestoreVmRequest
 from blixard.services.backup.routing import store_node
 from tests.state.migration.test_operations import told

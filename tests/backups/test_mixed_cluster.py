@@ -8,9 +8,9 @@ import pytest
 from msgspec import UNSET
 
 from blixard.daemon.host import node_report
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError
+from blixard.model.replicated import commands as c
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.schema.methods import BY_KEY
 from blixard.services.base.call import Call

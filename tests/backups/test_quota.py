@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from msgspec import UNSET
 
-from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts, BackupAmounts, TenantQuota
+from blixard.model.requests import policies as g
 from blixard.model.vm import DesiredState, WaitCondition
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.vm.backups import (

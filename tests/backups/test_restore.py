@@ -14,13 +14,13 @@ from blixard.hypervisor.disks import staging
 from blixard.hypervisor.fake import content
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.layout import Layout
-from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.boot_state import BootState
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.governing import Amounts
-from blixard.model.secret import user_data_of
+from blixard.model.replicated.secret import user_data_of
+from blixard.model.requests import policies as g
 from blixard.model.vm import DesiredState, DiskSpec, Firmware, Power, WaitCondition
 from blixard.services.backup.restore_files import remove_leftovers
 from tests.backups.conftest import IMAGE, SECRET

@@ -12,10 +12,10 @@ import pytest
 
 from blixard.client.aio import AsyncClient
 from blixard.client.retry import RetryPolicy
-from blixard.model import request_id
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
+from blixard.model.syntax import request_id
 from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
 from blixard.security import tokens
 from blixard.transport.grpc.server import GrpcServer

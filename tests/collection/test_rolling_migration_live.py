@@ -23,8 +23,8 @@ from blixard.config import settings as s
 from blixard.daemon.wiring import Daemon
 from blixard.hypervisor.fake.backend import FakeBackend
 from blixard.model.cluster import Member, MemberState
-from blixard.model.member import MemberRole
 from blixard.model.placement import NodeState
+from blixard.model.replicated.members import MemberRole
 from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
 from tests.collection.conftest import TIMEOUT_S, Begin
 from tests.collection.hosts import Hosts

@@ -29,10 +29,10 @@ from blixard.client.address import parse
 from blixard.config.keys import KEYS
 from blixard.config.loader import ConfigError, load
 from blixard.config.time_zones import zone_name
-from blixard.model import times_of_day, validate
 from blixard.model.errors import BlixardError
 from blixard.model.requests import CreateVmRequest
-from blixard.model.spelling import SpellingError
+from blixard.model.syntax import times_of_day, validate
+from blixard.model.syntax.parse import SpellingError
 from blixard.model.vm import NicSpec, VmSpec
 from blixard.services.validation.normalize import normalize_request as by_daemon
 from tests.support.file_variants import ParserMessage, misparsed_variants

@@ -8,11 +8,11 @@ import msgspec
 import pytest
 import yaml
 
-from blixard.model import validate
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.placement import PlacementSpec
 from blixard.model.quiesce import Quiesce
 from blixard.model.standby import Protect
+from blixard.model.syntax import validate
 from blixard.model.vm import Autostart, DiskSpec, Firmware, Graphics, NicSpec, VmSpec
 from blixard.model.vm_fields import BY_NAME, FIELDS, Change, Field, FieldType
 

@@ -10,8 +10,8 @@ from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any
 
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated import commands as c
 from blixard.reconcile.images import steps as s
 from blixard.state import codec
 from blixard.state.apply import apply

@@ -11,7 +11,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.daemon.telemetry.gauges import update_replication_gauges
-from blixard.model import command as c
+from blixard.model.replicated import commands as c
 from blixard.model.standby import Protect, ReportStandbys
 from blixard.model.vm import Power, VmState
 from blixard.observability.metrics import Metrics

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from blixard.hypervisor.fake import FakeBackend, content
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import Outcome
 from blixard.model.standby import ReportStandbys
 from blixard.model.vm import DiskSpec, Power, VmState
 from blixard.model.vm_recovery import OldDiskRecord

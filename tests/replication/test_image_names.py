@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
-from blixard.model.record import VmReport
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmReport
 from blixard.scheduler.placement import scores
 from blixard.scheduler.vm.disks import check_image_available
 from blixard.services.images.distribution import prefetch_selectors

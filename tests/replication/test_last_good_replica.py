@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.contract.migration import MigrationSockets, TargetLayout
-from blixard.model import command as c
 from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationState
+from blixard.model.replicated import commands as c
 from blixard.model.standby import Protect
 from blixard.model.vm import Power, SnapshotState, VmState
 from blixard.scheduler.backup.restores import check_no_newer_replica

@@ -17,10 +17,10 @@ from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES
 from blixard.hypervisor.fake import content
 from blixard.hypervisor.host.layout import Layout
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts, QuotaRecord
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import Protect, StandbyRecord
 from blixard.model.vm import DiskSpec, Power, VmState
 from blixard.model.volume import MIB, VolumeRecord

@@ -16,7 +16,7 @@ from blixard.hypervisor.host.layout import Layout
 from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmSpec
 from blixard.replication import boot, index, pieces
 from blixard.replication.index import ROOT_DISK_KEY, DiskFile, ReplicaCheckpoint

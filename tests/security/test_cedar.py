@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 
 from blixard.model.cluster import Role
-from blixard.model.command import POLICY_WORDS_LEVEL, TEAMS_LEVEL, TENANTS_LEVEL
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import PolicyRecord
+from blixard.model.replicated.commands import POLICY_WORDS_LEVEL, TEAMS_LEVEL, TENANTS_LEVEL
 from blixard.schema.methods import METHODS
 from blixard.security import cedar, policy
 from blixard.security.cedar import DEFAULT_SET, PolicySet

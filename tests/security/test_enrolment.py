@@ -8,8 +8,8 @@ from collections.abc import Callable
 
 import pytest
 
-from blixard.model import validate
 from blixard.model.errors import BlixardError, Code
+from blixard.model.syntax import validate
 from blixard.observability.redaction import redact_text
 from blixard.security import tokens
 from blixard.security.enrolment import mint, parse

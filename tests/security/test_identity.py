@@ -9,7 +9,7 @@ import pytest
 
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import TokenRecord
+from blixard.model.replicated.records import TokenRecord
 from blixard.security import identity, tokens
 from blixard.security.principal import Principal
 

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code
-from blixard.model.secret import Sealed, user_data_of
+from blixard.model.replicated.secret import Sealed, user_data_of
 from blixard.security import keyfiles
 from blixard.security.secretbox import KEY_FILE, SecretBox, open_box
 

@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.model import validate
 from blixard.model.errors import BlixardError, Code
+from blixard.model.syntax import validate
 from blixard.security.tokens import matches, mint, parse
 
 

@@ -12,8 +12,6 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.daemon.cluster.timekeeping import monotonic_seconds
-from blixard.model import command as c
-from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.cluster import Role
@@ -21,9 +19,11 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.foreign import ForeignDomain
 from blixard.model.governing import Amounts
 from blixard.model.image import ImageRules
-from blixard.model.member import MemberRole
 from blixard.model.placement import PlacementRules
-from blixard.model.record import VmRecord, VmReport
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import MemberRole
+from blixard.model.replicated.records import VmRecord, VmReport
+from blixard.model.requests import policies as g
 from blixard.model.schedule import BackupScheduleSpec, PutSchedule
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import DesiredState, Power, Vm, VmSpec, WaitCondition

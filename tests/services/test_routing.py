@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace as changed
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.platform import PlatformWish
+from blixard.model.replicated import commands as c
 from blixard.model.vm import Autostart, DesiredState, NicSpec, Power, VmSpec, WaitCondition
 from blixard.schema.methods import Effect
 from blixard.services.base.call import Call

@@ -9,11 +9,11 @@ from contextlib import aclosing, asynccontextmanager
 import pytest
 from msgspec import UNSET, UnsetType
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import TokenRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import TokenRecord
 from blixard.security import tokens
 from blixard.security.principal import Principal
 from blixard.services.base.call import Call

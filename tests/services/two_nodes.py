@@ -15,9 +15,9 @@ from blixard.consensus.core.messages import ConfChange, ConfState
 from blixard.consensus.raft.membership import MemberProgress, RaftStatus
 from blixard.daemon.cluster.timekeeping import unix_ms
 from blixard.hypervisor.host.layout import Layout
-from blixard.model import command as c
-from blixard.model.member import MemberRole
-from blixard.model.record import Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import MemberRole
+from blixard.model.replicated.records import Outcome
 from blixard.security.audit.trail import AuditTrail
 from blixard.services.pipeline import Pipeline
 from blixard.services.routing import Router

@@ -21,7 +21,6 @@ from unittest.mock import patch
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.disk_damage import DiskDamageRecord, ReportDiskDamage
@@ -30,7 +29,6 @@ from blixard.model.forward import Forward
 from blixard.model.governing import Amounts, BackupAmounts, QuotaRecord
 from blixard.model.hardware import GuestOs
 from blixard.model.image import ImageRules, Placing, SourceFile
-from blixard.model.member import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.model.operation import (
     MigrationWay,
     OperationKind,
@@ -41,7 +39,9 @@ from blixard.model.operation import (
     StepState,
 )
 from blixard.model.placement import PlacementRules, PlacementSpec, RoomRecord
-from blixard.model.record import Outcome, TokenRecord, VmRecord, VmReport
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
+from blixard.model.replicated.records import Outcome, TokenRecord, VmRecord, VmReport
 from blixard.model.schedule import BackupScheduleSpec, BeginRun, DropSchedule, EndRun, PutSchedule
 from blixard.model.standby import LoseStandby, ReportStandbys, StandbyRecord
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmSpec, VmState, WaitCondition

@@ -10,12 +10,11 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from blixard.model import command as c
-from blixard.model import request_id as ids
 from blixard.model.cluster import Role
 from blixard.model.errors import Code
 from blixard.model.image import ImageFormat
-from blixard.model.record import (
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import (
     ImageRecord,
     NodeRecord,
     Outcome,
@@ -23,6 +22,7 @@ from blixard.model.record import (
     VmRecord,
     VmReport,
 )
+from blixard.model.syntax import request_id as ids
 from blixard.model.vm import NicSpec, Power, PowerAction, VmSpec, VmState
 from blixard.state import codec
 from blixard.state.apply import UnknownLevel, apply

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import typing
 
-from blixard.model import command as c
+from blixard.model.replicated import commands as c
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
 from blixard.state.feature_levels import level_blocker

@@ -11,8 +11,8 @@ from pathlib import Path
 from msgspec import UNSET
 
 import blixard.state
-from blixard.model.command import REASONS_LEVEL
 from blixard.model.errors import Code, Reason
+from blixard.model.replicated.commands import REASONS_LEVEL
 from blixard.state.legacy_messages import LEGACY_WORDING, stored_message, stored_outcome
 from blixard.state.outcome import Refused
 

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
-from blixard.model import command as c
 from blixard.model.errors import Code
-from blixard.model.record import Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import Outcome
 from blixard.state import codec
 from blixard.state.machine import StateMachine
 

@@ -17,13 +17,13 @@ from msgspec.structs import replace
 from structlog.testing import capture_logs
 
 from blixard.hypervisor.host.layout import Layout
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError
 from blixard.model.image import Image
-from blixard.model.member import MemberRole
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import MemberRole
 from blixard.model.vm import DesiredState, Vm, WaitCondition
 from blixard.schema.methods import METHODS, Kind
 from blixard.security import tokens

@@ -14,9 +14,9 @@ from blixard.consensus.core.errors import ConfChangeRejected
 from blixard.consensus.core.messages import ConfChange, ConfState
 from blixard.consensus.core.tracker import Tracker
 from blixard.consensus.raft.membership import MemberProgress, RaftStatus
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import Outcome
 from blixard.state.cluster import ClusterState
 from blixard.state.machine import StateMachine
 

@@ -13,7 +13,7 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.tables import table
 from blixard.cli.base.values import size_mib
 from blixard.model.governing import Amounts, BackupAmounts, TenantQuota
-from blixard.model.sizes import format_bytes, format_mib
+from blixard.model.syntax.sizes import format_bytes, format_mib
 
 Tenant = Annotated[
     str, typer.Argument(metavar="TENANT", help="Name of the tenant, or '*' for the default quota.")

@@ -23,7 +23,7 @@ from blixard.cli.base.values import mapping
 from blixard.cli.base.wait import Timeout, Wait, wait_for_vm
 from blixard.cli.views.records import format_time, vm_details, vm_line
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.sizes import format_bytes
+from blixard.model.syntax.sizes import format_bytes
 from blixard.model.vm import Power, Vm, WaitCondition
 from blixard.model.vm_backup import ALL_LABELS, VmBackup
 

@@ -22,7 +22,7 @@ from blixard.model.schedule import (
     RunState,
     ScheduledVm,
 )
-from blixard.model.sizes import format_bytes
+from blixard.model.syntax.sizes import format_bytes
 
 Name = Annotated[str, typer.Argument(metavar="NAME", help="Name of the schedule.")]
 

@@ -14,7 +14,7 @@ from blixard.cli.base.tables import table
 from blixard.cli.views.records import format_time
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.sizes import format_bytes
+from blixard.model.syntax.sizes import format_bytes
 from blixard.model.vm_backup import VmBackupStore
 
 

@@ -13,7 +13,7 @@ from blixard.client.aio import AsyncClient
 from blixard.client.calls.base import log_warning
 from blixard.client.connect import open_wire
 from blixard.client.retry import RetryPolicy
-from blixard.model import validate
+from blixard.model.syntax import validate
 from blixard.transport.endpoint import Endpoint
 
 CALL_SECONDS = 120.0

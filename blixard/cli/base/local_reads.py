@@ -15,7 +15,7 @@ import msgspec
 
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
-from blixard.model.older_form import older_form
+from blixard.model.replicated.legacy_json import older_form
 from blixard.schema.methods import Effect, Kind, Method
 from blixard.transport.calls import deadline_after, seconds_until
 from blixard.transport.endpoint import Endpoint

@@ -12,7 +12,7 @@ from typing import Annotated, Any
 
 import typer
 
-from blixard.model import spelling
+from blixard.model.syntax import parse
 
 LABEL, LABELS = "label", "labels"
 Labels = Annotated[
@@ -49,8 +49,8 @@ def merge_labels(arguments: Mapping[str, Any]) -> dict[str, Any]:
         return rest
     for text in rest.pop(LABELS) or ():
         try:
-            items = [f"{key}={value}" for key, value in spelling.pairs(text).items()]
-        except spelling.SpellingError as error:
+            items = [f"{key}={value}" for key, value in parse.pairs(text).items()]
+        except parse.SpellingError as error:
             raise typer.BadParameter(str(error), param_hint="--labels") from error
         rest[LABEL] = [*(rest[LABEL] or ()), *items]
     return rest

@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from blixard.aiokit.tasks import spawn
 from blixard.cli.base.encodings import is_unicode
 from blixard.model.errors import BlixardError
-from blixard.model.sizes import format_bytes
+from blixard.model.syntax.sizes import format_bytes
 
 SPINNER_DELAY_SECONDS = 2.0
 

@@ -11,11 +11,11 @@ from weakref import WeakSet
 import typer
 
 from blixard.config.text_files import TooLarge, read_stream, read_text
-from blixard.model import spelling
-from blixard.model.durations import parse_seconds
 from blixard.model.errors import BlixardError
-from blixard.model.saved_text import NotText
-from blixard.model.sizes import parse_mib
+from blixard.model.syntax import parse as spelling
+from blixard.model.syntax.durations import parse_seconds
+from blixard.model.syntax.sizes import parse_mib
+from blixard.model.syntax.text_files import NotText
 from blixard.model.vm import DiskSpec
 
 T = TypeVar("T")

@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from blixard.cli.base.completion import image_references, volume_names
 from blixard.cli.base.values import mapping, seconds, size_mib, text_file
 from blixard.model.placement import PlacementSpec
-from blixard.model.sizes import format_mib
-from blixard.model.validate import vm_spec
+from blixard.model.syntax.sizes import format_mib
+from blixard.model.syntax.validate import vm_spec
 from blixard.model.vm import Autostart, Firmware, Graphics, VmSpec
 from blixard.model.vm_fields import BY_NAME, Change, FieldType
 

@@ -16,8 +16,8 @@ from blixard.cli.views.members import enrolment_state, enrolment_table, members_
 from blixard.cli.views.records import format_time
 from blixard.model.cluster import Member
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import MemberRole
-from blixard.model.sizes import format_bytes
+from blixard.model.replicated.members import MemberRole
+from blixard.model.syntax.sizes import format_bytes
 
 Name = Annotated[
     str, typer.Argument(metavar="NAME", help="Name of the node, from 'blixard cluster status'.")

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from blixard.cli.doctor.facts import Facts, Finding, Level
-from blixard.model.sizes import format_bytes
+from blixard.model.syntax.sizes import format_bytes
 from blixard.model.vm_backup import VmBackupStore
 
 LOW_BYTES = 1 << 30

@@ -22,7 +22,7 @@ from blixard.cli.base.values import mapping, seconds
 from blixard.client.directories import DirectoryCopy
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests import CopyFromVmReply, CopyToVmReply, ExecInVmReply
-from blixard.model.sizes import format_bytes
+from blixard.model.syntax.sizes import format_bytes
 
 FAILURE_EXIT_CODE = 255
 """Exit code of ``exec`` if the program did not run or its status is unknown, as with ssh."""

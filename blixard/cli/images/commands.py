@@ -16,11 +16,11 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.values import split_image_reference
 from blixard.cli.images.replicas import Reference, resolve_image
 from blixard.cli.views.records import image_details, image_table
-from blixard.model import validate
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Placing
 from blixard.model.requests import ImageTransfer
-from blixard.model.sizes import format_bytes
+from blixard.model.syntax import validate
+from blixard.model.syntax.sizes import format_bytes
 
 
 @command("image list", watchable=True)

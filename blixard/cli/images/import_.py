@@ -20,12 +20,12 @@ from blixard.cli.base.progress import StepProgressCallback, step_bar
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import mapping
 from blixard.config.text_files import TooLarge, read_text
-from blixard.model import checksums
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.image import ImageFormat
 from blixard.model.requests import ImageReply, ImportProgress
-from blixard.model.saved_text import NotText
-from blixard.model.sizes import format_bytes
+from blixard.model.syntax import checksums
+from blixard.model.syntax.sizes import format_bytes
+from blixard.model.syntax.text_files import NotText
 
 PASSWORD_VARIABLE = "BLIXARD_SOURCE_PASSWORD"  # noqa: S105 - a variable name
 

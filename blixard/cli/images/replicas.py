@@ -18,7 +18,7 @@ from blixard.cli.views.transfers import live_transfers, transfer_table
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageRules
 from blixard.model.requests import ImageReply, ImageTransfer, ListVmImageCopiesReply
-from blixard.model.sizes import format_bytes
+from blixard.model.syntax.sizes import format_bytes
 from blixard.model.transfer import TransferPhase
 
 Reference = Annotated[

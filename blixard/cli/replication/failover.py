@@ -15,11 +15,11 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.tables import tenant_table
 from blixard.cli.base.wait import Timeout, Wait, vm_spinner, wait_for_vm
 from blixard.cli.views.records import format_time
-from blixard.model.durations import roughly
 from blixard.model.errors import BlixardError, Code
 from blixard.model.requests import RecoverVmReply
-from blixard.model.sizes import format_bytes
-from blixard.model.validate import vm_name
+from blixard.model.syntax.durations import roughly
+from blixard.model.syntax.sizes import format_bytes
+from blixard.model.syntax.validate import vm_name
 from blixard.model.vm import VmState, WaitCondition
 from blixard.model.vm_recovery import OldDisk
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from blixard.model.cluster import CLOCKS_DIFFER_MS, Member, MemberClock
-from blixard.model.durations import roughly
+from blixard.model.syntax.durations import roughly
 
 SYNC_CLOCK_HINT = "timedatectl set-ntp true, or chronyc makestep"
 

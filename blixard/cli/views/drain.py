@@ -7,7 +7,6 @@ from collections.abc import Iterator
 
 from blixard.cli.base.progress import format_bar
 from blixard.cli.base.tables import table
-from blixard.model.durations import roughly
 from blixard.model.operation import (
     Operation,
     OperationKind,
@@ -16,7 +15,8 @@ from blixard.model.operation import (
     PlannedWay,
     StepState,
 )
-from blixard.model.sizes import format_bytes
+from blixard.model.syntax.durations import roughly
+from blixard.model.syntax.sizes import format_bytes
 
 _METHOD_TEXTS = {
     PlannedWay.LIVE: "live",

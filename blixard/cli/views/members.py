@@ -8,7 +8,7 @@ from blixard.cli.base.tables import pairs, table
 from blixard.cli.views.clocks import clock_problems, format_skew
 from blixard.cli.views.records import format_time
 from blixard.model.cluster import Enrolment, Member, MemberState
-from blixard.model.member import MemberRole
+from blixard.model.replicated.members import MemberRole
 from blixard.model.requests import ListMembersReply
 
 

@@ -8,7 +8,7 @@ from blixard.cli.base.tables import pairs, table
 from blixard.cli.views.records import format_mapping, format_time
 from blixard.model.cluster import Node
 from blixard.model.placement import NodeState
-from blixard.model.sizes import format_bytes, format_mib
+from blixard.model.syntax.sizes import format_bytes, format_mib
 
 
 def node_table(nodes: Iterable[Node]) -> str:

@@ -8,9 +8,9 @@ from blixard.cli.base.progress import format_bar
 from blixard.cli.base.tables import pairs, tenant_table
 from blixard.cli.views import drain as plan_views
 from blixard.cli.views.records import format_time
-from blixard.model.durations import roughly
 from blixard.model.operation import ENDED, MigrationWay, Operation, OperationKind, OperationState
-from blixard.model.sizes import format_bytes
+from blixard.model.syntax.durations import roughly
+from blixard.model.syntax.sizes import format_bytes
 
 _METHOD_TEXTS = {
     MigrationWay.LIVE: "live",

@@ -13,7 +13,7 @@ from blixard.model.cluster import Member, MemberState, Node, Token
 from blixard.model.image import Image
 from blixard.model.placement import GROUPS, NodeState, PlacementSpec
 from blixard.model.requests import GetClusterStatusReply, HealthCheckReply, ImageTransfer
-from blixard.model.sizes import format_bytes, format_mib
+from blixard.model.syntax.sizes import format_bytes, format_mib
 from blixard.model.vm import Autostart, DiskSpec, Firmware, Graphics, NicSpec, Vm, VmSpec
 
 

@@ -9,10 +9,10 @@ import typer
 
 from blixard.cli.base.values import seconds
 from blixard.cli.base.vm_fields import field_help
-from blixard.model.durations import roughly
 from blixard.model.quiesce import Quiesce
-from blixard.model.sizes import format_bytes
 from blixard.model.standby import COPIES_MAX, Protect, Standby
+from blixard.model.syntax.durations import roughly
+from blixard.model.syntax.sizes import format_bytes
 from blixard.model.vm import Vm, VmSpec
 
 ReplicaCount = Annotated[

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 from blixard.cli.base.progress import format_bar, live_display
 from blixard.cli.base.tables import table
 from blixard.model.requests import ImageTransfer
-from blixard.model.sizes import format_bytes
+from blixard.model.syntax.sizes import format_bytes
 from blixard.model.transfer import TransferPhase
 
 TransfersCallback = Callable[[Iterable[ImageTransfer]], None]

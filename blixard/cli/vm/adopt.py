@@ -18,7 +18,7 @@ from blixard.cli.views import hardware
 from blixard.cli.views.records import vm_details, vm_line
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
-from blixard.model.sizes import format_mib
+from blixard.model.syntax.sizes import format_mib
 from blixard.model.vm import Power, Vm, WaitCondition
 
 Networks = Annotated[

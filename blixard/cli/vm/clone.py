@@ -16,7 +16,7 @@ from blixard.cli.base.wait import Wait
 from blixard.cli.views import hardware
 from blixard.cli.views.records import vm_line
 from blixard.cli.vm.query import Name
-from blixard.model.validate import vm_name
+from blixard.model.syntax.validate import vm_name
 from blixard.model.vm import Power, WaitCondition
 
 CLONE_TIMEOUT_SECONDS = 3600

@@ -15,7 +15,7 @@ from blixard.cli.base.wait import Timeout, Wait, wait_for_vm
 from blixard.cli.views.records import vm_line
 from blixard.cli.vm.adopt import DryRun, Networks, show_dry_run
 from blixard.cli.vm.clone import Source
-from blixard.model.sizes import format_bytes
+from blixard.model.syntax.sizes import format_bytes
 from blixard.model.vm import Power, WaitCondition
 
 

@@ -13,10 +13,10 @@ from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import table
 from blixard.cli.base.vm_fields import field_help
-from blixard.model import spelling
 from blixard.model.base import Value
 from blixard.model.cluster import Node
 from blixard.model.forward import Forward
+from blixard.model.syntax import parse
 from blixard.model.vm import NAT_NETWORK, USER_NETWORK, NicSpec
 
 _FORWARD = re.compile(r"(?:(.+):)?([0-9]{1,9}):([0-9]{1,9})(?:/tcp)?", re.IGNORECASE)
@@ -46,7 +46,7 @@ def parse_nic(text: str) -> NicSpec:
             raise typer.BadParameter(
                 f"{text!r}: use one or more of network=NAME,mac=MAC,address=ADDRESS"
             )
-        nic = replace(nic, **{key: spelling.mac(value) if key == "mac" else value})
+        nic = replace(nic, **{key: parse.mac(value) if key == "mac" else value})
     return nic
 
 

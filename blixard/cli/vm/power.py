@@ -15,7 +15,7 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.values import seconds
 from blixard.cli.base.wait import Timeout, Wait, vm_spinner, wait_for_vm
 from blixard.cli.views.records import vm_line
-from blixard.model.validate import vm_name
+from blixard.model.syntax.validate import vm_name
 from blixard.model.vm import Vm, WaitCondition
 
 Names = Annotated[

@@ -16,7 +16,7 @@ from blixard.cli.base.tables import table
 from blixard.cli.base.wait import Timeout, Wait, effective_timeout
 from blixard.cli.views.records import format_time, vm_line
 from blixard.cli.vm.query import Name
-from blixard.model.sizes import format_mib
+from blixard.model.syntax.sizes import format_mib
 from blixard.model.vm import Power, VmSnapshot
 
 NewSnapshot = Annotated[str, typer.Argument(metavar="SNAPSHOT", help="Name of the snapshot.")]

@@ -14,7 +14,7 @@ from blixard.cli.base.tables import pairs, tenant_table
 from blixard.cli.base.values import seconds, size_mib
 from blixard.cli.views.records import format_time
 from blixard.model.errors import BlixardError, Code
-from blixard.model.sizes import format_mib
+from blixard.model.syntax.sizes import format_mib
 from blixard.model.volume import Volume, VolumeState
 
 NewName = Annotated[str, typer.Argument(metavar="NAME", help="Name of the volume.")]

@@ -6,10 +6,10 @@ import secrets
 from collections.abc import Sequence
 
 from blixard.client.calls.base import Calls, present
-from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.cluster import Role, Token
 from blixard.model.governing import Amounts, BackupAmounts, Policy, TenantQuota
+from blixard.model.requests import policies as g
 from blixard.security import tokens
 
 

@@ -15,10 +15,10 @@ from blixard.aiokit.tasks import spawn
 from blixard.client.caller import Body
 from blixard.client.calls.base import Calls
 from blixard.client.upload import FileBody, Progress, StreamBody
-from blixard.model import checksums
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import RESUMED_BYTES_MIN, Image, ImageFormat
+from blixard.model.syntax import checksums
 
 OnStep = Callable[[str, int, int], None]
 """Called with the node's current processing step, the bytes done, and the total bytes."""
@@ -31,8 +31,8 @@ _UPLOAD_ATTEMPTS = 3
 class ImageImportCalls(Calls):
     """AsyncClient's methods for importing images.
 
-    `sha256` and `checksum` apply to the source file, in any form that `blixard.model.checksums`
-    accepts.
+    `sha256` and `checksum` apply to the source file, in any form that
+    `blixard.model.syntax.checksums` accepts.
     """
 
     async def upload_image(

@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from blixard.client.calls.base import Calls, present
 from blixard.model import requests as r
 from blixard.model.cluster import Enrolment, Member
-from blixard.model.member import MemberRole
+from blixard.model.replicated.members import MemberRole
 from blixard.security import enrolment
 
 

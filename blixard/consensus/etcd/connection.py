@@ -24,7 +24,7 @@ from blixard.consensus.etcd.errors import (
     UncertainOutcome,
 )
 from blixard.consensus.etcd.messages import REPLIES, AuthenticateRequest
-from blixard.model.saved_text import NotText, decode
+from blixard.model.syntax.text_files import NotText, decode
 
 _Status = grpc.StatusCode
 _OPTIONS = (

@@ -23,8 +23,8 @@ from blixard.consensus.storage.raft.layout import (
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.consensus.storage.raft.upgrade import upgrade_single_node
 from blixard.consensus.storage.snapshot import newest_snapshot
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated import commands as c
 from blixard.state import codec
 
 MEMBER_ID_MAX = 2**53 - 1

@@ -16,7 +16,7 @@ from blixard.consensus.raft.ports import Network
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.daemon.cluster.bootstrap import new_identity, open_log
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import MemberRole
+from blixard.model.replicated.members import MemberRole
 from blixard.security.node_identity import NodeIdentity
 from blixard.state.machine import StateMachine
 

@@ -30,8 +30,8 @@ from blixard.consensus.storage.raft.store import RaftStore
 from blixard.daemon.telemetry.audited_state import audited_state_machine, open_audit_log
 from blixard.model.audit import AuditEvent
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.member import MEMBER_ID_MAX
-from blixard.model.sizes import format_bytes
+from blixard.model.replicated.members import MEMBER_ID_MAX
+from blixard.model.syntax.sizes import format_bytes
 from blixard.security.audit.trail import AuditTrail
 from blixard.state import audit, codec
 from blixard.state.apply import UnknownLevel

@@ -14,9 +14,9 @@ from blixard.config.settings import Settings
 from blixard.consensus.ports import Consensus
 from blixard.daemon.cluster.engines import Engine
 from blixard.daemon.host.node_report import record_for_level, retry_until_committed
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import NodeRecord, Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import NodeRecord, Outcome
 from blixard.state.cluster import ClusterState
 
 _log = structlog.get_logger(__name__)

@@ -7,7 +7,7 @@ from collections.abc import Callable
 
 from blixard.config.settings import Settings
 from blixard.consensus.raft.membership import Membership
-from blixard.model.member import MemberRecord
+from blixard.model.replicated.members import MemberRecord
 from blixard.model.requests import HealthCheckReply, HealthCheckRequest
 from blixard.reconcile.cluster.clock_loop import ClockLoop, ClockPorts
 from blixard.reconcile.cluster.clock_skew import Clocks

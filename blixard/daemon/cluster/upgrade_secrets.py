@@ -10,9 +10,9 @@ from collections.abc import Awaitable, Callable
 
 import structlog
 
-from blixard.model import command as c
-from blixard.model.record import Outcome, VmRecord
-from blixard.model.secret import user_data_of
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import Outcome, VmRecord
+from blixard.model.replicated.secret import user_data_of
 from blixard.security.secretbox import SecretBox
 
 _log = structlog.get_logger(__name__)

@@ -12,7 +12,7 @@ import socket
 from blixard.config.formats import is_unspecified, parse_bind_address
 from blixard.dataplane.channel.identity import Credentials, Peer
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import MemberRecord
+from blixard.model.replicated.members import MemberRecord
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
 

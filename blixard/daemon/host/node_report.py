@@ -12,14 +12,14 @@ from msgspec.structs import replace
 from blixard import __version__
 from blixard.config.settings import Settings
 from blixard.hypervisor.contract.backend import Backend, HostFacts
-from blixard.model.command import (
+from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.commands import (
     ADDRESSES_LEVEL,
     FEATURE_LEVEL,
     PLATFORM_LEVEL,
     SHARING_LEVEL,
 )
-from blixard.model.errors import BlixardError, Code
-from blixard.model.record import NodeRecord
+from blixard.model.replicated.records import NodeRecord
 
 RETRY_SECONDS = 1.0
 

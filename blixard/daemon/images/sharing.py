@@ -20,7 +20,7 @@ from blixard.images.mover.client import MoverClient
 from blixard.images.mover.process import MoverProcess, start
 from blixard.images.ports import FetchOrder
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import MemberRecord
+from blixard.model.replicated.members import MemberRecord
 from blixard.model.transfer import Carrier, Transfer
 from blixard.observability.metrics import ImageTransferMetrics
 from blixard.security.node_identity import NodeIdentity

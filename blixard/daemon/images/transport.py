@@ -27,7 +27,7 @@ from blixard.images.blobs.layout import check_sha256
 from blixard.images.mover.ports import ChannelOffer
 from blixard.images.mover.supervisor import MoverSupervisor
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.member import MemberRecord
+from blixard.model.replicated.members import MemberRecord
 from blixard.model.transfer import Carrier
 from blixard.transport.peer_streams import IMAGE, PeerStream, PeerStreams
 

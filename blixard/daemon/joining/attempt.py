@@ -16,9 +16,9 @@ import msgspec
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from blixard import __version__
-from blixard.model import request_id as ids
-from blixard.model.command import FEATURE_LEVEL
+from blixard.model.replicated.commands import FEATURE_LEVEL
 from blixard.model.requests import JoinClusterRequest
+from blixard.model.syntax import request_id as ids
 from blixard.security import keyfiles
 from blixard.security.certificate_request import new_request
 from blixard.security.certificates import PrivateKey, key_pem, new_key

@@ -31,7 +31,7 @@ from blixard.hypervisor.contract.tunnels import Tunnels
 from blixard.images.ports import ImageMover
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import MemberRecord, MemberRole
+from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.model.requests import (
     MemberAddress,
     RenewCertificateReply,

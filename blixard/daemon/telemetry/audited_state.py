@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import structlog
 
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import Outcome
 from blixard.security.audit.trail import AuditTrail
 from blixard.state import audit
 from blixard.state.cluster import ClusterState

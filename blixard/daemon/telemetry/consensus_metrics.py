@@ -8,7 +8,7 @@ from collections.abc import AsyncIterator
 from blixard.aiokit.watermark import WatchedValues
 from blixard.consensus.ports import Consensus
 from blixard.model.errors import BlixardError
-from blixard.model.record import Outcome
+from blixard.model.replicated.records import Outcome
 from blixard.observability.metrics import Metrics
 
 

@@ -17,8 +17,8 @@ from blixard.hypervisor.host.layout import Layout
 from blixard.hypervisor.host.permit_files import PermitFiles
 from blixard.hypervisor.networks.forwarding import PortForwarder
 from blixard.images.store import ImageStore
-from blixard.model.record import VmRecord
-from blixard.model.secret import user_data_of
+from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.secret import user_data_of
 from blixard.reconcile.host.autostart_loop import AutostartLoop
 from blixard.reconcile.host.disk_space_loop import DiskSpaceLoop, DiskSpacePorts
 from blixard.reconcile.host.nat_loop import NatLoop

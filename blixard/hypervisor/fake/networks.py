@@ -8,7 +8,7 @@ from blixard.hypervisor.contract.backend import Nic
 from blixard.hypervisor.contract.network import USER_NETWORK_ADDRESS
 from blixard.hypervisor.networks.table import NAT_NETWORK, USER_NETWORK, NetworkTable
 from blixard.model.errors import BlixardError, Code
-from blixard.model.subnet import in_turn, is_guests
+from blixard.model.syntax.subnet import in_turn, is_guests
 
 
 def check_bridges(

@@ -12,7 +12,7 @@ from pathlib import Path, PurePosixPath
 from blixard.hypervisor.contract.backend import Domain, Nic, Overlay, Seed
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.errors import invalid
-from blixard.model.validate import nat_address, vm_name
+from blixard.model.syntax.validate import nat_address, vm_name
 from blixard.model.vm import BUILT_IN_NETWORKS, Firmware
 
 BASE_FORMATS = ("raw", "qcow2")

@@ -25,7 +25,7 @@ from blixard.images.importing.checksums import StepProgress
 from blixard.images.importing.convert import SourceDisk, convert
 from blixard.images.importing.unpack import UnpackResult, unpack
 from blixard.model.errors import invalid
-from blixard.model.sizes import format_bytes
+from blixard.model.syntax.sizes import format_bytes
 from blixard.security.sandbox import Limits, image_sandbox
 
 T = TypeVar("T")

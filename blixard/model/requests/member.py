@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from blixard.model.base import Value
 from blixard.model.cluster import Certificate, Enrolment, Member
-from blixard.model.member import MemberRole
+from blixard.model.replicated.members import MemberRole
 from blixard.model.transport import (
     RaftTransport,
     ServiceGroup,

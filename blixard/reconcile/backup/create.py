@@ -37,8 +37,8 @@ from blixard.images.blobs.verify import ProgressListener
 from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, Code
 from blixard.model.quiesce import Quiesce
-from blixard.model.record import VmRecord
-from blixard.model.stored_spec import stored_spec
+from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.stored_spec import stored_spec
 from blixard.model.vm import VmState
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.ports import BackupPorts

@@ -9,9 +9,9 @@ from typing import Protocol
 from blixard.aiokit.watermark import Watch
 from blixard.backups.stores import BackupStores
 from blixard.hypervisor.contract.checkpoints import CheckpointBackend
-from blixard.model.command import Body
 from blixard.model.errors import BlixardError
-from blixard.model.record import Outcome, VmRecord
+from blixard.model.replicated.commands import Body
+from blixard.model.replicated.records import Outcome, VmRecord
 from blixard.model.schedule import ScheduleRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.images.replicas import ImageReplicas

@@ -15,7 +15,7 @@ from blixard.backups.catalog import list_backups
 from blixard.backups.stores import BackupStores
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import BackupAmounts
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.model.volume import MIB
 from blixard.reconcile.backup.ports import BackupPorts

@@ -13,10 +13,10 @@ from blixard.backups.verifying import DamageAssessor
 from blixard.config.time_zones import zone_or_utc
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.backup_commands import NoteVmBackups
+from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import ScheduleRecord
 from blixard.model.vm_backup import VmBackup
-from blixard.model.vm_backup_commands import NoteVmBackups
 from blixard.reconcile.backup.create import take_backup
 from blixard.reconcile.backup.ports import BackupPorts, ScheduleAuthorizer
 from blixard.reconcile.backup.quota import QuotaExceededError, within_quota

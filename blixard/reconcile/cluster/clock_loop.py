@@ -15,7 +15,7 @@ import structlog
 from blixard.aiokit.tasks import spawn
 from blixard.consensus.raft.membership import Membership, RaftStatus
 from blixard.model.errors import BlixardError
-from blixard.model.member import MemberRecord, MemberRole
+from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.state.cluster import ClusterState
 

@@ -12,9 +12,9 @@ from collections.abc import Awaitable, Callable
 import structlog
 
 from blixard.aiokit.tasks import cancel_and_wait, spawn
-from blixard.model.command import INTEGRITY_LEVEL, Body, ReportClock
 from blixard.model.errors import BlixardError
-from blixard.model.record import Outcome
+from blixard.model.replicated.commands import INTEGRITY_LEVEL, Body, ReportClock
+from blixard.model.replicated.records import Outcome
 from blixard.reconcile.cluster.clock_loop import POLL_SECONDS
 from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.state.cluster import ClusterState

@@ -13,8 +13,8 @@ from typing import NamedTuple
 from msgspec import UNSET, UnsetType
 
 from blixard.model.cluster import CLOCKS_DIFFER_MS
-from blixard.model.command import CLOCKS_LEVEL
-from blixard.model.durations import roughly
+from blixard.model.replicated.commands import CLOCKS_LEVEL
+from blixard.model.syntax.durations import roughly
 from blixard.state.cluster import ClusterState
 
 TOLERANCE_MS = CLOCKS_DIFFER_MS

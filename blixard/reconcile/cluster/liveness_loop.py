@@ -15,9 +15,9 @@ import structlog
 
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.consensus.raft.membership import Membership
-from blixard.model.command import SILENCE_LEVEL, Body, NoteSilence
 from blixard.model.errors import BlixardError
-from blixard.model.record import Outcome
+from blixard.model.replicated.commands import SILENCE_LEVEL, Body, NoteSilence
+from blixard.model.replicated.records import Outcome
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
 

@@ -17,10 +17,10 @@ from blixard.aiokit.tasks import spawn
 from blixard.aiokit.watermark import Watch
 from blixard.consensus.core.messages import ConfChange
 from blixard.consensus.raft.membership import Membership
-from blixard.model.command import PLACEMENT_LEVEL, Body, ChangeMember
 from blixard.model.errors import BlixardError
-from blixard.model.member import MemberRecord, MemberRole
-from blixard.model.record import Outcome
+from blixard.model.replicated.commands import PLACEMENT_LEVEL, Body, ChangeMember
+from blixard.model.replicated.members import MemberRecord, MemberRole
+from blixard.model.replicated.records import Outcome
 from blixard.reconcile.cluster.members import TransferLeadership, Wait, next_command, next_step
 from blixard.state.cluster import ClusterState
 

@@ -16,14 +16,14 @@ import msgspec
 
 from blixard.consensus.core.messages import ConfChange, ConfChangeOp, ConfChangeSingle
 from blixard.consensus.raft.membership import MemberProgress, RaftStatus
-from blixard.model.command import (
+from blixard.model.replicated.commands import (
     FEATURE_LEVEL,
     MEMBERS_LEVEL,
     ActivateLevel,
     AdmitMember,
     Body,
 )
-from blixard.model.member import MemberRecord, MemberRole
+from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import common_level
 

@@ -13,8 +13,8 @@ from collections.abc import Callable
 import structlog
 
 from blixard.aiokit.tasks import cancel_and_wait, spawn
-from blixard.model.command import INTEGRITY_LEVEL, ExpireOperation
 from blixard.model.errors import BlixardError
+from blixard.model.replicated.commands import INTEGRITY_LEVEL, ExpireOperation
 from blixard.reconcile.drain.loop import BatchPorts
 from blixard.reconcile.migration.deadlines import (
     Elapsed,

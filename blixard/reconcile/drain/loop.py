@@ -22,10 +22,10 @@ from msgspec.structs import replace
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.aiokit.watermark import Watch
 from blixard.consensus.raft.membership import Membership
-from blixard.model.command import AdvancePlan, BeginMigration, Body
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationRecord, StepState
-from blixard.model.record import Outcome
+from blixard.model.replicated.commands import AdvancePlan, BeginMigration, Body
+from blixard.model.replicated.records import Outcome
 from blixard.reconcile.drain.plan import plan_next_step
 from blixard.reconcile.drain.steps import UNLIMITED, ConcurrencyLimits, LeaderInputs
 from blixard.reconcile.migration.deadlines import Stopwatch, active_migrations, progress_key

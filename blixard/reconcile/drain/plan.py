@@ -14,8 +14,6 @@ from typing import NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
-from blixard.model.durations import roughly
 from blixard.model.operation import (
     OperationKind,
     OperationRecord,
@@ -24,7 +22,9 @@ from blixard.model.operation import (
     StepRecord,
     StepState,
 )
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
+from blixard.model.syntax.durations import roughly
 from blixard.reconcile.drain.steps import (
     Blocker,
     LeaderInputs,

@@ -17,7 +17,6 @@ from typing import NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import BlixardError
 from blixard.model.operation import (
     OperationKind,
@@ -28,7 +27,8 @@ from blixard.model.operation import (
     StepState,
     Unmovable,
 )
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.migration.deadlines import active_migrations, wait_message
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.state.cluster import ClusterState

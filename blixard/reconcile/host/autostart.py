@@ -14,7 +14,7 @@ from typing import NamedTuple
 from msgspec import UNSET
 
 from blixard.model.base import Value
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Autostart, Power, PowerAction, VmState
 
 START_TIMEOUT_SECONDS = 60.0

@@ -25,9 +25,9 @@ from msgspec import UNSET
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.hypervisor.host.files import write_private
-from blixard.model.command import PLACEMENT_LEVEL, ChangeVm
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.commands import PLACEMENT_LEVEL, ChangeVm
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
 from blixard.reconcile.host.autostart import (
     BootRecord,

@@ -21,10 +21,10 @@ from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.aiokit.watermark import Watch
 from blixard.hypervisor.host.layout import Layout
 from blixard.images.store import ImageStore
-from blixard.model.command import INTEGRITY_LEVEL, PLACEMENT_LEVEL, Body, ReportRoom
 from blixard.model.errors import BlixardError
 from blixard.model.placement import RoomRecord
-from blixard.model.record import Outcome
+from blixard.model.replicated.commands import INTEGRITY_LEVEL, PLACEMENT_LEVEL, Body, ReportRoom
+from blixard.model.replicated.records import Outcome
 from blixard.model.volume import MIB
 from blixard.reconcile.images.eviction import evictable_bytes
 from blixard.state.cluster import ClusterState

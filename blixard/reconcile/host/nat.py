@@ -10,8 +10,8 @@ from typing import NamedTuple
 
 from blixard.hypervisor.networks.forwarding import Route
 from blixard.model.forward import Forward
-from blixard.model.record import VmRecord
-from blixard.model.subnet import is_guests
+from blixard.model.replicated.records import VmRecord
+from blixard.model.syntax.subnet import is_guests
 from blixard.model.vm import NAT_NETWORK, VmState
 
 _ON = {VmState.RUNNING, VmState.PAUSED, VmState.STOPPING}

@@ -17,7 +17,7 @@ import structlog
 from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.networks.forwarding import PortForwarder, Route
 from blixard.model.errors import BlixardError
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.host.nat import NatConfig, closed_port_messages, is_on_nat, nat_config
 from blixard.reconcile.local_vms import LocalVms
 from blixard.reconcile.ports import ReconcilePorts

@@ -15,9 +15,9 @@ import structlog
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.hypervisor.host.files import file_errors, write_private
-from blixard.model.command import NoteGuestAccess
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.commands import NoteGuestAccess
+from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.permits import require_permit
 

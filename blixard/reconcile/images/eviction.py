@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 
 from blixard.model.base import Value
-from blixard.model.record import ImageRecord
+from blixard.model.replicated.records import ImageRecord
 from blixard.model.transfer import Priority
 from blixard.reconcile.images.plan import (
     DAY_MS,

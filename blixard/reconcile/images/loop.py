@@ -17,9 +17,9 @@ from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import spawn
 from blixard.aiokit.watermark import Watch
 from blixard.images.blobs.stored import StoredImage
-from blixard.model.command import PLACING_LEVEL
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import ImageRecord
+from blixard.model.replicated.commands import PLACING_LEVEL
+from blixard.model.replicated.records import ImageRecord
 from blixard.model.transfer import Priority
 from blixard.reconcile.images.eviction import (
     DiskSpace,

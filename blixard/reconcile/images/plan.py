@@ -13,7 +13,12 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import islice
 
 from blixard.model.base import Value
-from blixard.model.record import LAUNCHES_FORGOTTEN_MS, ImageRecord, NodeRecord, VmRecord
+from blixard.model.replicated.records import (
+    LAUNCHES_FORGOTTEN_MS,
+    ImageRecord,
+    NodeRecord,
+    VmRecord,
+)
 from blixard.model.transfer import Priority
 from blixard.state.cluster import ClusterState
 from blixard.state.images.replicas import (

@@ -18,9 +18,9 @@ import structlog
 from blixard.aiokit.blocking import in_thread
 from blixard.images.ports import FetchOrder, ImageMover
 from blixard.images.store import ImageStore
-from blixard.model.command import PLACING_LEVEL, Body, ReportImage
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import Outcome
+from blixard.model.replicated.commands import PLACING_LEVEL, Body, ReportImage
+from blixard.model.replicated.records import Outcome
 from blixard.model.transfer import Priority, Transfer
 from blixard.reconcile.images import steps as s
 from blixard.state.cluster import ClusterState

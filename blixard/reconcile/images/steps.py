@@ -17,9 +17,9 @@ from typing import Any, TypeAlias
 
 from blixard.images.formats.manifest import HashKind, digest_at_level
 from blixard.images.ports import FetchOrder
-from blixard.model import command as c
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated import commands as c
 from blixard.model.transfer import Priority
 from blixard.reconcile.images.plan import (
     is_same_region,

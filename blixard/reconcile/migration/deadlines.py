@@ -14,9 +14,9 @@ from typing import NamedTuple
 
 from msgspec import UNSET
 
-from blixard.model.command import ExpireOperation
-from blixard.model.durations import roughly
 from blixard.model.operation import MigrationWay, OperationRecord, OperationState
+from blixard.model.replicated.commands import ExpireOperation
+from blixard.model.syntax.durations import roughly
 from blixard.reconcile.migration.plan import cancel_reason
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason

@@ -16,10 +16,10 @@ from msgspec import UNSET
 from rpds import HashTrieMap
 
 from blixard.aiokit.tasks import cancel_and_wait, spawn
-from blixard.model.command import TidyOperation
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationRecord, OperationState
-from blixard.model.record import VmRecord
+from blixard.model.replicated.commands import TidyOperation
+from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.migration.plan import Step, abort_reason, aborted_state, next_step
 from blixard.reconcile.migration.ports import MigrationPorts
 from blixard.reconcile.migration.source import MigrationSource

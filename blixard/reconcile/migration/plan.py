@@ -11,7 +11,7 @@ from enum import StrEnum
 from msgspec import UNSET
 
 from blixard.model.operation import MigrationWay, OperationRecord, OperationState
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
 
 _S = OperationState

@@ -24,7 +24,7 @@ from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import MigrationWay, OperationRecord, OperationState, Progress
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
 from blixard.reconcile.migration.plan import abort_reason, aborted_state, is_forced_off
 from blixard.reconcile.migration.ports import MigrationPorts, TargetOffer, decode_offer

@@ -12,7 +12,7 @@ import asyncio
 from pathlib import Path
 
 from blixard.model.operation import MigrationWay, OperationRecord
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.plan import is_off
 

@@ -16,10 +16,10 @@ from blixard.hypervisor.contract.backend import Disk
 from blixard.hypervisor.contract.migration import TargetLayout
 from blixard.hypervisor.host import migration_sockets
 from blixard.hypervisor.host.migration_sockets import socket_paths
-from blixard.model.command import AdvanceOperation
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import MigrationWay, OperationRecord, OperationState, Progress
-from blixard.model.record import VmRecord
+from blixard.model.replicated.commands import AdvanceOperation
+from blixard.model.replicated.records import VmRecord
 from blixard.model.transfer import Priority, Transfer
 from blixard.model.volume import MIB
 from blixard.reconcile.images.replicas import TransferCallback

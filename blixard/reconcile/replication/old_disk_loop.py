@@ -22,8 +22,8 @@ from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.disks import old_disks
 from blixard.hypervisor.host.layout import Layout
-from blixard.model.command import INTEGRITY_LEVEL
 from blixard.model.errors import BlixardError
+from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.model.vm_recovery import OldDiskRecord, ReportOldDisk, ReportSplitBrain
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.plan import is_off

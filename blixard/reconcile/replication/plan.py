@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from msgspec import UNSET
 
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import DAMAGED, FULL, StandbyRecord
 from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import ReportStandbys, StandbyRecord
 from blixard.reconcile.replication import plan
 from blixard.reconcile.replication.ports import ReplicationPorts

@@ -14,9 +14,9 @@ from collections.abc import Mapping
 from msgspec import UNSET
 
 from blixard.hypervisor.contract.backend import Observation
-from blixard.model.command import ADDRESSES_LEVEL, GiveAddresses
-from blixard.model.record import NodeRecord, VmRecord
-from blixard.model.subnet import is_guests
+from blixard.model.replicated.commands import ADDRESSES_LEVEL, GiveAddresses
+from blixard.model.replicated.records import NodeRecord, VmRecord
+from blixard.model.syntax.subnet import is_guests
 from blixard.model.vm import NAT_NETWORK, NicSpec
 from blixard.reconcile.vm.plan import is_off
 from blixard.scheduler.vm.addresses import pick_free_address

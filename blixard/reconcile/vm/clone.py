@@ -11,9 +11,9 @@ from msgspec.structs import replace
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.clone_source import CloneSource
 from blixard.hypervisor.host import nvram_tpm
-from blixard.model.command import CloneMade
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import Cloning, VmRecord, VmReport
+from blixard.model.replicated.commands import CloneMade
+from blixard.model.replicated.records import Cloning, VmRecord, VmReport
 from blixard.model.volume import MIB
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.domain import build_domain

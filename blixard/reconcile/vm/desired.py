@@ -8,7 +8,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from msgspec import UnsetType
 
 from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.transfer import Priority
 from blixard.reconcile.images.replicas import TransferCallback
 from blixard.reconcile.ports import ReconcilePorts

@@ -16,7 +16,7 @@ from blixard.hypervisor.contract.backend import (
 )
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.platform import NO_BOOT_ROM
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmSpec
 from blixard.scheduler.placement.platform import guest_cpu_on
 from blixard.state.cluster import ClusterState

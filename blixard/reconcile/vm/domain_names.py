@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 
 from blixard.hypervisor.contract.backend import Backend
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 
 _MAX_NAME_LENGTH = 63
 

@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace
 
-from blixard.model.record import VmRecord, VmReport
-from blixard.model.sizes import format_bytes
+from blixard.model.replicated.records import VmRecord, VmReport
+from blixard.model.syntax.sizes import format_bytes
 from blixard.model.transfer import Transfer, TransferPhase
 
 PROGRESS_SECONDS = 5.0

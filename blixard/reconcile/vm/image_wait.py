@@ -6,7 +6,7 @@ import asyncio
 
 from msgspec import UNSET
 
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.image_progress import ImageProgressReporter, ReportCallback
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from blixard.hypervisor.contract.backend import DomainState, Observation
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 
 
 def memory_mismatch_message(record: VmRecord, observed: Observation) -> str:

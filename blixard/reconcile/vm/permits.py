@@ -11,7 +11,7 @@ from msgspec import UNSET
 
 from blixard.hypervisor.host.permit_files import PermitFiles
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.plan import Step
 

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import DomainState, Observation
 from blixard.model.base import Value
-from blixard.model.record import VmRecord, VmReport
+from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import Power, PowerAction, VmState
 from blixard.reconcile.vm.domain_names import substitute_name
 from blixard.reconcile.vm.memory import memory_mismatch_message

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from blixard.aiokit.blocking import in_thread
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_recovery import FinishRecovery
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.disk_checks import report_damage

@@ -10,8 +10,8 @@ from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.disks.staging import Staging
 from blixard.hypervisor.host.files import file_errors
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
-from blixard.model.vm_backup_commands import VmRestored
+from blixard.model.replicated.backup_commands import VmRestored
+from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ports import ReconcilePorts
 
 

@@ -14,8 +14,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Backend, Observation
-from blixard.model.record import VmRecord, VmReport
-from blixard.model.snapshot import RevertOrder
+from blixard.model.replicated.records import VmRecord, VmReport
+from blixard.model.replicated.snapshots import RevertOrder
 from blixard.model.vm import Power
 from blixard.reconcile.vm.plan import PlannedStep, Step, is_off, observation_report
 

@@ -16,10 +16,10 @@ from msgspec.structs import replace
 from blixard.hypervisor.contract.backend import DomainState, Observation
 from blixard.hypervisor.contract.snapshots import ObservedSnapshot
 from blixard.model.base import Value
-from blixard.model.command import ReportVmSnapshot
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
-from blixard.model.snapshot import SnapshotRecord
+from blixard.model.replicated.commands import ReportVmSnapshot
+from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.vm import Power, SnapshotState
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.plan import Step

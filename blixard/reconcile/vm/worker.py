@@ -16,15 +16,15 @@ from msgspec.structs import replace
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.hypervisor.contract.backend import Disk, Domain, Observation
 from blixard.hypervisor.host.console_boot import mark_boot
-from blixard.model.command import (
+from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.commands import (
     PLATFORM_LEVEL,
     SAVED_LEVEL,
     ReleaseVolumes,
     RemoveVm,
     ReportVm,
 )
-from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord, VmReport
+from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import VmState
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.addresses import plan_addresses

@@ -12,8 +12,8 @@ import structlog
 from msgspec.structs import replace
 
 from blixard.aiokit.tasks import cancel_and_wait, spawn
-from blixard.model.command import Body, RemoveVolume, ReportVolume
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.commands import Body, RemoveVolume, ReportVolume
 from blixard.model.volume import VolumeRecord, VolumeReport, VolumeState
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.state import failover

@@ -15,9 +15,9 @@ from typing import NamedTuple
 from msgspec import UNSET
 
 from blixard.model.cluster import CLOCKS_DIFFER_MS
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import RunRecord, RunState, ScheduledVm, ScheduleRecord
-from blixard.model.times_of_day import WEEKDAYS
+from blixard.model.syntax.times_of_day import WEEKDAYS
 from blixard.model.vm import VmState
 from blixard.state.backup.schedules import covered_vms, last_run
 from blixard.state.cluster import ClusterState

@@ -9,9 +9,9 @@ from itertools import chain, count
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import validate
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
+from blixard.model.syntax import validate
 from blixard.model.vm import DiskSpec, NicSpec, VmSpec
 from blixard.scheduler.placement.platform import start_blocker
 from blixard.scheduler.vm import nics

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from blixard.model.operation import MigrationWay, PlannedWay, StepRecord
 from blixard.model.placement import PlacementSpec, Strategy
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.taken import taken_of_host
 from blixard.model.vm import Power
 from blixard.scheduler.migration.plan import choose_target, migration_objections

@@ -8,9 +8,9 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationKind
+from blixard.model.replicated import commands as c
 from blixard.scheduler.drain.balance import select_rebalance_steps
 from blixard.scheduler.drain.batch import BatchOptions, BatchPlan, build_operation, migration_bytes
 from blixard.scheduler.placement import replica_warnings

@@ -12,7 +12,6 @@ from typing import NamedTuple
 
 from msgspec import UNSET, UnsetType
 
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import (
     MigrationWay,
@@ -24,8 +23,9 @@ from blixard.model.operation import (
     StepState,
     Unmovable,
 )
-from blixard.model.record import VmRecord
-from blixard.model.sizes import format_bytes, format_mib
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
+from blixard.model.syntax.sizes import format_bytes, format_mib
 from blixard.model.taken import taken
 from blixard.model.volume import MIB
 from blixard.scheduler.migration.plan import MigrationRequest, choose_target, plan_migration

@@ -8,10 +8,10 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationKind, PlannedWay, StepState, Unmovable
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.model.requests import Returning
 from blixard.scheduler.drain.batch import (
     BatchOptions,

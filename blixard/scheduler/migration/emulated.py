@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from blixard.model.record import NodeRecord
+from blixard.model.replicated.records import NodeRecord
 
 EMULATOR = "tcg"
 _QEMU = re.compile(r"QEMU ([0-9]+)\.")

@@ -8,8 +8,8 @@ from statistics import median_low
 from typing import NamedTuple
 
 from blixard.model.operation import MigrationWay, OperationRecord, OperationState
-from blixard.model.record import ImageRecord
-from blixard.model.sizes import format_bytes
+from blixard.model.replicated.records import ImageRecord
+from blixard.model.syntax.sizes import format_bytes
 from blixard.model.taken import taken
 from blixard.model.volume import MIB
 from blixard.state.cluster import ClusterState

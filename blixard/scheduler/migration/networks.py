@@ -11,8 +11,8 @@ from collections.abc import Collection, Iterator
 from msgspec import UNSET
 
 from blixard.model.base import Value
-from blixard.model.record import NodeRecord, VmRecord
-from blixard.model.subnet import is_guests
+from blixard.model.replicated.records import NodeRecord, VmRecord
+from blixard.model.syntax.subnet import is_guests
 from blixard.model.vm import BUILT_IN_NETWORKS, NAT_NETWORK, NicSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes.addresses import assigned_addresses

@@ -7,10 +7,10 @@ from dataclasses import dataclass
 
 from msgspec import UNSET
 
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.model.taken import taken
 from blixard.model.vm import Power
 from blixard.scheduler.migration.emulated import lost_writes_warning

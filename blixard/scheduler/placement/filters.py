@@ -11,10 +11,10 @@ from typing import Generic, NamedTuple, TypeVar
 
 from msgspec.structs import replace
 
-from blixard.model.command import PLACEMENT_LEVEL
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.placement import NodeVerdict, PlacementSpec, Verdict
-from blixard.model.record import VmRecord
+from blixard.model.replicated.commands import PLACEMENT_LEVEL
+from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.placement.scores import describe_rank, rank_nodes
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason

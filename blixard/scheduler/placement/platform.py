@@ -10,11 +10,11 @@ from collections.abc import Iterable, Mapping
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from blixard.model.command import INTEGRITY_LEVEL, PLATFORM_LEVEL
 from blixard.model.errors import BlixardError, Code
 from blixard.model.host_cpu import HostCpu
 from blixard.model.platform import NO_BOOT_ROM, GuestCpu, Platform, PlatformWish
-from blixard.model.record import NodeRecord, VmRecord
+from blixard.model.replicated.commands import INTEGRITY_LEVEL, PLATFORM_LEVEL
+from blixard.model.replicated.records import NodeRecord, VmRecord
 from blixard.scheduler.placement import cpu_baseline
 from blixard.scheduler.placement.cpu_baseline import machine_version
 from blixard.state.cluster import ClusterState

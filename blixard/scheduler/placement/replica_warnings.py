@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from blixard.model.command import INTEGRITY_LEVEL
 from blixard.model.operation import StepRecord
-from blixard.model.record import VmRecord
+from blixard.model.replicated.commands import INTEGRITY_LEVEL
+from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.replication.last_copies import vms_replicated_on, vms_with_last_replica_on
 

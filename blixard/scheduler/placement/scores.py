@@ -12,8 +12,8 @@ from itertools import repeat
 from typing import NamedTuple
 
 from blixard.model.placement import PlacementSpec, Strategy
-from blixard.model.record import VmRecord
-from blixard.model.sizes import format_bytes, format_mib
+from blixard.model.replicated.records import VmRecord
+from blixard.model.syntax.sizes import format_bytes, format_mib
 from blixard.model.taken import taken_of_host
 from blixard.scheduler.placement.replica_warnings import has_replica_on
 from blixard.state.cluster import ClusterState

@@ -8,9 +8,9 @@ from typing import NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model.command import INTEGRITY_LEVEL
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.record import VmRecord
+from blixard.model.replicated.commands import INTEGRITY_LEVEL
+from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power
 from blixard.model.vm_recovery import RecoverVm, VmRecovery

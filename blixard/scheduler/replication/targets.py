@@ -13,7 +13,7 @@ from typing import NamedTuple
 from msgspec import UNSET
 
 from blixard.model.errors import BlixardError
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import FULL
 from blixard.model.volume import MIB
 from blixard.scheduler.placement.filters import missing_labels_error

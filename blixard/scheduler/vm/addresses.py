@@ -10,10 +10,10 @@ from collections.abc import Sequence, Set
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from blixard.model.command import ADDRESSES_LEVEL
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import NodeRecord, VmRecord
-from blixard.model.subnet import guests, in_turn, is_guests
+from blixard.model.replicated.commands import ADDRESSES_LEVEL
+from blixard.model.replicated.records import NodeRecord, VmRecord
+from blixard.model.syntax.subnet import guests, in_turn, is_guests
 from blixard.model.vm import NAT_NETWORK, NicSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker

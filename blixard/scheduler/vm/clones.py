@@ -5,10 +5,10 @@ from __future__ import annotations
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from blixard.model import command as c
-from blixard.model import validate
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.record import Cloning, VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import Cloning, VmRecord
+from blixard.model.syntax import validate
 from blixard.model.vm import DiskSpec, VmSpec, VmState
 from blixard.model.vm_fields import BY_NAME, FIELDS
 from blixard.scheduler.vm import create as new_vm

@@ -5,10 +5,10 @@ from __future__ import annotations
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.placement import ANY_NODE, PlacementSpec
-from blixard.model.record import ImageRecord, VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.standby import Protect
 from blixard.model.tenant import stored
 from blixard.model.vm import DesiredState, NicSpec, Power, VmSpec

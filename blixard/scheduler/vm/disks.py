@@ -7,11 +7,11 @@ from dataclasses import dataclass
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from blixard.model import command as c
-from blixard.model import validate
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.image import ImageFormat
-from blixard.model.record import ImageRecord, VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, VmRecord
+from blixard.model.syntax import validate
 from blixard.model.tenant import SHARED
 from blixard.model.vm import DiskSpec, VmSpec
 from blixard.model.volume import VolumeRecord

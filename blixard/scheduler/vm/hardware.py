@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Firmware, Graphics, VmSpec
 
 # SATA and e1000e: Windows has drivers for both, and none for virtio.

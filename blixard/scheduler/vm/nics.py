@@ -10,11 +10,11 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.cloud_init.network import with_macs
-from blixard.model import validate
-from blixard.model.command import FORWARDS_LEVEL
 from blixard.model.errors import BlixardError, Code
 from blixard.model.forward import completed
-from blixard.model.record import NodeRecord, VmRecord
+from blixard.model.replicated.commands import FORWARDS_LEVEL
+from blixard.model.replicated.records import NodeRecord, VmRecord
+from blixard.model.syntax import validate
 from blixard.model.vm import NicSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker

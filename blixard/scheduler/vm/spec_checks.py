@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from blixard.model import command as c
 from blixard.model import hardware, quiesce
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.record import NodeRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import NodeRecord
 from blixard.model.standby import PROTECT_LEVEL
 from blixard.model.vm import VmSpec
 from blixard.state.cluster import ClusterState

@@ -7,9 +7,9 @@ from typing import NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.vm.disks import ResolvedMedia
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker

@@ -14,12 +14,12 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from blixard.model import command as c
-from blixard.model import validate
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.placement import ANY_NODE, NodeVerdict
 from blixard.model.platform import PlatformWish
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
+from blixard.model.syntax import validate
 from blixard.model.vm import DesiredState, Power, PowerAction, VmSpec, VmState
 from blixard.model.vm_fields import BY_NAME, Change, change_of, differing
 from blixard.model.volume import MIB

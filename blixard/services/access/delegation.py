@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.record import Outcome, TokenRecord
+from blixard.model.replicated.records import Outcome, TokenRecord
 from blixard.security import policy
 from blixard.security.principal import Principal
 from blixard.state.cluster import ClusterState

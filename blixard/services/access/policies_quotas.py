@@ -7,10 +7,10 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.model import command as c
-from blixard.model import governing_requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import BackupAmounts, Policy, PolicyRecord, QuotaRecord, TenantQuota
+from blixard.model.replicated import commands as c
+from blixard.model.requests import policies as r
 from blixard.reconcile.backup import quota as backup_quota
 from blixard.schema.methods import METHODS
 from blixard.security import cedar

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from blixard.model import governing_requests as g
 from blixard.model import requests as r
-from blixard.model import validate as v
 from blixard.model.cluster import Role
 from blixard.model.errors import invalid
-from blixard.model.rule import Rule
-from blixard.model.validate import TOKEN_ID, VM_NAME, line
+from blixard.model.requests import policies as g
+from blixard.model.syntax import validate as v
+from blixard.model.syntax.rule import Rule
+from blixard.model.syntax.validate import TOKEN_ID, VM_NAME, line
 from blixard.security.policy import DELEGABLE, has_permission
 from blixard.services.access.policies_quotas import PolicyService, QuotaService
 from blixard.services.access.tokens import TokenService

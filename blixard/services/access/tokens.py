@@ -9,11 +9,11 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.record import TokenRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import TokenRecord
 from blixard.reconcile.outcomes import raise_if_refused
 from blixard.security.caller_certificate import key_sha256
 from blixard.security.certificate_request import read_request

@@ -5,9 +5,9 @@ from __future__ import annotations
 from difflib import get_close_matches
 
 from blixard.model import requests as r
-from blixard.model import validate as v
 from blixard.model.errors import invalid
-from blixard.model.rule import Rule
+from blixard.model.syntax import validate as v
+from blixard.model.syntax.rule import Rule
 from blixard.services.audit import search
 from blixard.services.audit.service import AuditService
 from blixard.services.base.rpc import Rpc

@@ -7,10 +7,10 @@ from typing import get_args
 
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.audit import AuditEvent
 from blixard.model.errors import Code
+from blixard.model.replicated import commands as c
 from blixard.schema.methods import METHODS
 
 REFUSED = "refused"

@@ -12,10 +12,10 @@ from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.model import requests as r
-from blixard.model import validate
 from blixard.model.audit import DENIED, AuditEvent
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import ImageRecord, VmRecord
+from blixard.model.replicated.records import ImageRecord, VmRecord
+from blixard.model.syntax import validate
 from blixard.model.tenant import SHARED
 from blixard.model.volume import VolumeRecord
 from blixard.schema.methods import BY_KEY, Effect, Routing

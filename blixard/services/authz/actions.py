@@ -14,13 +14,13 @@ from typing import Any, NamedTuple
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.governing import Amounts
 from blixard.model.image import Placing
 from blixard.model.operation import MigrationWay, PlannedWay
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import PutSchedule, Retention, ScheduleRecord
 from blixard.model.vm import Power, PowerAction, VmSpec
 from blixard.model.vm_backup import relabelled

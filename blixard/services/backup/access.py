@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from blixard.backups.catalog import BackupListing, find_backups
 from blixard.backups.manifest import BackupLabel
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.scheduler.backup import choice as backup_choice
 from blixard.security.policy import Resource

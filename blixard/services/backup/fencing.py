@@ -11,9 +11,9 @@ from contextlib import suppress
 from typing import NamedTuple
 
 from blixard.model import requests as r
-from blixard.model.command import INTEGRITY_LEVEL
 from blixard.model.errors import BlixardError, Code, Reason, invalid
-from blixard.model.record import VmRecord
+from blixard.model.replicated.commands import INTEGRITY_LEVEL
+from blixard.model.replicated.records import VmRecord
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.state.cluster import ClusterState

@@ -20,12 +20,12 @@ from blixard.backups.packs import CorruptDataError
 from blixard.images.blobs.verify import ProgressListener
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import Outcome, VmRecord
-from blixard.model.secret import user_data_of
-from blixard.model.validate import shown
+from blixard.model.replicated.backup_commands import BACKUPS_LEVEL
+from blixard.model.replicated.records import Outcome, VmRecord
+from blixard.model.replicated.secret import user_data_of
+from blixard.model.syntax.validate import shown
 from blixard.model.vm import VmSpec
 from blixard.model.vm_backup import VmBackup, relabelled
-from blixard.model.vm_backup_commands import BACKUPS_LEVEL
 from blixard.security import secretbox
 from blixard.services.backup.fencing import Fence, fence_for_restore
 from blixard.services.backup.restore_files import RestoreWriter, stage_restore

@@ -31,7 +31,7 @@ from blixard.images.blobs.stored import StoredImage
 from blixard.images.blobs.verify import ProgressListener
 from blixard.model.boot_state import BootState, tpm_in
 from blixard.model.errors import BlixardError, Code
-from blixard.model.sizes import format_mib
+from blixard.model.syntax.sizes import format_mib
 from blixard.model.vm import VmSpec
 from blixard.model.volume import MIB
 from blixard.services.base.node_context import NodeContext

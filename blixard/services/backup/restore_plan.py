@@ -8,11 +8,11 @@ from msgspec.structs import replace
 from blixard.backups.manifest import Manifest
 from blixard.foreign_vms import conversion
 from blixard.images.blobs.stored import StoredImage
-from blixard.model import command as c
 from blixard.model import requests as r
-from blixard.model import validate
 from blixard.model.errors import BlixardError, Code, Reason, invalid
-from blixard.model.record import ImageRecord, Restoring, VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, Restoring, VmRecord
+from blixard.model.syntax import validate
 from blixard.model.tenant import stored as stored_tenant
 from blixard.model.vm import DesiredState, Power, VmSpec
 from blixard.model.volume import MIB

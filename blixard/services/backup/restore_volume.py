@@ -15,13 +15,13 @@ from msgspec.structs import replace
 from blixard.backups.manifest import ManifestBody, StoredContent
 from blixard.backups.packs import CorruptDataError
 from blixard.images.blobs.verify import ProgressListener
-from blixard.model import command as c
 from blixard.model import requests as r
-from blixard.model import validate
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.record import Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.backup_commands import NoteVmBackups
+from blixard.model.replicated.records import Outcome
+from blixard.model.syntax import validate
 from blixard.model.vm_backup import VmBackup
-from blixard.model.vm_backup_commands import NoteVmBackups
 from blixard.model.volume import MIB, Volume, VolumeRecord
 from blixard.services.audit.service import record_denied
 from blixard.services.backup.restore_files import RestoreWriter, stage_restore

@@ -9,8 +9,8 @@ from typing import Any
 
 from blixard.model import requests as r
 from blixard.model.base import Value
-from blixard.model.command import INTEGRITY_LEVEL
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.services.backup.fencing import is_reachable
 from blixard.services.base.call import Call
 from blixard.services.base.node_context import NodeContext

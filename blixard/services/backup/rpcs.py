@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from blixard.model import command as c
 from blixard.model import requests as r
-from blixard.model import validate as v
-from blixard.model.rule import optional
+from blixard.model.replicated import commands as c
 from blixard.model.schedule import SCHEDULES_LEVEL
-from blixard.model.validate import NETWORKS, VM_NAME, line
+from blixard.model.syntax import validate as v
+from blixard.model.syntax.rule import optional
+from blixard.model.syntax.validate import NETWORKS, VM_NAME, line
 from blixard.model.vm_backup import BACKUP_ID, BACKUP_IDS, DROPPED_LABELS
 from blixard.services.backup import schedules, service
 from blixard.services.backup.restore import RestoreService

@@ -8,7 +8,7 @@ import msgspec
 
 from blixard.model.audit import AuditEvent
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import ScheduleRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.security.policy import Resource

@@ -12,9 +12,9 @@ from blixard.aiokit.blocking import in_thread
 from blixard.backups.catalog import delete_backups, list_backups
 from blixard.config.time_zones import zone_or_utc
 from blixard.model import requests as r
-from blixard.model.command import INTEGRITY_LEVEL
 from blixard.model.errors import BlixardError, Code, Reason, invalid
-from blixard.model.record import VmRecord
+from blixard.model.replicated.commands import INTEGRITY_LEVEL
+from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import (
     SCHEDULES_LEVEL,
     BackupSchedule,

@@ -11,7 +11,7 @@ from blixard.backups.manifest import Manifest, label_of
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.store_handle import StoreHandle
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.scheduler.backup import choice as backup_choice
 from blixard.services.backup.access import (

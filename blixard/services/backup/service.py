@@ -11,11 +11,11 @@ from blixard.backups.catalog import damage_warnings, delete_backups, find_backup
 from blixard.backups.manifest import label_of
 from blixard.backups.verifying import Verifier
 from blixard.images.blobs.verify import ProgressListener
-from blixard.model import request_id
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups
+from blixard.model.syntax import request_id
 from blixard.model.vm_backup import VmBackup, backup_id
-from blixard.model.vm_backup_commands import BACKUPS_LEVEL, NoteVmBackups
 from blixard.reconcile.backup.create import BackupResult, VmMigratedError, take_backup
 from blixard.reconcile.backup.quota import within_quota
 from blixard.scheduler.backup.choice import choose_for_replacement

@@ -14,9 +14,9 @@ from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from blixard.consensus.ports import OutcomeUnknown
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.record import Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import Outcome
 from blixard.model.tenant import stored
 from blixard.model.vm import VmSpec
 from blixard.reconcile.outcomes import raise_if_refused

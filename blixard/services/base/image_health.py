@@ -12,8 +12,8 @@ from collections.abc import Awaitable, Callable
 import structlog
 
 from blixard.images.store import ImageStore
-from blixard.model import command as c
-from blixard.model.record import Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import Outcome
 from blixard.state.cluster import ClusterState
 from blixard.state.images.replicas import records_with_sha256
 from blixard.state.images.sources import source_nodes

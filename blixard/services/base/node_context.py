@@ -14,7 +14,7 @@ from blixard.hypervisor.host.layout import Layout
 from blixard.images.store import ImageStore
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.security.audit.trail import AuditTrail

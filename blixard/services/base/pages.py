@@ -14,8 +14,8 @@ from typing import Protocol, TypeVar
 import msgspec
 
 from blixard.model.errors import invalid
-from blixard.model.rule import NO_RULE, Rule, if_given
-from blixard.model.validate import shown
+from blixard.model.syntax.rule import NO_RULE, Rule, if_given
+from blixard.model.syntax.validate import shown
 
 T = TypeVar("T")
 

@@ -12,10 +12,10 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import BlixardError
 from blixard.model.placement import PlacementSpec
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.model.taken import taken_of_host
 from blixard.model.vm import Power
 from blixard.state.cluster import ClusterState

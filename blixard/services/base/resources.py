@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.operation import OperationRecord
-from blixard.model.record import ImageRecord, VmRecord
+from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.tenant import DEFAULT
 from blixard.model.vm import VmSpec
 from blixard.model.vm_backup import VmBackup

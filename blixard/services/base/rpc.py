@@ -7,7 +7,7 @@ from dataclasses import KW_ONLY, dataclass, field
 from typing import Any, Generic, TypeVar
 
 from blixard.model.base import Value
-from blixard.model.rule import Rule
+from blixard.model.syntax.rule import Rule
 from blixard.services.base.context import CallContext
 
 RequestT = TypeVar("RequestT", bound=Value)

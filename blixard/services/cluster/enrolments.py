@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from msgspec import UNSET
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import EnrolmentRecord, MemberRole
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import EnrolmentRecord, MemberRole
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.views.members import enrolment_view
 from blixard.state.cluster import ClusterState

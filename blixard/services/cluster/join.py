@@ -6,10 +6,10 @@ from datetime import UTC, datetime
 from functools import partial
 
 from blixard.aiokit.blocking import in_thread
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason, invalid
-from blixard.model.member import MEMBER_ID_MAX, MemberRecord, MemberRole
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import MEMBER_ID_MAX, MemberRecord, MemberRole
 from blixard.security import enrolment
 from blixard.security.certificate_request import read_request
 from blixard.security.issuing import IssuedCredentials

@@ -9,11 +9,11 @@ from __future__ import annotations
 import asyncio
 
 from blixard.consensus.raft.membership import Membership
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.cluster import Member
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import MemberRecord, MemberRole
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.reconcile.cluster.members import no_quorum_reason
 from blixard.scheduler.placement import replica_warnings
 from blixard.services.base.context import CallContext, Decision

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.placement import PlacementRules
+from blixard.model.replicated import commands as c
 from blixard.services.base.context import CallContext, Decision
 from blixard.state.cluster import ClusterState
 from blixard.state.placement import capacity

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from collections import Counter
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.platform import Platform
-from blixard.model.record import NodeRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import NodeRecord
 from blixard.scheduler.placement import platform as platforms
 from blixard.scheduler.placement.cpu_baseline import common_machine
 from blixard.services.base.context import CallContext, Decision

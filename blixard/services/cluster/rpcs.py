@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import invalid
 from blixard.model.placement import PlacementRules
-from blixard.model.rule import Rule, optional
-from blixard.model.validate import SHA256, TOKEN_ID, VM_NAME, line
+from blixard.model.replicated import commands as c
+from blixard.model.syntax.rule import Rule, optional
+from blixard.model.syntax.validate import SHA256, TOKEN_ID, VM_NAME, line
 from blixard.services.base.rpc import Rpc, bound
 from blixard.services.cluster import certificates, enrolments, join, placement_rules, platform
 from blixard.services.cluster.members import MemberService

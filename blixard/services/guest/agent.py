@@ -11,10 +11,10 @@ from contextlib import aclosing
 from pathlib import PurePosixPath
 
 from blixard.hypervisor.contract.agent import GuestCommand, GuestExit, GuestFile, GuestOutput
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason, invalid
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.services.base.context import CallContext
 from blixard.services.guest.migrated_sessions import migration_errors

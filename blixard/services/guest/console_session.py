@@ -12,7 +12,7 @@ from blixard.hypervisor.contract.backend import ConsoleStream
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.services.base.context import CallContext
 from blixard.services.guest.console import follow_log

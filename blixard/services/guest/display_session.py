@@ -12,7 +12,7 @@ from blixard.hypervisor.contract.display import DisplayStream
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Graphics
 from blixard.services.base.context import CallContext
 from blixard.services.guest.console_session import OFF_STATES

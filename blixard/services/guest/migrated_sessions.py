@@ -10,7 +10,7 @@ from msgspec import UNSET
 
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import MigrationWay, OperationRecord
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.services.base.node_context import NodeContext
 
 STATE_WAIT_SECONDS = 10.0

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from blixard.model import requests as r
-from blixard.model.rule import optional
-from blixard.model.validate import SHA256
+from blixard.model.syntax.rule import optional
+from blixard.model.syntax.validate import SHA256
 from blixard.services.base.rpc import Rpc
 from blixard.services.guest import agent
 from blixard.services.validation import guest as guest_checks

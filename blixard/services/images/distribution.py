@@ -10,11 +10,11 @@ from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Placing
-from blixard.model.record import ImageRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.views import records as views
 from blixard.state.cluster import ClusterState

@@ -15,13 +15,13 @@ from blixard.images.importing.partial import no_saved_prefix_error
 from blixard.images.importing.resume import SavedPrefix
 from blixard.images.importing.source import open_beneath
 from blixard.images.remote.urls import have_same_origin, parse_url
-from blixard.model import checksums
-from blixard.model import command as c
 from blixard.model import requests as r
-from blixard.model.checksums import Checksums
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.image import ImageFormat, SourceFile
-from blixard.model.record import ImageRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord
+from blixard.model.syntax import checksums
+from blixard.model.syntax.checksums import Checksums
 from blixard.security.policy import Resource
 from blixard.services.authz.actions import GET_IMAGE
 from blixard.services.base.context import CallContext

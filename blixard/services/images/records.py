@@ -8,13 +8,13 @@ from msgspec.structs import replace
 
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.formats.manifest import digest_at_level
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.base import Value
-from blixard.model.checksums import Checksums
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Placing
-from blixard.model.record import ImageRecord, Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, Outcome
+from blixard.model.syntax.checksums import Checksums
 from blixard.model.tenant import SHARED
 from blixard.services.base import yaml_text
 from blixard.services.base.context import CallContext, Decision

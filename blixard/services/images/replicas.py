@@ -8,7 +8,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.images.blobs.stored import StoredImage
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import ImageRecord
+from blixard.model.replicated.records import ImageRecord
 from blixard.reconcile.images.plan import (
     describe_vm,
     explicit_demand,

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from blixard.images.remote.urls import URL_MAX, parse_url
 from blixard.model import requests as r
-from blixard.model import validate as v
 from blixard.model.errors import invalid
 from blixard.model.image import ImageRules
-from blixard.model.rule import Rule, optional
-from blixard.model.validate import IMAGE_NAME, IMAGE_VERSION, SHA256
+from blixard.model.syntax import validate as v
+from blixard.model.syntax.rule import Rule, optional
+from blixard.model.syntax.validate import IMAGE_NAME, IMAGE_VERSION, SHA256
 from blixard.services.base.pages import PAGE_RULES
 from blixard.services.base.rpc import Rpc, bound
 from blixard.services.images import distribution, replicas, transfers

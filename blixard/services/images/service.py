@@ -8,11 +8,11 @@ from contextlib import aclosing
 import msgspec
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Image
-from blixard.model.record import Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import Outcome
 from blixard.model.tenant import named
 from blixard.security.policy import Resource
 from blixard.services.authz.actions import UPLOAD_IMAGE

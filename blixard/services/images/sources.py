@@ -7,12 +7,12 @@ import re
 from collections.abc import Mapping
 
 from blixard.images.remote.urls import WEB_SCHEMES, parse_url
-from blixard.model import checksums
 from blixard.model import requests as r
-from blixard.model import validate as v
-from blixard.model.checksums import Checksums
 from blixard.model.errors import BlixardError, invalid
-from blixard.model.rule import Rule
+from blixard.model.syntax import checksums
+from blixard.model.syntax import validate as v
+from blixard.model.syntax.checksums import Checksums
+from blixard.model.syntax.rule import Rule
 
 SourceRequest = (
     r.UploadVmImageRequest | r.ShareVmImageRequest | r.FetchVmImageRequest | r.ApplyVmImageRequest

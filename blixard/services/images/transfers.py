@@ -16,8 +16,8 @@ from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import ImageRecord
-from blixard.model.sizes import format_bytes
+from blixard.model.replicated.records import ImageRecord
+from blixard.model.syntax.sizes import format_bytes
 from blixard.model.transfer import Priority, Transfer, TransferPhase
 from blixard.reconcile.images.eviction import LOW_WATERMARK_PERCENT, DiskSpace, space_shortfalls
 from blixard.reconcile.images.plan import WantedImage, records_by_sha256, wanted_images

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 
 from blixard.foreign_vms.machine import sanitize
 from blixard.foreign_vms.tar_headers import HeaderParser, Kind
-from blixard.model.validate import shown
+from blixard.model.syntax.validate import shown
 from blixard.model.vm_archive import (
     BLOCK_BYTES,
     DISKS,

@@ -23,11 +23,11 @@ from blixard.images.blobs.verify import FileHasher, ProgressListener
 from blixard.model import requests as r
 from blixard.model import vm_archive as archive
 from blixard.model.boot_state import BootState
-from blixard.model.command import HARDWARE_LEVEL
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
-from blixard.model.record import VmRecord
-from blixard.model.stored_spec import stored_spec
+from blixard.model.replicated.commands import HARDWARE_LEVEL
+from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.stored_spec import stored_spec
 from blixard.model.vm import Firmware
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext

@@ -27,7 +27,7 @@ from blixard.model import requests as r
 from blixard.model.boot_state import tpm_in, variables_in
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.image import ImageFormat
-from blixard.model.sizes import format_bytes
+from blixard.model.syntax.sizes import format_bytes
 from blixard.model.vm import VmSpec
 from blixard.model.vm_archive import refused
 from blixard.model.volume import MIB

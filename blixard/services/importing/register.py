@@ -12,11 +12,11 @@ from msgspec.structs import replace
 
 from blixard.foreign_vms import conversion
 from blixard.images.blobs.stored import StoredImage
-from blixard.model import command as c
-from blixard.model import validate
 from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.image import ImageFormat
-from blixard.model.record import ImageRecord, Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, Outcome
+from blixard.model.syntax import validate
 from blixard.model.vm import DesiredState, NicSpec, Power, Vm, VmSpec
 from blixard.model.volume import MIB
 from blixard.scheduler.plan import plan_vm

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from blixard.model import requests as r
-from blixard.model.validate import line
+from blixard.model.syntax.validate import line
 from blixard.services.base.rpc import Rpc
 from blixard.services.importing.adopt import discard_foreign_domain, list_foreign_domains
 from blixard.services.importing.export import export_vm

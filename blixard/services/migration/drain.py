@@ -13,10 +13,10 @@ from dataclasses import replace
 
 from msgspec import UNSET
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.operation import OperationKind, OperationRecord, Unmovable
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.drain.balance_plan import plan_rebalance
 from blixard.scheduler.drain.batch import (
     CONCURRENCY_MAX,

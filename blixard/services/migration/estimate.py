@@ -15,7 +15,7 @@ from blixard.hypervisor.contract.migration import UNRESPONSIVE_FIELD
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import MigrationWay, OperationRecord, Progress
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.migration import estimate as migration_estimate
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext

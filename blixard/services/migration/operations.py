@@ -9,11 +9,11 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import Operation, OperationRecord, Progress
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.scheduler.placement.filters import FORBIDDEN_BY_POLICY
 from blixard.security.policy import Resource

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import invalid
-from blixard.model.rule import Rule, optional
-from blixard.model.validate import VM_NAME, line
+from blixard.model.replicated import commands as c
+from blixard.model.syntax.rule import Rule, optional
+from blixard.model.syntax.validate import VM_NAME, line
 from blixard.scheduler.drain.batch import CONCURRENCY_MAX
 from blixard.services.base.pages import PAGE_RULES
 from blixard.services.base.rpc import Rpc

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from blixard.aiokit.blocking import in_thread
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.model.vm_recovery import RECOVERY_LEVEL, VmRecovery
 from blixard.scheduler.replication.failover import FailoverPlan, failover_summary, plan_failover

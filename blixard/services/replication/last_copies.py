@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Mapping
 
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.services.base.node_context import NodeContext
 from blixard.services.replication.failover import lost_disks
 from blixard.state.cluster import ClusterState

@@ -10,7 +10,7 @@ import structlog
 from blixard.aiokit.tasks import spawn
 from blixard.backups.catalog import list_backups
 from blixard.model.errors import BlixardError
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.services.base.node_context import NodeContext
 

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from blixard.model import requests as r
-from blixard.model.rule import optional
-from blixard.model.validate import VM_NAME, line
+from blixard.model.syntax.rule import optional
+from blixard.model.syntax.validate import VM_NAME, line
 from blixard.model.vm_recovery import RECOVERY_LEVEL
 from blixard.services.base.pages import PAGE_RULES
 from blixard.services.base.rpc import Rpc

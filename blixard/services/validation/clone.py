@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from blixard.model import requests as r
-from blixard.model import validate as v
 from blixard.model.errors import invalid
+from blixard.model.syntax import validate as v
 from blixard.model.vm import DesiredState
 from blixard.scheduler.vm.update import given_fields
 

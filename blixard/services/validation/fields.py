@@ -5,11 +5,11 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-from blixard.model import validate as v
 from blixard.model.errors import invalid
-from blixard.model.rule import NO_RULE, Rule, optional
+from blixard.model.syntax import validate as v
+from blixard.model.syntax.rule import NO_RULE, Rule, optional
+from blixard.model.syntax.validate import SHA256, TOKEN_ID, VM_NAME
 from blixard.model.tenant import SHARED
-from blixard.model.validate import SHA256, TOKEN_ID, VM_NAME
 from blixard.model.vm import Power
 
 DAY_SECONDS = 24 * 3600

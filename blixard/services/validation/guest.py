@@ -7,9 +7,9 @@ from collections.abc import Mapping
 
 from blixard.hypervisor.contract.agent import ARGUMENTS_BYTES_MAX, STDIN_BYTES_MAX
 from blixard.model import requests as r
-from blixard.model import validate as v
 from blixard.model.errors import invalid
-from blixard.model.rule import Rule, optional
+from blixard.model.syntax import validate as v
+from blixard.model.syntax.rule import Rule, optional
 
 EXEC_SECONDS_MAX = 24 * 3600
 PATH_BYTES_MAX = 4096

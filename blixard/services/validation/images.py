@@ -6,10 +6,10 @@ import re
 from collections.abc import Mapping
 
 from blixard.model import requests as r
-from blixard.model import validate as v
 from blixard.model.errors import invalid
 from blixard.model.image import ImageRules, Placing
-from blixard.model.rule import Rule, check_fields, if_given
+from blixard.model.syntax import validate as v
+from blixard.model.syntax.rule import Rule, check_fields, if_given
 from blixard.observability.redaction import is_secret_key, redact_text
 
 METADATA_ENTRIES_MAX = 64

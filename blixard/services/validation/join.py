@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from blixard.config.formats import FORMATS
-from blixard.model import validate as v
 from blixard.model.errors import BlixardError, invalid
-from blixard.model.rule import Rule
+from blixard.model.syntax import validate as v
+from blixard.model.syntax.rule import Rule
 from blixard.security import enrolment
 
 CSR_LENGTH_MAX = 16 * 1024

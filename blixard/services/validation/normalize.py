@@ -6,10 +6,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from blixard.model import governing_requests as g
-from blixard.model import spelling
 from blixard.model.base import Value
-from blixard.model.saved_text import MARK, unmarked
+from blixard.model.requests import policies as g
+from blixard.model.syntax import parse
+from blixard.model.syntax.text_files import MARK, unmarked
 from blixard.model.vm import VmSpec
 
 
@@ -29,6 +29,6 @@ def normalize_request(request: Value) -> Value:
         for name in ("user_data", "network_config")
         if (text := getattr(spec, name)).startswith(MARK)
     }
-    if any(nic.mac != spelling.mac(nic.mac) for nic in spec.nics):
-        changes["nics"] = tuple(replace(nic, mac=spelling.mac(nic.mac)) for nic in spec.nics)
+    if any(nic.mac != parse.mac(nic.mac) for nic in spec.nics):
+        changes["nics"] = tuple(replace(nic, mac=parse.mac(nic.mac)) for nic in spec.nics)
     return replace(request, spec=replace(spec, **changes)) if changes else request

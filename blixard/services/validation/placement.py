@@ -5,7 +5,7 @@ from __future__ import annotations
 from blixard.model import requests as r
 from blixard.model.errors import invalid
 from blixard.model.placement import PlacementRules
-from blixard.model.rule import Rule, check_fields
+from blixard.model.syntax.rule import Rule, check_fields
 from blixard.services.validation.images import count_rule, mask_rule
 
 LIMITS = {

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from blixard.model.errors import invalid
 from blixard.model.governing import LIMIT_MAX, POLICY_BYTES_MAX, Amounts, BackupAmounts
-from blixard.model.rule import Rule, check_fields, or_empty
+from blixard.model.syntax.rule import Rule, check_fields, or_empty
 from blixard.state.access.quotas import DEFAULT_QUOTA_TENANT
 
 

@@ -9,11 +9,11 @@ from msgspec.structs import replace
 
 from blixard.config.time_zones import zone_name
 from blixard.model import schedule as s
-from blixard.model import times_of_day
-from blixard.model import validate as v
 from blixard.model.errors import invalid
-from blixard.model.rule import Rule, check_fields, optional
-from blixard.model.spelling import SpellingError
+from blixard.model.syntax import times_of_day
+from blixard.model.syntax import validate as v
+from blixard.model.syntax.parse import SpellingError
+from blixard.model.syntax.rule import Rule, check_fields, optional
 from blixard.model.vm_fields import BY_NAME
 
 _TEXT_MAX = 256

@@ -10,10 +10,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from blixard.model import command as c
 from blixard.model import hardware, quiesce
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated import commands as c
 from blixard.model.standby import PROTECT_LEVEL
 from blixard.model.vm import VmSpec
 from blixard.state.cluster import ClusterState

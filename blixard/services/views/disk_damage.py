@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.vm.disk_checks import disk_files, find_damage
 from blixard.services.base.node_context import NodeContext
 from blixard.state.vm.disk_damage import describe_damage, known_damage

@@ -6,7 +6,7 @@ from collections.abc import Mapping
 
 from blixard.consensus.raft.membership import MemberProgress, RaftStatus
 from blixard.model.cluster import Enrolment, Member, MemberClock, MemberState
-from blixard.model.member import EnrolmentRecord, MemberRecord, MemberRole
+from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.reconcile.cluster.members import CAUGHT_UP_ENTRIES
 from blixard.state.cluster import ClusterState

@@ -14,8 +14,8 @@ from blixard.model import hardware, quiesce
 from blixard.model.cluster import Node, Token
 from blixard.model.image import Image
 from blixard.model.placement import GROUPS, PlacementSpec
-from blixard.model.record import ImageRecord, NodeRecord, TokenRecord, VmRecord
-from blixard.model.snapshot import SnapshotRecord
+from blixard.model.replicated.records import ImageRecord, NodeRecord, TokenRecord, VmRecord
+from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.standby import Protect
 from blixard.model.tenant import DEFAULT
 from blixard.model.vm import Power, Vm, VmSnapshot, VmSpec, VmState, VmStatus

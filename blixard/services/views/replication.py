@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from blixard.model.quiesce import Quiesce
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import Protection, Standby, StandbyRecord
 from blixard.reconcile.replication.plan import is_current, lacks_image
 from blixard.scheduler.placement.replica_warnings import cordoned_replica_notes

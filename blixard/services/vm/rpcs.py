@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from blixard.model import requests as r
-from blixard.model import validate as v
 from blixard.model.errors import invalid
-from blixard.model.rule import NO_RULE, Rule, if_given, optional
-from blixard.model.snapshot import DESCRIPTION_MAX
-from blixard.model.validate import NETWORKS, SPEC, VM_NAME, VOLUME_SIZE, line
+from blixard.model.replicated.snapshots import DESCRIPTION_MAX
+from blixard.model.syntax import validate as v
+from blixard.model.syntax.rule import NO_RULE, Rule, if_given, optional
+from blixard.model.syntax.validate import NETWORKS, SPEC, VM_NAME, VOLUME_SIZE, line
 from blixard.model.vm import WaitCondition
 from blixard.model.vm_fields import BY_NAME
 from blixard.scheduler.vm.update import given_fields

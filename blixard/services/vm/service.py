@@ -7,12 +7,12 @@ from collections.abc import AsyncIterator
 import msgspec
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.placement import ANY_NODE
-from blixard.model.record import Outcome, VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import Outcome, VmRecord
 from blixard.model.vm import DesiredState, Power, PowerAction, Vm, VmSpec, VmState
 from blixard.scheduler.plan import current_name, plan_vm
 from blixard.scheduler.vm.update import DesiredVm, VmPlan, given_fields, name_in_use_error

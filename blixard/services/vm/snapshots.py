@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
-from blixard.model.snapshot import SnapshotRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.vm import SnapshotState
 from blixard.scheduler.vm.update import revert_pending_error
 from blixard.services.base.context import CallContext, Decision

@@ -10,7 +10,7 @@ from msgspec import UNSET
 from blixard.aiokit.blocking import in_thread
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.services.audit.service import record_start_without_quorum
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext

@@ -12,7 +12,7 @@ from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.host.console_boot import boot_inode
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmState, WaitCondition
 from blixard.services.base.node_context import NodeContext
 from blixard.services.guest.console import LineSearch, watch_directory

@@ -14,10 +14,10 @@ from collections.abc import Iterable
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.governing import QUOTAS_MAX, Amounts, BackupAmounts, QuotaRecord
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.model.taken import Taken, taken
 from blixard.model.tenant import DEFAULT, SHARED, stored
 from blixard.model.vm import DiskSpec

@@ -6,9 +6,9 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
-from blixard.model.record import TokenRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import TokenRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 

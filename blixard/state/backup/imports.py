@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
+from blixard.model.replicated import commands as c
 from blixard.state import audit_descriptions
 from blixard.state.backup import restores
 from blixard.state.cluster import ClusterState

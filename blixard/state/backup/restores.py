@@ -8,10 +8,10 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code, Reason
-from blixard.model.record import Restoring, VmRecord, VmReport
-from blixard.model.vm_backup_commands import NoteVmBackups, VmRestored
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
+from blixard.model.replicated.records import Restoring, VmRecord, VmReport
 from blixard.state import failover
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason

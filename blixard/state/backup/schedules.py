@@ -10,9 +10,9 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import asdict, replace
 from rpds import HashTrieMap
 
-from blixard.model import command as c
 from blixard.model.errors import Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import (
     MESSAGE_MAX,
     SCHEDULES_MAX,

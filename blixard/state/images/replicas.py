@@ -13,10 +13,10 @@ from itertools import chain
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.image import Placing
-from blixard.model.record import ImageRecord, NodeRecord, VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, NodeRecord, VmRecord
 from blixard.model.tenant import SHARED
 from blixard.state.cluster import ClusterState
 from blixard.state.images.witnesses import with_witness

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from blixard.model.record import ImageRecord
+from blixard.model.replicated.records import ImageRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.images.replicas import records_with_sha256
 

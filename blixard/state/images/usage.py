@@ -9,8 +9,8 @@ from __future__ import annotations
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
-from blixard.model import command as c
-from blixard.model.record import LAUNCHES_FORGOTTEN_MS, LaunchRecord, VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import LAUNCHES_FORGOTTEN_MS, LaunchRecord, VmRecord
 from blixard.model.vm import Power
 from blixard.state.cluster import ClusterState
 

@@ -14,8 +14,8 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from blixard.model import command as c
-from blixard.model.record import ImageRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord
 
 WITNESSES_REQUIRED = 2
 """The number of witnesses that confirm a manifest."""

@@ -7,7 +7,7 @@ from typing import TypeAlias
 
 from rpds import HashTrieMap
 
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import NicSpec
 from blixard.state.indexes.unique_keys import update_keys
 

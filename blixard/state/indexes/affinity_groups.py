@@ -13,7 +13,7 @@ from rpds import HashTrieMap, HashTrieSet
 
 from blixard.model.operation import OperationRecord
 from blixard.model.placement import GROUPS, PlacementSpec
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 
 _UNCONSTRAINED = PlacementSpec()
 

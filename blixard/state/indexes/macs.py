@@ -8,7 +8,7 @@ from typing import TypeAlias
 from rpds import HashTrieMap
 
 from blixard.model.errors import Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import NicSpec
 from blixard.state.indexes.unique_keys import update_keys
 from blixard.state.outcome import Refused

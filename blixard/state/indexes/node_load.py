@@ -15,7 +15,7 @@ from msgspec import UNSET
 from rpds import HashTrieMap, HashTrieSet
 
 from blixard.model.operation import MigrationWay, OperationRecord
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.taken import taken_of_host
 from blixard.model.vm import Power, VmState
 

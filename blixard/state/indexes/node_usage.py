@@ -11,7 +11,7 @@ from typing import NamedTuple, TypeAlias
 
 from rpds import HashTrieMap
 
-from blixard.model.record import NodeRecord
+from blixard.model.replicated.records import NodeRecord
 from blixard.state.indexes.node_load import ZERO_LOAD, Load, LoadIndex
 
 PERCENT_MAX = 255

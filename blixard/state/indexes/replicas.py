@@ -8,7 +8,7 @@ from typing import TypeAlias
 
 from rpds import HashTrieMap, HashTrieSet
 
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 
 ReplicasByNode: TypeAlias = "HashTrieMap[str, HashTrieSet[str]]"
 """Node name -> UUIDs of the VMs with a replica on the node. Nodes without replicas are omitted."""

@@ -8,7 +8,7 @@ from typing import TypeAlias
 
 from rpds import HashTrieMap, HashTrieSet
 
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 
 VmsByNode: TypeAlias = "HashTrieMap[str, HashTrieSet[str]]"
 """Node name -> UUIDs of the node's VMs. Nodes without VMs are omitted."""

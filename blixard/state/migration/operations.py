@@ -15,14 +15,14 @@ from collections.abc import Mapping
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code, Reason
 from blixard.model.operation import (
     ENDED,
     OperationRecord,
     OperationState,
 )
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
 from blixard.state.legacy_messages import stored_message

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
+from blixard.model.replicated import commands as c
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
-from blixard.model.member import EnrolmentRecord, MemberRole
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import EnrolmentRecord, MemberRole
 from blixard.state.access.tokens import ENDED_RETENTION_MS
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused

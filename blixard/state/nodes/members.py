@@ -10,9 +10,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code, Reason
-from blixard.model.member import MEMBER_ID_MAX, VOTERS_MAX, MemberRecord, MemberRole
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import MEMBER_ID_MAX, VOTERS_MAX, MemberRecord, MemberRole
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import enrolments, removal
 from blixard.state.outcome import Refused

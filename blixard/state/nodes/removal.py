@@ -11,7 +11,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
-from blixard.model.command import INTEGRITY_LEVEL
+from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.state import failover
 from blixard.state.cluster import ClusterState
 from blixard.state.images.replicas import without_replica

@@ -12,11 +12,11 @@ from typing import NamedTuple
 
 from msgspec import UNSET, UnsetType
 
-from blixard.model.command import PLACEMENT_LEVEL, Command
 from blixard.model.errors import Code
 from blixard.model.operation import StepState
 from blixard.model.placement import PlacementSpec
-from blixard.model.record import VmRecord
+from blixard.model.replicated.commands import PLACEMENT_LEVEL, Command
+from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes.affinity_groups import Group
 from blixard.state.outcome import Refused

@@ -14,10 +14,10 @@ from collections.abc import Iterator
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code, Reason
 from blixard.model.placement import NodeLoad, PlacementRules
-from blixard.model.record import NodeRecord, VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import NodeRecord, VmRecord
 from blixard.model.taken import Taken, taken_of_host
 from blixard.model.volume import MIB
 from blixard.state.cluster import ClusterState

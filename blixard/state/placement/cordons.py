@@ -12,10 +12,10 @@ from collections.abc import Collection
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.placement import CordonRecord
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmState
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes import node_load

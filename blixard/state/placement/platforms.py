@@ -5,9 +5,9 @@ from __future__ import annotations
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.platform import Platform
+from blixard.model.replicated import commands as c
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 

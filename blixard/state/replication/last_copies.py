@@ -5,7 +5,7 @@ An old disk is the set of files that a VM left on its previous node in a failove
 
 from __future__ import annotations
 
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.model.volume import VolumeState
 from blixard.state.cluster import ClusterState

@@ -12,9 +12,9 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code, Reason
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_recovery import (
     DeleteOldDisk,
     OldDiskRecord,

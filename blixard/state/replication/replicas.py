@@ -8,9 +8,9 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import LoseStandby, ReportStandbys, StandbyRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused

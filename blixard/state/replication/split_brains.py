@@ -13,7 +13,7 @@ from datetime import UTC, datetime
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
+from blixard.model.replicated import commands as c
 from blixard.model.vm_recovery import OldDiskRecord, ReportSplitBrain
 from blixard.state.cluster import ClusterState
 from blixard.state.replication.old_disks import disks_using_space

@@ -8,7 +8,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
-from blixard.model.record import NodeRecord, VmRecord
+from blixard.model.replicated.records import NodeRecord, VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes import addresses as address_index
 from blixard.state.indexes import affinity_groups, macs, node_load, node_usage, vms_by_node

@@ -14,10 +14,10 @@ from collections.abc import Iterable, Iterator
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
-from blixard.model.record import VmRecord
-from blixard.model.subnet import in_turn, is_guests, room
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
+from blixard.model.syntax.subnet import in_turn, is_guests, room
 from blixard.model.vm import NAT_NETWORK, NicSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes.addresses import assigned_addresses

@@ -12,9 +12,9 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
-from blixard.model.record import Cloning, VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import Cloning, VmRecord
 from blixard.model.vm import Power, SnapshotState, VmState
 from blixard.model.volume import VolumeState
 from blixard.state.cluster import ClusterState

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from blixard.model.errors import Code
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import NicSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused

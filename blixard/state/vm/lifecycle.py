@@ -11,10 +11,10 @@ from collections.abc import Sequence
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code, Reason
-from blixard.model.record import VmRecord
-from blixard.model.secret import Sealed
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.secret import Sealed
 from blixard.model.taken import taken
 from blixard.model.vm import Power, PowerAction, VmSpec, may_follow
 from blixard.model.vm_fields import BY_NAME, Change, Field, change_of, differing, redefines

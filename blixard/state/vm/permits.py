@@ -9,9 +9,9 @@ from typing import Any
 
 from msgspec import UNSET
 
-from blixard.model import command as c
 from blixard.model.errors import Code, Reason
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 

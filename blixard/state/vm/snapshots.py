@@ -5,10 +5,10 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
-from blixard.model.record import VmRecord
-from blixard.model.snapshot import SNAPSHOTS_MAX, RevertOrder, SnapshotRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.snapshots import SNAPSHOTS_MAX, RevertOrder, SnapshotRecord
 from blixard.model.taken import taken
 from blixard.model.vm import PowerAction, SnapshotState, VmSpec
 from blixard.state.cluster import ClusterState

@@ -11,7 +11,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
-from blixard.model.record import ImageRecord, VmRecord
+from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.tenant import SHARED, stored
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused

@@ -15,7 +15,7 @@ from yarl import URL
 
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
-from blixard.model.older_form import older_form
+from blixard.model.replicated.legacy_json import older_form
 from blixard.schema.methods import Method
 from blixard.transport.calls import check_body, check_inputs, deadline_after
 from blixard.transport.http.codec import JSON, PREFIX, decode_error, decode_reply

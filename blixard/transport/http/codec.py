@@ -12,7 +12,7 @@ import msgspec
 
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.validate import shown
+from blixard.model.syntax.validate import shown
 from blixard.transport.http import json_text
 from blixard.transport.integers import check_integers
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-from blixard.model import saved_text
 from blixard.model.errors import BlixardError, Code
+from blixard.model.syntax import text_files
 
 _BYTE_OFFSET = re.compile(r" \(byte (\d+)\)$")
 
@@ -29,11 +29,11 @@ def invalid_json_error(data: bytes, error: Exception) -> BlixardError:
     if match := _BYTE_OFFSET.search(message):
         byte = int(match[1]) + len(data) - len(data.lstrip())
         offset = len(data[:byte].decode(errors="ignore"))
-        lookalike = saved_text.lookalike(text[offset : offset + 1])
+        lookalike = text_files.lookalike(text[offset : offset + 1])
         problem = f"this is {lookalike}" if lookalike else message[: match.start()]
     else:
         offset, problem = len(text.rstrip()), message
-    line, column = saved_text.place(text, offset)
+    line, column = text_files.place(text, offset)
     return BlixardError(
         Code.INVALID_ARGUMENT, f"the body is not JSON: line {line}, column {column}: {problem}"
     )
@@ -41,6 +41,6 @@ def invalid_json_error(data: bytes, error: Exception) -> BlixardError:
 
 def _decode_text(data: bytes) -> str:
     try:
-        return saved_text.decode(data)
-    except saved_text.NotText as error:
+        return text_files.decode(data)
+    except text_files.NotText as error:
         raise BlixardError(Code.INVALID_ARGUMENT, f"the request body, {error}") from None

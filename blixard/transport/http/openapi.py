@@ -10,7 +10,7 @@ import re
 from functools import cache
 
 from blixard.model.audit import CALLER_MAX
-from blixard.model.validate import VM_NAME
+from blixard.model.syntax.validate import VM_NAME
 from blixard.schema.comments import method_comments
 from blixard.schema.json_schema import Json, components, reference
 from blixard.schema.methods import METHODS, Kind, Method

@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from blixard.model.forward import FORWARD
-from blixard.model.rule import Rule
-from blixard.model.validate import DISK, NIC, PLACEMENT, PROTECT, SPEC
+from blixard.model.syntax.rule import Rule
+from blixard.model.syntax.validate import DISK, NIC, PLACEMENT, PROTECT, SPEC
 from blixard.model.vm_fields import BY_NAME, Field
 from blixard.services.registry import REQUEST_RULES
 from blixard.services.validation.images import IMAGE_RULES, PLACEMENT_FIELDS

@@ -11,7 +11,7 @@ from aiohttp import web
 
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.validate import VM_NAME, shown
+from blixard.model.syntax.validate import VM_NAME, shown
 from blixard.schema.methods import METHODS, Kind
 from blixard.security import console_tickets
 from blixard.security.principal import Principal

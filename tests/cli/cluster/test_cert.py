@@ -7,7 +7,7 @@ import json
 from blixard.model import requests as r
 from blixard.model.cluster import Certificate, MemberState
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import MemberRole
+from blixard.model.replicated.members import MemberRole
 from blixard.services.base.call import Call
 from tests.cli.conftest import Run
 from tests.support import replies

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.cluster import MemberClock, MemberState
-from blixard.model.member import MemberRole
+from blixard.model.replicated.members import MemberRole
 from blixard.security import enrolment
 from blixard.services.base.call import Call
 from blixard.state.nodes.state_backup import unpack

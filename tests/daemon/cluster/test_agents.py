@@ -10,7 +10,7 @@ import pytest
 
 from blixard.client.aio import AsyncClient
 from blixard.model.cluster import Member, Role
-from blixard.model.member import MemberRole
+from blixard.model.replicated.members import MemberRole
 from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
 from tests.daemon.cluster.test_cluster import until
 from tests.daemon.test_lifecycle import get

@@ -12,7 +12,7 @@ from blixard.client.aio import AsyncClient
 from blixard.client.retry import NEVER
 from blixard.model.cluster import Member, Role
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import MemberRole
+from blixard.model.replicated.members import MemberRole
 from tests.conftest import Daemons
 from tests.daemon.cluster.test_cluster import free_address, join, until
 from tests.daemon.cluster.test_members import leader

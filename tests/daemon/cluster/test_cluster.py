@@ -15,7 +15,7 @@ from cryptography import x509
 from blixard.client.aio import AsyncClient
 from blixard.model.cluster import MemberState, Role
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import MemberRole
+from blixard.model.replicated.members import MemberRole
 from blixard.security.node_identity import names_of
 from tests.conftest import Daemons
 from tests.support.programs.command import run_command

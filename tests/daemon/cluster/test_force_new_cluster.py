@@ -22,10 +22,10 @@ from blixard.consensus.storage.raft.identity import read_identity
 from blixard.consensus.storage.raft.store import RaftStore
 from blixard.daemon.cluster.force_new_cluster import backup_bytes_max
 from blixard.daemon.cluster.recovery_prompts import run_recovery
-from blixard.model import command as c
 from blixard.model.cluster import Role
-from blixard.model.member import MemberRole
-from blixard.model.record import NodeRecord, TokenRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import MemberRole
+from blixard.model.replicated.records import NodeRecord, TokenRecord
 from blixard.security.audit.trail import AuditTrail
 from blixard.state.machine import StateMachine
 from blixard.state.nodes.state_backup import HEADER, pack

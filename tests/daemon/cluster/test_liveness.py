@@ -13,7 +13,7 @@ from blixard.client.aio import AsyncClient
 from blixard.client.retry import NEVER
 from blixard.model.cluster import MemberState
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import MemberRole
+from blixard.model.replicated.members import MemberRole
 from blixard.model.vm import Power, Vm, VmSpec, VmState, WaitCondition
 from tests.support.clusters.daemons import TIMEOUT_SECONDS, Cluster
 from tests.support.programs.daemon import AFTER_IMPORTS, scratch_directory

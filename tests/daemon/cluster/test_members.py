@@ -11,7 +11,7 @@ import pytest
 from blixard.client.aio import AsyncClient
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError
-from blixard.model.member import MemberRole
+from blixard.model.replicated.members import MemberRole
 from tests.conftest import Daemons
 from tests.daemon.cluster.test_cluster import blixard, host, until
 from tests.support.programs.daemon import ROOT, DaemonProcess

@@ -13,8 +13,8 @@ from blixard.client.address import Credentials, parse
 from blixard.client.aio import AsyncClient
 from blixard.client.connect import open_wire
 from blixard.model.cluster import Role
-from blixard.model.command import FEATURE_LEVEL, MEMBERS_LEVEL
-from blixard.model.member import MemberRole
+from blixard.model.replicated.commands import FEATURE_LEVEL, MEMBERS_LEVEL
+from blixard.model.replicated.members import MemberRole
 from blixard.model.tenant import DEFAULT
 from blixard.model.vm import Power, Vm, VmSpec, WaitCondition
 from blixard.security.peer_id import ensure_peer_key, id_of

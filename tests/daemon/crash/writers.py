@@ -14,12 +14,12 @@ from dataclasses import dataclass, field
 
 from blixard.client.address import Credentials, parse
 from blixard.client.connect import open_wire
-from blixard.model import request_id as ids
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.cluster import Role, Token
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Image
+from blixard.model.syntax import request_id as ids
 from blixard.model.vm import DesiredState, Power, Vm, VmSpec, VmState
 from blixard.schema.methods import METHODS
 from blixard.transport.endpoint import Endpoint

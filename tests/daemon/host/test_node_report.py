@@ -9,8 +9,8 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.daemon.host import node_report
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated import commands as c
 from tests.support.clusters.in_process_node import InProcessNode
 
 

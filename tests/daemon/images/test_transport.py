@@ -10,7 +10,7 @@ import pytest
 
 from blixard.daemon.images.transport import ImageRequestHandler, PeerImageTransport
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import MemberRecord, MemberRole
+from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.model.transfer import Carrier
 
 OTHER = MemberRecord(name="n2", id=2, role=MemberRole.VOTER, address="127.0.0.1:7002")

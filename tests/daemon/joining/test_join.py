@@ -22,11 +22,11 @@ from blixard.daemon.joining import attempt, staging
 from blixard.daemon.joining import joiner as joiner_module
 from blixard.daemon.joining.joiner import Joiner
 from blixard.daemon.peers.certificate import renew_via_voter
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.audit import AuditEvent
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import MemberRole
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import MemberRole
 from blixard.schema.methods import BY_KEY, Kind
 from blixard.security import enrolment, pki
 from blixard.security.certificate_request import new_request

@@ -13,9 +13,9 @@ from blixard.client.retry import NEVER
 from blixard.consensus.storage.raft.identity import read_identity
 from blixard.daemon.joining import staging
 from blixard.daemon.joining.joiner import Joiner
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import MemberRole
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import MemberRole
 from tests.conftest import Daemons
 from tests.support.clusters.seed_node import SeedNode, node_settings, seed_node
 from tests.support.programs.daemon import scratch_directory

@@ -20,7 +20,7 @@ from blixard.daemon.wiring import Daemon
 from blixard.hypervisor.fake import content
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import MemberRole
+from blixard.model.replicated.members import MemberRole
 from blixard.model.standby import Protect
 from blixard.model.vm import DiskSpec, NicSpec, Power, Vm, VmSpec, VmState, WaitCondition
 from blixard.reconcile.cluster import liveness_loop

@@ -16,7 +16,7 @@ from blixard.hypervisor.fake import FakeBackend, content
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
 from blixard.model.image import ImageFormat
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import Protect, Protection
 from blixard.model.vm import Power, Vm, VmSpec, WaitCondition
 from blixard.replication.store import ReplicaStore

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
-from blixard.model.member import MemberRecord
+from blixard.model.replicated.members import MemberRecord
 from tests.support.migration.tunnels import NAMES, Guest, TunnelHost
 from tests.support.unix import short_directory
 

@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
-from blixard.model import command as c
 from blixard.model.errors import BlixardError
-from blixard.model.member import MemberRecord, MemberRole
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.reconcile.cluster.clock_report_loop import pending_clock_report
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.state import codec

@@ -10,7 +10,7 @@ from rpds import HashTrieMap
 
 from blixard.consensus.core.messages import ConfState
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import MemberRecord, MemberRole
+from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.reconcile.cluster import clock_loop
 from blixard.reconcile.cluster.clock_loop import ClockLoop, ClockPorts
 from blixard.reconcile.cluster.clock_skew import (

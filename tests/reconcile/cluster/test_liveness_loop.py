@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from blixard.model import command as c
-from blixard.model.record import NodeRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import NodeRecord
 from blixard.reconcile.cluster.liveness_loop import UNREACHABLE_SECONDS, liveness_changes
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState

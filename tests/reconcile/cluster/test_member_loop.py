@@ -8,9 +8,9 @@ from collections.abc import AsyncIterator, Callable
 import pytest
 
 from blixard.consensus.core.messages import ConfState
-from blixard.model import command as c
-from blixard.model.member import EnrolmentRecord, MemberRecord, MemberRole
-from blixard.model.record import NodeRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
+from blixard.model.replicated.records import NodeRecord
 from blixard.reconcile.cluster.member_loop import MemberLoop, MemberPorts
 from tests.support.memory_members import MemoryLog, MemoryMember
 

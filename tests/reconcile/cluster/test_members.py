@@ -12,7 +12,7 @@ from blixard.consensus.core.confchange import apply_change, restore
 from blixard.consensus.core.messages import ConfChange, ConfState
 from blixard.consensus.core.tracker import Tracker
 from blixard.consensus.raft.membership import MemberProgress, RaftStatus
-from blixard.model.member import MemberRole
+from blixard.model.replicated.members import MemberRole
 from blixard.reconcile.cluster.members import CAUGHT_UP_ENTRIES, TransferLeadership, Wait, next_step
 
 VOTER, LEARNER, AGENT = MemberRole.VOTER, MemberRole.LEARNER, MemberRole.AGENT

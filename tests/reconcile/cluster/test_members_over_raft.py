@@ -13,10 +13,10 @@ import pytest
 from blixard.consensus.core.messages import ConfState
 from blixard.consensus.raft.engine import RaftEngine
 from blixard.consensus.storage.raft.store import RaftStore
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import EnrolmentRecord, MemberRecord, MemberRole
-from blixard.model.record import NodeRecord, Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
+from blixard.model.replicated.records import NodeRecord, Outcome
 from blixard.reconcile.cluster.member_loop import MemberLoop, MemberPorts
 from blixard.state.machine import StateMachine
 from tests.consensus.raft.cluster import SECONDS, Cluster

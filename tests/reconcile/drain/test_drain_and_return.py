@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.operation import OperationRecord, OperationState, StepState
 from blixard.model.placement import NodeState
+from blixard.model.replicated import commands as c
 from blixard.model.requests import Returning
 from blixard.scheduler.drain.batch import BatchOptions, BatchPlan
 from blixard.scheduler.drain.drain import plan_drain

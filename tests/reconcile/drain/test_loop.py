@@ -9,7 +9,6 @@ from pathlib import Path
 import pytest
 
 from blixard.hypervisor.contract.backend import DomainState
-from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.operation import (
     OperationKind,
@@ -20,7 +19,8 @@ from blixard.model.operation import (
     StepState,
 )
 from blixard.model.placement import NodeState
-from blixard.model.record import Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import Outcome
 from blixard.model.vm import Power, VmState
 from blixard.reconcile.drain import loop as drain_loop
 from blixard.state.cluster import ClusterState

@@ -8,7 +8,6 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.governing import PolicyRecord
 from blixard.model.operation import (
     OperationKind,
@@ -20,7 +19,8 @@ from blixard.model.operation import (
     StepState,
     Unmovable,
 )
-from blixard.model.record import VmReport
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmReport
 from blixard.model.vm import Power, VmState
 from blixard.reconcile.drain.plan import (
     BLOCKED_TIMEOUT_SECONDS,

@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 
 from blixard.model.image import ImageFormat
-from blixard.model.record import VmRecord, VmReport
+from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import Autostart, Power, PowerAction, VmSpec, VmState
 from blixard.reconcile.host.autostart import (
     START_TIMEOUT_SECONDS,

@@ -12,8 +12,8 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.aiokit.tasks import spawn
-from blixard.model import command as c
 from blixard.model.operation import OperationState
+from blixard.model.replicated import commands as c
 from blixard.model.vm import Autostart, DesiredState, VmState
 from blixard.reconcile.host.autostart import BootRecord
 from blixard.reconcile.host.autostart_loop import AutostartLoop

@@ -11,9 +11,9 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.watermark import WatchedValues, Watermark
-from blixard.model import command as c
 from blixard.model.placement import RoomRecord
-from blixard.model.record import Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import Outcome
 from blixard.model.vm import WaitCondition
 from blixard.reconcile.host import disk_space_loop
 from blixard.reconcile.host.disk_space_loop import (

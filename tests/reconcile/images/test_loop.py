@@ -9,9 +9,9 @@ from collections.abc import AsyncIterator, Callable
 import pytest
 
 from blixard.images.blobs.stored import StoredImage
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageRules, Placing
+from blixard.model.replicated import commands as c
 from blixard.model.transfer import Priority
 from tests.reconcile.conftest import CONTENT
 from tests.support.clusters.in_process_node import InProcessNode

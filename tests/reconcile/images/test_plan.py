@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.image import ImageFormat, ImageRules, Placing
-from blixard.model.record import ImageRecord, LaunchRecord, NodeRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, LaunchRecord, NodeRecord
 from blixard.model.transfer import Priority
 from blixard.reconcile.images.eviction import (
     DiskSpace,

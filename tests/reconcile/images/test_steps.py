@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.image import ImageRules
+from blixard.model.replicated import commands as c
 from blixard.model.transfer import Priority
 from blixard.reconcile.images import steps as s
 from blixard.state.cluster import ClusterState

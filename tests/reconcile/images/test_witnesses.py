@@ -9,7 +9,7 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
+from blixard.model.replicated import commands as c
 from blixard.model.transfer import Priority
 from blixard.reconcile.images import steps as s
 from blixard.state.apply import apply

@@ -8,9 +8,9 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import ENDED, MigrationWay, OperationRecord, OperationState, Progress
+from blixard.model.replicated import commands as c
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power
 from blixard.reconcile.migration import deadlines

@@ -13,9 +13,9 @@ from msgspec.structs import replace
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.contract.migration import MigrationLimits
 from blixard.hypervisor.host import migration_sockets
-from blixard.model.command import ChangeVm
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import MigrationWay, OperationState
+from blixard.model.replicated.commands import ChangeVm
 from blixard.reconcile.migration.ports import decode_offer
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from tests.support.clusters.in_process_hosts import Hosts

@@ -9,9 +9,9 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.hypervisor.networks.table import NetworkTable
-from blixard.model import command as c
-from blixard.model.record import VmRecord
-from blixard.model.subnet import is_guests
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
+from blixard.model.syntax.subnet import is_guests
 from blixard.model.vm import NicSpec
 from tests.support.clusters.in_process_hosts import Hosts
 

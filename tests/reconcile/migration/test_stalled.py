@@ -15,10 +15,10 @@ from blixard.hypervisor.contract.migration import (
     MigrationStage,
     unresponsive_error,
 )
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationState
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmState
 from blixard.reconcile.drain import deadline_loop
 from blixard.reconcile.migration import deadlines

@@ -6,9 +6,9 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import DomainState, Observation
-from blixard.model import command as c
-from blixard.model.record import VmRecord
-from blixard.model.subnet import in_turn
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
+from blixard.model.syntax.subnet import in_turn
 from blixard.model.vm import NicSpec
 from blixard.reconcile.vm.addresses import plan_addresses
 from blixard.state.cluster import ClusterState

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from blixard.aiokit.watermark import Watermark
 from blixard.hypervisor.contract.backend import Domain, DomainState, Event
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmReport
+from blixard.model.replicated.records import VmReport
 from blixard.model.vm import DesiredState, VmState, WaitCondition
 from blixard.reconcile.ports import WORKER_CONCURRENCY
 from blixard.reconcile.vm import loop

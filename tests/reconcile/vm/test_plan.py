@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import DomainState, Observation
 from blixard.model.image import ImageFormat
-from blixard.model.record import VmRecord, VmReport
+from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import Power, PowerAction, VmSpec, VmState
 from blixard.reconcile.vm.plan import (
     ACPI_REPEAT_SECONDS,

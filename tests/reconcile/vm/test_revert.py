@@ -9,8 +9,8 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import DomainState, Observation
 from blixard.model.image import ImageFormat
-from blixard.model.record import VmRecord, VmReport
-from blixard.model.snapshot import RevertOrder
+from blixard.model.replicated.records import VmRecord, VmReport
+from blixard.model.replicated.snapshots import RevertOrder
 from blixard.model.vm import Power, PowerAction, VmSpec, VmState
 from blixard.reconcile.vm.plan import Step, boot_report, is_off, observation_report, plan_step
 from blixard.reconcile.vm.revert import (

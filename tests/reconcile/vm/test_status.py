@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from blixard.hypervisor.contract.backend import DomainState
-from blixard.model.record import VmReport
+from blixard.model.replicated.records import VmReport
 from blixard.model.vm import VmState
 from blixard.reconcile.vm.status import derive_status
 from tests.reconcile.vm.test_plan import OFF, ON, observation, record

@@ -6,12 +6,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from blixard.model import command as c
-from blixard.model.command import CreateVm
 from blixard.model.errors import Code
 from blixard.model.image import ImageFormat
-from blixard.model.record import Outcome, VmRecord
-from blixard.model.secret import Sealed
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.commands import CreateVm
+from blixard.model.replicated.records import Outcome, VmRecord
+from blixard.model.replicated.secret import Sealed
 from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
 from tests.reconcile.conftest import CONTENT
 from tests.support.clusters.in_process_node import InProcessNode

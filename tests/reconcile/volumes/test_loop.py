@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import asyncio
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import NodeRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import NodeRecord
 from blixard.model.volume import VolumeRecord, VolumeState
 from tests.support.clusters.in_process_node import InProcessNode
 

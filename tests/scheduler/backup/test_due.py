@@ -9,8 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.config.time_zones import zone_or_utc
-from blixard.model import command as c
 from blixard.model.errors import Code
+from blixard.model.replicated import commands as c
 from blixard.model.schedule import (
     SCHEDULES_MAX,
     BackupScheduleSpec,

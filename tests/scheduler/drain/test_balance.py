@@ -13,7 +13,7 @@ from rpds import HashTrieMap
 
 from blixard.model.operation import MigrationWay, PlannedWay, StepRecord
 from blixard.model.placement import CordonRecord, PlacementSpec, Strategy
-from blixard.model.record import VmReport
+from blixard.model.replicated.records import VmReport
 from blixard.model.vm import Power, VmState
 from blixard.scheduler.drain.balance import BALANCED_SPREAD_PERCENT, select_rebalance_steps
 from blixard.scheduler.migration.plan import migration_objections

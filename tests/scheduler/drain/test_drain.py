@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from rpds import HashTrieMap
 
 from blixard.hypervisor.fake.domains import FACTS
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import (
     MigrationWay,
@@ -25,6 +24,7 @@ from blixard.model.operation import (
     Unmovable,
 )
 from blixard.model.placement import CordonRecord, PlacementSpec, RoomRecord
+from blixard.model.replicated import commands as c
 from blixard.model.requests import Returning
 from blixard.model.vm import Power, VmState
 from blixard.scheduler.drain.balance_plan import plan_rebalance

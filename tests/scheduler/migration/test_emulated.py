@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from blixard.model.record import NodeRecord
+from blixard.model.replicated.records import NodeRecord
 from blixard.scheduler.migration.emulated import lost_writes_warning
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
-from blixard.model.record import NodeRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import NodeRecord
 from blixard.model.vm import NicSpec
 from blixard.scheduler.migration.networks import (
     NetworkVerdict,

@@ -7,10 +7,10 @@ from typing import Any
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
-from blixard.model.command import FEATURE_LEVEL, Body, Command, CreateVm
 from blixard.model.errors import Code
 from blixard.model.operation import MigrationWay
 from blixard.model.placement import CordonRecord, PlacementSpec, Strategy
+from blixard.model.replicated.commands import FEATURE_LEVEL, Body, Command, CreateVm
 from blixard.scheduler.migration.plan import MigrationRequest, choose_target, plan_migration
 from blixard.state.apply import ApplyResult, apply
 from blixard.state.cluster import ClusterState

@@ -9,11 +9,11 @@ import pytest
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
-from blixard.model.command import FEATURE_LEVEL, CreateVm
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
 from blixard.model.placement import CordonRecord, PlacementRules, Strategy
-from blixard.model.record import ImageRecord, NodeRecord, VmRecord, VmReport
+from blixard.model.replicated.commands import FEATURE_LEVEL, CreateVm
+from blixard.model.replicated.records import ImageRecord, NodeRecord, VmRecord, VmReport
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmSpec, VmState
 from blixard.model.volume import VolumeRecord
 from blixard.scheduler.placement.scores import rank_nodes

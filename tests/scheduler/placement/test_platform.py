@@ -9,12 +9,12 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
-from blixard.model.command import FEATURE_LEVEL, INTEGRITY_LEVEL, PLATFORM_LEVEL
 from blixard.model.errors import BlixardError
 from blixard.model.host_cpu import HostOffer
 from blixard.model.image import ImageFormat
 from blixard.model.platform import NO_BOOT_ROM, Platform, PlatformWish
-from blixard.model.record import NodeRecord, VmRecord, VmReport
+from blixard.model.replicated.commands import FEATURE_LEVEL, INTEGRITY_LEVEL, PLATFORM_LEVEL
+from blixard.model.replicated.records import NodeRecord, VmRecord, VmReport
 from blixard.model.vm import VmSpec
 from blixard.reconcile.vm.domain import guest_platform
 from blixard.scheduler.placement import platform as platforms

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import BlixardError
 from blixard.model.placement import PlacementRules, Strategy
-from blixard.model.record import VmReport
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmReport
 from blixard.model.requests import Returning
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import VmState

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from rpds import HashTrieMap
 
 from blixard.model.placement import CordonRecord, PlacementSpec, RoomRecord
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import Protect, StandbyRecord
 from blixard.model.volume import MIB
 from blixard.reconcile.images.plan import wanted_images

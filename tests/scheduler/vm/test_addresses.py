@@ -6,10 +6,10 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import VmReport
-from blixard.model.subnet import in_turn
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmReport
+from blixard.model.syntax.subnet import in_turn
 from blixard.model.vm import NicSpec
 from blixard.scheduler.vm.addresses import assign_addresses
 from blixard.state.cluster import ClusterState

@@ -9,13 +9,14 @@ import yaml
 from hypothesis import assume, given, reject, settings
 from msgspec.structs import asdict, replace
 
-from blixard.model import command as c
-from blixard.model import hardware, quiesce, validate
+from blixard.model import hardware, quiesce
 from blixard.model.errors import BlixardError
 from blixard.model.image import ImageFormat
 from blixard.model.placement import PlacementSpec
-from blixard.model.record import ImageRecord, NodeRecord, VmReport
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, NodeRecord, VmReport
 from blixard.model.standby import Protect
+from blixard.model.syntax import validate
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, VmSpec, VmState
 from blixard.model.vm_fields import FIELDS
 from blixard.model.volume import VolumeRecord

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
-from blixard.model.record import ImageRecord, NodeRecord, VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, NodeRecord, VmRecord
 from blixard.model.vm import NicSpec, VmSpec
 from blixard.scheduler.vm.nics import assign_macs, check_nics
 from blixard.state.apply import apply

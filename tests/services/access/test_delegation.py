@@ -10,13 +10,13 @@ from typing import Any
 import msgspec
 import pytest
 
-from blixard.model import command as c
-from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.audit import AuditEvent
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import TokenRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import TokenRecord
+from blixard.model.requests import policies as g
 from blixard.schema.methods import BY_KEY, METHODS, Kind
 from blixard.security import tokens
 from blixard.security.policy import DELEGABLE
@@ -317,7 +317,7 @@ async def test_delegation_and_tenant_transfer_require_their_feature_level(
     node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await node.apply("ours", image="tiny:1", tenant="acme")
-    monkeypatch.setattr("blixard.model.command.TEAMS_LEVEL", 99)
+    monkeypatch.setattr("blixard.model.replicated.commands.TEAMS_LEVEL", 99)
     for attempt in (
         create_token(node, "lead", tenants=("acme",), delegated=True),
         node.apply("ours", new_tenant="lab"),

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import command as c
-from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code, Reason
+from blixard.model.replicated import commands as c
+from blixard.model.requests import policies as g
 from blixard.model.vm import DesiredState, DiskSpec, VmSpec, WaitCondition
 from blixard.schema.methods import BY_KEY
 from blixard.security import tokens

@@ -8,12 +8,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import command as c
-from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts
+from blixard.model.replicated import commands as c
+from blixard.model.requests import policies as g
 from blixard.model.vm import DesiredState, DiskSpec, Power, SnapshotState, WaitCondition
 from blixard.state import codec
 from blixard.state.access import quotas

@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from blixard.model import command as c
-from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.audit import AuditEvent
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError
 from blixard.model.governing import Amounts, QuotaRecord
+from blixard.model.replicated import commands as c
+from blixard.model.requests import policies as g
 from blixard.model.vm import DesiredState, DiskSpec, WaitCondition
 from tests.services.audit.test_audit import events
 from tests.services.two_nodes import Pair, pair

@@ -10,10 +10,10 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.hypervisor.fake import content
-from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code, Reason
+from blixard.model.requests import policies as g
 from blixard.model.schedule import (
     BackupScheduleSpec,
     EndRun,

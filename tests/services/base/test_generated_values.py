@@ -7,10 +7,10 @@ import os
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.image import ImageFormat
-from blixard.model.record import VmRecord
-from blixard.model.secret import user_data_of
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.secret import user_data_of
 from blixard.model.vm import VmSpec
 from blixard.model.volume import VolumeRecord
 from blixard.security.secretbox import SecretBox

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.older_form import older_form
+from blixard.model.replicated.legacy_json import older_form
 from blixard.schema.methods import METHODS
 from blixard.services.base.pages import paginate
 from tests.support.clusters.in_process_node import InProcessNode

@@ -12,7 +12,7 @@ from blixard.consensus.core.messages import ConfChange, ConfChangeOp, ConfChange
 from blixard.model import requests as r
 from blixard.model.cluster import MemberState, Role
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.member import MemberRole
+from blixard.model.replicated.members import MemberRole
 from blixard.state.nodes.state_backup import pack, unpack
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.memory_members import MemoryMember

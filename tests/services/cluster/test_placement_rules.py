@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.placement import NodeLoad, PlacementRules, Strategy
+from blixard.model.replicated import commands as c
 from blixard.model.vm import DesiredState, Power, VmSpec, WaitCondition
 from tests.support.clusters.in_process_node import InProcessNode
 

@@ -9,11 +9,11 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.daemon.host import node_report
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.platform import PlatformWish
+from blixard.model.replicated import commands as c
 from blixard.model.vm import DesiredState, Vm, VmSpec, WaitCondition
 from tests.services.conftest import CONTENT
 from tests.support.clusters.in_process_node import InProcessNode

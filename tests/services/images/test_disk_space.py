@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model import requests as r
-from blixard.model.record import ImageRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord
 from blixard.model.transfer import TransferPhase
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.images.image_nodes import image_nodes

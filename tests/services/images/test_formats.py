@@ -15,10 +15,10 @@ from typing import Any
 import pytest
 
 from blixard.daemon.host import node_report
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Image, ImageFormat, SourceFile
+from blixard.model.replicated import commands as c
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.images.published_formats import RECIPES, make_all, shell
 from tests.support.network.web_server import file, web_server

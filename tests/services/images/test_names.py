@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated import commands as c
 from tests.support.clusters.in_process_node import InProcessNode
 
 

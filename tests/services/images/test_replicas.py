@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Image, ImageRules, Placing
-from blixard.model.record import NodeRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import NodeRecord
 from blixard.model.transfer import Priority, TransferPhase
 from blixard.services.images import transfers as image_transfers
 from tests.services.conftest import CONTENT

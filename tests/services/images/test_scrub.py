@@ -9,9 +9,9 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import Code
+from blixard.model.replicated import commands as c
 from tests.services.conftest import CONTENT
 from tests.support.clusters.in_process_node import InProcessNode
 

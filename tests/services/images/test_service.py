@@ -10,10 +10,10 @@ from pathlib import Path
 import pytest
 
 from blixard.images.store import ImageStore
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat, ImportPhase
+from blixard.model.replicated import commands as c
 from blixard.model.vm import DesiredState, WaitCondition
 from tests.services.conftest import CONTENT
 from tests.support.clusters.in_process_node import InProcessNode

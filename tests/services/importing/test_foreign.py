@@ -13,7 +13,7 @@ from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.foreign import ForeignDomain
 from blixard.model.governing import Amounts
-from blixard.model.governing_requests import SetTenantQuotaRequest
+from blixard.model.requests.policies import SetTenantQuotaRequest
 from blixard.model.vm import DiskSpec, VmSpec, WaitCondition
 from tests.services.importing.test_archive import exported, imported
 from tests.support.clusters.in_process_node import InProcessNode

@@ -5,8 +5,6 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import command as c
-from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code, Reason
@@ -19,6 +17,8 @@ from blixard.model.operation import (
     Unmovable,
 )
 from blixard.model.placement import NodeState
+from blixard.model.replicated import commands as c
+from blixard.model.requests import policies as g
 from blixard.model.vm import DesiredState, WaitCondition
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.migration.operations import record_drain

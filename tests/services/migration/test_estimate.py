@@ -12,13 +12,13 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.contract.migration import unresponsive_error
 from blixard.hypervisor.fake.migration import FakeMigration
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import MigrationWay, PlannedWay, Unmovable
 from blixard.model.operation import OperationState as S
 from blixard.model.placement import RoomRecord
+from blixard.model.replicated import commands as c
 from blixard.model.vm import DesiredState, DiskSpec, WaitCondition
 from blixard.services.migration.estimate import measure_for_migration, with_estimate
 from tests.support.clusters.in_process_node import InProcessNode

@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from blixard.cli.base.values import text_file
 from blixard.config.loader import ConfigError, load
-from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
+from blixard.model.requests import policies as g
 from blixard.model.vm import NicSpec, VmSpec
 from blixard.security import cedar
 from blixard.transport.http.codec import decode_request

@@ -8,7 +8,7 @@ from rpds import HashTrieMap
 from blixard.consensus.core.messages import ConfState
 from blixard.consensus.raft.membership import MemberProgress, RaftStatus
 from blixard.model.cluster import MemberState
-from blixard.model.member import MemberRecord, MemberRole
+from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.services.views.members import member_views
 from blixard.state.cluster import ClusterState

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Domain, ProgressCallback
 from blixard.hypervisor.contract.clone_source import CloneSource
-from blixard.model import command as c
-from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts, QuotaRecord
+from blixard.model.replicated import commands as c
+from blixard.model.requests import policies as g
 from blixard.model.vm import DesiredState, DiskSpec, Power, VmSpec, VmState, WaitCondition
 from blixard.model.volume import VolumeState
 from blixard.scheduler.plan import plan_vm

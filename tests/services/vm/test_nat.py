@@ -11,10 +11,10 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.forward import Forward
+from blixard.model.replicated import commands as c
 from blixard.model.vm import DesiredState, NicSpec, VmSpec, WaitCondition
 from blixard.reconcile.host import nat_loop
 from blixard.scheduler.plan import plan_vm

@@ -10,9 +10,9 @@ import msgspec
 import pytest
 
 from blixard.daemon.host import node_report
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated import commands as c
 from blixard.model.vm import DesiredState, NicSpec, VmState, WaitCondition
 from tests.support.clusters.in_process_node import InProcessNode
 

@@ -9,10 +9,10 @@ import pytest
 import yaml
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.placement import PlacementSpec, Verdict
+from blixard.model.replicated import commands as c
 from blixard.model.vm import DesiredState, VmSpec, WaitCondition
 from tests.support.clusters.in_process_node import InProcessNode, iter_chunks
 

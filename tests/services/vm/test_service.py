@@ -9,10 +9,10 @@ from collections.abc import Callable
 import pytest
 import yaml
 
-from blixard.model import request_id as ids
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import Outcome
+from blixard.model.replicated.records import Outcome
+from blixard.model.syntax import request_id as ids
 from blixard.model.vm import DesiredState, NicSpec, Power, VmSpec, VmState, WaitCondition
 from blixard.security.secretbox import open_box
 from blixard.services.base.context import CallContext, Decision

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from blixard.hypervisor.contract.backend import DomainState, Event, Observation
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.snapshot import SNAPSHOTS_MAX, SnapshotRecord
+from blixard.model.replicated.snapshots import SNAPSHOTS_MAX, SnapshotRecord
 from blixard.model.vm import DesiredState, Power, SnapshotState, VmState, WaitCondition
 from tests.support.clusters.in_process_node import InProcessNode
 

@@ -8,12 +8,12 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
-from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.governing import Amounts
+from blixard.model.replicated import commands as c
+from blixard.model.requests import policies as g
 from blixard.model.vm import DesiredState, DiskSpec, VmSpec, WaitCondition
 from blixard.state import codec
 from tests.support.clusters.in_process_node import InProcessNode

@@ -426,7 +426,7 @@ async def test_cdrom_must_be_an_existing_raw_image(node: InProcessNode) -> None:
         name="cow",
         format=ImageFormat.QCOW2,
     )
-    from blixard.model import command as c
+    from blixard.model.replicated import commands as c
 
     await node.node.propose(c.PutImage(image=qcow2))
     message = await refused(

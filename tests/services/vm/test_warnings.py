@@ -7,10 +7,10 @@ import yaml
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
+from blixard.model.replicated import commands as c
 from blixard.model.vm import DesiredState, NicSpec, VmSpec, WaitCondition
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm.update import DesiredVm

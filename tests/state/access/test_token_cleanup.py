@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.cluster import Role
-from blixard.model.member import EnrolmentRecord, MemberRole
-from blixard.model.record import TokenRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import EnrolmentRecord, MemberRole
+from blixard.model.replicated.records import TokenRecord
 from blixard.state.access.tokens import ENDED_RETENTION_MS
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState

@@ -6,10 +6,10 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.record import Restoring, VmReport
-from blixard.model.snapshot import SnapshotRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import Restoring, VmReport
+from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.vm import VmState
 from blixard.model.volume import VolumeRecord
 from blixard.scheduler.backup import restores

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
-from blixard.model.record import NodeRecord, Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import NodeRecord, Outcome
 from blixard.model.vm import VmState
 from blixard.services.views import records as views
 from blixard.state import codec

@@ -8,10 +8,10 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.image import ImageRules, Placing
-from blixard.model.record import LAUNCHES_FORGOTTEN_MS, NodeRecord, Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import LAUNCHES_FORGOTTEN_MS, NodeRecord, Outcome
 from blixard.model.vm import Power
 from blixard.state import codec
 from blixard.state.apply import apply

@@ -10,7 +10,7 @@ from rpds import HashTrieMap
 from blixard.model.image import ImageFormat
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord
 from blixard.model.placement import PlacementSpec
-from blixard.model.record import NodeRecord, VmRecord, VmReport
+from blixard.model.replicated.records import NodeRecord, VmRecord, VmReport
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import NicSpec, Power, VmSpec, VmState
 from blixard.state import codec

@@ -8,7 +8,6 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code, Reason
 from blixard.model.operation import (
     MigrationWay,
@@ -20,6 +19,7 @@ from blixard.model.operation import (
     StepRecord,
     StepState,
 )
+from blixard.model.replicated import commands as c
 from blixard.model.vm import Power
 from blixard.services.views.records import status
 from blixard.state.apply import apply

@@ -9,11 +9,11 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
-from blixard.model import command as c
 from blixard.model.errors import Code, Reason
 from blixard.model.image import ImageFormat
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord, OperationState
-from blixard.model.record import ImageRecord, NodeRecord, Outcome, VmRecord, VmReport
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, NodeRecord, Outcome, VmRecord, VmReport
 from blixard.model.vm import DiskSpec, Power, VmSpec, VmState
 from blixard.model.volume import VolumeRecord
 from blixard.state.apply import apply

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import command as c
-from blixard.model import request_id as ids
 from blixard.model.errors import Code
 from blixard.model.image import ImageFormat
-from blixard.model.record import ImageRecord, Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, Outcome
+from blixard.model.syntax import request_id as ids
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState

@@ -10,11 +10,11 @@ from hypothesis import strategies as st
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.image import ImageFormat
-from blixard.model.member import VOTERS_MAX, EnrolmentRecord, MemberRecord, MemberRole
-from blixard.model.record import ImageRecord, NodeRecord, Outcome, VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import VOTERS_MAX, EnrolmentRecord, MemberRecord, MemberRole
+from blixard.model.replicated.records import ImageRecord, NodeRecord, Outcome, VmRecord
 from blixard.model.vm import NicSpec, VmSpec
 from blixard.model.volume import VolumeRecord
 from blixard.state import codec

@@ -9,7 +9,6 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
-from blixard.model import command as c
 from blixard.model.errors import Code, Reason
 from blixard.model.image import ImageFormat
 from blixard.model.operation import (
@@ -20,7 +19,8 @@ from blixard.model.operation import (
     Progress,
 )
 from blixard.model.placement import NodeLoad, PlacementRules, RoomRecord
-from blixard.model.record import ImageRecord, NodeRecord, Outcome, VmRecord, VmReport
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, NodeRecord, Outcome, VmRecord, VmReport
 from blixard.model.taken import QEMU_MIB
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec, VmState
 from blixard.state.apply import apply

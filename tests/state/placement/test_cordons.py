@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from rpds import HashTrieMap
 
 from blixard.hypervisor.fake.domains import FACTS
-from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.image import ImageFormat
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord
 from blixard.model.placement import NodeState
-from blixard.model.record import ImageRecord, NodeRecord, VmRecord, VmReport
-from blixard.model.snapshot import SnapshotRecord, SnapshotState
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, NodeRecord, VmRecord, VmReport
+from blixard.model.replicated.snapshots import SnapshotRecord, SnapshotState
 from blixard.model.vm import Power, PowerAction, VmSpec, VmState
 from blixard.state.cluster import ClusterState
 from blixard.state.migration.drain import node_state

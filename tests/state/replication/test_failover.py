@@ -10,12 +10,12 @@ from msgspec.structs import replace
 from rpds import HashTrieMap
 
 from blixard.hypervisor.fake.domains import FACTS
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.image import ImageFormat
 from blixard.model.placement import PlacementRules, PlacementSpec
-from blixard.model.record import ImageRecord, NodeRecord, VmRecord, VmReport
-from blixard.model.snapshot import SnapshotRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, NodeRecord, VmRecord, VmReport
+from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.standby import ReportStandbys, StandbyRecord
 from blixard.model.vm import DiskSpec, NicSpec, Power, VmSpec, VmState
 from blixard.model.vm_recovery import OldDiskState

@@ -6,9 +6,9 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
-from blixard.model.record import NodeRecord, Outcome, VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import NodeRecord, Outcome, VmRecord
 from blixard.model.vm import NicSpec
 from blixard.state import codec
 from blixard.state.apply import apply

@@ -6,10 +6,10 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.image import ImageFormat
-from blixard.model.record import ImageRecord, NodeRecord, VmRecord, VmReport
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, NodeRecord, VmRecord, VmReport
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.state import codec
 from blixard.state.apply import apply

@@ -6,10 +6,10 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
-from blixard.model.record import VmReport
-from blixard.model.snapshot import SNAPSHOTS_MAX, SnapshotRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmReport
+from blixard.model.replicated.snapshots import SNAPSHOTS_MAX, SnapshotRecord
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmState
 from blixard.state import codec
 from blixard.state.cluster import ClusterState

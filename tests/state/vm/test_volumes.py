@@ -8,10 +8,10 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.errors import Code
 from blixard.model.image import ImageFormat
-from blixard.model.record import ImageRecord, NodeRecord, Outcome, VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, NodeRecord, Outcome, VmRecord
 from blixard.model.vm import DiskSpec, VmSpec
 from blixard.model.volume import VolumeRecord, VolumeReport, VolumeState
 from blixard.state import codec

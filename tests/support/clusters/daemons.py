@@ -24,7 +24,7 @@ from typing import Self
 from blixard.client.aio import AsyncClient
 from blixard.model.cluster import Member, MemberState
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import MemberRole
+from blixard.model.replicated.members import MemberRole
 from tests.support.clusters.faultable import FaultableCluster
 from tests.support.network.partitions import Partitions
 from tests.support.programs.daemon import ROOT, DaemonProcess

@@ -27,7 +27,6 @@ from blixard.hypervisor.fake import FakeBackend, Faults
 from blixard.hypervisor.fake.domains import FACTS
 from blixard.hypervisor.host.layout import Layout
 from blixard.hypervisor.host.permit_files import PermitFiles
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
@@ -40,7 +39,8 @@ from blixard.model.operation import (
     PlanRecord,
     StepRecord,
 )
-from blixard.model.record import ImageRecord, NodeRecord, Outcome, VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, NodeRecord, Outcome, VmRecord
 from blixard.model.tunnel import TunnelOffer
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.reconcile.drain.deadline_loop import DeadlineLoop

@@ -20,14 +20,14 @@ from blixard.daemon.node import Node
 from blixard.daemon.runtime import NodeRuntime, open_secrets
 from blixard.hypervisor.fake import FakeBackend, Faults
 from blixard.images.store import ImageStore
-from blixard.model import command as c
-from blixard.model import request_id as ids
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError
-from blixard.model.member import EnrolmentRecord, MemberRecord, MemberRole
-from blixard.model.record import Outcome, VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
+from blixard.model.replicated.records import Outcome, VmRecord
+from blixard.model.syntax import request_id as ids
 from blixard.model.vm import VmSpec, WaitCondition
 from blixard.schema.methods import BY_KEY
 from blixard.security.principal import Principal

@@ -13,8 +13,8 @@ from blixard.daemon.cluster.timekeeping import unix_ms
 from blixard.daemon.node import Node
 from blixard.daemon.runtime import NodeRuntime
 from blixard.daemon.wiring import Daemon
-from blixard.model import command as c
-from blixard.model.member import EnrolmentRecord, MemberRole
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import EnrolmentRecord, MemberRole
 from blixard.security import enrolment
 from blixard.state.cluster import ClusterState
 

@@ -18,11 +18,11 @@ from blixard.images.blobs.serving import open_stored
 from blixard.images.download.incoming import open_incoming
 from blixard.images.ports import FetchOrder
 from blixard.images.store import ImageStore
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import NodeRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import NodeRecord
 from blixard.model.transfer import Source, Transfer, TransferPhase
 from blixard.reconcile.images.loop import ImageLoop
 from blixard.reconcile.images.replicas import ImageReplicaPorts, ImageReplicas

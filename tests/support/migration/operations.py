@@ -6,7 +6,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.operation import (
     MigrationWay,
     OperationKind,
@@ -17,6 +16,7 @@ from blixard.model.operation import (
     StepRecord,
     StepState,
 )
+from blixard.model.replicated import commands as c
 from tests.support.clusters.in_process_node import InProcessNode
 
 

@@ -13,7 +13,7 @@ from blixard.config import settings as s
 from blixard.daemon.migration.tunnels import MigrationTunnels
 from blixard.hypervisor.contract.migration import MigrationSockets
 from blixard.hypervisor.contract.tunnels import Tunnel
-from blixard.model.member import MemberRecord, MemberRole
+from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.security.pki import NodeCredentials
 from tests.support.security.member_certificates import authority, member
 

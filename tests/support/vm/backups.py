@@ -11,10 +11,10 @@ import pytest
 
 from blixard.hypervisor.fake import content
 from blixard.hypervisor.host.layout import Layout
-from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError
 from blixard.model.governing import BackupAmounts
+from blixard.model.requests import policies as g
 from blixard.model.vm import WaitCondition
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.create import take_backup

@@ -14,7 +14,7 @@ from blixard.hypervisor.contract.backend import Accelerator
 from blixard.hypervisor.fake import content
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.image import ImageFormat
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.vm import VmSpec, WaitCondition
 from blixard.replication.store import ReplicaStore

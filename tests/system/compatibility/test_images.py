@@ -11,7 +11,7 @@ import pytest
 from blixard.client.aio import AsyncClient
 from blixard.images.blobs.layout import Layout
 from blixard.images.formats.manifest import HashKind
-from blixard.model.command import FEATURE_LEVEL
+from blixard.model.replicated.commands import FEATURE_LEVEL
 from tests.daemon.cluster.test_cluster import until
 from tests.support.clusters.daemons import Cluster
 from tests.support.programs.daemon import ROOT, scratch_directory

@@ -10,11 +10,11 @@ from concurrent.futures import ThreadPoolExecutor
 
 from blixard.client.blocking import Client
 from blixard.client.retry import NEVER
-from blixard.model import request_id
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
-from blixard.model.validate import shown
+from blixard.model.syntax import request_id
+from blixard.model.syntax.validate import shown
 from blixard.model.vm import VmSpec, WaitCondition
 from blixard.schema.methods import method
 from tests.system.faults.environment import MIB, Environment, require

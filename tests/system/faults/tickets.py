@@ -13,7 +13,7 @@ from blixard.dataplane.channel.ports import LinkBrokenError
 from blixard.dataplane.channel.tickets import TICKET_SECONDS, RefusalReason
 from blixard.images.mover.ports import ChannelOffer
 from blixard.images.swarm import messages as m
-from blixard.model.member import MemberRecord, MemberRole
+from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.model.transfer import Carrier, Priority
 from blixard.transport.grpc.peer.channels import Channels
 from blixard.transport.grpc.peer.stream import GrpcPeerStreams

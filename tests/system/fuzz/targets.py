@@ -30,12 +30,13 @@ from blixard.hypervisor.qga.session import (
     FileWriteReply,
     parse_reply,
 )
-from blixard.model import requests, validate
+from blixard.model import requests
 from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
+from blixard.model.syntax import validate
 from blixard.reconcile.vm.domain import build_domain
 from blixard.scheduler.vm.update import given_fields
 from blixard.schema import convert

@@ -15,14 +15,14 @@ from typing import Any, NamedTuple
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import command as c
-from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.foreign import ForeignDomain
 from blixard.model.image import Placing
+from blixard.model.replicated import commands as c
+from blixard.model.requests import policies as g
 from blixard.model.vm import DesiredState, DiskSpec, Power, VmSpec, WaitCondition
 from blixard.schema.methods import BY_KEY, METHODS, Effect, Kind
 from tests.support.clusters.in_process_node import InProcessNode, iter_chunks

@@ -16,12 +16,12 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from blixard.model import governing_requests as g
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
-from blixard.model.member import MemberRole
+from blixard.model.replicated.members import MemberRole
+from blixard.model.requests import policies as g
 from blixard.model.schedule import BackupScheduleSpec
 from blixard.model.vm import DiskSpec, VmSpec, WaitCondition
 from blixard.schema.methods import METHODS, Kind, Method

@@ -14,12 +14,12 @@ from typing import Any, NamedTuple
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.audit import DENIED, AuditEvent
 from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated import commands as c
 from blixard.model.schedule import BackupScheduleSpec, PutSchedule, Retention
 from blixard.model.vm import DesiredState, DiskSpec, VmSpec, WaitCondition
 from blixard.model.vm_backup import VmBackup

@@ -11,8 +11,8 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
-from blixard.model import command as c
 from blixard.model.operation import OperationRecord, OperationState
+from blixard.model.replicated import commands as c
 from blixard.reconcile.migration.plan import Step
 from blixard.reconcile.vm import promote_replica
 from blixard.state import apply as rules

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.model.operation import OperationRecord, StepRecord, StepState
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.drain import plan as drain_plan
 from blixard.reconcile.drain import steps as drain_steps
 from blixard.state.cluster import ClusterState

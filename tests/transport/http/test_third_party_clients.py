@@ -17,10 +17,10 @@ from msgspec.structs import replace
 from prometheus_client.parser import text_string_to_metric_families
 
 from blixard.config.settings import Limits
-from blixard.model import command as c
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError
+from blixard.model.replicated import commands as c
 from blixard.model.vm import DesiredState, WaitCondition
 from blixard.observability.redaction import redact_text
 from blixard.transport.http.compression import accepts_gzip

@@ -33,7 +33,7 @@ from blixard.hypervisor.libvirt.xml.network import (
     read_hosts,
     read_network,
 )
-from blixard.model.subnet import is_guests
+from blixard.model.syntax.subnet import is_guests
 
 # libvirt's directory for dnsmasq. On some hosts dnsmasq cannot read files elsewhere.
 DIRECTORY = Path("/var/lib/libvirt/dnsmasq")

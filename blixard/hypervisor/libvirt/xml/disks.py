@@ -12,7 +12,7 @@ from xml.etree.ElementTree import Element, SubElement
 from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain
 from blixard.hypervisor.libvirt.xml.hardware import set_disk_target
 from blixard.model.hardware import DiskBus
-from blixard.model.validate import disk_serial
+from blixard.model.syntax.validate import disk_serial
 
 CDROM, DRIVERS = "sda", "sdb"
 _ALIAS = "ua-volume-"  # libvirt preserves aliases that begin with "ua-"

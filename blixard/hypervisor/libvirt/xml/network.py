@@ -19,7 +19,7 @@ from xml.etree.ElementTree import (
 )
 
 from blixard.hypervisor.networks.table import NetworkTable
-from blixard.model.subnet import guests, hosts_address
+from blixard.model.syntax.subnet import guests, hosts_address
 
 NAMESPACE = "https://blixard.dev/xmlns/network/1"
 DNS_DOMAIN = "blixard.internal"

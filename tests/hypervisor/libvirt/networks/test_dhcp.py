@@ -20,7 +20,7 @@ from blixard.hypervisor.libvirt.networks.dhcp import (
 )
 from blixard.hypervisor.libvirt.xml.network import nat_xml, read_hosts, read_network
 from blixard.hypervisor.networks.table import NetworkTable
-from blixard.model.subnet import in_turn
+from blixard.model.syntax.subnet import in_turn
 from tests.hypervisor.hosts import LIBVIRT_URI, TIMEOUT_SECONDS
 from tests.support.network.dhcp import lease, veth_pair
 

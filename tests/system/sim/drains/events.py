@@ -6,7 +6,6 @@ from typing import ClassVar
 
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.operation import (
     MigrationWay,
     OperationKind,
@@ -16,6 +15,7 @@ from blixard.model.operation import (
     StepRecord,
     Unmovable,
 )
+from blixard.model.replicated import commands as c
 from blixard.state.migration.drain import vms_needing_step
 from tests.system.sim.hosts.events import EventGenerator, EventKind
 

@@ -6,8 +6,8 @@ from pathlib import Path
 from random import Random
 
 from blixard.hypervisor.contract.backend import ACTIVE_STATES
-from blixard.model import command as c
 from blixard.model.operation import OperationKind, OperationState, PlannedWay
+from blixard.model.replicated import commands as c
 from blixard.reconcile.drain.loop import BatchLoop
 from blixard.state.migration.drain import active_batch
 from tests.system.sim.core_invariants import Violation

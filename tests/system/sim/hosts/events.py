@@ -10,11 +10,11 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.hypervisor.fake.migration import REASON_ARRIVED
-from blixard.model import command as c
 from blixard.model.errors import BlixardError
 from blixard.model.image import ImageFormat
 from blixard.model.operation import OperationState
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power, VmSpec
 from blixard.reconcile.migration.deadlines import active_migrations
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration

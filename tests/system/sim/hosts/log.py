@@ -8,9 +8,9 @@ from random import Random
 from typing import Any
 
 from blixard.aiokit.watermark import WatchedValues, Watermark
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import Outcome
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import Outcome
 from blixard.state.cluster import ClusterState
 from blixard.state.machine import StateMachine
 from tests.system.sim.nodes.clock import SECOND, Clock, Loop

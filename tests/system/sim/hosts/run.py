@@ -15,7 +15,7 @@ from unittest.mock import patch
 
 from blixard.fileio import sync
 from blixard.hypervisor.host import domain_dir
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.migration import shutdown
 from blixard.reconcile.migration import source as migration_source
 from blixard.reconcile.migration import target as migration_target

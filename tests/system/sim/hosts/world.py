@@ -12,9 +12,9 @@ from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.fake.domains import FACTS
 from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host.layout import Layout
-from blixard.model import command as c
 from blixard.model.operation import MigrationWay, OperationRecord
-from blixard.model.record import NodeRecord, VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import NodeRecord, VmRecord
 from blixard.model.vm import Power, VmState
 from blixard.reconcile.migration.deadlines import wait_message
 from tests.support.clusters.in_process_hosts import IMAGE, SHA

@@ -11,10 +11,10 @@ import msgspec
 from msgspec import UNSET
 from rpds import HashTrieMap
 
-from blixard.model import command as c
 from blixard.model.image import ImageFormat
 from blixard.model.operation import OperationRecord
-from blixard.model.record import ImageRecord, NodeRecord, VmRecord, VmReport
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, NodeRecord, VmRecord, VmReport
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.reconcile.vm import promote_replica

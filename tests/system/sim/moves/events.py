@@ -7,8 +7,8 @@ from math import inf
 
 from msgspec.structs import replace
 
-from blixard.model import command as c
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord, OperationState
+from blixard.model.replicated import commands as c
 from blixard.model.vm import Power, VmState
 from blixard.reconcile.migration.deadlines import Elapsed, active_migrations, expiry_command
 from tests.system.sim.moves import hypervisor

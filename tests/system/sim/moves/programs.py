@@ -13,9 +13,9 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import DomainState, Observation
-from blixard.model import command as c
 from blixard.model.operation import OperationRecord, OperationState
-from blixard.model.record import VmRecord
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
 from blixard.reconcile.migration.plan import Step, abort_reason, aborted_state, should_run_on_target
 from blixard.reconcile.migration.source import ATTEMPTS_MAX

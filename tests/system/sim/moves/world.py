@@ -9,7 +9,7 @@ from __future__ import annotations
 from enum import IntEnum
 from typing import Any, NamedTuple
 
-from blixard.model.command import Body
+from blixard.model.replicated.commands import Body
 
 
 class InvariantError(AssertionError):

@@ -7,14 +7,14 @@ from __future__ import annotations
 
 from random import Random
 
-from blixard.model import command as c
-from blixard.model import request_id as ids
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import Placing
-from blixard.model.record import ImageRecord, NodeRecord, Outcome, VmRecord, VmReport
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.records import ImageRecord, NodeRecord, Outcome, VmRecord, VmReport
+from blixard.model.syntax import request_id as ids
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.schema.methods import BY_KEY, Effect, Method
 from blixard.security.principal import Principal

@@ -23,10 +23,10 @@ from blixard.consensus.storage import durable, files, lock, log, segment
 from blixard.consensus.storage.raft import bootstrap, extent, snapshot_receiver
 from blixard.consensus.storage.raft.identity import Identity
 from blixard.fileio import sync
-from blixard.model.command import FEATURE_LEVEL
 from blixard.model.image import ImageFormat
-from blixard.model.member import MemberRole
-from blixard.model.record import ImageRecord
+from blixard.model.replicated.commands import FEATURE_LEVEL
+from blixard.model.replicated.members import MemberRole
+from blixard.model.replicated.records import ImageRecord
 from blixard.state import codec
 from blixard.state.cluster import ClusterState
 from tests.system.sim.nodes.clients import IMAGE, node_record

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from blixard.consensus.core.messages import ConfChange, ConfChangeOp, ConfChangeSingle, ConfState
-from blixard.model.command import Body
 from blixard.model.errors import BlixardError
+from blixard.model.replicated.commands import Body
 from tests.system.sim.nodes.clients import propose_command
 from tests.system.sim.nodes.clock import SECOND
 from tests.system.sim.nodes.environment import NUMBERS

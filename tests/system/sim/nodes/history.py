@@ -8,9 +8,9 @@ from __future__ import annotations
 
 from zlib import crc32
 
-from blixard.model.command import Command, DropReplica, RemoveMember
 from blixard.model.errors import Code
-from blixard.model.record import Outcome
+from blixard.model.replicated.commands import Command, DropReplica, RemoveMember
+from blixard.model.replicated.records import Outcome
 from blixard.state.cluster import ClusterState
 from tests.system.sim.core_invariants import Violation
 from tests.system.sim.nodes.digests import Digests

@@ -22,9 +22,9 @@ from blixard.consensus.ports import OutcomeUnknown
 from blixard.consensus.raft.engine import RaftEngine
 from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
 from blixard.consensus.storage.raft.store import RaftStore
-from blixard.model.command import Command
 from blixard.model.errors import BlixardError, Code
-from blixard.model.record import Outcome
+from blixard.model.replicated.commands import Command
+from blixard.model.replicated.records import Outcome
 from blixard.state.cluster import ClusterState
 from blixard.state.machine import StateMachine
 from tests.system.sim.core_invariants import Violation

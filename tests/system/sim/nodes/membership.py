@@ -6,8 +6,8 @@ from collections.abc import Callable
 from random import Random
 
 from blixard.consensus.core.messages import ConfState
-from blixard.model import command as c
-from blixard.model.member import VOTERS_MAX, EnrolmentRecord, MemberRecord, MemberRole
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.members import VOTERS_MAX, EnrolmentRecord, MemberRecord, MemberRole
 from blixard.reconcile.cluster.clock_loop import ClockLoop, ClockPorts
 from blixard.reconcile.cluster.member_loop import MemberLoop, MemberPorts
 from blixard.state.cluster import ClusterState

@@ -24,8 +24,8 @@ from blixard.consensus.raft.reads import PendingReads
 from blixard.consensus.storage import durable
 from blixard.consensus.storage.log import Log, WriteLocation
 from blixard.consensus.storage.raft import view
-from blixard.model import command as c
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated import commands as c
 from blixard.schema.methods import Effect
 from blixard.services.base.call import Call
 from blixard.services.pipeline import Pipeline

@@ -8,8 +8,8 @@ from typing import Any
 
 from blixard.consensus.core.messages import ConfState
 from blixard.consensus.storage.raft.bootstrap import create_for_join
-from blixard.model.command import PutNode
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.commands import PutNode
 from tests.system.sim.core_invariants import Violation
 from tests.system.sim.core_observer import FIRST_INDEX, Invariants
 from tests.system.sim.nodes.clients import Client, node_record, propose_command, report

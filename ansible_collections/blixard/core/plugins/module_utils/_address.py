@@ -13,7 +13,7 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from ansible_collections.blixard.core.plugins.module_utils._spelling import SpellingError, bracketed
+from ansible_collections.blixard.core.plugins.module_utils._parse import SpellingError, bracketed
 
 DEFAULT_SOCKET = "/run/blixard/api.sock"
 DEFAULT_ENDPOINT = f"unix://{DEFAULT_SOCKET}"

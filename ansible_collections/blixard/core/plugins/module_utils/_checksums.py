@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Parses checksums in the formats that vendors publish, as blixard.model.checksums does in the daemon."""
+"""Parses checksums in the formats that vendors publish, as blixard.model.syntax.checksums does in the daemon."""
 
 from __future__ import annotations
 

@@ -14,7 +14,7 @@ from __future__ import annotations
 import base64
 import re
 
-from ansible_collections.blixard.core.plugins.module_utils._saved_text import with_line_feeds
+from ansible_collections.blixard.core.plugins.module_utils._text_files import with_line_feeds
 
 _FIELD_COUNTS = {
     "ssh-ed25519": 2,

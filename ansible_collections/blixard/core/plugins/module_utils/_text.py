@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 
-from ansible_collections.blixard.core.plugins.module_utils import _spelling
+from ansible_collections.blixard.core.plugins.module_utils import _parse
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 
 _ESCAPES = re.compile(r"\x1b(?:\[[0-9;?]*[ -/]*[@-~]|[ -/]*[0-~])")
@@ -21,12 +21,12 @@ def mib(field, text):
 
     :raises ApiError: if the text is invalid.
     """
-    return _read(_spelling.size, field, text)
+    return _read(_parse.size, field, text)
 
 
 def mib_per_second(field, text):
     """Like `mib`, with an optional ``/s`` suffix."""
-    return _read(_spelling.rate, field, text)
+    return _read(_parse.rate, field, text)
 
 
 def seconds(field, text):
@@ -34,18 +34,18 @@ def seconds(field, text):
 
     :raises ApiError: if the text is invalid.
     """
-    return _read(_spelling.duration, field, text)
+    return _read(_parse.duration, field, text)
 
 
 def exact_seconds(field, text):
     """Like `seconds`, but keep fractions of a second."""
-    return float(_read(_spelling.exact_duration, field, text))
+    return float(_read(_parse.exact_duration, field, text))
 
 
 def _read(read, field, text):
     try:
         return read(str(text))
-    except _spelling.SpellingError as error:
+    except _parse.SpellingError as error:
         raise ApiError("invalid_argument", str(error), field=field) from None
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping
 from datetime import date
 from typing import Any
 
-from ansible_collections.blixard.core.plugins.module_utils import _public_keys, _saved_text
+from ansible_collections.blixard.core.plugins.module_utils import _public_keys, _text_files
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._vm_user_data import parse_keys, password_hash
 
@@ -35,7 +35,7 @@ def prepare_vm_login(args: Mapping, find: FileFinder, within: str = "") -> dict:
         raise ApiError("invalid_argument", "YAML did not parse the value as a string: quote it", field=field)
     if password is not None:
         password = str(password)
-        if _saved_text.is_in_typographic_quotes(password):
+        if _text_files.is_in_typographic_quotes(password):
             message = "the typographic quotes would become part of the password: use straight quotes"
             raise ApiError("invalid_argument", message, field=field)
         result["password"] = password_hash(password, result, field)
@@ -81,8 +81,8 @@ def _read_keys(given: str, find: FileFinder, field: str) -> list[str]:
             data = file.read(FILE_BYTES_MAX + 1)
         if len(data) > FILE_BYTES_MAX:
             raise ApiError("invalid_argument", f"{path} is too large for a key file: the maximum is 1 MiB", field=field)
-        return _public_keys.read(_saved_text.decode(data))
+        return _public_keys.read(_text_files.decode(data))
     except OSError as error:
         raise ApiError("invalid_argument", f"{path}: {error.strerror}", field=field) from error
-    except (_saved_text.NotText, _public_keys.PublicKeyError) as error:
+    except (_text_files.NotText, _public_keys.PublicKeyError) as error:
         raise ApiError("invalid_argument", f"{path}: {error}", field=field) from None

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from ansible_collections.blixard.core.plugins.module_utils import _saved_text, _spelling
+from ansible_collections.blixard.core.plugins.module_utils import _parse, _text_files
 from ansible_collections.blixard.core.plugins.module_utils._text import exact_seconds, seconds
 
 DURATIONS = ("autostart_delay", "deadline", "exec_timeout", "stop_timeout", "timeout", "wait_timeout")
@@ -50,15 +50,15 @@ def _value(name: str, option: Mapping, value: Any, field: str, warnings: list[st
     if name in DURATIONS and not _is_number(value):
         return (seconds if option["type"] == "int" else exact_seconds)(field, value)
     if name == "mac":
-        return _spelling.mac(value)
-    if name in _FILE_CONTENT_OPTIONS and value.startswith(_saved_text.MARK):
-        return _saved_text.unmarked(value)
+        return _parse.mac(value)
+    if name in _FILE_CONTENT_OPTIONS and value.startswith(_text_files.MARK):
+        return _text_files.unmarked(value)
     return value
 
 
 def quote_warnings(field: str, value: Any) -> list[str]:
     """Return a warning if the value is in typographic quotes, which YAML treats as part of the string."""
-    if isinstance(value, str) and _saved_text.is_in_typographic_quotes(value):
+    if isinstance(value, str) and _text_files.is_in_typographic_quotes(value):
         return [f"{field}: the typographic quotes are part of the value. Use straight quotes if this is not intended"]
     return []
 

@@ -14,7 +14,7 @@ from typing import Any, cast
 import msgspec
 from msgspec.structs import astuple, replace
 
-from blixard.model.record import VmRecord
+from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmSpec
 
 _ORIGINAL_FIELD_COUNT = 11

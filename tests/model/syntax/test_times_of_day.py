@@ -7,8 +7,8 @@ from datetime import UTC
 import pytest
 
 from blixard.config.time_zones import zone, zone_name, zone_or_utc
-from blixard.model.spelling import SpellingError
-from blixard.model.times_of_day import times, weekdays
+from blixard.model.syntax.parse import SpellingError
+from blixard.model.syntax.times_of_day import times, weekdays
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from itertools import islice
 
-from blixard.model.subnet import guests, hosts_address, in_turn, is_guests, room
+from blixard.model.syntax.subnet import guests, hosts_address, in_turn, is_guests, room
 
 
 def test_the_host_has_the_first_address_and_guests_the_others() -> None:

@@ -6,12 +6,12 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import governing_requests as g
 from blixard.model import hardware, quiesce
 from blixard.model import requests as r
 from blixard.model.base import Value
-from blixard.model.older_form import older_form
 from blixard.model.placement import PlacementSpec
+from blixard.model.replicated.legacy_json import older_form
+from blixard.model.requests import policies as g
 from blixard.model.vm import Power, VmSpec
 from blixard.schema.methods import METHODS
 

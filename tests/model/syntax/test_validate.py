@@ -9,8 +9,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.model import validate as v
 from blixard.model.errors import BlixardError, Code
+from blixard.model.syntax import validate as v
 from blixard.model.vm import NicSpec, VmSpec
 from blixard.model.vm_fields import BY_NAME, FIELDS, FieldType
 

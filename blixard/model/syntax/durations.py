@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from blixard.model import spelling
 from blixard.model.errors import invalid
+from blixard.model.syntax import parse
 
 
 def parse_seconds(text: str, *, field: str = "duration") -> int:
@@ -12,8 +12,8 @@ def parse_seconds(text: str, *, field: str = "duration") -> int:
     :raises BlixardError: INVALID_ARGUMENT if the text is not a duration.
     """
     try:
-        return spelling.duration(text)
-    except spelling.SpellingError as error:
+        return parse.duration(text)
+    except parse.SpellingError as error:
         raise invalid(field, str(error)) from None
 
 

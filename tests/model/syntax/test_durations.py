@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from blixard.model.durations import parse_seconds
 from blixard.model.errors import BlixardError, Code
+from blixard.model.syntax.durations import parse_seconds
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,7 @@
 """Defines the records of the replicated state, which `apply` writes and state snapshots store.
 
 A name such as PLATFORM_LEVEL is a feature level: a version of the state's rules, which the cluster
-activates once all nodes support it. `blixard.model.command` defines the levels. A run permit is the
+activates once all nodes support it. The module `commands` defines the levels. A run permit is the
 exclusive right of one node to run a VM (a fencing token).
 """
 
@@ -15,8 +15,8 @@ from blixard.model.disk_damage import DiskDamageRecord
 from blixard.model.errors import Code
 from blixard.model.host_cpu import HostCpu, HostOffer
 from blixard.model.image import ImageFormat, Placing, SourceFile
-from blixard.model.secret import Sealed
-from blixard.model.snapshot import RevertOrder, SnapshotRecord
+from blixard.model.replicated.secret import Sealed
+from blixard.model.replicated.snapshots import RevertOrder, SnapshotRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.tenant import named
 from blixard.model.vm import BUILT_IN_NETWORKS, Power, PowerAction, VmSpec, VmState

@@ -5,8 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
-from blixard.model.spelling import SpellingError
-from blixard.model.validate import shown
+from blixard.model.syntax.parse import SpellingError
+from blixard.model.syntax.validate import shown
 
 _DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 WEEKDAYS = tuple(day[:3] for day in _DAYS)

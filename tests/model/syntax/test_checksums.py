@@ -8,8 +8,8 @@ import pytest
 
 from ansible_collections.blixard.core.plugins.module_utils import _checksums as collection
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
-from blixard.model import checksums
 from blixard.model.errors import BlixardError
+from blixard.model.syntax import checksums
 
 A, B = (hashlib.sha256(data).hexdigest() for data in (b"a", b"b"))
 LONG, MD5 = hashlib.sha512(b"a").hexdigest(), hashlib.md5(b"a").hexdigest()

@@ -16,9 +16,9 @@ from blixard.model.audit import CALLER_MAX
 from blixard.model.errors import invalid
 from blixard.model.forward import FORWARDS
 from blixard.model.placement import PlacementSpec
-from blixard.model.rule import NO_RULE, Rule, check_fields, optional, or_empty
-from blixard.model.spelling import MAC_PATTERN
 from blixard.model.standby import COPIES_MAX, EVERY_SECONDS_MAX
+from blixard.model.syntax.parse import MAC_PATTERN
+from blixard.model.syntax.rule import NO_RULE, Rule, check_fields, optional, or_empty
 from blixard.model.tenant import SHARED
 from blixard.model.vm import NAT_NETWORK, DiskSpec, NicSpec, VmSpec
 from blixard.model.vm_fields import BY_NAME, FIELDS, STORED_VCPUS_MAX, Field, FieldType
@@ -190,7 +190,7 @@ def network_name(value: str, field: str = "network") -> None:
 def mac(value: str, field: str = "mac") -> None:
     """Raise INVALID_ARGUMENT unless the value is a usable MAC address in normalized form.
 
-    `blixard.model.spelling.mac` produces that form.
+    `blixard.model.syntax.parse.mac` produces that form.
     """
     _check_pattern(_MAC, field, value, "six hexadecimal pairs, as in 52:54:00:12:34:56")
     if int(value[:2], 16) & 1:

@@ -21,18 +21,24 @@ from blixard.model.base import Value
 from blixard.model.disk_damage import ReportDiskDamage
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules, Placing
-from blixard.model.member import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.model.operation import OperationRecord, OperationState, Progress, StepRecord
 from blixard.model.placement import PlacementRules, RoomRecord
 from blixard.model.platform import Platform
-from blixard.model.record import ImageRecord, NodeRecord, TokenRecord, VmRecord, VmReport
+from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
+from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
+from blixard.model.replicated.records import (
+    ImageRecord,
+    NodeRecord,
+    TokenRecord,
+    VmRecord,
+    VmReport,
+)
+from blixard.model.replicated.secret import Sealed
+from blixard.model.replicated.snapshots import SnapshotRecord
+from blixard.model.replicated.stored_spec import stored, stored_spec
 from blixard.model.schedule import BeginRun, DropSchedule, EndRun, PutSchedule
-from blixard.model.secret import Sealed
-from blixard.model.snapshot import SnapshotRecord
 from blixard.model.standby import LoseStandby, ReportStandbys
-from blixard.model.stored_spec import stored, stored_spec
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec
-from blixard.model.vm_backup_commands import NoteVmBackups, VmRestored
 from blixard.model.vm_recovery import (
     DeleteOldDisk,
     FinishRecovery,

@@ -8,8 +8,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from blixard.model import request_id
 from blixard.model.errors import BlixardError, Code
+from blixard.model.syntax import request_id
 
 
 def test_the_example_of_rfc_9562_appendix_a_6() -> None:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from blixard.model import spelling
 from blixard.model.errors import invalid
+from blixard.model.syntax import parse
 
 _UNITS = ("B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB")
 
@@ -14,8 +14,8 @@ def parse_mib(text: str, *, field: str = "size") -> int:
     :raises BlixardError: INVALID_ARGUMENT if the text is not a size, or not a whole number of MiB.
     """
     try:
-        return spelling.size(text)
-    except spelling.SpellingError as error:
+        return parse.size(text)
+    except parse.SpellingError as error:
         raise invalid(field, str(error)) from None
 
 

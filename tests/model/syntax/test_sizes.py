@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from blixard.model.errors import BlixardError, Code
-from blixard.model.sizes import format_bytes, format_mib, parse_mib
+from blixard.model.syntax.sizes import format_bytes, format_mib, parse_mib
 
 
 @pytest.mark.parametrize(

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
-from blixard.model import command as c
+from blixard.model.replicated import commands as c
 from blixard.model.vm import Autostart, VmSpec
 
 NEWER = {"autostart", "autostart_order", "autostart_delay_seconds", "placement", "protect"}
