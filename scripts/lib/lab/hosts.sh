@@ -1,6 +1,8 @@
 # shellcheck shell=bash
 # The hosts of a lab. A host's writes go to hosts/NAME/disk, on top of the layers, and persist until `down`.
 
+readonly UNITS=(blixardd.service) # enabled on every host that is not bare
+
 # container_name_of HOST: prints the container name, which also names the host's cgroups and veth link.
 container_name_of() {
     echo "lab$(lab_number)-$1"
@@ -113,7 +115,7 @@ install_code() {
     if [ "$(state_of "$1")" = running ]; then
         in_host "$1" systemctl daemon-reload
         in_host "$1" systemctl try-reload-or-restart libvirtd # rescans its hooks
-        in_host "$1" systemctl restart --no-block blixardd
+        in_host "$1" systemctl restart --no-block "${UNITS[@]}"
     fi
     # Write the marker last, so that an interrupted update is repeated.
     echo "${wanted##*/}" >"$root/opt/blixard/code"
@@ -133,7 +135,7 @@ EOT
     mkdir -p "$STATE/shared"
     # Use a new session, so that Ctrl-C interrupts this script and not the host.
     boot_container "$machine" "$directory/console.log" setsid nsenter --net="$STATE/net" unshare --mount --propagation slave \
-        scripts/lib/lab/lay "$directory" scripts/lib/lab/run_host "$machine" \
+        scripts/lib/lab/lay "$directory" scripts/lib/lab/run_host "$directory" "$machine" \
         "${NSPAWN[@]}" --machine="$machine" --hostname="$1" --directory="$directory/root" --network-bridge=lab \
         --bind="$STATE/shared:/mnt/shared"
 }

@@ -76,6 +76,12 @@ drop_traffic() {
     in_network nft add element bridge lab cuts "{ \"$(port_of "$1")\" . \"$(port_of "$2")\" }"
 }
 
+# allow_traffic FROM TO: undoes drop_traffic. nft refuses to delete a missing element, so it is added first.
+allow_traffic() {
+    drop_traffic "$1" "$2"
+    in_network nft delete element bridge lab cuts "{ \"$(port_of "$1")\" . \"$(port_of "$2")\" }"
+}
+
 heal_cuts() {
     if ! network_exists; then return; fi
     in_network nft flush set bridge lab cuts

@@ -33,7 +33,7 @@ role_of() {
     fi
 }
 
-# faults_of HOST CUTS: describes the network partitions that affect HOST.
+# faults_of HOST CUTS: describes the network partitions that affect HOST, and counts its watchdog resets.
 faults_of() {
     local from to both=() out=() in=()
     while read -r from to; do
@@ -49,5 +49,6 @@ faults_of() {
         if [ ${#both[@]} -gt 0 ]; then echo "cut from ${both[*]}"; fi
         if [ ${#out[@]} -gt 0 ]; then echo "cannot send to ${out[*]}"; fi
         if [ ${#in[@]} -gt 0 ]; then echo "cannot receive from ${in[*]}"; fi
+        if [ -f "$STATE/hosts/$1/resets" ]; then echo "watchdog resets: $(wc -l <"$STATE/hosts/$1/resets")"; fi
     } | paste -sd, | sed 's/,/, /g'
 }

@@ -17,6 +17,7 @@ import pytest
 from tests.hypervisor.hosts import boot_sector
 from tests.support.clusters.lab import Lab
 from tests.support.programs.daemon import ROOT
+from tests.system.lab.moves.host import Host
 
 # Building the base image takes minutes, once. After that, this file takes about a minute.
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3600)]
@@ -174,6 +175,9 @@ def test_partition_drops_packets_in_the_given_directions(lab: Lab) -> None:
     assert lab.status()["node1"].endswith("cut from node2")
     lab("heal")
     assert reaches("node2", "node1") == (True, True)
+    lab("cut", "node1", "node2", "--one-way")
+    lab("heal", "node2", "node1")
+    assert reaches("node2", "node1") == (True, True)
 
 
 def test_frozen_host_makes_no_progress_until_thawed(lab: Lab) -> None:
@@ -210,3 +214,26 @@ def test_killed_host_keeps_its_disk_and_closes_no_connections(lab: Lab) -> None:
     lab("start", "node2")
     assert lab.run_on("node2", "cat /srv/file") == "kept"
     assert cluster_of(lab, "node2")["cluster_id"] == before["cluster_id"]
+
+
+OPEN_WATCHDOG = """
+import fcntl, os, struct, sys, time
+device = os.open("/dev/watchdog", os.O_WRONLY)
+print(*struct.unpack("i", fcntl.ioctl(device, 0xC0045706, struct.pack("i", 3))))  # WDIOC_SETTIMEOUT
+for _ in range(8):
+    time.sleep(0.5)
+    os.write(device, sys.argv[1].encode())
+"""
+
+
+def test_watchdog_resets_its_host_unless_it_is_fed_or_stopped(lab: Lab) -> None:
+    host = Host(lab, "node2")
+    first_boot = host.init
+    assert host.run("python3", "-c", OPEN_WATCHDOG, "V") == "3\n"  # "V" stops it when it is closed
+    time.sleep(4)
+    assert (host.init, host.resets) == (first_boot, [])
+    host.run("python3", "-c", OPEN_WATCHDOG, "1")
+    wait_until(lambda: host.init not in {0, first_boot})
+    assert len(host.resets) == 1
+    wait_until(lambda: "leader" in lab.status()["node2"])
+    assert lab.status()["node2"].endswith("watchdog resets: 1")

@@ -37,6 +37,12 @@ class Host:
             self._init = next(filter(self._is_init, self._processes()), 0)
         return self._init
 
+    @property
+    def resets(self) -> list[float]:
+        """The times, as from `time.time`, at which the host's watchdog has reset the host."""
+        record = self.lab.directory / "hosts" / self.name / "resets"
+        return [float(line) for line in record.read_text().split()] if record.exists() else []
+
     def path(self, inside: str) -> Path:
         """Return the path on this machine of a file in the host."""
         return Path(f"/proc/{self.init}/root{inside}")
