@@ -17,7 +17,7 @@ from blixard.model.errors import invalid
 from blixard.security.peer_id import PeerKey
 from blixard.transport.relay import frames
 from blixard.transport.relay.frames import FrameType
-from blixard.transport.relay.websocket import MESSAGE_SIZE_LIMIT, limit_buffering, read_frame
+from blixard.transport.relay.websocket import MESSAGE_SIZE_LIMIT, abort, limit_buffering, read_frame
 
 
 class RelayRefusedError(Exception):
@@ -67,7 +67,7 @@ async def connect(
             raise RelayRefusedError(f"the server answered with HTTP status {response.status}")
         if response.connection is not None and (transport := response.connection.transport):
             limit_buffering(transport)
-            cleanup.callback(transport.abort)
+            cleanup.callback(abort, transport)
         return response
 
     connector = aiohttp.TCPConnector(resolver=_Resolver(), use_dns_cache=False, ssl=context)

@@ -27,10 +27,19 @@ def limit_buffering(transport: asyncio.Transport) -> None:
     By default, asyncio and the kernel buffer several megabytes, which would delay every ping and
     heartbeat by seconds on a slow link.
     """
+    if transport.is_closing():
+        return
     transport.set_write_buffer_limits(_UNSENT_BYTES)
     if (sock := transport.get_extra_info("socket")) is not None:
         with suppress(OSError):  # the connection may be closed already
             sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, _UNSENT_BYTES)
+
+
+def abort(transport: asyncio.Transport) -> None:
+    """Drop a connection without waiting for the other side. The connection may be closed."""
+    # In early releases of Python 3.11, a TLS transport fails here once it has been closed twice.
+    with suppress(AttributeError):
+        transport.abort()
 
 
 async def read_frame(websocket: WebSocket) -> bytes:

@@ -9,6 +9,7 @@ from typing import Any
 
 from blixard.security.peer_id import PeerKey, new_peer_key
 from blixard.transport.relay.client import RelayClient, RelayState
+from blixard.transport.relay.discovery.server import DiscoveryServer, server_configuration
 from blixard.transport.relay.server.access import Access
 from blixard.transport.relay.server.limits import RelayLimits
 from blixard.transport.relay.server.listener import RelayServer
@@ -50,10 +51,12 @@ class LoopbackRelay:
     def __init__(self, access: Access | None = None, limits: RelayLimits | None = None) -> None:
         self.token = TOKEN
         self.ca_pem = certificates().ca
-        self.port = 0
+        self.port = self.discovery_port = 0
+        self.discovery: DiscoveryServer
         self.server: RelayServer
         self._access = access or Access(tokens=(TOKEN,), metrics_tokens=(METRICS_TOKEN,))
         self._limits = limits
+        self._is_running = False
         self._clients: list[RelayClient] = []
 
     @property
@@ -64,10 +67,21 @@ class LoopbackRelay:
         self.server = RelayServer(self._access, self._limits)
         context = certificates().server_context()
         self.port = await self.server.listen("127.0.0.1", self.port, context)
+        self.discovery = DiscoveryServer(
+            "127.0.0.1",
+            self.discovery_port,
+            server_configuration(certificates().server, certificates().key),
+            self.server.metrics.discoveries.inc,
+        )
+        self.discovery_port = self.discovery.port
+        self._is_running = True
 
     async def stop(self, *, announce_restart: bool = False) -> None:
         """Drop all connections, as a killed relay does."""
-        await self.server.close(announce_restart=announce_restart)
+        if self._is_running:
+            self._is_running = False
+            self.discovery.close()
+            await self.server.close(announce_restart=announce_restart)
 
     def client(self, key: PeerKey | None = None, **options: Any) -> RecordingClient:
         """Return a started client, which is closed together with the relay."""

@@ -11,6 +11,7 @@ from aiohttp import web
 
 from blixard.transport.relay.server.limits import RelayLimits
 from blixard.transport.relay.server.metrics import RelayMetrics
+from blixard.transport.relay.websocket import abort
 
 _HANDSHAKES_MAX = 1024
 
@@ -56,7 +57,7 @@ class Handshakes:
         self.finish(connection)
         self._metrics.refused.labels(reason).inc()
         if connection.transport is not None:
-            connection.transport.abort()
+            abort(connection.transport)
 
 
 class HttpConnection(web.RequestHandler):

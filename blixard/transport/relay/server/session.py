@@ -13,7 +13,7 @@ from blixard.transport.relay import frames
 from blixard.transport.relay.frames import FrameError, FrameType, Status
 from blixard.transport.relay.server.limits import RateLimit, RelayLimits
 from blixard.transport.relay.server.metrics import RelayMetrics
-from blixard.transport.relay.websocket import Outbox, read_frame
+from blixard.transport.relay.websocket import Outbox, abort, read_frame
 
 _THROTTLE_NOTICE_SECONDS = 1.0
 _THROTTLE_MEMORY_SECONDS = 10.0
@@ -70,7 +70,7 @@ class Session:
     def close(self, reason: str) -> None:
         """Drop the connection without waiting for a client that may never read."""
         self.close_reason = self.close_reason or reason
-        self._transport.abort()
+        abort(self._transport)
 
     def set_superseded(self, superseded: bool) -> None:
         """Tell the client whether a newer connection receives the datagrams for its peer ID."""
