@@ -53,6 +53,10 @@ class Reason(StrEnum):
     FORCE_REQUIRED = "force_required"  # only an advisory check failed, which `force` overrides
     OFFLINE_ONLY = "offline_only"  # the VM cannot be migrated live
     FENCING_REQUIRED = "fencing_required"  # the caller must confirm that the host is off
+    HA_NEEDS_REPLICA = "ha_needs_replica"  # high availability needs at least one replica
+    HA_NEEDS_VOTERS = "ha_needs_voters"  # high availability needs three voters
+    HA_NEEDS_FENCING = "ha_needs_fencing"  # the node has no watchdog, and no BMC may power it off
+    LEASE_BANNED = "lease_banned"  # the node may not renew its lease: its host is being powered off
 
 
 class BlixardError(Exception):

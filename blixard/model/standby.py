@@ -14,6 +14,8 @@ PROTECT_LEVEL = 12
 COPIES_MAX = 3
 EVERY_SECONDS = 60
 EVERY_SECONDS_MAX = 86_400
+SLACK_SECONDS = 30
+"""A replica is late if its lag exceeds two replication intervals plus this many seconds."""
 FULL = "its disk is full"
 """Prefix of a replica's error if its node has no disk space for it."""
 DAMAGED = "the copy is damaged"
@@ -25,6 +27,11 @@ class Protect(Value, frozen=True):
 
     copies: int = 0
     every_seconds: int = 0
+
+    @property
+    def late_after_seconds(self) -> int:
+        """The replication lag above which a replica is late."""
+        return 2 * self.every_seconds + SLACK_SECONDS
 
     def complete(self) -> Protect:
         """Return the canonical form of the settings, with defaults filled in."""

@@ -8,6 +8,7 @@ from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
 from blixard.model.forward import Forward
+from blixard.model.ha import HaMode, OnCrash
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.placement import PlacementSpec
 from blixard.model.quiesce import Quiesce
@@ -197,6 +198,14 @@ class VmSpec(Value, frozen=True):
     protect: Protect = Protect()
     quiesce_replicas: Quiesce = Quiesce.NEVER
     quiesce_backups: Quiesce = Quiesce.AUTO
+    ha: HaMode = HaMode.NONE
+    max_loss_seconds: int = 0
+    on_crash: OnCrash = OnCrash.STOP
+
+    @property
+    def allowed_loss_seconds(self) -> int:
+        """The replication lag up to which the VM fails over automatically."""
+        return self.max_loss_seconds or self.protect.late_after_seconds
 
     @property
     def most_vcpus(self) -> int:

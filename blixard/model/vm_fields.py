@@ -14,6 +14,7 @@ from operator import ne
 from msgspec.structs import astuple
 
 from blixard.model.base import Value
+from blixard.model.ha import MAX_LOSS_SECONDS_MAX, HaMode, OnCrash
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.quiesce import Quiesce
 from blixard.model.standby import COPIES_MAX, PROTECT_LEVEL
@@ -471,6 +472,45 @@ FIELDS: tuple[Field, ...] = (
         change=Change.LIVE,
         default=Quiesce.AUTO,
         changes_from_level=13,
+    ),
+    Field(
+        name="ha",
+        type=FieldType.CHOICE,
+        help=(
+            "High availability: none, or restart to start the VM from a replica when its host "
+            "fails. restart needs a replica, three voters and fencing. The guest is frozen while "
+            "its node has no quorum."
+        ),
+        example="restart",
+        change=Change.LIVE,
+        default=HaMode.NONE,
+        changes_from_level=15,
+    ),
+    Field(
+        name="max_loss_seconds",
+        type=FieldType.INTEGER,
+        help=(
+            "Largest replication lag at which the VM fails over automatically. An older replica "
+            "starts only on request."
+        ),
+        example="300",
+        change=Change.LIVE,
+        unit="seconds",
+        default_text="two replication intervals plus 30 seconds",
+        maximum=MAX_LOSS_SECONDS_MAX,
+        changes_from_level=15,
+    ),
+    Field(
+        name="on_crash",
+        type=FieldType.CHOICE,
+        help=(
+            "What happens when the guest crashes: stop, or restart on the same node with a "
+            "growing delay."
+        ),
+        example="restart",
+        change=Change.LIVE,
+        default=OnCrash.STOP,
+        changes_from_level=15,
     ),
 )
 

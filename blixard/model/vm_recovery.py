@@ -124,6 +124,9 @@ class RecoverVm(Value, frozen=True, tag="recover_vm"):
 
     `stays_off` is True if the guest had shut itself down. The VM is then not started, although its
     desired state is running. It is UNSET otherwise, and before INTEGRITY_LEVEL.
+
+    `expired_renewal` marks an automatic failover, from HA_LEVEL on. The lease of the VM's node has
+    expired at that renewal, which replaces `host_is_off`.
     """
 
     uuid: str
@@ -132,6 +135,7 @@ class RecoverVm(Value, frozen=True, tag="recover_vm"):
     host_is_off: bool = False
     forced: bool = False
     stays_off: bool | UnsetType = UNSET
+    expired_renewal: int | UnsetType = UNSET
 
 
 class FinishRecovery(Value, frozen=True, tag="finish_recovery"):

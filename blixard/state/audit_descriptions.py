@@ -283,9 +283,10 @@ def resolve_operation_fields(
 ) -> tuple[str, ...]:
     """Return the operation and the node whose host was confirmed to be off."""
     operation = before.operations.get(body.id)
+    evidence = "host_is_off" if body.expired_renewal is UNSET else "lease_expired"
     return (
         f"operation={body.id}",
-        *(() if operation is None else (f"host_is_off={operation.source}",)),
+        *(() if operation is None else (f"{evidence}={operation.source}",)),
     )
 
 

@@ -20,6 +20,7 @@ from blixard.model.image import ImageRules
 from blixard.model.operation import OperationRecord
 from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
+from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.model.replicated.records import (
     ImageRecord,
@@ -77,7 +78,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     Keys of the other tables: `launches` by ``IMAGE@NODE`` (see :mod:`blixard.state.images.usage`);
     `operations` and `old_disks` by ID; `platforms` (CPU baselines, which are never removed) by
     number; `rooms` (free disk space) and `cordons` by node; backup `schedules` by name; their
-    `runs` by VM UUID.
+    `runs` by VM UUID; `leases` by node. `ha_disarmed` stops high availability in the whole cluster.
     """
 
     cluster_id: str = ""
@@ -120,6 +121,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     old_disks: HashTrieMap[str, OldDiskRecord] = HashTrieMap()
     schedules: HashTrieMap[str, ScheduleRecord] = HashTrieMap()
     runs: HashTrieMap[str, tuple[RunRecord, ...]] = HashTrieMap()
+    leases: HashTrieMap[str, LeaseRecord] = HashTrieMap()
+    ha_disarmed: bool = False
 
     @property
     def platform(self) -> Platform | None:

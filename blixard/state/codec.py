@@ -21,6 +21,7 @@ from blixard.model.operation import OperationRecord
 from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
 from blixard.model.replicated.commands import FEATURE_LEVEL
+from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord
 from blixard.model.replicated.records import (
     ImageRecord,
@@ -81,6 +82,8 @@ class Snapshot(Value, frozen=True):
     old_disks: list[OldDiskRecord] | UnsetType = UNSET
     schedules: list[ScheduleRecord] | UnsetType = UNSET
     runs: list[RunRecord] | UnsetType = UNSET
+    leases: list[LeaseRecord] | UnsetType = UNSET
+    ha_disarmed: bool | UnsetType = UNSET
 
 
 _encoder = msgspec.msgpack.Encoder(order="deterministic")
@@ -142,6 +145,8 @@ def encode_parts(state: ClusterState) -> Iterator[bytes]:
             old_disks=sorted(state.old_disks.values(), key=lambda record: record.id) or UNSET,
             schedules=sorted(state.schedules.values(), key=lambda record: record.name) or UNSET,
             runs=[run for uuid in sorted(state.runs) for run in state.runs[uuid]] or UNSET,
+            leases=sorted(state.leases.values(), key=lambda record: record.node) or UNSET,
+            ha_disarmed=state.ha_disarmed or UNSET,
         )
     )
 
@@ -227,6 +232,8 @@ def decode(data: bytes) -> ClusterState:
         old_disks=HashTrieMap({record.id: record for record in snapshot.old_disks or ()}),
         schedules=HashTrieMap({record.name: record for record in snapshot.schedules or ()}),
         runs=schedules.index_runs(snapshot.runs or ()),
+        leases=HashTrieMap({record.node: record for record in snapshot.leases or ()}),
+        ha_disarmed=snapshot.ha_disarmed is True,
     )
     return vm_table.with_all_vms(state, snapshot.vms)
 

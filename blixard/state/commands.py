@@ -16,12 +16,14 @@ from blixard.model import schedule as s
 from blixard.model import vm_recovery as recovery
 from blixard.model.disk_damage import ReportDiskDamage
 from blixard.model.replicated import commands as c
+from blixard.model.replicated import ha
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
 from blixard.state import audit_descriptions, failover, feature_levels, liveness
 from blixard.state.access import policies, quotas, tokens
 from blixard.state.backup import imports, restores, schedules
 from blixard.state.cluster import ClusterState
+from blixard.state.ha import arming, leases
 from blixard.state.images import records as images
 from blixard.state.images import replicas
 from blixard.state.migration import drain as drain_rules
@@ -340,5 +342,17 @@ COMMANDS: Mapping[type, CommandSpec] = {
         old_disks.audit_resource,
         old_disks.audit_fields,
         level=recovery.RECOVERY_LEVEL,
+    ),
+    ha.RenewLease: CommandSpec(leases.renew, "", level=c.HA_LEVEL),
+    ha.ArmVms: CommandSpec(arming.arm, "", level=c.HA_LEVEL),
+    ha.DisarmVms: CommandSpec(arming.disarm, "", level=c.HA_LEVEL),
+    ha.ReleaseLease: CommandSpec(arming.release, "", level=c.HA_LEVEL),
+    ha.BanRenewals: CommandSpec(leases.ban, "node/{0.node}", level=c.HA_LEVEL),
+    ha.LiftBan: CommandSpec(leases.lift_ban, "node/{0.node}", level=c.HA_LEVEL),
+    ha.ExpireLease: CommandSpec(
+        leases.expire, "node/{0.node}", leases.expire_audit_fields, level=c.HA_LEVEL
+    ),
+    ha.SetHaArmed: CommandSpec(
+        arming.set_armed, "cluster/ha", arming.set_armed_audit_fields, level=c.HA_LEVEL
     ),
 }

@@ -1,8 +1,9 @@
 """Failover rules: transfer a VM and its run permit to a node that has a replica.
 
 In a migration the source confirms that the guest has left, but a failover has no such confirmation.
-A failover therefore has one of two preconditions. Either an operator confirms that the old host is
-off, or the old host confirms that the guest is off and cannot start.
+A failover therefore has one of three preconditions: an operator confirms that the old host is off,
+the old host confirms that the guest is off and cannot start, or the old host's lease has expired
+while the VM was armed.
 
 A run permit is the fencing token (node and epoch) that allows one node to run a VM. An old disk is
 the set of files that a VM left on its previous node in a failover.
@@ -10,7 +11,7 @@ the set of files that a VM left on its previous node in a failover.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 
 from msgspec import UNSET
@@ -24,6 +25,7 @@ from blixard.model.standby import StandbyRecord
 from blixard.model.vm import DiskSpec, Power, VmState
 from blixard.model.vm_recovery import FinishRecovery, RecoverVm, RecoveryRecord
 from blixard.state.cluster import ClusterState
+from blixard.state.ha import failover as automatic
 from blixard.state.indexes import node_load
 from blixard.state.legacy_messages import stored_message
 from blixard.state.liveness import unreachable_reason
@@ -46,24 +48,35 @@ def fail_over(state: ClusterState, command: c.Command, body: RecoverVm) -> RuleR
         raise Refused(Code.CONFLICT, f"VM {vm.name} was changed concurrently")
     if body.host_is_off and not unreachable_reason(state, vm.node):
         raise Refused(Code.CONFLICT, f"node {vm.node} is reachable")
-    if reason := failover_blocker(state, vm, host_is_off=body.host_is_off):
+    is_automatic = body.expired_renewal is not UNSET
+    if body.expired_renewal is not UNSET:
+        automatic.check_fenced(state, vm, body.expired_renewal)
+    if reason := failover_blocker(state, vm, host_is_off=body.host_is_off or is_automatic):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
     replica = vm.standby_on(body.node)
     if replica is None or not replica.is_whole or replica.node == vm.node:
         raise Refused(Code.CONFLICT, f"node {body.node} has no complete replica of VM {vm.name}")
+    if is_automatic:
+        automatic.check_max_loss(state, vm, replica)
     overrides_cordon = body.forced and command.level >= c.INTEGRITY_LEVEL
     cordoned = "" if overrides_cordon else cordon_message(state, body.node)
     if reason := unreachable_reason(state, body.node) or cordoned:
         raise Refused(Code.FAILED_PRECONDITION, reason, field="node")
-    state = _transfer_to_replica(
+    state = transfer_to_replica(
         state, vm, replica, power_after_failover(vm, stays_off=body.stays_off is True)
     )
     if not body.forced:
-        affinity.check(state, command, vm, replica.node)
+        following = vms_left_on(state, vm.node) if is_automatic else ()
+        affinity.check(state, command, vm, replica.node, following)
     shortage = capacity.compute_blocker(state, replica.node, state.vms[vm.uuid])
     if shortage and state.placement_rules.enforced:
         raise Refused(Code.RESOURCE_EXHAUSTED, shortage, field="node")
-    return state, vm.uuid
+    return automatic.with_failover_counted(state, vm.uuid) if is_automatic else state, vm.uuid
+
+
+def vms_left_on(state: ClusterState, node: str) -> Collection[str]:
+    """Return the UUIDs of the VMs on a failed node, whose affinity must not hold a VM back."""
+    return state.vms_by_node.get(node, ())
 
 
 def failover_blocker(state: ClusterState, vm: VmRecord, *, host_is_off: bool) -> str:
@@ -127,7 +140,7 @@ def fail_over_removed_node(state: ClusterState, node: str) -> ClusterState:
     """
     for vm in sorted(state.vms_on(node), key=lambda vm: vm.uuid):
         if survives_node_removal(vm):
-            state = _transfer_to_replica(state, vm, newest_replicas(state, vm)[0], Power.STOPPED)
+            state = transfer_to_replica(state, vm, newest_replicas(state, vm)[0], Power.STOPPED)
     return state
 
 
@@ -188,7 +201,7 @@ def is_image_available(state: ClusterState, sha256: str, lost_node: str) -> bool
     return any(node != lost_node and not unreachable_reason(state, node) for node in nodes)
 
 
-def _transfer_to_replica(
+def transfer_to_replica(
     state: ClusterState, vm: VmRecord, replica: StandbyRecord, power: Power
 ) -> ClusterState:
     """Transfer the VM, its replicated volumes and the run permit to the replica's node."""
@@ -265,10 +278,11 @@ def audit_fields(before: ClusterState, command: c.Command, body: RecoverVm) -> t
     if vm is None:
         return (f"to={body.node}",)
     replica = vm.standby_on(body.node)
+    evidence = f"host_is_off={vm.node}" if body.host_is_off else "disk_lost"
     return (
         f"from={vm.node}",
         f"to={body.node}",
-        f"host_is_off={vm.node}" if body.host_is_off else "disk_lost",
+        evidence if body.expired_renewal is UNSET else f"lease_expired={vm.node}",
         *(() if replica is None else (_replica_time_field(replica.taken_at_ms),)),
         *(("forced",) if body.forced else ()),
     )

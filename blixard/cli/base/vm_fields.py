@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from blixard.cli.base.completion import image_references, volume_names
 from blixard.cli.base.values import mapping, seconds, size_mib, text_file
+from blixard.model.ha import HaMode, OnCrash
 from blixard.model.placement import PlacementSpec
 from blixard.model.syntax.sizes import format_mib
 from blixard.model.syntax.validate import vm_spec
@@ -40,6 +41,7 @@ OPTION_GROUPS = {
     "Placement options": "--node --home --apart --together --prefer-apart --prefer-together "
     "--node-label --anywhere",
     "Replication and backup options": "--copies --copy-every --quiesce-replicas --quiesce-backups",
+    "High availability options": "--ha --max-loss --on-crash",
     "Start options": "--start --autostart --autostart-order --autostart-delay",
 }
 """The headings of the help, for the commands that create or change a VM."""
@@ -151,6 +153,14 @@ StartDelay = Annotated[
         metavar="TIME",
         help=field_help("autostart_delay_seconds"),
     ),
+]
+Ha = Annotated[HaMode | None, typer.Option("--ha", help=field_help("ha"), show_default=False)]
+MaxLoss = Annotated[
+    int | None,
+    typer.Option("--max-loss", parser=seconds, metavar="TIME", help=field_help("max_loss_seconds")),
+]
+OnCrashOption = Annotated[
+    OnCrash | None, typer.Option("--on-crash", help=field_help("on_crash"), show_default=False)
 ]
 
 

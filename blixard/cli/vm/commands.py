@@ -76,6 +76,9 @@ async def create(
     copy_every: replication_views.ReplicationInterval = None,
     quiesce_replicas: replication_views.QuiesceReplicas = None,
     quiesce_backups: replication_views.QuiesceBackups = None,
+    ha: vm_fields.Ha = None,
+    max_loss: vm_fields.MaxLoss = None,
+    on_crash: vm_fields.OnCrashOption = None,
     start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = True,
     wait: Wait = True,
     wait_timeout: Timeout = None,
@@ -142,6 +145,9 @@ async def create(
         protect=replication_views.replication_settings(copies, copy_every),
         quiesce_replicas=quiesce_replicas,
         quiesce_backups=quiesce_backups,
+        ha=ha,
+        max_loss_seconds=max_loss,
+        on_crash=on_crash,
     )
     if dry_run:
         state = DesiredState.STARTED if start else DesiredState.STOPPED
@@ -202,6 +208,9 @@ async def update(
     copy_every: replication_views.ReplicationInterval = None,
     quiesce_replicas: replication_views.QuiesceReplicas = None,
     quiesce_backups: replication_views.QuiesceBackups = None,
+    ha: vm_fields.Ha = None,
+    max_loss: vm_fields.MaxLoss = None,
+    on_crash: vm_fields.OnCrashOption = None,
     anywhere: Annotated[
         bool, typer.Option("--anywhere", help="Remove all placement rules and preferences.")
     ] = False,
@@ -280,6 +289,9 @@ async def update(
         protect=replication_views.replication_settings(copies, copy_every),
         quiesce_replicas=quiesce_replicas,
         quiesce_backups=quiesce_backups,
+        ha=ha,
+        max_loss_seconds=max_loss,
+        on_crash=on_crash,
     )
     if not mask and not tenant and platform is None and not home:
         raise typer.BadParameter(

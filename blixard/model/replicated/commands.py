@@ -24,6 +24,7 @@ from blixard.model.image import ImageRules, Placing
 from blixard.model.operation import OperationRecord, OperationState, Progress, StepRecord
 from blixard.model.placement import PlacementRules, RoomRecord
 from blixard.model.platform import Platform
+from blixard.model.replicated import ha
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.model.replicated.records import (
@@ -48,7 +49,7 @@ from blixard.model.vm_recovery import (
 )
 from blixard.model.volume import VolumeRecord, VolumeReport
 
-FEATURE_LEVEL = 14
+FEATURE_LEVEL = 15
 """The newest feature level that this version supports. A level's rules never change."""
 MEMBERS_LEVEL = 3
 """Feature level from which the state records cluster membership and its own level."""
@@ -133,6 +134,8 @@ From this level on, the leader also enforces deadlines on operations.
 """
 REASONS_LEVEL = 14
 """Feature level from which a stored error has a `Reason`; see `blixard.state.legacy_messages`."""
+HA_LEVEL = 15
+"""Feature level that adds high availability: leases, armed VMs and automatic failover."""
 
 
 class Initialise(Value, frozen=True, tag="initialise"):
@@ -577,9 +580,11 @@ class ResolveOperation(Value, frozen=True, tag="resolve_operation"):
     """Lets a migrating VM resume on the target after the source host was fenced.
 
     An operator has confirmed that the source host is off, either permanently or until it reboots.
+    From HA_LEVEL on, `expired_renewal` may replace that confirmation, as in `RecoverVm`.
     """
 
     id: str
+    expired_renewal: int | UnsetType = UNSET
 
 
 class ExpireOperation(Value, frozen=True, tag="expire_operation"):
@@ -729,6 +734,14 @@ Body = (
     | DeleteOldDisk
     | ReportSplitBrain
     | ReportDiskDamage
+    | ha.RenewLease
+    | ha.ArmVms
+    | ha.DisarmVms
+    | ha.ReleaseLease
+    | ha.BanRenewals
+    | ha.LiftBan
+    | ha.ExpireLease
+    | ha.SetHaArmed
 )
 
 

@@ -37,6 +37,7 @@ _EMPTY_REQUEST_SUFFIXES = (
 Newer fields are always encoded last.
 """
 _EMPTY_SPEC_SUFFIXES = (
+    b',"ha":"none","max_loss_seconds":0,"on_crash":"stop"}',
     b',"quiesce_replicas":"never","quiesce_backups":"auto"}',
     b',"protect":{"copies":0,"every_seconds":0}}',
     b',"os":"other","disk_bus":"virtio","nic_model":"virtio","clock":"utc","tpm":false,'

@@ -131,6 +131,9 @@ class VmRecord(Value, frozen=True):
 
     `disk_damage` lists the disks that failed their check; UNSET if there are none, and before
     INTEGRITY_LEVEL.
+
+    `armed_epoch` is the epoch of the run permit for which the VM's node has armed the VM; UNSET if
+    it is disarmed. `failover_ages_ms` are the ages of the state at its last automatic failovers.
     """
 
     name: str
@@ -170,6 +173,8 @@ class VmRecord(Value, frozen=True):
     standbys: tuple[StandbyRecord, ...] | UnsetType = UNSET
     recovery: RecoveryRecord | UnsetType = UNSET
     disk_damage: tuple[DiskDamageRecord, ...] | UnsetType = UNSET
+    armed_epoch: int | UnsetType = UNSET
+    failover_ages_ms: tuple[int, ...] | UnsetType = UNSET
 
     @property
     def owner(self) -> str:
@@ -180,6 +185,11 @@ class VmRecord(Value, frozen=True):
     def permit_epoch(self) -> int:
         """The epoch of the current run permit."""
         return 0 if isinstance(self.epoch, UnsetType) else self.epoch
+
+    @property
+    def is_armed(self) -> bool:
+        """Whether the VM's current node has promised to fence the guest when its lease ends."""
+        return self.armed_epoch == self.permit_epoch
 
     @property
     def state(self) -> VmState:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 from msgspec import UNSET
@@ -75,7 +75,7 @@ def plan_failover(
         new = record_after_failover(
             state, vm, candidate_replica, power_after_failover(vm, stays_off=stays_off)
         )
-        candidates.append((candidate_replica, new, list(_objections(state, vm, new))))
+        candidates.append((candidate_replica, new, list(failover_objections(state, vm, new))))
     refusals = []
     # Among replicas of the same age, try those without objections first. Force is then used only if
     # there is an objection to every one of those replicas.
@@ -153,13 +153,17 @@ def _candidate_replicas(
     raise BlixardError(Code.FAILED_PRECONDITION, why, field="node")
 
 
-def _objections(state: ClusterState, vm: VmRecord, new_vm: VmRecord) -> Iterator[Objection]:
+def failover_objections(
+    state: ClusterState, vm: VmRecord, new_vm: VmRecord, following: Collection[str] = ()
+) -> Iterator[Objection]:
     """Yield the objections to running the VM on the node of `new_vm`.
 
     Disk space is not checked, because the replica is already stored on that node.
+
+    :param following: the UUIDs of VMs whose current node does not count for affinity.
     """
     target = state.nodes[new_vm.node]
-    general = placement.placement_objections(state, new_vm, new_vm.node)
+    general = placement.placement_objections(state, new_vm, new_vm.node, following)
     cordoned = cordon_message(state, new_vm.node)
     for objection in general:
         if objection.reason == cordoned and state.level >= INTEGRITY_LEVEL:

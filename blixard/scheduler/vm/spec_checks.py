@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from blixard.model import hardware, quiesce
+from blixard.model import ha, hardware, quiesce
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import NodeRecord
@@ -20,6 +20,7 @@ _FIELD_LEVELS = {
     **dict.fromkeys(hardware.FIELDS, c.HARDWARE_LEVEL),
     "protect": PROTECT_LEVEL,
     **dict.fromkeys(quiesce.FIELDS, c.INTEGRITY_LEVEL),
+    **dict.fromkeys(ha.FIELDS, c.HA_LEVEL),
 }
 """For each spec field, the lowest feature level at which nodes can read the field.
 

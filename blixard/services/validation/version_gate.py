@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from blixard.model import hardware, quiesce
+from blixard.model import ha, hardware, quiesce
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
@@ -38,6 +38,7 @@ _SPEC_FIELD_LEVELS = {
     **dict.fromkeys(hardware.FIELDS, c.HARDWARE_LEVEL),
     "protect": PROTECT_LEVEL,
     **dict.fromkeys(quiesce.FIELDS, c.INTEGRITY_LEVEL),
+    **dict.fromkeys(ha.FIELDS, c.HA_LEVEL),
 }
 _EMPTY = VmSpec()
 

@@ -12,9 +12,6 @@ from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.vm.disk_damage import known_damage
 
-SLACK_SECONDS = 30
-"""A replica is late if its lag exceeds two replication intervals plus this many seconds."""
-
 
 def replication_status(vm: VmRecord, state: ClusterState, now_ms: int) -> Protection | None:
     """Return a VM's replication status, or None if it neither has nor wants replicas."""
@@ -69,7 +66,7 @@ def _replica_lag_seconds(
 def _is_replica_lagging(
     vm: VmRecord, replica: StandbyRecord, state: ClusterState, now_ms: int
 ) -> bool:
-    limit = 2 * vm.spec.protect.every_seconds + SLACK_SECONDS
+    limit = vm.spec.protect.late_after_seconds
     usable = replica.is_whole and not unreachable_since(state, replica.node)
     return not usable or _replica_lag_seconds(vm, replica, state, now_ms) > limit
 

@@ -1,7 +1,7 @@
 """Rules for migrations, including the transfer of a VM's run permit.
 
 A VM belongs to one node. A migration changes that node only in `_transfer_to_target`: when the
-source reports that the guest has left, or an operator confirms that the source's host is off. Files
+source reports that the guest has left, or the source's host is known to be fenced. Files
 that an operation left on a node must be removed before the VM may migrate there again. The only
 other way to change a VM's node is in `blixard.state.failover`.
 
@@ -25,6 +25,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
+from blixard.state.ha import failover as automatic
 from blixard.state.legacy_messages import stored_message
 from blixard.state.liveness import unreachable_reason
 from blixard.state.migration import drain as drain_rules
@@ -235,7 +236,7 @@ def expire_audit_fields(
 
 
 def resolve(state: ClusterState, command: c.Command, body: c.ResolveOperation) -> RuleResult:
-    """Let the VM continue from the target's complete copy, after an operator fenced the source."""
+    """Let the VM continue from the target's complete copy, after the source was fenced."""
     operation = _require_migration(state, body.id)
     if operation.ended or operation.state is _S.COMPLETING:
         raise Refused(
@@ -243,7 +244,9 @@ def resolve(state: ClusterState, command: c.Command, body: c.ResolveOperation) -
             f"operation {operation.id} is {operation.state}: there is nothing to resolve",
             field="id",
         )
-    if not unreachable_reason(state, operation.source):
+    if body.expired_renewal is not UNSET:
+        automatic.check_fenced(state, permits.require_vm(state, operation.vm), body.expired_renewal)
+    elif not unreachable_reason(state, operation.source):
         raise Refused(
             Code.FAILED_PRECONDITION,
             f"node {operation.source} is reachable, and will itself finish the migration of VM "
@@ -260,6 +263,8 @@ def resolve(state: ClusterState, command: c.Command, body: c.ResolveOperation) -
     message = stored_message(
         state.level, f"an operator confirmed that the host of {operation.source} is off"
     )
+    if body.expired_renewal is not UNSET:
+        message = f"the lease of {operation.source} has expired"
     return _transfer_to_target(
         state, replace(operation, state=_S.COMPLETING, since_ms=state.clock_ms, message=message)
     )

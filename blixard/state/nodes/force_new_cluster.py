@@ -11,6 +11,7 @@ from rpds import HashTrieMap
 
 from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.state.cluster import ClusterState
+from blixard.state.ha.arming import after_disaster_recovery
 
 
 def with_single_member(state: ClusterState, name: str, member_id: int) -> ClusterState:
@@ -29,7 +30,7 @@ def with_single_member(state: ClusterState, name: str, member_id: int) -> Cluste
     )
     gone = {member.id for member in state.members.values()} - {member_id}
     return replace(
-        state,
+        after_disaster_recovery(state),
         members=HashTrieMap({name: own}),
         removed_members=state.removed_members.update(gone),
         enrolments=HashTrieMap(),

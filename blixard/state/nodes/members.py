@@ -109,7 +109,11 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveMember) -> Rul
     state = replace(
         state, cordons=state.cordons.discard(body.name), rooms=state.rooms.discard(body.name)
     )
-    state = replace(state, wrong_clocks=state.wrong_clocks.discard(body.name))
+    state = replace(
+        state,
+        wrong_clocks=state.wrong_clocks.discard(body.name),
+        leases=state.leases.discard(body.name),
+    )
     if member is not None:
         removed = state.removed_members.insert(member.id)
         members = state.members.remove(member.name)

@@ -1,0 +1,118 @@
+"""The records and commands of leases and arming. `blixard.model.ha` explains the terms."""
+
+from __future__ import annotations
+
+from blixard.model.base import Value
+from blixard.model.ha import FencedBy, LeaseState
+
+
+class LeaseRecord(Value, frozen=True):
+    """A node's lease, and the node's ability to fence itself.
+
+    :param renewal: counts the node's signs of life in the log. An expiry names the value on which
+        the leader decided, so any later sign of life invalidates that expiry.
+    :param renewed_at_ms: the node's own clock at its last renewal. The same clock dates the node's
+        replicas, so their lag at a failure does not depend on clock skew.
+    :param guard: whether the node's guard service runs.
+    :param watchdog_ms: the timeout of the host's watchdog; 0 if there is no watchdog.
+    :param turn: counts the node's disarming commands. See `ArmVms`.
+    :param fenced_by: the evidence for the expiry; meaningful only in state EXPIRED.
+    """
+
+    node: str
+    renewal: int = 0
+    state: LeaseState = LeaseState.ACTIVE
+    renewed_at_ms: int = 0
+    lease_ms: int = 0
+    guard: bool = False
+    watchdog_ms: int = 0
+    turn: int = 0
+    fenced_by: FencedBy = FencedBy.LEASE
+
+    @property
+    def fences_itself(self) -> bool:
+        """Whether the armed guests have certainly stopped `fenced_after_ms` after a renewal."""
+        return self.guard and self.watchdog_ms > 0
+
+    @property
+    def fenced_after_ms(self) -> int:
+        """The time from a renewal until the guard has frozen the guests or the host has reset."""
+        return self.lease_ms + self.watchdog_ms
+
+
+class RenewLease(Value, frozen=True, tag="renew_lease"):
+    """Renews a node's lease, and cancels an expiry. Any member may propose this for the node.
+
+    If the command succeeds, the lease lasts `lease_ms` from the time at which the node sent it.
+    `sent_at_ms` is the node's wall clock at that time. `watchdog_ms` is the timeout that the guard
+    read back from the watchdog device.
+    """
+
+    node: str
+    sent_at_ms: int
+    lease_ms: int
+    guard: bool = False
+    watchdog_ms: int = 0
+
+
+class ArmVms(Value, frozen=True, tag="arm_vms"):
+    """Marks VMs as armed. Proposed by their node, after its guard has listed the guests.
+
+    `epochs` maps each VM's UUID to the epoch of its run permit. A VM that no longer belongs to the
+    node at that epoch is skipped. `turn` is `LeaseRecord.turn` at the time of the proposal. A
+    delayed command therefore cannot arm a VM that the node has since taken off the guard's list.
+    """
+
+    epochs: dict[str, int]
+    turn: int
+
+
+class DisarmVms(Value, frozen=True, tag="disarm_vms"):
+    """Marks VMs as not armed. Proposed by their node, before its guard stops listing the guests."""
+
+    uuids: tuple[str, ...]
+
+
+class ReleaseLease(Value, frozen=True, tag="release_lease"):
+    """Announces that the proposer's daemon stops in order.
+
+    If the host keeps running, all VMs of the node are disarmed. With `host_shuts_down`, they stay
+    armed, and the host gets more time to return before they fail over.
+    """
+
+    host_shuts_down: bool = False
+
+
+class BanRenewals(Value, frozen=True, tag="ban_renewals"):
+    """Refuses a node's renewals from now on, so that the leader may cut the host's power.
+
+    The command is refused if the node's newest renewal is not `renewal`. `ExpireLease` or `LiftBan`
+    ends the ban.
+    """
+
+    node: str
+    renewal: int
+
+
+class LiftBan(Value, frozen=True, tag="lift_ban"):
+    """Accepts a node's renewals again, because the host's power could not be cut."""
+
+    node: str
+    renewal: int
+
+
+class ExpireLease(Value, frozen=True, tag="expire_lease"):
+    """Records that a node is fenced. Refused if the node's newest renewal is not `renewal`.
+
+    For `FencedBy.BMC`, the proposer must read `renewal` before it asks the BMC.
+    """
+
+    node: str
+    renewal: int
+    fenced_by: FencedBy = FencedBy.LEASE
+
+
+class SetHaArmed(Value, frozen=True, tag="set_ha_armed"):
+    """Arms or disarms high availability in the whole cluster."""
+
+    armed: bool

@@ -1,0 +1,89 @@
+"""Decides when a lease expires, and when a node's BMC is asked. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from blixard.model.base import Value
+from blixard.model.ha import LeaseState
+from blixard.model.replicated.ha import ExpireLease, LeaseRecord, LiftBan
+from blixard.scheduler.ha.brakes import cluster_brake
+from blixard.scheduler.ha.timings import HaTimings
+from blixard.scheduler.ha.watch import LeaseWatch
+from blixard.state.cluster import ClusterState
+from blixard.state.ha.leases import armed_vms
+
+
+class BmcQuery(Value, frozen=True):
+    """A silent node whose BMC, if it has one, should be asked for the power state.
+
+    The answer "off" justifies ``ExpireLease(node, renewal, FencedBy.BMC)``. With `may_power_off`,
+    the lease has ended and the node cannot fence itself, so the leader may ban the node's renewals
+    and cut the power.
+    """
+
+    node: str
+    renewal: int
+    may_power_off: bool = False
+
+
+def fencing_wait_ms(lease: LeaseRecord, timings: HaTimings) -> int:
+    """Return the silence after which the armed guests of a self-fencing node have stopped."""
+    return lease.fenced_after_ms + timings.margin_ms
+
+
+def plan_expiries(
+    state: ClusterState, watch: LeaseWatch, timings: HaTimings
+) -> list[ExpireLease | LiftBan]:
+    """Return the leases that have expired by time, and the bans that serve no purpose any more."""
+    commands: list[ExpireLease | LiftBan] = [
+        ExpireLease(node=lease.node, renewal=lease.renewal)
+        for lease, silence_ms in _overdue_leases(state, watch, timings)
+        if lease.fences_itself and silence_ms >= fencing_wait_ms(lease, timings)
+    ]
+    banned = sorted(
+        node for node, lease in state.leases.items() if lease.state is LeaseState.BANNED
+    )
+    if banned and watch.leader_since_ms is not None:
+        queries = plan_bmc_queries(state, watch, timings)
+        due = {query.node for query in queries if query.may_power_off}
+        commands += (
+            LiftBan(node=node, renewal=state.leases[node].renewal)
+            for node in banned
+            if node not in due
+        )
+    return commands
+
+
+def plan_bmc_queries(state: ClusterState, watch: LeaseWatch, timings: HaTimings) -> list[BmcQuery]:
+    """Return the nodes whose BMC should be asked now."""
+    return [
+        BmcQuery(
+            node=lease.node,
+            renewal=lease.renewal,
+            may_power_off=not lease.fences_itself
+            and silence_ms >= lease.lease_ms + timings.margin_ms
+            and not cluster_brake(state, watch),
+        )
+        for lease, silence_ms in _overdue_leases(state, watch, timings)
+        if silence_ms >= timings.ask_bmc_ms
+    ]
+
+
+def _overdue_leases(
+    state: ClusterState, watch: LeaseWatch, timings: HaTimings
+) -> Iterator[tuple[LeaseRecord, int]]:
+    """Yield each overdue lease that covers armed VMs, and its silence beyond any grace period."""
+    since_ms = watch.leader_since_ms
+    if state.ha_disarmed or since_ms is None or watch.now_ms - since_ms < timings.new_leader_ms:
+        return
+    for node in sorted(state.leases):
+        lease = state.leases[node]
+        silence_ms = watch.silence_ms(node, lease.renewal)
+        if lease.state is LeaseState.SHUT_DOWN:
+            silence_ms -= timings.shutdown_grace_ms
+        elif watch.is_missing_since_outage(node):
+            silence_ms -= timings.outage_grace_ms
+        is_overdue = silence_ms >= min(timings.ask_bmc_ms, fencing_wait_ms(lease, timings))
+        if is_overdue and lease.state is not LeaseState.EXPIRED and armed_vms(state, node):
+            yield lease, silence_ms

@@ -1,0 +1,162 @@
+"""Decides where and when the armed VMs of a failed node start. Pure.
+
+The leader, a VM's status and ``blixard cluster ha plan`` all use `assign`, so they agree.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from msgspec import UNSET
+
+from blixard.model.ha import HaMode, LeaseState
+from blixard.model.replicated.commands import ResolveOperation
+from blixard.model.replicated.records import VmRecord
+from blixard.model.standby import StandbyRecord
+from blixard.model.vm import Power, VmState
+from blixard.model.vm_recovery import RecoverVm
+from blixard.scheduler.ha.brakes import cluster_brake, vm_brake
+from blixard.scheduler.ha.timings import HaTimings
+from blixard.scheduler.ha.watch import LeaseWatch
+from blixard.scheduler.replication.failover import failover_objections
+from blixard.state import failover
+from blixard.state.cluster import ClusterState
+from blixard.state.ha import requirements
+
+NOT_ARMED = "the VM's node has not armed the VM"
+
+
+class Assignment(NamedTuple):
+    """The fate of one VM if its node fails: a `target`, or the `reason` why there is none.
+
+    `finishes_migration` means that the target has the complete guest from a migration.
+    """
+
+    vm: VmRecord
+    target: str = ""
+    loss_ms: int = 0
+    starts: bool = False
+    finishes_migration: bool = False
+    reason: str = ""
+
+
+def in_start_order(state: ClusterState, vms: Iterable[VmRecord]) -> list[VmRecord]:
+    """Return the VMs in the order in which they fail over. VMs that stay off come last."""
+    return sorted(vms, key=lambda vm: (not starts(state, vm), vm.spec.autostart_order, vm.name))
+
+
+def starts(state: ClusterState, vm: VmRecord) -> bool:
+    """Return whether the guest is started after a failover."""
+    return vm.power is not Power.STOPPED and not failover.has_shut_itself_down(state, vm)
+
+
+def assign(
+    state: ClusterState, node: str, *, failed_at_ms: int, age_ms: int, timings: HaTimings
+) -> list[Assignment]:
+    """Return the fate of each VM with high availability on a failed node, in start order.
+
+    Each VM competes for the capacity that the VMs before it have left.
+
+    :param failed_at_ms: the time of the failure, on the clock of `node`.
+    :param age_ms: the current age of the state.
+    """
+    vms = [vm for vm in state.vms_on(node) if vm.spec.ha is HaMode.RESTART and not vm.deleting]
+    assignments = []
+    for vm in in_start_order(state, vms):
+        if not vm.is_armed:
+            reason = requirements.arming_blocker(state, vm, failed_at_ms) or NOT_ARMED
+            assignment = Assignment(vm, reason=reason)
+        elif reason := vm_brake(vm, age_ms, timings):
+            assignment = Assignment(vm, reason=reason)
+        elif vm.moving is not UNSET and failover.resolve_advice(state, vm):
+            target = state.operations[vm.moving].target
+            assignment = Assignment(vm, target, starts=starts(state, vm), finishes_migration=True)
+        else:
+            state, assignment = _to_newest_replica(state, vm, failed_at_ms)
+        assignments.append(assignment)
+    return assignments
+
+
+def _to_newest_replica(
+    state: ClusterState, vm: VmRecord, failed_at_ms: int
+) -> tuple[ClusterState, Assignment]:
+    """Choose the newest replica within `max_loss` whose node can run the VM.
+
+    Also return the state after that failover.
+    """
+    if reason := requirements.replica_blocker(vm, failed_at_ms):
+        return state, Assignment(vm, reason=reason)
+    power = Power.RUNNING if starts(state, vm) else Power.STOPPED
+    reasons = []
+    for replica in failover.newest_replicas(state, vm):
+        if not requirements.is_within_max_loss(vm, replica, failed_at_ms):
+            continue
+        if reason := _target_blocker(state, vm, replica, power):
+            reasons.append(reason)
+            continue
+        loss_ms = requirements.loss_ms(vm, replica, failed_at_ms)
+        assignment = Assignment(vm, replica.node, loss_ms, starts=power is Power.RUNNING)
+        return failover.transfer_to_replica(state, vm, replica, power), assignment
+    return state, Assignment(vm, reason="; ".join(reasons))
+
+
+def _target_blocker(state: ClusterState, vm: VmRecord, replica: StandbyRecord, power: Power) -> str:
+    lease = state.leases.get(replica.node)
+    if lease is not None and lease.state is not LeaseState.ACTIVE:
+        return f"the lease of replica node {replica.node} is {lease.state.replace('_', ' ')}"
+    new = failover.record_after_failover(state, vm, replica, power)
+    objections = failover_objections(state, vm, new, failover.vms_left_on(state, vm.node))
+    return next((objection.reason for objection in objections), "")
+
+
+def plan_failovers(
+    state: ClusterState, watch: LeaseWatch, *, age_ms: int, timings: HaTimings
+) -> list[RecoverVm | ResolveOperation]:
+    """Return the failovers that are due now. The leader may propose them concurrently."""
+    expired = [lease for lease in state.leases.values() if lease.state is LeaseState.EXPIRED]
+    if not expired or watch.leader_since_ms is None or cluster_brake(state, watch):
+        return []
+    commands = []
+    for lease in sorted(expired, key=lambda lease: lease.node):
+        assignments = assign(
+            state, lease.node, failed_at_ms=lease.renewed_at_ms, age_ms=age_ms, timings=timings
+        )
+        if possible := [assignment for assignment in assignments if assignment.target]:
+            orders = [found.vm.spec.autostart_order for found in possible if found.starts]
+            turn = min([*orders, *_starting_orders(state, lease.node, age_ms, timings)], default=0)
+            commands += [
+                _command(assignment, lease.renewal)
+                for assignment in possible
+                if not assignment.starts or assignment.vm.spec.autostart_order == turn
+            ]
+    return commands
+
+
+def _starting_orders(state: ClusterState, node: str, age_ms: int, timings: HaTimings) -> list[int]:
+    """Return the start orders of the VMs from `node` that still hold back later VMs."""
+    orders = []
+    for old_disk in state.old_disks.values():
+        vm = state.vms.get(old_disk.vm) if old_disk.node == node else None
+        if vm is None or not vm.failover_ages_ms or vm.power is Power.STOPPED:
+            continue
+        waited_ms = age_ms - vm.failover_ages_ms[-1]
+        is_starting = not vm.settled and vm.report.state is not VmState.FAILED
+        if waited_ms < vm.spec.autostart_delay_seconds * 1000 or (
+            is_starting and waited_ms < timings.start_timeout_ms
+        ):
+            orders.append(vm.spec.autostart_order)
+    return orders
+
+
+def _command(assignment: Assignment, renewal: int) -> RecoverVm | ResolveOperation:
+    vm = assignment.vm
+    if assignment.finishes_migration and vm.moving is not UNSET:
+        return ResolveOperation(id=vm.moving, expired_renewal=renewal)
+    return RecoverVm(
+        uuid=vm.uuid,
+        expect_revision=vm.revision,
+        node=assignment.target,
+        stays_off=(vm.power is not Power.STOPPED and not assignment.starts) or UNSET,
+        expired_renewal=renewal,
+    )

@@ -1,0 +1,55 @@
+"""The waits and limits of the leader's decisions on high availability."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from blixard.model.base import Value
+
+DEFAULT_LEASE_MS = 30_000
+
+
+class HaTimings(Value, frozen=True):
+    """The defaults suit a lease of `DEFAULT_LEASE_MS`.
+
+    Only `margin_ms` matters for safety. The other waits avoid needless failovers.
+
+    :param margin_ms: added to a node's lease and watchdog timeout, for clocks that run at
+        different rates and for the time that a reset takes.
+    :param ask_bmc_ms: the time without a renewal after which the node's BMC is asked.
+    :param new_leader_ms: the time for which a new leader expires no lease, so that the nodes can
+        find the leader and renew.
+    :param outage_ms: a longer time without a leader counts as an outage of the cluster.
+    :param outage_grace_ms: the additional wait after an outage, because links and hosts return at
+        different times.
+    :param shutdown_grace_ms: the additional wait for a host that has shut down in order.
+    :param start_timeout_ms: how long a VM that does not start holds back the VMs after it.
+    :param failovers_max: how often a VM fails over automatically within `failover_window_ms`.
+    """
+
+    margin_ms: int = 5_000
+    ask_bmc_ms: int = 20_000
+    new_leader_ms: int = 10_000
+    outage_ms: int = 20_000
+    outage_grace_ms: int = 120_000
+    shutdown_grace_ms: int = 600_000
+    start_timeout_ms: int = 60_000
+    failovers_max: int = 2
+    failover_window_ms: int = 3_600_000
+
+
+_SCALED = (
+    "margin_ms",
+    "ask_bmc_ms",
+    "new_leader_ms",
+    "outage_ms",
+    "outage_grace_ms",
+    "shutdown_grace_ms",
+)
+
+
+def timings_for_lease(lease_ms: int) -> HaTimings:
+    """Return the default timings, with the waits scaled to a lease of another length."""
+    default = HaTimings()
+    waits = {name: getattr(default, name) * lease_ms // DEFAULT_LEASE_MS for name in _SCALED}
+    return replace(default, **waits)

@@ -1,0 +1,88 @@
+"""Measures how long each node has not renewed its lease. Pure.
+
+Every node keeps these measurements on its own monotonic clock. A node sees a renewal only after the
+renewal was sent, so the measured silence never exceeds the real silence, on any node. A new leader
+can therefore continue with its own measurements. That matters when the failed host was the leader.
+"""
+
+from __future__ import annotations
+
+from blixard.model.base import Value
+from blixard.scheduler.ha.timings import HaTimings
+from blixard.state.cluster import ClusterState
+
+_RENEWALS_AFTER_OUTAGE = 2
+"""The renewals that show that a node is back. The first may have been sent before the outage."""
+
+
+class Sighting(Value, frozen=True):
+    """Since when this node has seen `renewal` as the newest renewal of a lease.
+
+    While `renewal` is less than `back_at`, the lease's node has not returned from an outage.
+    """
+
+    renewal: int
+    since_ms: int
+    back_at: int = 0
+
+
+class LeaseWatch(Value, frozen=True):
+    """One node's measurements at `now_ms`.
+
+    :param sightings: by node name.
+    :param quorum_ms: when this node last knew a leader; None if it has known none yet.
+    :param leader_since_ms: since when this node has been the leader; None if it is not the leader.
+    """
+
+    now_ms: int = 0
+    sightings: dict[str, Sighting] = {}
+    quorum_ms: int | None = None
+    leader_since_ms: int | None = None
+
+    def silence_ms(self, node: str, renewal: int) -> int:
+        """Return how long `renewal` has been the node's newest renewal; 0 if it was not seen."""
+        sighting = self.sightings.get(node)
+        if sighting is None or sighting.renewal != renewal:
+            return 0
+        return self.now_ms - sighting.since_ms
+
+    def is_missing_since_outage(self, node: str) -> bool:
+        """Return whether the node has not returned since an outage of the cluster."""
+        sighting = self.sightings.get(node)
+        return sighting is not None and sighting.renewal < sighting.back_at
+
+
+def observe(
+    watch: LeaseWatch,
+    state: ClusterState,
+    now_ms: int,
+    *,
+    has_leader: bool,
+    is_leader: bool,
+    timings: HaTimings,
+) -> LeaseWatch:
+    """Return the measurements for the current state. Call this at short, regular intervals.
+
+    An outage restarts all measurements. The start of the daemon counts as an outage, and so does a
+    long interval between two calls, because this node cannot know what happened meanwhile.
+
+    :param now_ms: the monotonic time, read after `state` was.
+    """
+    after_outage = watch.quorum_ms is None or now_ms - watch.quorum_ms > timings.outage_ms
+    sightings = {}
+    for node, lease in state.leases.items():
+        old = watch.sightings.get(node)
+        if old is not None and old.renewal == lease.renewal and not after_outage:
+            sightings[node] = old
+            continue
+        back_at = lease.renewal + _RENEWALS_AFTER_OUTAGE if after_outage else old and old.back_at
+        sightings[node] = Sighting(renewal=lease.renewal, since_ms=now_ms, back_at=back_at or 0)
+    leader_since_ms = watch.leader_since_ms
+    if leader_since_ms is None or after_outage:
+        leader_since_ms = now_ms
+    return LeaseWatch(
+        now_ms=now_ms,
+        sightings=sightings,
+        quorum_ms=now_ms if has_leader else watch.quorum_ms,
+        leader_since_ms=leader_since_ms if is_leader else None,
+    )

@@ -1,0 +1,1 @@
+"""Rules for high availability: leases, arming, and the conditions of an automatic failover."""

@@ -1,0 +1,105 @@
+"""Rules for arming and disarming VMs.
+
+The state may call a VM armed only while the guard of the VM's node lists the guest. The node
+therefore lists a guest before it proposes `ArmVms`, and stops listing the guest only after
+`DisarmVms` or `ReleaseLease` has been committed. A VM is armed for one epoch of its run permit, so
+a migration or a failover disarms the VM until its new node arms it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec import UNSET
+from msgspec.structs import replace
+from rpds import HashTrieMap
+
+from blixard.model.errors import Code
+from blixard.model.ha import HaMode, LeaseState
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.ha import ArmVms, DisarmVms, LeaseRecord, ReleaseLease, SetHaArmed
+from blixard.model.replicated.records import VmRecord
+from blixard.state.cluster import ClusterState
+from blixard.state.ha import leases
+from blixard.state.outcome import Refused
+from blixard.state.tables import vms as vm_table
+
+RuleResult = tuple[ClusterState, str]
+
+
+def check_turn(lease: LeaseRecord, turn: int) -> None:
+    """Refuse an arming that the node proposed before its newest disarming."""
+    if lease.turn != turn:
+        raise Refused(Code.CONFLICT, f"node {lease.node} has disarmed VMs concurrently")
+
+
+def arm(state: ClusterState, command: c.Command, body: ArmVms) -> RuleResult:
+    """Arm the listed VMs that the proposer still owns and that still ask for high availability."""
+    lease = leases.require_lease(state, command.proposer)
+    check_turn(lease, body.turn)
+    if lease.state is not LeaseState.ACTIVE:
+        raise Refused(Code.CONFLICT, f"node {lease.node} must renew its lease before it arms VMs")
+    if state.ha_disarmed:
+        raise Refused(Code.CONFLICT, "high availability is disarmed in this cluster")
+    for uuid, epoch in sorted(body.epochs.items()):
+        vm = state.vms.get(uuid)
+        if vm and (vm.node, vm.permit_epoch, vm.spec.ha) == (lease.node, epoch, HaMode.RESTART):
+            state = vm_table.put(state, replace(vm, armed_epoch=epoch))
+    # The node's last renewal may be old. Counting this command as a sign of life gives the guard
+    # the complete time to fence the newly armed guests.
+    return leases.put(state, leases.renewed(lease)), lease.node
+
+
+def disarm(state: ClusterState, command: c.Command, body: DisarmVms) -> RuleResult:
+    """Disarm the listed VMs that the proposer still owns. The command is never refused."""
+    vms = (state.vms.get(uuid) for uuid in body.uuids)
+    state = _disarmed(state, [vm for vm in vms if vm and vm.node == command.proposer])
+    if (lease := state.leases.get(command.proposer)) is not None:
+        state = leases.put(state, replace(lease, turn=lease.turn + 1))
+    return state, command.proposer
+
+
+def release(state: ClusterState, command: c.Command, body: ReleaseLease) -> RuleResult:
+    """Record the orderly stop of the proposer's daemon or host."""
+    lease = state.leases.get(command.proposer)
+    if lease is None:
+        return state, command.proposer
+    leases.check_not_banned(lease)
+    if not body.host_shuts_down:
+        state = _disarmed(state, state.vms_on(lease.node))
+    released = replace(
+        leases.renewed(lease),
+        state=LeaseState.SHUT_DOWN if body.host_shuts_down else LeaseState.RELEASED,
+        renewed_at_ms=command.at_ms,
+        turn=lease.turn + 1,
+    )
+    return leases.put(state, released), lease.node
+
+
+def set_armed(state: ClusterState, command: c.Command, body: SetHaArmed) -> RuleResult:
+    """Arm or disarm the cluster. Failovers stop immediately, and each node then disarms its VMs."""
+    return replace(state, ha_disarmed=not body.armed), "ha"
+
+
+def after_disaster_recovery(state: ClusterState) -> ClusterState:
+    """Return the state without leases or armed VMs, and disarmed if any VM has high availability.
+
+    The recovered state may be older than what the other hosts know. A VM that it calls armed may
+    have been disarmed since, and may still run.
+    """
+    state = replace(_disarmed(state, state.vms.values()), leases=HashTrieMap())
+    in_use = any(vm.spec.ha is HaMode.RESTART for vm in state.vms.values())
+    return replace(state, ha_disarmed=state.ha_disarmed or in_use)
+
+
+def _disarmed(state: ClusterState, vms: Iterable[VmRecord]) -> ClusterState:
+    for vm in sorted((vm for vm in vms if vm.armed_epoch is not UNSET), key=lambda vm: vm.uuid):
+        state = vm_table.put(state, replace(state.vms[vm.uuid], armed_epoch=UNSET))
+    return state
+
+
+def set_armed_audit_fields(
+    before: ClusterState, command: c.Command, body: SetHaArmed
+) -> tuple[str, ...]:
+    """Return the audit fields: the new setting."""
+    return ("armed" if body.armed else "disarmed",)

@@ -1,0 +1,59 @@
+"""The conditions under which an expired lease replaces an operator's confirmation of fencing."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from blixard.model.errors import Code
+from blixard.model.ha import HaMode, LeaseState
+from blixard.model.replicated.records import VmRecord
+from blixard.model.standby import StandbyRecord
+from blixard.state.cluster import ClusterState
+from blixard.state.ha import requirements
+from blixard.state.outcome import Refused
+from blixard.state.tables import vms as vm_table
+
+FAILOVERS_KEPT = 4
+"""How many automatic failovers a VM's record remembers, for the limit on their rate."""
+
+
+def check_fenced(state: ClusterState, vm: VmRecord, expired_renewal: int) -> None:
+    """Check that the VM's guest is fenced, and that the VM may fail over automatically."""
+    check_expired(state, vm.node, expired_renewal)
+    check_armed(vm)
+    check_enabled(state, vm)
+
+
+def check_expired(state: ClusterState, node: str, renewal: int) -> None:
+    """Refuse a failover from a node whose lease has not expired at exactly this renewal."""
+    lease = state.leases.get(node)
+    if lease is None or (lease.state, lease.renewal) != (LeaseState.EXPIRED, renewal):
+        raise Refused(Code.CONFLICT, f"the lease of node {node} has not expired")
+
+
+def check_armed(vm: VmRecord) -> None:
+    """Refuse the failover of a guest that its node has not promised to fence."""
+    if not vm.is_armed:
+        raise Refused(Code.CONFLICT, f"VM {vm.name} is not armed")
+
+
+def check_enabled(state: ClusterState, vm: VmRecord) -> None:
+    """Refuse a failover after an operator has turned high availability off."""
+    if state.ha_disarmed or vm.spec.ha is not HaMode.RESTART:
+        raise Refused(Code.CONFLICT, f"high availability was turned off for VM {vm.name}")
+
+
+def check_max_loss(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -> None:
+    """Refuse a replica that lagged by more than `max_loss` at the node's last renewal."""
+    lease = state.leases.get(vm.node)
+    if lease is None or not requirements.is_within_max_loss(vm, replica, lease.renewed_at_ms):
+        raise Refused(
+            Code.CONFLICT, f"the replica of VM {vm.name} on {replica.node} is older than max_loss"
+        )
+
+
+def with_failover_counted(state: ClusterState, uuid: str) -> ClusterState:
+    """Return the state in which the VM's record lists an automatic failover at this time."""
+    vm = state.vms[uuid]
+    ages = (*(vm.failover_ages_ms or ()), state.age_ms)[-FAILOVERS_KEPT:]
+    return vm_table.put(state, replace(vm, failover_ages_ms=ages))

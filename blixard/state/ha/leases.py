@@ -1,0 +1,135 @@
+"""Rules for the leases of nodes.
+
+The rules read no clock. The leader decides when a lease has ended, and the order of the log decides
+between that expiry and a renewal.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from blixard.model.errors import Code, Reason
+from blixard.model.ha import FencedBy, LeaseState
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.ha import (
+    BanRenewals,
+    ExpireLease,
+    LeaseRecord,
+    LiftBan,
+    RenewLease,
+)
+from blixard.model.replicated.records import VmRecord
+from blixard.state.cluster import ClusterState
+from blixard.state.outcome import Refused
+
+RuleResult = tuple[ClusterState, str]
+
+
+def armed_vms(state: ClusterState, node: str) -> list[VmRecord]:
+    """Return the armed VMs of a node."""
+    return [vm for vm in state.vms_on(node) if vm.is_armed]
+
+
+def put(state: ClusterState, lease: LeaseRecord) -> ClusterState:
+    """Return the state with the lease added or updated."""
+    return replace(state, leases=state.leases.insert(lease.node, lease))
+
+
+def renewed(lease: LeaseRecord) -> LeaseRecord:
+    """Return the lease after a sign of life from its node, which cancels an expiry."""
+    return replace(lease, renewal=lease.renewal + 1, state=LeaseState.ACTIVE)
+
+
+def check_not_banned(lease: LeaseRecord) -> None:
+    """Refuse a sign of life from a node whose power is about to be cut."""
+    if lease.state is LeaseState.BANNED:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"the lease of node {lease.node} has ended, and the leader is powering off the host",
+            reason=Reason.LEASE_BANNED,
+        )
+
+
+def check_newest_renewal(lease: LeaseRecord, renewal: int) -> None:
+    """Refuse a decision that the leader made before the node's newest sign of life."""
+    if lease.renewal != renewal:
+        raise Refused(Code.CONFLICT, f"node {lease.node} has renewed its lease")
+
+
+def check_fences_itself(lease: LeaseRecord) -> None:
+    """Refuse an expiry by time for a node whose guests may still run after its lease."""
+    if not lease.fences_itself:
+        raise Refused(
+            Code.FAILED_PRECONDITION,
+            f"node {lease.node} has no guard with a watchdog, so only its BMC can confirm that its "
+            "guests have stopped",
+        )
+
+
+def require_lease(state: ClusterState, node: str) -> LeaseRecord:
+    """Return the node's lease.
+
+    :raises Refused: CONFLICT if the node has none.
+    """
+    lease = state.leases.get(node)
+    if lease is None:
+        raise Refused(Code.CONFLICT, f"node {node} has no lease")
+    return lease
+
+
+def renew(state: ClusterState, command: c.Command, body: RenewLease) -> RuleResult:
+    """Record a renewal, and the node's current ability to fence itself."""
+    if body.node not in state.nodes or (state.members and body.node not in state.members):
+        raise Refused(Code.NOT_FOUND, f"there is no node {body.node}", field="node")
+    old = state.leases.get(body.node) or LeaseRecord(node=body.node)
+    check_not_banned(old)
+    lease_ms, watchdog_ms = body.lease_ms, body.watchdog_ms
+    shortens = lease_ms < old.lease_ms or 0 < watchdog_ms < old.watchdog_ms
+    if shortens and armed_vms(state, body.node):
+        # The node may never learn that this renewal succeeded, and then keeps its longer deadline.
+        lease_ms = max(lease_ms, old.lease_ms)
+        watchdog_ms = watchdog_ms and max(watchdog_ms, old.watchdog_ms)
+    new = replace(
+        renewed(old),
+        renewed_at_ms=body.sent_at_ms,
+        lease_ms=lease_ms,
+        guard=body.guard,
+        watchdog_ms=watchdog_ms,
+    )
+    return put(state, new), body.node
+
+
+def expire(state: ClusterState, command: c.Command, body: ExpireLease) -> RuleResult:
+    """Record that a node is fenced, unless the node has renewed its lease since the decision."""
+    lease = require_lease(state, body.node)
+    check_newest_renewal(lease, body.renewal)
+    if lease.state is LeaseState.EXPIRED:
+        raise Refused(Code.CONFLICT, f"the lease of node {body.node} has already expired")
+    if body.fenced_by is FencedBy.LEASE:
+        check_fences_itself(lease)
+    return put(state, replace(lease, state=LeaseState.EXPIRED, fenced_by=body.fenced_by)), body.node
+
+
+def ban(state: ClusterState, command: c.Command, body: BanRenewals) -> RuleResult:
+    """Refuse the node's renewals from now on. Repeating the command has no further effect."""
+    lease = require_lease(state, body.node)
+    check_newest_renewal(lease, body.renewal)
+    if state.ha_disarmed or lease.state is LeaseState.EXPIRED or not armed_vms(state, body.node):
+        raise Refused(Code.CONFLICT, f"node {body.node} no longer has to be fenced")
+    return put(state, replace(lease, state=LeaseState.BANNED)), body.node
+
+
+def lift_ban(state: ClusterState, command: c.Command, body: LiftBan) -> RuleResult:
+    """Accept the node's renewals again."""
+    lease = require_lease(state, body.node)
+    check_newest_renewal(lease, body.renewal)
+    if lease.state is not LeaseState.BANNED:
+        raise Refused(Code.CONFLICT, f"the renewals of node {body.node} are not banned")
+    return put(state, replace(lease, state=LeaseState.ACTIVE)), body.node
+
+
+def expire_audit_fields(
+    before: ClusterState, command: c.Command, body: ExpireLease
+) -> tuple[str, ...]:
+    """Return the audit fields: the evidence that the node is fenced."""
+    return (f"fenced_by={body.fenced_by.value}",)

@@ -1,0 +1,85 @@
+"""What a VM needs for high availability: three voters, fencing, and a recent replica."""
+
+from __future__ import annotations
+
+from blixard.model.ha import VOTERS_MIN, HaMode
+from blixard.model.replicated.records import VmRecord
+from blixard.model.standby import StandbyRecord
+from blixard.state.cluster import ClusterState
+
+DISARMED = "high availability is disarmed in this cluster: run 'blixard cluster ha arm'"
+
+
+def quorum_blocker(state: ClusterState) -> str:
+    """Return why the cluster has too few voters for high availability, or ''."""
+    voters = len(state.voters())
+    if voters >= VOTERS_MIN:
+        return ""
+    return (
+        f"high availability needs {VOTERS_MIN} voters, so that a quorum survives the loss of a "
+        f"host, and the cluster has {voters}: add a host or a witness, or promote a node to voter"
+    )
+
+
+def fencing_blocker(state: ClusterState, node: str) -> str:
+    """Return why the guests of a node cannot be fenced, or ''."""
+    lease = state.leases.get(node)
+    if lease is not None and lease.fences_itself:
+        return ""
+    problem, remedy = (
+        ("has no watchdog", "load a watchdog driver such as softdog")
+        if lease is not None and lease.guard
+        else ("runs no guard", "start blixard-guard.service with a watchdog")
+    )
+    return (
+        f"node {node} cannot be fenced, because it {problem}: {remedy} there, or configure a BMC "
+        "that may power off the host"
+    )
+
+
+def loss_ms(vm: VmRecord, replica: StandbyRecord, at_ms: int) -> int:
+    """Return how much of the guest's work up to `at_ms` a complete replica lacks.
+
+    :param at_ms: a time on the clock of the VM's node.
+    """
+    if replica.at_rest and replica.at_rest == vm.rest:
+        return 0
+    return max(at_ms - replica.taken_at_ms, 0)
+
+
+def is_within_max_loss(vm: VmRecord, replica: StandbyRecord, at_ms: int) -> bool:
+    """Return whether a replica is complete, on another node, and recent enough at `at_ms`."""
+    usable = replica.is_whole and replica.node != vm.node
+    return usable and loss_ms(vm, replica, at_ms) <= vm.spec.allowed_loss_seconds * 1000
+
+
+def replica_blocker(vm: VmRecord, at_ms: int) -> str:
+    """Return why no replica may start automatically after a failure at `at_ms`, or ''."""
+    if any(is_within_max_loss(vm, replica, at_ms) for replica in vm.kept_standbys):
+        return ""
+    losses = [
+        loss_ms(vm, replica, at_ms)
+        for replica in vm.kept_standbys
+        if replica.is_whole and replica.node != vm.node
+    ]
+    if not losses:
+        return "the VM has no complete replica on another node"
+    return (
+        f"the newest replica lags by {-(-min(losses) // 1000)} s, which exceeds max_loss "
+        f"({vm.spec.allowed_loss_seconds} s)"
+    )
+
+
+def arming_blocker(state: ClusterState, vm: VmRecord, now_ms: int) -> str:
+    """Return why the VM's node must not keep the VM armed, or '' if the node should arm it.
+
+    An armed guest is frozen when its node loses the quorum. That cost is justified only while the
+    VM can fail over.
+    """
+    if vm.spec.ha is not HaMode.RESTART:
+        return "the VM has no high availability"
+    if vm.deleting:
+        return "the VM is being deleted"
+    if state.ha_disarmed:
+        return DISARMED
+    return quorum_blocker(state) or fencing_blocker(state, vm.node) or replica_blocker(vm, now_ms)
