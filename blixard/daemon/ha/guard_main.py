@@ -1,0 +1,132 @@
+"""Implements the blixard-guard command. See `blixard.guard`.
+
+The guard does not read the settings file, because a mistake in that file would then keep the guard
+from restarting, and the watchdog would reset the host. blixardd passes the settings instead.
+"""
+
+from __future__ import annotations
+
+import argparse
+import fcntl
+import logging
+import os
+import signal
+import sys
+import time
+from pathlib import Path
+
+from blixard.daemon.host import facts as host
+from blixard.daemon.host.systemd import READY, SystemdDescriptorStore, notify
+from blixard.guard.decision import lease_holds
+from blixard.guard.files import GuardFiles, boottime
+from blixard.guard.processes import QemuProcesses
+from blixard.guard.service import CHECK_SECONDS, Guard
+from blixard.guard.watchdog import WatchdogDevice
+
+_log = logging.getLogger(__name__)
+
+STOP_SECONDS = 10.0
+"""How long a stopping guard waits for blixardd to disarm the VMs, or for killed guests to exit."""
+
+_STOP_SIGNALS = {signal.SIGTERM, signal.SIGINT}
+
+
+class _JournalFormatter(logging.Formatter):
+    """Prefixes each line with its syslog priority. See sd-daemon(3)."""
+
+    def format(self, record: logging.LogRecord) -> str:
+        return f"<{4 if record.levelno >= logging.WARNING else 6}>{super().format(record)}"
+
+
+def build_parser() -> argparse.ArgumentParser:
+    """Return the parser for the guard's options."""
+    parser = argparse.ArgumentParser(
+        prog="blixard-guard",
+        description=(
+            "Freeze this host's highly available guests when the node's lease expires, and let the "
+            "watchdog reset the host if that fails."
+        ),
+    )
+    parser.add_argument(
+        "--run-dir",
+        type=Path,
+        default=Path("/run/blixard"),
+        help="the node.run_dir of blixardd (default: %(default)s)",
+    )
+    return parser
+
+
+def main() -> None:
+    """Run until SIGTERM or SIGINT."""
+    run_dir = build_parser().parse_args().run_dir
+    signal.pthread_sigmask(signal.SIG_BLOCK, _STOP_SIGNALS)
+    _configure_logging()
+    _lock_directory(run_dir / "guard")
+    guard = Guard(
+        GuardFiles(run_dir, host.boot_id()),
+        QemuProcesses(),
+        WatchdogDevice(SystemdDescriptorStore("watchdog")),
+        boottime,
+    )
+    guard.check()
+    notify(READY)
+    while signal.sigtimedwait(_STOP_SIGNALS, CHECK_SECONDS) is None:
+        guard.check()
+    notify("STOPPING=1")
+    if _prepare_exit(guard):
+        guard.release_watchdog()
+    elif guard.status.device:
+        _log.warning(
+            "exiting with armed guests: unless the guard starts again within %d s, the watchdog "
+            "resets the host",
+            guard.status.timeout_seconds,
+        )
+
+
+def _prepare_exit(guard: Guard) -> bool:
+    """Try to leave no guest that needs the guard, and return whether that worked.
+
+    A stop and a restart send the same signal, so the guard must assume that it does not return.
+    """
+    guard.request_disarm()
+    guard.check()
+    is_shutdown = not _is_idle(guard) and host.is_shutting_down()
+    limit = boottime() + STOP_SECONDS
+    while True:
+        guard.check()
+        # During a shutdown the VMs stay armed, and libvirt has already given the guests their time.
+        if _is_idle(guard) or (is_shutdown and guard.kill_guests()):
+            return True
+        can_disarm = lease_holds(guard.instructions, boottime())
+        if boottime() >= limit or not (can_disarm or is_shutdown):
+            return False
+        time.sleep(CHECK_SECONDS)
+
+
+def _is_idle(guard: Guard) -> bool:
+    return not (guard.instructions.guarded or guard.status.alive)
+
+
+def _configure_logging() -> None:
+    handler = logging.StreamHandler()
+    if "JOURNAL_STREAM" in os.environ:
+        handler.setFormatter(_JournalFormatter())
+        # Lose log lines rather than wait for a hung journald, which would reset the host.
+        os.set_blocking(sys.stderr.fileno(), False)
+        logging.raiseExceptions = False
+    logging.basicConfig(level=logging.INFO, format="%(message)s", handlers=[handler])
+
+
+def _lock_directory(directory: Path) -> None:
+    """Exit if another guard uses the directory. The lock is held until this process exits."""
+    try:
+        directory.mkdir(mode=0o755, parents=True, exist_ok=True)
+        fcntl.flock(os.open(directory, os.O_RDONLY), fcntl.LOCK_EX | fcntl.LOCK_NB)
+    except BlockingIOError:
+        sys.exit(f"blixard-guard: another guard is already using {directory}")
+    except OSError as error:
+        sys.exit(f"blixard-guard: cannot use {directory}: {error.strerror}")
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,68 @@
+"""Decides which guests to freeze, thaw and kill, and whether to feed the watchdog. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from enum import Enum
+from typing import NamedTuple
+
+from blixard.guard.messages import Instructions
+
+
+class ProcessState(Enum):
+    """Whether a guest's process can execute guest code."""
+
+    RUNNING = "running"
+    STOPPED = "stopped"
+
+
+class Decision(NamedTuple):
+    """The guard's next actions. The sets contain the UUIDs of guests.
+
+    `frozen` is the guard's only state, and is passed to the next call of `decide`.
+    """
+
+    freeze: frozenset[str]
+    thaw: frozenset[str]
+    kill: frozenset[str]
+    feed: bool
+    frozen: frozenset[str]
+
+
+def lease_holds(instructions: Instructions, now: float) -> bool:
+    """Return whether the guarded guests may run."""
+    return now < instructions.deadline
+
+
+def forbidden_guests(instructions: Instructions, now: float) -> frozenset[str]:
+    """Return the guests that must not run now."""
+    if lease_holds(instructions, now):
+        return instructions.lost
+    return instructions.lost | instructions.guarded
+
+
+def may_feed(instructions: Instructions, running: frozenset[str], now: float) -> bool:
+    """Return whether the host may stay up. `running` contains the forbidden guests that run."""
+    return lease_holds(instructions, now) or not running
+
+
+def decide(
+    instructions: Instructions,
+    processes: Mapping[str, ProcessState],
+    frozen: frozenset[str],
+    now: float,
+) -> Decision:
+    """Return the guard's next actions.
+
+    :param processes: the state of each forbidden guest that has a process, by UUID.
+    :param frozen: `Decision.frozen` of the previous call.
+    """
+    forbidden = forbidden_guests(instructions, now)
+    running = frozenset(uuid for uuid in forbidden if processes.get(uuid) is ProcessState.RUNNING)
+    return Decision(
+        freeze=running,
+        thaw=frozen - forbidden,
+        kill=instructions.lost.intersection(processes),
+        feed=may_feed(instructions, running, now),
+        frozen=forbidden,
+    )

@@ -1,0 +1,62 @@
+"""Reads and writes the files through which blixardd and the guard communicate.
+
+::
+
+    <run>/guard/instructions    written by blixardd; read by the guard and by libvirt's hook
+    <run>/guard/status          written by the guard; read by blixardd and by `blixard doctor`
+
+Unlike a connection, the files outlive a restart of either program.
+"""
+
+from __future__ import annotations
+
+import time
+from pathlib import Path
+
+from blixard.guard import messages
+from blixard.guard.messages import Instructions, Status
+
+
+def boottime() -> float:
+    """Return the time on the clock of leases, which also advances while the host is suspended."""
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+class GuardFiles:
+    """The two files of one node. Calls block only for microseconds, on an in-memory file system."""
+
+    def __init__(self, run_dir: Path, boot_id: str) -> None:
+        self._directory = run_dir / "guard"
+        self._boot_id = boot_id
+
+    def read_instructions(self) -> Instructions:
+        """Return the instructions.
+
+        :raises OSError: FileNotFoundError if blixardd has not written any.
+        :raises ValueError: if the file is malformed.
+        """
+        text = (self._directory / "instructions").read_text(encoding="utf-8")
+        return messages.decode_instructions(text, self._boot_id)
+
+    def write_instructions(self, instructions: Instructions) -> None:
+        """Replace the instructions atomically. Raises OSError."""
+        self._write("instructions", messages.encode_instructions(instructions, self._boot_id))
+
+    def read_status(self) -> Status | None:
+        """Return the guard's last status during this boot, or None if there is no readable one."""
+        try:
+            text = (self._directory / "status").read_text(encoding="utf-8")
+            return messages.decode_status(text, self._boot_id)
+        except (OSError, ValueError):
+            return None
+
+    def write_status(self, status: Status) -> None:
+        """Replace the status atomically. Raises OSError."""
+        self._write("status", messages.encode_status(status, self._boot_id))
+
+    def _write(self, name: str, text: str) -> None:
+        self._directory.mkdir(mode=0o755, parents=True, exist_ok=True)
+        new = self._directory / f".{name}.new"
+        new.write_text(text, encoding="utf-8")
+        new.chmod(0o644)
+        new.replace(self._directory / name)

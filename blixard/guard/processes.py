@@ -1,0 +1,109 @@
+"""Finds and signals the QEMU processes of guests, without libvirt. Source: proc(5).
+
+The processes are searched anew each time, which also finds a guest that was started by hand.
+"""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Collection, Iterator
+from contextlib import suppress
+from pathlib import Path
+from typing import NamedTuple
+
+from blixard.guard.decision import ProcessState
+
+_PROC = Path("/proc")
+_QEMU_NAMES = (b"qemu", b"kvm")
+_STOPPED = frozenset((b"T", b"t"))
+_EXITED = frozenset((b"Z", b"X"))
+_UNINTERRUPTIBLE = b"D"
+
+
+class GuestProcess(NamedTuple):
+    """A QEMU process. The PID and the start time together are unique during a boot."""
+
+    uuid: str
+    pid: int
+    start_time: int
+    state: ProcessState
+
+
+class _Stat(NamedTuple):
+    name: bytes
+    state: bytes
+    start_time: int
+
+
+class QemuProcesses:
+    """The guests' processes on this host."""
+
+    def find(self, uuids: Collection[str]) -> list[GuestProcess]:
+        """Return the processes of the given guests.
+
+        :raises OSError: if a process exists but cannot be examined.
+        """
+        found = []
+        for pid in _numeric_entries(_PROC):
+            with suppress(FileNotFoundError, ProcessLookupError):  # the process has just exited
+                stat = _read_stat(_PROC / str(pid))
+                # Check the name first: reading the command line of a hung process can block.
+                if stat.name.startswith(_QEMU_NAMES) and (uuid := _guest_uuid(pid)) in uuids:
+                    found.append(GuestProcess(uuid, pid, stat.start_time, _process_state(pid)))
+        return found
+
+    def send(self, process: GuestProcess, signal_number: signal.Signals) -> None:
+        """Signal the process, unless it has exited. Raises OSError."""
+        with suppress(FileNotFoundError, ProcessLookupError):
+            pidfd = os.pidfd_open(process.pid)
+            try:
+                # The PID may have been reused since `find`. A pidfd stays bound to one process, so
+                # a check after opening the pidfd leaves no race.
+                if _read_stat(_PROC / str(process.pid)).start_time == process.start_time:
+                    signal.pidfd_send_signal(pidfd, signal_number)
+            finally:
+                os.close(pidfd)
+
+
+def combined_state(thread_states: Collection[bytes]) -> ProcessState:
+    """Return the state of a process, given the state letters of its threads.
+
+    A thread that waits for a disk stops only after that wait. Once another thread has stopped, the
+    kernel does not let the waiting thread return to user space, so a slow disk resets no host.
+    """
+    live = set(thread_states) - _EXITED
+    if live & _STOPPED:
+        live.discard(_UNINTERRUPTIBLE)
+    return ProcessState.STOPPED if live <= _STOPPED else ProcessState.RUNNING
+
+
+def _process_state(pid: int) -> ProcessState:
+    tasks = _PROC / str(pid) / "task"
+    states = []
+    for thread in _numeric_entries(tasks):
+        with suppress(FileNotFoundError, ProcessLookupError):
+            states.append(_read_stat(tasks / str(thread)).state)
+    return combined_state(states)
+
+
+def _numeric_entries(directory: Path) -> Iterator[int]:
+    return (int(entry.name) for entry in directory.iterdir() if entry.name.isdigit())
+
+
+def _read_stat(directory: Path) -> _Stat:
+    # The second field is the program's name in parentheses and may contain any character.
+    head, _, tail = (directory / "stat").read_bytes().rpartition(b")")
+    fields = tail.split()
+    if not fields:
+        raise ProcessLookupError
+    return _Stat(head.partition(b"(")[2], fields[0], int(fields[19]))
+
+
+def _guest_uuid(pid: int) -> str:
+    """Return the value of QEMU's option ``-uuid``, or ''."""
+    arguments = (_PROC / str(pid) / "cmdline").read_bytes().split(b"\0")
+    try:
+        return arguments[arguments.index(b"-uuid") + 1].decode("ascii", "replace")
+    except (ValueError, IndexError):
+        return ""
