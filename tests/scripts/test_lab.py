@@ -34,6 +34,7 @@ def run(script: str, *words: str) -> subprocess.CompletedProcess[str]:
         (["up", "node1"], "up does not accept the argument node1"),
         (["--name", "../x", "up"], "--name ../x: expected lower-case letters"),
         (["kill"], "kill requires a host"),
+        (["install"], "install requires a package"),
         (["heal", "--one-way"], "--one-way applies only to cut"),
         (["status", "--hosts", "3"], "--hosts, --rate and --release apply only to up"),
         (

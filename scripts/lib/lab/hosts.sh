@@ -1,8 +1,6 @@
 # shellcheck shell=bash
 # The hosts of a lab. A host's writes go to hosts/NAME/disk, on top of the layers, and persist until `down`.
 
-readonly UNITS=(blixardd.service) # enabled on every host that is not bare
-
 # container_name_of HOST: prints the container name, which also names the host's cgroups and veth link.
 container_name_of() {
     echo "lab$(lab_number)-$1"
@@ -115,10 +113,20 @@ install_code() {
     if [ "$(state_of "$1")" = running ]; then
         in_host "$1" systemctl daemon-reload
         in_host "$1" systemctl try-reload-or-restart libvirtd # rescans its hooks
-        in_host "$1" systemctl restart --no-block "${UNITS[@]}"
+        in_host "$1" systemctl restart --no-block blixard-guard blixardd
     fi
     # Write the marker last, so that an interrupted update is repeated.
     echo "${wanted##*/}" >"$root/opt/blixard/code"
+}
+
+# install_extra_packages HOST: installs EXTRA_PACKAGES. This machine downloads them, because a host cannot.
+install_extra_packages() {
+    local release
+    release=$(release_of "$1")
+    make_layer debs "$release"
+    cp -aT "$(layer debs "$release")" "$(root_of "$1")/var/tmp/debs"
+    in_host "$1" env DEBIAN_FRONTEND=noninteractive sh -c \
+        'find /var/tmp/debs -name "*.deb" -exec dpkg --install --skip-same-version {} + >/dev/null && rm -r /var/tmp/debs'
 }
 
 # boot_host HOST: returns immediately. Use await_host to wait for the boot.

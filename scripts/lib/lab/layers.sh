@@ -7,6 +7,7 @@
 #   wheels  Blixard's dependencies, as wheels.tar
 #   python  /opt: the virtual environment with those wheels
 #   code    Blixard itself, from this checkout, installed as the README says; copied into each host
+#   debs    the packages in $EXTRA_PACKAGES with the dependencies that base lacks, for `scripts/lab install`
 #
 # A host uses bare, base, or python on top of base. python only adds files, so the layers can be combined either
 # by overlayfs or by copying.
@@ -49,6 +50,12 @@ key_of_code() {
     basename "$(layer python "$1")"
     declare -f fill_code
     find blixard packaging pyproject.toml -name __pycache__ -prune -o -type f -print0 | LC_ALL=C sort -z | xargs -0 sha256sum
+}
+
+key_of_debs() {
+    basename "$(layer base "$1")"
+    declare -f fill_debs
+    echo "${EXTRA_PACKAGES[@]}"
 }
 
 # make_layer KIND RELEASE: builds the layer if it is missing. Takes a lock, because two labs may need the same
@@ -155,16 +162,28 @@ fill_python() {
     run_in_base "$2" "$binds" "${pip[@]}" install --target /opt/build hatchling
 }
 
+fill_debs() {
+    local apt=(apt-get -qq -y -o Debug::NoLocking=1 -o Dir::Cache=/mnt/cache -o Dir::State::Lists=/mnt/lists
+        -o Dir::Etc::SourceList=/mnt/etc/apt/sources.list -o Dir::Etc::SourceParts=/mnt/etc/apt/sources.list.d)
+    mkdir -p "$1"/{etc/apt/{sources.list.d,trusted.gpg.d},lists/partial,cache/archives/partial}
+    if [ "$2" != "$(host_release)" ] && ! is_debian; then echo "deb $(debian_archive) $2 main" >"$1/etc/apt/sources.list"; fi
+    if [ "$2" = "$(host_release)" ]; then use_host_sources "$1" "$2"; else use_debian_sources "$1" "$2"; fi
+    run_in_base "$2" "/mnt $1" "${apt[@]}" update
+    run_in_base "$2" "/mnt $1" "${apt[@]}" --no-install-recommends --download-only install "${EXTRA_PACKAGES[@]}"
+    find "$1/cache/archives" -name '*.deb' -exec mv -t "$1" {} +
+    rm -r "$1"/{etc,lists,cache}
+}
+
 fill_code() {
     local binds
     binds="/opt $(layer python "$2")/opt"$'\n'"/srv $PWD"$'\n'"/mnt $1"
     mkdir -p "$1"/{usr/bin,etc/systemd/system/multi-user.target.wants}
     run_in_base "$2" "$binds" env PYTHONPATH=/opt/build /opt/blixard/bin/pip --disable-pip-version-check -q \
         install --no-deps --no-index --no-build-isolation --root /mnt /srv
-    ln -s /opt/blixard/bin/blixard /opt/blixard/bin/blixardd "$1/usr/bin/"
-    install -m 644 packaging/systemd/blixardd.service "$1/etc/systemd/system/"
+    ln -s /opt/blixard/bin/blixard{,d,-guard} "$1/usr/bin/"
+    install -m 644 packaging/systemd/{blixardd,blixard-guard}.service "$1/etc/systemd/system/"
     install -D packaging/libvirt/hooks/qemu.d/blixard "$1/etc/libvirt/hooks/qemu.d/blixard"
-    ln -s ../blixardd.service "$1/etc/systemd/system/multi-user.target.wants/"
+    ln -s ../{blixardd,blixard-guard}.service "$1/etc/systemd/system/multi-user.target.wants/"
 }
 
 # accelerator RELEASE: prints kvm or tcg, as probed from a system of that release. The probe takes seconds where
