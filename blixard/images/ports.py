@@ -18,9 +18,9 @@ class FetchOrder(Value, frozen=True):
     :param is_confirmed: two nodes have verified that the manifest belongs to `sha256`. Chunks that
         match the manifest are then sufficient proof, and the complete file need not be hashed.
     :param others: nodes that fetch the image at the same time and serve the parts that they have.
-    :param near: the nodes in `holders` and `others` that are close on the network. If `near` is not
-        empty, the nearby nodes fetch each part of the image from a distant node only once, and then
-        share the part among themselves.
+    :param near: the nodes in `holders` and `others` that are in this node's region.
+    :param distant: all nodes in other regions, including nodes that may start fetching later. The
+        nodes of a region fetch each part of the image from another region only once.
     :param max_bytes_per_second: the bandwidth limit for this transfer, or None for no limit.
     """
 
@@ -31,6 +31,7 @@ class FetchOrder(Value, frozen=True):
     is_confirmed: bool = False
     others: tuple[str, ...] = ()
     near: tuple[str, ...] = ()
+    distant: tuple[str, ...] = ()
     priority: Priority = Priority.PREFETCH
     max_bytes_per_second: int | None = None
 

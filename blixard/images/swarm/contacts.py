@@ -4,11 +4,17 @@ from __future__ import annotations
 
 import heapq
 import itertools
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
+from hashlib import blake2s
+
+from blixard.images.ports import FetchOrder
+from blixard.images.swarm.regions import SUPPLIER_SECONDS, importers
 
 HOLDER_LINKS_MAX = 4
 OTHER_LINKS_MAX = 12
 """The maximum number of simultaneous links to nodes that are also fetching the image."""
+DISTANT_HOLDER_LINKS_MAX = 2
+DISTANT_OTHER_LINKS_MAX = 4
 KNOWN_NODES_MAX = 10_000
 PROBLEMS_MAX = 10
 FIRST_PAUSE_SECONDS = 0.25
@@ -27,54 +33,99 @@ class Contact:
         self.problem = ""
 
 
+class _Group:
+    """Nodes that share a limit on the number of simultaneous links."""
+
+    __slots__ = ("links", "links_max", "queue")
+
+    def __init__(self, links_max: int) -> None:
+        self.links = 0
+        self.links_max = links_max
+        self.queue: list[tuple[float, int, str]] = []  # a heap, by the time of the next attempt
+
+
 class Contacts:
     """The candidate sources of an image and their connection state.
 
     :param holders: the nodes that have the complete image.
     :param others: the nodes that are also fetching the image, most preferred first.
+    :param distant: the nodes in other regions.
+    :param distant_from: the time before which those nodes are not dialled. A node that does not
+        need them yet leaves their limited capacity to the nodes that do.
     """
 
-    def __init__(self, holders: Iterable[str], others: Iterable[str]) -> None:
+    def __init__(
+        self,
+        holders: Iterable[str],
+        others: Iterable[str],
+        distant: Container[str] = (),
+        *,
+        distant_from: float = 0.0,
+    ) -> None:
         self.tried: dict[str, Contact] = {}
         self._sequence = itertools.count()
-        # Heaps ordered by the time of the next attempt. A sorted list is already a valid heap.
-        self._holders = [(0.0, next(self._sequence), node) for node in holders]
-        self._others = [(0.0, next(self._sequence), node) for node in others]
-        self._is_holder = {node: True for _, _, node in self._holders}
-        self._is_holder |= {node: False for _, _, node in self._others}
-        # The active connections to nodes with the complete image (True) and to other nodes (False).
-        self._link_counts = {True: 0, False: 0}
+        self._distant = distant
+        self._distant_from = distant_from
+        # By whether the nodes are holders and whether they are distant. Distant nodes have their
+        # own limits, so that they never take the place of a nearby node that answers late.
+        self._groups = {
+            (True, False): _Group(HOLDER_LINKS_MAX),
+            (False, False): _Group(OTHER_LINKS_MAX),
+            (True, True): _Group(DISTANT_HOLDER_LINKS_MAX),
+            (False, True): _Group(DISTANT_OTHER_LINKS_MAX),
+        }
+        self._group_of: dict[str, _Group] = {}
+        for is_holder, nodes in ((True, holders), (False, others)):
+            for node in nodes:
+                self._enqueue_new(node, is_holder=is_holder)
+
+    @classmethod
+    def from_order(cls, node: str, order: FetchOrder, now: float) -> Contacts:
+        """Return the sources that `node` starts with."""
+        distant = frozenset(order.distant)
+        importing = importers(node, order) if distant else [node]
+
+        def rank(peer: str) -> tuple[bool, bytes]:
+            # Importers must see each other's claims. Each node prefers different distant nodes,
+            # which spreads the links over a region.
+            spread = blake2s(f"{node}/{peer}".encode()).digest() if peer in distant else b""
+            return peer not in importing, spread
+
+        return cls(
+            sorted((peer for peer in order.holders if peer != node), key=rank),
+            sorted((peer for peer in order.others if peer != node), key=rank),
+            distant,
+            distant_from=0.0 if node in importing else now + SUPPLIER_SECONDS,
+        )
+
+    def _enqueue_new(self, node: str, *, is_holder: bool) -> None:
+        group = self._group_of[node] = self._groups[is_holder, node in self._distant]
+        due = self._distant_from if node in self._distant else 0.0
+        heapq.heappush(group.queue, (due, next(self._sequence), node))
 
     def add(self, node: str) -> None:
         """Add a node that is also fetching the image.
 
         If the node is already known and is waiting for a retry, the retry becomes due immediately.
         """
-        if node not in self._is_holder:
-            if len(self._is_holder) < KNOWN_NODES_MAX:
-                self._is_holder[node] = False
-                heapq.heappush(self._others, (0.0, next(self._sequence), node))
+        if node not in self._group_of:
+            if len(self._group_of) < KNOWN_NODES_MAX:
+                self._enqueue_new(node, is_holder=False)
             return
-        contact, queue = self.tried.get(node), self._queue(node)
+        contact, queue = self.tried.get(node), self._group_of[node].queue
         if contact is not None and not contact.is_connected and not contact.banned:
             queue[:] = [entry for entry in queue if entry[2] != node]
             heapq.heapify(queue)
             heapq.heappush(queue, (0.0, next(self._sequence), node))
 
-    def _queue(self, node: str) -> list[tuple[float, int, str]]:
-        return self._holders if self._is_holder[node] else self._others
-
     def take_due(self, now: float) -> list[str]:
         """Return the nodes to dial now, and count them as connected."""
         chosen: list[str] = []
-        for queue, is_holder, max_links in (
-            (self._holders, True, HOLDER_LINKS_MAX),
-            (self._others, False, OTHER_LINKS_MAX),
-        ):
-            while queue and queue[0][0] <= now and self._link_counts[is_holder] < max_links:
-                _, _, node = heapq.heappop(queue)
+        for group in self._groups.values():
+            while group.queue and group.queue[0][0] <= now and group.links < group.links_max:
+                _, _, node = heapq.heappop(group.queue)
                 self.tried.setdefault(node, Contact()).is_connected = True
-                self._link_counts[is_holder] += 1
+                group.links += 1
                 chosen.append(node)
         return chosen
 
@@ -85,15 +136,15 @@ class Contacts:
 
     def record_failure(self, node: str, problem: str, now: float) -> None:
         """Record a failed or ended connection, and schedule a retry with exponential backoff."""
-        contact, is_holder = self.tried[node], self._is_holder[node]
+        contact, group = self.tried[node], self._group_of[node]
         doublings = min(contact.failures, 32)  # 2**1024 would overflow a float
         pause = min(LONGEST_PAUSE_SECONDS, FIRST_PAUSE_SECONDS * 2**doublings)
         contact.failures += 1
         contact.problem = problem
         contact.is_connected = False
-        self._link_counts[is_holder] -= 1
+        group.links -= 1
         if not contact.banned:
-            heapq.heappush(self._queue(node), (now + pause, next(self._sequence), node))
+            heapq.heappush(group.queue, (now + pause, next(self._sequence), node))
 
     def ban(self, node: str, problem: str) -> None:
         """Never fetch from this node again during the transfer."""
@@ -103,7 +154,7 @@ class Contacts:
     @property
     def is_exhausted(self) -> bool:
         """Whether no node is connected and none is left to try."""
-        return not self._holders and not self._others and not any(self._link_counts.values())
+        return not any(group.queue or group.links for group in self._groups.values())
 
     def problems(self) -> str:
         """Return the problems of the first `PROBLEMS_MAX` failed nodes, for an error message."""

@@ -23,9 +23,10 @@ from blixard.images.swarm.contacts import Contacts
 from blixard.images.swarm.intake import PieceReceiver
 from blixard.images.swarm.manifest_exchange import InvalidPeerDataError, receive_manifest
 from blixard.images.swarm.neighbour import NeighbourLink
-from blixard.images.swarm.pieces import own_share, piece_set
+from blixard.images.swarm.pieces import piece_set
 from blixard.images.swarm.planner import RequestPlanner
 from blixard.images.swarm.progress import ProgressTracker
+from blixard.images.swarm.regions import RegionPlan, locality_of
 from blixard.images.swarm.shared import SharedImage
 from blixard.images.swarm.token_bucket import TokenBucket
 from blixard.model.errors import BlixardError, Code
@@ -68,10 +69,8 @@ class ImageFetch:
         self._dial = dial
         self._progress = ProgressTracker(order, node)
         self._changed = threading.Condition()  # guards the fields below and the planner
-        self._contacts = Contacts(
-            [peer for peer in order.holders if peer != node],
-            [peer for peer in order.others if peer != node],
-        )
+        self._distant = frozenset(order.distant)
+        self._contacts = Contacts.from_order(node, order, time.monotonic())
         self._state: _FetchState | None = None
         self._links: dict[str, Link] = {}
         self._neighbours: dict[str, NeighbourLink] = {}
@@ -239,8 +238,12 @@ class ImageFetch:
                 self._progress.record_link(node, link.carrier)
             state = self._handshake(node, link)
             with self._changed:
-                is_distant = bool(self.order.near) and node not in self.order.near
-                state.planner.join(node, time.monotonic(), is_distant=is_distant)
+                state.planner.join(
+                    node,
+                    time.monotonic(),
+                    is_distant=node in self._distant,
+                    is_holder=node in self.order.holders,
+                )
                 neighbour = self._neighbours[node] = NeighbourLink(link, state.intake.shared)
             self._receive_loop(state, node, neighbour)
             problem = self._contacts.tried[node].problem or "the peer closed the connection"
@@ -270,7 +273,8 @@ class ImageFetch:
 
     def _handshake(self, node: str, link: Link) -> _FetchState:
         """Send `Begin` and `PatchBases`, and receive the manifest if it is still needed."""
-        holders = self.order.holders
+        is_distant = node in self._distant
+        holders = [peer for peer in self.order.holders if (peer in self._distant) == is_distant]
         if node not in holders:
             self.wait_shared(MANIFEST_SECONDS)
         with self._manifest_lock:
@@ -279,13 +283,22 @@ class ImageFetch:
             digest = self.order.manifest_digest
             kinds = (HashKind.from_digest(digest),) if digest else tuple(HashKind)
             begin = m.Begin(
-                state is None, self.order.priority, holder_index, max(1, len(holders)), kinds
+                state is None,
+                self.order.priority,
+                holder_index,
+                max(1, len(holders)),
+                kinds,
+                locality_of(node, self.order),
             )
             link.send(m.encode(begin))
             if state is None:
                 state = self._open(self._receive_manifest(node, link))
         decoder = state.intake.patch_decoder
-        prefers_patches = self.order.max_bytes_per_second is not None or decoder.is_used
+        prefers_patches = (
+            self.order.max_bytes_per_second is not None
+            or decoder.is_used
+            or (is_distant and bool(decoder.bases))
+        )
         with suppress(LinkBrokenError):  # still read the peer's `Refuse` and `Readers` messages
             link.send(
                 m.encode(m.PatchBases(decoder.bases, prefers_patches, decoder.zlib_fingerprint))
@@ -319,12 +332,15 @@ class ImageFetch:
         rate_limit = TokenBucket(
             None if max_rate is None else max_rate / intake.shared.pieces.piece_bytes, now
         )
+        has_bases = bool(intake.patch_decoder.bases)
         planner = RequestPlanner(
             intake.missing(),
             salt=zlib.crc32(self._node.encode()),
             rate_limit=rate_limit,
-            own_share=own_share(self._node, self.order, intake.shared.pieces.count),
-            probe_first=bool(intake.patch_decoder.bases),
+            region=RegionPlan.from_order(
+                self._node, self.order, intake.shared.pieces.count, has_bases=has_bases
+            ),
+            probe_first=has_bases,
         )
         state = _FetchState(intake, planner)
         with self._changed:
@@ -347,11 +363,14 @@ class ImageFetch:
             match m.decode_from_server(frame[0]):
                 case m.PieceData(news=news) | m.Patches(news=news) as message:
                     self._store_chunks(state, node, message, frame[1])
-                case m.HavePieces(news, partly):
-                    if partly:
-                        neighbour.wants_updates = True
-                        with self._changed:
-                            state.planner.mark_super_seeding(node)
+                case m.HavePieces(news, partly, claimed):
+                    neighbour.wants_updates |= partly
+                    with self._changed:
+                        if partly:
+                            state.planner.mark_super_seeding(node, time.monotonic())
+                        if claimed:
+                            pieces = piece_set(claimed, state.intake.shared.pieces.count)
+                            state.planner.region.record_claims(pieces, time.monotonic())
                 case m.Refuse() as refusal:
                     raise LinkBrokenError(refusal.printable_reason)
                 case m.Readers(nodes):
@@ -419,3 +438,5 @@ class ImageFetch:
             neighbour.link.close()
         else:
             neighbour.request(requests)
+        if pieces and node in self._distant:
+            state.intake.shared.claim(pieces)

@@ -11,6 +11,7 @@ is a delta against a base image that both sides have.
 
 from __future__ import annotations
 
+from enum import IntEnum
 from typing import Annotated, NamedTuple
 
 import msgspec
@@ -27,6 +28,14 @@ REASON_CHARACTERS_MAX = 300
 """The maximum number of characters of a peer's refusal that are shown."""
 
 
+class Locality(IntEnum):
+    """The location of the fetching side, relative to the serving side."""
+
+    NEARBY = 0  # in the same region
+    DISTANT = 1  # in another region, where it divides the work with other nodes
+    DISTANT_ALONE = 2  # in another region, where no other node takes part
+
+
 class Message(msgspec.Struct, frozen=True, array_like=True, gc=False):
     """The base of all messages."""
 
@@ -39,6 +48,7 @@ class Begin(Message, tag=0, frozen=True):
         length of that list. The index lets each holder start with different pieces.
     :param kinds: the accepted kinds of manifest. Older versions, which support only SHA-256,
         neither send nor read this field.
+    :param locality: where the fetching side is. Older versions ignore this field.
     """
 
     manifest: bool
@@ -46,6 +56,7 @@ class Begin(Message, tag=0, frozen=True):
     place: Annotated[int, msgspec.Meta(ge=0)] = 0
     places: Annotated[int, msgspec.Meta(ge=1)] = 1
     kinds: Annotated[tuple[HashKind, ...], msgspec.Meta(min_length=1)] = (HashKind.SHA256,)
+    locality: Locality = Locality.NEARBY
 
 
 class ManifestPart(Message, tag=1, frozen=True):
@@ -95,10 +106,13 @@ class HavePieces(Message, tag=5, frozen=True):
 
     :param partly: the sender is super-seeding: it announces only some of its pieces, and announces
         more as the fetching side reports received pieces in `RequestPieces`.
+    :param claimed: the pieces that the sender has requested from another region; see
+        `blixard.images.swarm.regions`. Older versions ignore this field.
     """
 
     pieces: tuple[int, ...]
     partly: bool = False
+    claimed: tuple[int, ...] = ()
 
 
 class PatchBases(Message, tag=7, frozen=True):

@@ -117,7 +117,7 @@ class PatchEncoder:
     def _open_base(self) -> None:
         """Open a base image that the reader has, and check whether recompression can be used."""
         self._base, self._reader_bases = self._find_base(self._reader_bases), ()
-        if self._base is not None and self._can_recompress and self._shared.is_super_seeded:
+        if self._base is not None and self._can_recompress and self._shared.is_complete:
             clusters = find_clusters(self._shared.fileno(), self._shared.manifest.size_bytes)
             if clusters is not None and clusters.can_recompress():
                 self._clusters = clusters

@@ -13,7 +13,6 @@ from collections.abc import Iterable
 
 from blixard.dataplane.channel.ports import MAX_BODY_BYTES
 from blixard.images.formats.manifest import Manifest
-from blixard.images.ports import FetchOrder
 
 TARGET_PIECE_COUNT = 2048
 """The piece size grows if an image has more pieces than this.
@@ -70,12 +69,3 @@ def piece_set(pieces: Iterable[int], count: int) -> int:
 def first_piece(pieces: int) -> int:
     """Return the first piece of a non-empty set."""
     return (pieces & -pieces).bit_length() - 1
-
-
-def own_share(node: str, order: FetchOrder, count: int) -> int:
-    """Return the pieces that `node` fetches from distant nodes. Nearby nodes fetch the rest.
-
-    :param count: the total number of pieces.
-    """
-    nearby_fetchers = sorted(({*order.near} & {*order.others}) | {node})
-    return piece_set(range(nearby_fetchers.index(node), count, len(nearby_fetchers)), count)

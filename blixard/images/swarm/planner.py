@@ -7,13 +7,14 @@ to only one node, which then passes the piece on.
 Each neighbour has as many outstanding requests as it can serve in `AHEAD_SECONDS`, so a faster
 neighbour gets more requests. The rarest pieces come first, because the fewest nodes can relay them.
 When no unrequested piece is left, overdue pieces are also requested from another neighbour, and the
-first answer is used.
+first answer is used. `blixard.images.swarm.regions` limits the requests to other regions.
 """
 
 from __future__ import annotations
 
 from blixard.images.swarm.pieces import first_piece
 from blixard.images.swarm.rarity import RarityCounter
+from blixard.images.swarm.regions import RegionPlan
 from blixard.images.swarm.token_bucket import TokenBucket
 
 AHEAD_SECONDS = 0.5
@@ -37,11 +38,11 @@ FIRST_PIECE_SECONDS = 5.0
 """The time allowed for a neighbour's first piece."""
 INITIAL_LATENCY_SECONDS = 1.0
 """The initial estimate of the latency from requesting a piece to receiving it."""
-NEARBY_SECONDS = 2.0
-"""How long to rely on nearby neighbours that deliver nothing.
+DISTANT_AHEAD_SECONDS = 2.0
+"""The amount of work, in seconds, to keep outstanding at all distant neighbours together.
 
-After this time, this node requests any missing piece from distant neighbours, not only its own
-share of the pieces.
+Those neighbours share one link. If that link is very slow, many simultaneous requests would divide
+it until every neighbour seems stalled.
 """
 SPREAD_PIECES = 256
 """Each node picks at random within a window of this many pieces.
@@ -57,6 +58,7 @@ class NeighbourState:
     __slots__ = (
         "available_pieces",
         "is_distant",
+        "is_holder",
         "is_super_seeding",
         "is_unresponsive",
         "last_delivery_at",
@@ -64,8 +66,9 @@ class NeighbourState:
         "requested_at",
     )
 
-    def __init__(self, now: float, *, is_distant: bool) -> None:
+    def __init__(self, now: float, *, is_distant: bool, is_holder: bool) -> None:
         self.is_distant = is_distant
+        self.is_holder = is_holder
         self.is_super_seeding = False
         self.available_pieces = 0
         self.requested_at: dict[int, float] = {}  # piece -> time of the request
@@ -90,8 +93,7 @@ class RequestPlanner:
     :param missing: the set of pieces to fetch.
     :param salt: a random seed that differs by node, so that nodes request different pieces.
     :param rate_limit: the rate limit over all neighbours.
-    :param own_share: the pieces that this node fetches from distant nodes while nearby nodes fetch
-        the rest.
+    :param region: decides which pieces may be fetched from other regions.
     :param probe_first: request only one piece from a neighbour at first. The neighbour measures the
         link with that piece before it decides whether to send the others as patches.
     """
@@ -102,12 +104,11 @@ class RequestPlanner:
         *,
         salt: int = 0,
         rate_limit: TokenBucket | None = None,
-        own_share: int = -1,
+        region: RegionPlan | None = None,
         probe_first: bool = False,
     ) -> None:
-        self._own_share = own_share
+        self.region = region or RegionPlan()
         self._probe_first = probe_first
-        self._nearby_at = 0.0  # when a nearby neighbour last delivered a piece
         self._rate_limit = rate_limit or TokenBucket(None, 0.0)
         self.missing = missing
         self.neighbours: dict[str, NeighbourState] = {}
@@ -115,17 +116,18 @@ class RequestPlanner:
         self._stalled = 0  # pieces requested only from unresponsive neighbours
         self._rarity = RarityCounter()
         self._salt = salt
-        self._latency_seconds = INITIAL_LATENCY_SECONDS
+        # The usual latency of nearby neighbours (False) and of distant neighbours (True).
+        self._latency_seconds = dict.fromkeys((False, True), INITIAL_LATENCY_SECONDS)
 
-    def join(self, node: str, now: float, *, is_distant: bool = False) -> None:
+    def join(
+        self, node: str, now: float, *, is_distant: bool = False, is_holder: bool = False
+    ) -> None:
         """Add a neighbour. Its pieces are reported later through `record_offer`.
 
-        :param is_distant: whether the neighbour is far away on the network. This node and the nodes
-            near it each fetch only a share of the pieces from such a neighbour.
+        :param is_distant: whether the neighbour is in another region.
+        :param is_holder: whether the neighbour has the complete image.
         """
-        if not self.neighbours:
-            self._nearby_at = now
-        self.neighbours[node] = NeighbourState(now, is_distant=is_distant)
+        self.neighbours[node] = NeighbourState(now, is_distant=is_distant, is_holder=is_holder)
 
     def leave(self, node: str) -> None:
         """Remove a neighbour. Its outstanding pieces can be requested from others."""
@@ -151,6 +153,8 @@ class RequestPlanner:
         if retry_overdue:
             self._mark_unresponsive(now)
         free_slots = self._window(neighbour) - len(neighbour.requested_at)
+        if neighbour.is_distant:
+            free_slots = min(free_slots, self._free_distant_slots())
         if (allowed := self._rate_limit.available(now)) is not None:
             free_slots = min(free_slots, allowed)
         if free_slots <= 0:
@@ -158,13 +162,10 @@ class RequestPlanner:
         if not neighbour.requested_at and not neighbour.is_unresponsive:
             neighbour.last_delivery_at = now
         wanted = neighbour.available_pieces & self.missing
-        is_left_to_others = neighbour.is_distant and not neighbour.is_super_seeding
-        if is_left_to_others and now - self._nearby_at < NEARBY_SECONDS:
-            wanted &= self._own_share
+        if neighbour.is_distant:
+            wanted = self._allowed_from_distant(neighbour, wanted, now)
         if unrequested := wanted & ~self._requested:
-            chosen = self._choose(
-                unrequested, free_slots, 1 if neighbour.is_super_seeding else SPREAD_PIECES
-            )
+            chosen = self._choose_unrequested(neighbour, unrequested, free_slots)
         elif stalled := 0 if neighbour.is_unresponsive else wanted & self._stalled:
             chosen = self._choose(stalled, free_slots, 1)
         else:
@@ -199,7 +200,7 @@ class RequestPlanner:
         """Record a completed piece; return the other neighbours that it was requested from."""
         neighbour = self.neighbours[node]
         if not neighbour.is_distant:
-            self._nearby_at = now
+            self.region.record_nearby_delivery(node, now)
         self._update_rate(neighbour, neighbour.requested_at.pop(piece, None), now)
         if neighbour.is_unresponsive:
             neighbour.is_unresponsive = False
@@ -216,13 +217,12 @@ class RequestPlanner:
             del self.neighbours[name].requested_at[piece]
         return others
 
-    def mark_super_seeding(self, node: str) -> None:
-        """Record that a neighbour is super-seeding.
-
-        Such a neighbour offers each piece to only one node, so `own_share` does not restrict the
-        requests to it.
-        """
-        self.neighbours[node].is_super_seeding = True
+    def mark_super_seeding(self, node: str, now: float) -> None:
+        """Record that a neighbour is super-seeding, and therefore has the complete image."""
+        neighbour = self.neighbours[node]
+        neighbour.is_super_seeding = neighbour.is_holder = True
+        if not neighbour.is_distant:
+            self.region.record_nearby_holder(node, now)
 
     @property
     def has_source(self) -> bool:
@@ -238,6 +238,47 @@ class RequestPlanner:
         """
         neighbour = self.neighbours[node]
         return neighbour.last_delivery_at if neighbour.requested_at else None
+
+    def _responsive(self, *, is_distant: bool) -> list[NeighbourState]:
+        return [
+            neighbour
+            for neighbour in self.neighbours.values()
+            if neighbour.is_distant == is_distant and not neighbour.is_unresponsive
+        ]
+
+    def _free_distant_slots(self) -> int:
+        """Return how many more pieces may be requested from all distant neighbours together."""
+        distant = self._responsive(is_distant=True)
+        window = 2 + int(sum(neighbour.rate for neighbour in distant) * DISTANT_AHEAD_SECONDS)
+        return window - sum(len(neighbour.requested_at) for neighbour in distant)
+
+    def _allowed_from_distant(self, neighbour: NeighbourState, wanted: int, now: float) -> int:
+        """Return the pieces of `wanted` that this node's region neither has nor is fetching."""
+        sources = self._responsive(is_distant=True)
+        if self.region.prefers_holders and (holders := [s for s in sources if s.is_holder]):
+            if not neighbour.is_holder:
+                return 0
+            sources = holders
+        allowed = self.region.allowed(self.missing, now, self._latency_seconds[True])
+        for nearby in self._responsive(is_distant=False):
+            allowed &= ~nearby.available_pieces
+        own = allowed & self.region.own_share & ~self._requested
+        if not neighbour.is_super_seeding and any(own & s.available_pieces for s in sources):
+            allowed = own
+        return wanted & allowed
+
+    def _choose_unrequested(
+        self, neighbour: NeighbourState, unrequested: int, free_slots: int
+    ) -> list[int]:
+        if neighbour.is_super_seeding:
+            return self._choose(unrequested, free_slots, 1)
+        if not neighbour.is_distant:
+            return self._choose(unrequested, free_slots, SPREAD_PIECES)
+        if own := unrequested & self.region.own_share:
+            return self._choose(own, free_slots, SPREAD_PIECES)
+        # Several nodes may take over another node's share at once. Choosing from the entire image
+        # makes it unlikely that two of them choose the same piece before they see the claims.
+        return self._choose(unrequested, free_slots, unrequested.bit_length())
 
     def _choose(self, unrequested: int, free_slots: int, spread: int) -> list[int]:
         """Choose the rarest pieces, roughly in order so the file can be hashed as it arrives."""
@@ -260,14 +301,17 @@ class RequestPlanner:
 
     def _overdue(self, neighbour: NeighbourState, wanted: int, now: float) -> list[int]:
         """Return the oldest piece that is overdue at another neighbour, or an empty list."""
-        timeout = max(OVERDUE_SECONDS_MIN, OVERDUE_FACTOR * self._latency_seconds)
+        timeouts = {
+            is_distant: max(OVERDUE_SECONDS_MIN, OVERDUE_FACTOR * latency)
+            for is_distant, latency in self._latency_seconds.items()
+        }
         overdue = [
             (requested_at, piece)
             for other in self.neighbours.values()
             if other is not neighbour
             for piece, requested_at in other.requested_at.items()
             if wanted >> piece & 1
-            and now - requested_at > timeout
+            and now - requested_at > timeouts[other.is_distant]
             and piece not in neighbour.requested_at
         ]
         return [min(overdue)[1]] if overdue else []
@@ -278,7 +322,8 @@ class RequestPlanner:
         neighbour.last_delivery_at = now
         neighbour.rate += (1 / since_last - neighbour.rate) * min(0.2, since_last)
         if asked_at is not None:
-            self._latency_seconds += (now - asked_at - self._latency_seconds) * 0.1
+            usual = self._latency_seconds[neighbour.is_distant]
+            self._latency_seconds[neighbour.is_distant] += (now - asked_at - usual) * 0.1
 
     def _mark_unresponsive(self, now: float) -> None:
         """Mark unresponsive neighbours, so that their pieces can be requested from others."""

@@ -45,6 +45,8 @@ class ReaderSession:
         self._patch_encoder = patch_encoder
         self._announced_count = 0
         self._introduced_count = 0
+        self._claim_count = 0
+        self._is_distant = False
         self._requests: deque[tuple[int, int]] = deque()
         self._urgent_requests: deque[tuple[int, int]] = deque()
         self._changed = threading.Condition()
@@ -56,9 +58,8 @@ class ReaderSession:
         :raises LinkBrokenError: if the link breaks.
         """
         self._rank = priority_rank(begin.priority)
-        if not self._shared.join(
-            self._reader, self._link.peer, begin.place, begin.places, self._wake
-        ):
+        self._is_distant = begin.locality is not m.Locality.NEARBY
+        if not self._shared.join(self._reader, self._link.peer, begin, self._wake):
             self._announce_readers()
             return send_refusal(
                 self._link, "the peer is already serving its maximum number of nodes"
@@ -106,13 +107,11 @@ class ReaderSession:
     def _send_loop(self) -> None:
         buffer = memoryview(bytearray(self._shared.pieces.piece_bytes))
         try:
-            self._link.send(
-                m.encode(
-                    m.HavePieces(self._take_announcements(), partly=self._shared.is_super_seeded)
-                )
-            )
+            partly = self._shared.is_super_seeded(self._reader)
+            self._link.send(m.encode(m.HavePieces(self._take_announcements(), partly=partly)))
             while not self._ended:
                 self._announce_readers()
+                self._announce_claims()
                 request, announcements = self._next_request(), self._take_announcements()
                 if request is not None:
                     self._send_piece(*request, announcements, buffer)
@@ -131,6 +130,13 @@ class ReaderSession:
             self._introduced_count += len(nodes)
             if others := tuple(node for node in nodes if node != self._link.peer):
                 self._link.send(m.encode(m.Readers(others)))
+
+    def _announce_claims(self) -> None:
+        """Tell a reader in this region which pieces this node is fetching from other regions."""
+        if not self._is_distant and (claimed := self._shared.claimed_since(self._claim_count)):
+            self._claim_count += len(claimed)
+            if pending := tuple(piece for piece in claimed if not self._shared.has(piece)):
+                self._link.send(m.encode(m.HavePieces((), claimed=pending)))
 
     def _take_announcements(self) -> tuple[int, ...]:
         announcements = self._shared.pieces_to_announce(self._reader, self._announced_count)

@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterable
 
 from blixard.images.formats.bitmap import Bitmap
 from blixard.images.formats.manifest import Manifest
+from blixard.images.swarm.messages import Begin, Locality
 from blixard.images.swarm.offers import SuperSeeder
 from blixard.images.swarm.pieces import PieceLayout
 
@@ -20,6 +21,12 @@ READERS_MAX = 24
 """The maximum number of simultaneous readers per image. Refused nodes fetch from other readers."""
 ANNOUNCED_PIECES_MAX = 10_000
 """The maximum number of pieces announced in one message."""
+SUPER_SEEDED = (Locality.NEARBY, Locality.DISTANT_ALONE)
+"""The groups of readers that a complete image is super-seeded to.
+
+The groups are separate, because nearby readers do not fetch pieces back from other regions. The
+remaining readers see all pieces, and divide them among the nodes of their region.
+"""
 
 
 class SharedImage:
@@ -34,13 +41,16 @@ class SharedImage:
 
     def __init__(self, manifest: Manifest, fd: int, *, is_complete: bool) -> None:
         self.manifest = manifest
+        self.is_complete = is_complete
         self.pieces = PieceLayout(manifest)
         self._present = Bitmap.full(self.pieces.count) if is_complete else Bitmap(self.pieces.count)
         self._arrived: list[int] = []  # pieces in order of arrival; append-only
+        self._claimed: list[int] = []  # pieces requested from other regions; append-only
         self._announced = 0
         self._nodes: list[str] = []  # every node that has asked for the image, in order
         self._wakeups: dict[str, Callable[[], None]] = {}
-        self._super_seeder = SuperSeeder(self.pieces.count) if is_complete else None
+        self._groups: dict[Locality, SuperSeeder] = {}
+        self._super_seeders: dict[str, SuperSeeder] = {}  # by reader
         self._lock = threading.Lock()
         self._references = 1
         self._fd = os.dup(fd)
@@ -58,15 +68,23 @@ class SharedImage:
         """
         return tuple(self._arrived[known_count : known_count + ANNOUNCED_PIECES_MAX])
 
+    def claim(self, pieces: Iterable[int]) -> None:
+        """Record that this node has requested these pieces from another region."""
+        self._claimed.extend(pieces)
+
+    def claimed_since(self, known_count: int) -> list[int]:
+        """Return the pieces that were claimed after the first ``known_count`` claims."""
+        return self._claimed[known_count : known_count + ANNOUNCED_PIECES_MAX]
+
     def has(self, piece: int) -> bool:
         """Return whether a piece is complete on this node."""
         return piece in self._present
 
     def announce(self) -> None:
-        """Wake the serving threads if pieces have arrived. Call this a few times per second."""
-        if self._announced == len(self._arrived):
+        """Wake the serving threads if there is news. Call this a few times per second."""
+        if self._announced == (count := len(self._arrived) + len(self._claimed)):
             return
-        self._announced = len(self._arrived)
+        self._announced = count
         with self._lock:
             wakeups = list(self._wakeups.values())
         for wake in wakeups:
@@ -76,14 +94,13 @@ class SharedImage:
         """Return the nodes that asked for the image after the first ``known_count`` nodes."""
         return tuple(self._nodes[known_count:])
 
-    def join(
-        self, reader: str, node: str, holder_index: int, holder_count: int, wake: Callable[[], None]
-    ) -> bool:
+    def join(self, reader: str, node: str, begin: Begin, wake: Callable[[], None]) -> bool:
         """Add a reader. Return False if the image already has too many readers.
 
         The other readers are told about `node` even if it is refused.
 
         :param reader: a name that is unique among the readers.
+        :param begin: the reader's first message.
         :param wake: called when there may be new pieces to announce.
         """
         with self._lock:
@@ -92,40 +109,42 @@ class SharedImage:
             if len(self._wakeups) >= READERS_MAX:
                 return False
             self._wakeups[reader] = wake
-            if self._super_seeder is not None:
-                self._super_seeder.join(
-                    reader, time.monotonic(), holder_index=holder_index, holder_count=holder_count
+            if self.is_complete and begin.locality in SUPER_SEEDED:
+                group = self._groups.setdefault(begin.locality, SuperSeeder(self.pieces.count))
+                group.join(
+                    reader, time.monotonic(), holder_index=begin.place, holder_count=begin.places
                 )
+                self._super_seeders[reader] = group
             return True
 
     def leave(self, reader: str) -> None:
         """Remove a reader."""
         with self._lock:
             del self._wakeups[reader]
-            if self._super_seeder is not None:
-                self._super_seeder.leave(reader)
+            if (super_seeder := self._super_seeders.pop(reader, None)) is not None:
+                super_seeder.leave(reader)
 
-    @property
-    def is_super_seeded(self) -> bool:
-        """Whether the image is super-seeded, so that readers see only the offered pieces."""
-        return self._super_seeder is not None
+    def is_super_seeded(self, reader: str) -> bool:
+        """Return whether a reader sees only the pieces that are offered to it."""
+        return reader in self._super_seeders
 
     def record_received(self, reader: str, received: int) -> None:
         """Record the set of pieces that a reader reports having received."""
-        if self._super_seeder is None:
-            return
-        with self._lock:
-            self._super_seeder.record_received(reader, received, time.monotonic())
+        if (super_seeder := self._super_seeders.get(reader)) is not None:
+            with self._lock:
+                super_seeder.record_received(reader, received, time.monotonic())
 
     def pieces_to_announce(self, reader: str, known_count: int) -> tuple[int, ...]:
         """Return the pieces to announce to a reader now.
 
         :param known_count: the number of pieces already announced to this reader.
         """
-        if self._super_seeder is None:
-            return self.arrived_since(known_count)
-        with self._lock:
-            return tuple(self._super_seeder.next_offers(reader, time.monotonic()))
+        if (super_seeder := self._super_seeders.get(reader)) is not None:
+            with self._lock:
+                return tuple(super_seeder.next_offers(reader, time.monotonic()))
+        if self.is_complete:
+            return tuple(range(known_count, self.pieces.count)[:ANNOUNCED_PIECES_MAX])
+        return self.arrived_since(known_count)
 
     def read(self, piece: int, chunks: int, buffer: memoryview) -> int:
         """Read chunks of a piece consecutively into `buffer`; return the number of bytes.

@@ -182,6 +182,9 @@ def build_fetch_request(
         is_confirmed=is_confirmed(records, manifest),
         others=tuple(others),
         near=tuple(peer for peer in (*sources, *others) if is_same_region(state, node, peer)),
+        distant=tuple(
+            sorted(peer for peer in state.nodes if not is_same_region(state, node, peer))
+        ),
         priority=priority,
     )
 

@@ -13,12 +13,16 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
+from msgspec.structs import replace
+
 from blixard.images.ports import FetchOrder
 from blixard.images.swarm.contacts import Contacts
+from blixard.images.swarm.messages import Locality
 from blixard.images.swarm.offers import SuperSeeder
-from blixard.images.swarm.pieces import own_share, piece_set
+from blixard.images.swarm.pieces import piece_set
 from blixard.images.swarm.planner import RequestPlanner
-from blixard.images.swarm.shared import READERS_MAX
+from blixard.images.swarm.regions import RegionPlan, locality_of
+from blixard.images.swarm.shared import READERS_MAX, SUPER_SEEDED
 
 DELAY_SECONDS = 0.001
 ANNOUNCE_SECONDS = 0.2
@@ -40,6 +44,7 @@ class Traits:
     joins_at: float = 0.0
     dies_at: float = float("inf")
     region: int = 0
+    is_older: bool = False  # runs a version that super-seeds all readers and sends no claims
     lies: bool = False  # announces all pieces, and sends corrupt data
     stalls_at: float = float("inf")  # sends nothing from then on
     freezes_at: float = float("inf")  # does nothing from then on, but keeps its connections
@@ -66,6 +71,7 @@ class Channel:
     in_flight: int = 0
     is_open: bool = True
     announcement_due: bool = False
+    offers: SuperSeeder | None = None  # the server's, if it super-seeds this reader
 
 
 class Node:
@@ -79,8 +85,9 @@ class Node:
         self.done_at = 0.0 if is_seed else float("inf")
         self.sent = 0
         self.received = 0
-        self.arrived: list[int] = []
-        self.offers = SuperSeeder(world.count) if is_seed else None
+        self.arrived: list[int] = list(range(world.count)) if is_seed else []
+        self.offers = {group: SuperSeeder(world.count) for group in SUPER_SEEDED}
+        self.order = FetchOrder(sha256="", size_bytes=0, holders=())
         self.planner = RequestPlanner(0 if is_seed else (1 << world.count) - 1, salt=hash_of(name))
         self.contacts = Contacts((), ())
         self.serves: dict[str, Channel] = {}
@@ -123,6 +130,8 @@ class World:
         self.count = count
         self.now = 0.0
         self.crossings = 0  # pieces that went from one region to another
+        self.region_link_rate = float("inf")  # of the one link that all regions share
+        self._region_link_free_at = 0.0
         self.nodes: dict[str, Node] = {}
         self.random = random.Random(seed)
         self._events: list[tuple[float, int, Callable[..., None], tuple[object, ...]]] = []
@@ -141,17 +150,22 @@ class World:
             node = self.nodes[name]
             peers = self.random.sample(others, min(len(others), INITIAL_PEERS))
             peers = [peer for peer in peers if peer != name]
-            node.contacts = Contacts(holders, peers)
-            near = [peer for peer in self.nodes if self.is_near(node, self.nodes[peer])]
-            order = FetchOrder(
+            near = [
+                peer for peer in self.nodes if peer != name and self.is_near(node, self.nodes[peer])
+            ]
+            order = node.order = FetchOrder(
                 sha256="",
                 size_bytes=0,
                 holders=tuple(holders),
                 others=tuple(others),
                 near=tuple(near),
+                distant=tuple(sorted(self.nodes.keys() - {name, *near})),
             )
-            own = own_share(name, order, self.count)
-            node.planner = RequestPlanner((1 << self.count) - 1, salt=hash_of(name), own_share=own)
+            node.contacts = Contacts.from_order(
+                name, replace(order, others=tuple(peers)), node.traits.joins_at
+            )
+            region = RegionPlan.from_order(name, order, self.count)
+            node.planner = RequestPlanner((1 << self.count) - 1, salt=hash_of(name), region=region)
             self.at(node.traits.joins_at, self._tick, node)
         self.left = len([name for name in others if self.nodes[name].traits.can_finish])
         while self._events and self.left and self.now < until:
@@ -194,11 +208,16 @@ class World:
             node.contacts.record_failure(server.name, "it serves enough others", self.now)
             return
         channel = node.sources[server.name] = server.serves[node.name] = Channel(server, node)
-        node.planner.join(server.name, self.now, is_distant=not self.is_near(node, server))
-        if server.offers is not None:
-            node.planner.mark_super_seeding(server.name)
-            server.offers.join(node.name, self.now)
-        elif not node.is_seed:
+        is_distant = not self.is_near(node, server)
+        node.planner.join(server.name, self.now, is_distant=is_distant, is_holder=server.is_seed)
+        locality = (
+            Locality.NEARBY if server.traits.is_older else locality_of(server.name, node.order)
+        )
+        if server.is_seed and (offers := server.offers.get(locality)) is not None:
+            channel.offers = offers
+            node.planner.mark_super_seeding(server.name, self.now)
+            channel.offers.join(node.name, self.now)
+        elif not server.is_seed:
             server.contacts.add(node.name)
         self._announce(channel)
 
@@ -210,8 +229,8 @@ class World:
         del channel.reader.sources[channel.server.name], channel.server.serves[channel.reader.name]
         channel.reader.planner.leave(channel.server.name)
         channel.reader.contacts.record_failure(channel.server.name, problem, self.now)
-        if channel.server.offers is not None:
-            channel.server.offers.leave(channel.reader.name)
+        if channel.offers is not None:
+            channel.offers.leave(channel.reader.name)
 
     def _request_more(self, channel: Channel, *, again: bool = False) -> None:
         reader, server = channel.reader, channel.server
@@ -219,11 +238,19 @@ class World:
             return
         requested = reader.planner.next_requests(server.name, self.now, retry_overdue=again)
         received_pieces = (
-            reader.arrived[channel.acknowledged :] if server.offers is not None else []
+            reader.arrived[channel.acknowledged :] if channel.offers is not None else []
         )
         channel.acknowledged += len(received_pieces)
         if requested or received_pieces:
             self.at(self.now + DELAY_SECONDS, self._on_request, channel, requested, received_pieces)
+
+        if requested and not self.is_near(reader, server) and not reader.traits.is_older:
+            for other in reader.serves.values():
+                if self.is_near(reader, other.reader):
+                    self.at(self.now + ANNOUNCE_SECONDS, self._on_claims, other.reader, requested)
+
+    def _on_claims(self, node: Node, pieces: list[int]) -> None:
+        node.planner.region.record_claims(piece_set(pieces, self.count), self.now)
 
     def _arrive(self, channel: Channel, piece: int) -> None:
         reader, server = channel.reader, channel.server
@@ -269,8 +296,8 @@ class World:
         if not channel.is_open:
             return
         channel.queue.extend(requested)
-        if channel.server.offers is not None:
-            channel.server.offers.record_received(
+        if channel.offers is not None:
+            channel.offers.record_received(
                 channel.reader.name, piece_set(received_pieces, self.count), self.now
             )
             self._schedule_announcement(channel)
@@ -288,15 +315,15 @@ class World:
         channel.announcement_due = False
         if channel.is_open and channel.server.is_up and (pieces := self._new_pieces(channel)):
             self.at(self.now + DELAY_SECONDS, self._on_announcement, channel, pieces)
-        elif channel.is_open and channel.server.offers is not None:
+        elif channel.is_open and channel.offers is not None:
             self._schedule_announcement(channel)
 
     def _new_pieces(self, channel: Channel) -> list[int]:
         server = channel.server
         if server.traits.lies:
             pieces = [] if channel.announced else list(range(self.count))
-        elif server.offers is not None:
-            return server.offers.next_offers(channel.reader.name, self.now)
+        elif channel.offers is not None:
+            return channel.offers.next_offers(channel.reader.name, self.now)
         else:
             pieces = server.arrived[channel.announced :]
         channel.announced += len(pieces)
@@ -332,14 +359,23 @@ class World:
         channel.in_flight += 1
         server.is_sending = True
         sent_at = self.now + 1 / server.traits.up
+        self.at(sent_at, self._sent, server)
+        pieces = self._new_pieces(channel)
+        if self.is_near(server, channel.reader) or self.region_link_rate == float("inf"):
+            self._receive(channel, piece, pieces, sent_at)
+        else:
+            crossed_at = max(self._region_link_free_at, self.now) + 1 / self.region_link_rate
+            self._region_link_free_at = crossed_at
+            self.at(crossed_at, self._receive, channel, piece, pieces, sent_at)
+
+    def _receive(self, channel: Channel, piece: int, announced: list[int], sent_at: float) -> None:
         reader = channel.reader
         reader.down_free_at = max(
             sent_at, max(reader.down_free_at, self.now) + 1 / reader.traits.down
         )
-        self.at(sent_at, self._sent, server)
         self.at(reader.down_free_at + DELAY_SECONDS, self._arrive, channel, piece)
-        if pieces := self._new_pieces(channel):
-            self.at(reader.down_free_at + DELAY_SECONDS, self._on_announcement, channel, pieces)
+        if announced:
+            self.at(reader.down_free_at + DELAY_SECONDS, self._on_announcement, channel, announced)
 
     def _sent(self, server: Node) -> None:
         server.is_sending = False

@@ -212,15 +212,6 @@ def test_urgent_traffic_goes_first_without_starving_the_rest() -> None:
     assert gate.delay_seconds(prefetch, 5.0, 5.0 + DELAY_SECONDS_MAX) == 0
 
 
-def test_distant_peers_are_first_asked_only_for_the_own_share() -> None:
-    planner = RequestPlanner(0b11, own_share=0b01)
-    planner.join("far", 0.0, is_distant=True)
-    planner.record_offer("far", 0b11)
-    assert planner.next_requests("far", 0.0) == [0]
-    assert planner.next_requests("far", 1.0) == []
-    assert planner.next_requests("far", 10.0) == [1], "no nearby peer supplied the piece"
-
-
 def test_unused_tokens_are_refunded() -> None:
     bucket = TokenBucket(10.0, 0.0)
     bucket.take(3)

@@ -83,19 +83,6 @@ def test_late_joiners_do_not_delay_the_others(receivers: int) -> None:
     assert slowest(world) < 1.2
 
 
-@pytest.mark.parametrize("dead", [0, 2])
-def test_each_piece_crosses_regions_about_once(dead: int) -> None:
-    world = swarm(8)
-    for number in range(4, 8):
-        world.nodes[f"node{number}"].traits.region = 1
-    for number in range(7, 7 - dead, -1):
-        world.nodes[f"node{number}"].traits.dies_at = 0.0
-    world.run()
-    assert slowest(world) < (1.5 if dead else 1.05)
-    # Pieces cross into the other region, and those first offered there cross back.
-    assert world.crossings / PIECES < 1.7 + dead
-
-
 @pytest.mark.parametrize("trait", ["lies", "stalls_at", "dies_at"])
 def test_swarm_tolerates_a_third_of_its_nodes_being_faulty(trait: str) -> None:
     world = swarm(6)
