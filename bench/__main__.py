@@ -47,6 +47,7 @@ BENCHMARKS: Mapping[str, str] = {
     "raft_failover": "bench.consensus.leader_failover",
     "raft_log": "bench.consensus.log_storage",
     "raft_scale": "bench.consensus.scale",
+    "regions": "bench.images.regions",
     "released": "bench.services.cpu_regression",
     "rpc": "bench.transport.rpc",
     "start": "bench.images.time_to_boot",

@@ -96,7 +96,7 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = tuple(CASES))
             progress(f"{name}: {other} {baseline:.3f}, {copies:.3f} copies from the origin")
             results |= {f"{name}_{other}": baseline, f"{name}_{other}_copies_from_origin": copies}
     return Report(
-        name="fanout", runs=1, versions=_versions(), results=results, targets=tuple(targets)
+        name="fanout", runs=1, versions=baseline_versions(), results=results, targets=tuple(targets)
     )
 
 
@@ -108,22 +108,24 @@ def _measure(side: Distributor, case: Case, size: int) -> tuple[float, float]:
     with scratch_directory() as root, hosts(mbits) as nets:
         file = root / "origin" / "file"
         file.parent.mkdir()
-        _write_random_file(file, size)
+        write_random_file(file, size)
         if case.fault:
             outcome = sides.blixard(nets, root, file, delays, fault=case.fault, after=ideal / 4)
         else:
             outcome = side(nets, root, file, delays)
-    return max(outcome.seconds) / ideal, outcome.origin_bytes / size
+    return max(outcome.seconds) / ideal, outcome.sent_bytes / size
 
 
-def _write_random_file(file: Path, size: int) -> None:
+def write_random_file(file: Path, size: int) -> None:
+    """Write a file that cannot be compressed, and sync it."""
     with Path("/dev/urandom").open("rb") as source, file.open("wb") as target:
         for _ in range(size // MB):
             target.write(source.read(MB))
     subprocess.run(["sync", file], check=True)
 
 
-def _versions() -> dict[str, str]:
+def baseline_versions() -> dict[str, str]:
+    """Return the versions of the BitTorrent programs."""
     try:
         libtorrent = version("libtorrent")
     except PackageNotFoundError:

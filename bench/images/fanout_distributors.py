@@ -16,7 +16,7 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import Literal
 
-from bench.images.network_namespaces import NetHost
+from bench.images.network_namespaces import NetHost, Regions
 from bench.images.torrents import make_torrent
 from bench.report import CannotMeasure
 from blixard.aiokit.tasks import spawn
@@ -37,13 +37,15 @@ Command = Callable[[Path, Path, Path], list[str]]
 
 @dataclass(frozen=True)
 class Outcome:
-    """The seconds that each receiver took, and the bytes that the origin sent.
+    """The seconds that each receiver took, and the bytes that were sent.
+
+    `sent_bytes` counts the origin's link, or the link between the regions if there are two.
 
     A receiver on a slower link, which is always the last receiver, is not waited for.
     """
 
     seconds: tuple[float, ...]
-    origin_bytes: int
+    sent_bytes: int
 
 
 class NamespacedHost(MoverHost):
@@ -80,13 +82,14 @@ def blixard(
     *,
     fault: Fault = "",
     after: float = 0.0,
+    regions: Regions | None = None,
 ) -> Outcome:
     """Distribute with image movers, using mutual TLS, verification and sync to disk.
 
     :param fault: the fault injected into the last receiver after `after` seconds. That receiver is
         not waited for.
     """
-    return asyncio.run(_blixard(nets, root, file, delays, fault, after))
+    return asyncio.run(_blixard(nets, root, file, delays, fault, after, regions))
 
 
 async def _blixard(
@@ -96,6 +99,7 @@ async def _blixard(
     delays: Sequence[float],
     fault: Fault,
     after: float,
+    regions: Regions | None,
 ) -> Outcome:
     known: dict[str, MoverHost] = {}
     nodes = [NamespacedHost(root, number, known, net) for number, net in enumerate(nets, 1)]
@@ -111,10 +115,12 @@ async def _blixard(
         # Movers lower their priority in favor of guests. Undo that, because the other programs do
         # not.
         os.setpriority(os.PRIO_PGRP, 0, os.nice(0))
-        before = origin.net.sent_bytes()
+        sent_bytes = origin.net.sent_bytes if regions is None else regions.crossed_bytes
+        far = {node.peer.name for node in nodes if regions and node.net in regions.far}
+        before = sent_bytes()
         fetching = [
             spawn(
-                _time_fetch(node, image, origin, receivers, delay),
+                _time_fetch(node, image, origin, receivers, delay, far),
                 name="fetch",
                 on_failure=lambda _: None,  # gather reports the failure
             )
@@ -128,7 +134,7 @@ async def _blixard(
         seconds = await waiting
         for slow in fetching[counted:]:
             slow.cancel()
-        return Outcome(tuple(seconds), origin.net.sent_bytes() - before)
+        return Outcome(tuple(seconds), sent_bytes() - before)
     except BlixardError as error:
         raise CannotMeasure(str(error)) from error
     finally:
@@ -143,14 +149,19 @@ async def _time_fetch(
     origin: MoverHost,
     receivers: Sequence[MoverHost],
     delay: float,
+    far: set[str],
 ) -> float:
     await asyncio.sleep(delay)
+    peers = [peer.peer.name for peer in (origin, *receivers) if peer is not node]
+    near = tuple(peer for peer in peers if (peer in far) == (node.peer.name in far))
     order = FetchOrder(
         sha256=image.sha256,
         size_bytes=image.size_bytes,
         manifest_digest=image.manifest_digest,
         holders=(origin.peer.name,),
         others=tuple(receiver.peer.name for receiver in receivers),
+        near=near,
+        distant=tuple(peer for peer in peers if peer not in near),
     )
     begun = time.monotonic()
     async for _ in node.mover.fetch(order):
@@ -163,7 +174,14 @@ def _receiver_count(nets: Sequence[NetHost]) -> int:
     return sum(net.mbit == nets[0].mbit for net in nets[1:])
 
 
-def libtorrent(nets: Sequence[NetHost], root: Path, file: Path, delays: Sequence[float]) -> Outcome:
+def libtorrent(
+    nets: Sequence[NetHost],
+    root: Path,
+    file: Path,
+    delays: Sequence[float],
+    *,
+    regions: Regions | None = None,
+) -> Outcome:
     """Distribute with libtorrent's defaults."""
     if find_spec("libtorrent") is None:
         raise CannotMeasure("libtorrent is not installed")
@@ -178,7 +196,7 @@ def libtorrent(nets: Sequence[NetHost], root: Path, file: Path, delays: Sequence
             str(done),
         ]
 
-    return _torrent(nets, root, file, delays, command)
+    return _torrent(nets, root, file, delays, command, regions)
 
 
 def aria2(nets: Sequence[NetHost], root: Path, file: Path, delays: Sequence[float]) -> Outcome:
@@ -206,6 +224,7 @@ def _torrent(
     file: Path,
     delays: Sequence[float],
     command: Command,
+    regions: Regions | None = None,
 ) -> Outcome:
     torrent = root / "file.torrent"
     torrent.write_bytes(make_torrent(file, f"http://{nets[0].address}:8000/announce"))
@@ -221,9 +240,10 @@ def _torrent(
         ]
         with _background_process(commands[0]):
             _wait_for_file(marks[0])  # the seeder has verified its file
-            before = nets[0].sent_bytes()
+            sent_bytes = nets[0].sent_bytes if regions is None else regions.crossed_bytes
+            before = sent_bytes()
             seconds = _time_commands(commands[1:], marks[1:], delays, _receiver_count(nets))
-            return Outcome(seconds, nets[0].sent_bytes() - before)
+            return Outcome(seconds, sent_bytes() - before)
 
 
 def http(nets: Sequence[NetHost], root: Path, file: Path, delays: Sequence[float]) -> Outcome:

@@ -1,11 +1,13 @@
 """Simulates hosts behind one switch, each with a given bandwidth in both directions.
 
-The hosts are network namespaces joined by a bridge. Both ends of each link are shaped.
+The hosts are network namespaces joined by a bridge. Both ends of each link are shaped. Two
+regions are two bridges, joined by another shaped link.
 """
 
 from __future__ import annotations
 
 import ctypes
+import json
 import os
 import subprocess
 from collections.abc import Iterator, Sequence
@@ -64,47 +66,87 @@ def hosts(mbits: Sequence[int]) -> Iterator[list[NetHost]]:
 
     :raises CannotMeasure: if namespaces cannot be created.
     """
+    with _switch("bridge") as switch:
+        yield [_attach(switch, "bridge", number, rate) for number, rate in enumerate(mbits)]
+
+
+@dataclass(frozen=True)
+class Regions:
+    """Two groups of hosts, whose bridges are joined by one link."""
+
+    home: list[NetHost]
+    far: list[NetHost]
+    switch: str
+
+    def crossed_bytes(self) -> int:
+        """Return the bytes that the link has carried in both directions, including headers."""
+        return sum(
+            int(
+                json.loads(_run("tc", "-n", self.switch, "-s", "-j", "qdisc", "show", "dev", end))[
+                    0
+                ]["bytes"]
+            )
+            for end in ("home-end", "far-end")
+        )
+
+
+@contextmanager
+def regions(hosts_each: int, mbit: int, link_mbit: int) -> Iterator[Regions]:
+    """Yield two regions, and remove them afterwards.
+
+    :raises CannotMeasure: if namespaces cannot be created.
+    """
+    with _switch("home", "far") as switch:
+        _ip("-n", switch, "link", "add", "home-end", "type", "veth", "peer", "name", "far-end")
+        for bridge in ("home", "far"):
+            _ip("-n", switch, "link", "set", "dev", f"{bridge}-end", "master", bridge, "up")
+            _shape(switch, f"{bridge}-end", link_mbit)
+        nets = [
+            _attach(switch, "home" if number < hosts_each else "far", number, mbit)
+            for number in range(2 * hosts_each)
+        ]
+        yield Regions(nets[:hosts_each], nets[hosts_each:], switch)
+
+
+@contextmanager
+def _switch(*bridges: str) -> Iterator[str]:
+    """Yield a namespace with these bridges. Remove it and all hosts afterwards."""
     if os.geteuid():
         raise CannotMeasure("network namespaces need root")
     _remove_namespaces()
     try:
         switch = f"{_PREFIX}-{os.getpid()}-switch"
         _ip("netns", "add", switch)
-        _ip("-n", switch, "link", "add", "bridge", "type", "bridge")
-        _ip("-n", switch, "link", "set", "bridge", "up")
-        yield [_attach(switch, number, rate) for number, rate in enumerate(mbits)]
+        for bridge in bridges:
+            _ip("-n", switch, "link", "add", "name", bridge, "type", "bridge")
+            _ip("-n", switch, "link", "set", "dev", bridge, "up")
+        yield switch
     finally:
         _remove_namespaces()
 
 
-def _attach(switch: str, number: int, mbit: int) -> NetHost:
+def _attach(switch: str, bridge: str, number: int, mbit: int) -> NetHost:
     host = NetHost(f"{_PREFIX}-{os.getpid()}-{number}", f"10.77.0.{number + 1}", mbit)
     port = f"port{number}"
     _ip("netns", "add", host.namespace)
     _ip(
-        "-n",
-        switch,
-        "link",
-        "add",
-        port,
-        "type",
-        "veth",
-        "peer",
-        "name",
-        INTERFACE,
-        "netns",
-        host.namespace,
-    )
-    _ip("-n", switch, "link", "set", port, "master", "bridge", "up")
-    for namespace, device in ((switch, port), (host.namespace, INTERFACE)):
-        _run(
-            "tc", "-n", namespace, "qdisc", "add", "dev", device, "root",
-            "tbf", "rate", f"{mbit}mbit", "burst", "128kb", "latency", "50ms",
-        )  # fmt: skip
+        "-n", switch, "link", "add", port, "type", "veth",
+        "peer", "name", INTERFACE, "netns", host.namespace,
+    )  # fmt: skip
+    _ip("-n", switch, "link", "set", port, "master", bridge, "up")
+    _shape(switch, port, mbit)
+    _shape(host.namespace, INTERFACE, mbit)
     _ip("-n", host.namespace, "address", "add", f"{host.address}/24", "dev", INTERFACE)
     for device in (INTERFACE, "lo"):
         _ip("-n", host.namespace, "link", "set", device, "up")
     return host
+
+
+def _shape(namespace: str, device: str, mbit: int) -> None:
+    _run(
+        "tc", "-n", namespace, "qdisc", "add", "dev", device, "root",
+        "tbf", "rate", f"{mbit}mbit", "burst", "128kb", "latency", "50ms",
+    )  # fmt: skip
 
 
 def _remove_namespaces() -> None:
