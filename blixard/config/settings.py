@@ -405,6 +405,40 @@ class Vm(msgspec.Struct, frozen=True, kw_only=True):
     ] = False
 
 
+class Ha(msgspec.Struct, frozen=True, kw_only=True):
+    """High availability: this node's lease and watchdog."""
+
+    watchdog: Annotated[
+        str,
+        _meta(
+            "Watchdog device that resets the host if the guard cannot freeze the armed guests. "
+            "The guard opens the device only once the node has a VM with high availability. "
+            "Empty: no watchdog; high availability then needs a BMC that may power off the host.",
+            form="path?",
+        ),
+    ] = "/dev/watchdog"
+    watchdog_timeout_seconds: Annotated[
+        int,
+        _meta(
+            "Timeout to request from the watchdog. A failover waits for the timeout that the "
+            "device reports, which can differ. A restart of the guard must take less time.",
+            unit="seconds",
+            ge=1,
+            le=600,
+        ),
+    ] = 15
+    lease_seconds: Annotated[
+        int,
+        _meta(
+            "Time for which armed guests keep running after this node's last contact with a "
+            "quorum. The leader's waits scale with this value, so use the same value on all nodes.",
+            unit="seconds",
+            ge=1,
+            le=3600,
+        ),
+    ] = 30
+
+
 class Network(msgspec.Struct, frozen=True, kw_only=True):
     """A network that VMs can connect to, backed by a host bridge."""
 
@@ -578,6 +612,7 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     images: Images = Images()
     backup: Backup = field(default_factory=Backup)
     vm: Vm = Vm()
+    ha: Ha = Ha()
     consensus: Consensus = Consensus()
     cluster: Cluster = Cluster()
     log: Log = Log()

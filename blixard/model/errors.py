@@ -56,6 +56,7 @@ class Reason(StrEnum):
     HA_NEEDS_REPLICA = "ha_needs_replica"  # high availability needs at least one replica
     HA_NEEDS_VOTERS = "ha_needs_voters"  # high availability needs three voters
     HA_NEEDS_FENCING = "ha_needs_fencing"  # the node has no watchdog, and no BMC may power it off
+    GUEST_FENCED = "guest_fenced"  # the guest is armed, and its node has no valid lease or guard
     LEASE_BANNED = "lease_banned"  # the node may not renew its lease: its host is being powered off
 
 
