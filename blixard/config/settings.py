@@ -57,6 +57,13 @@ class Node(msgspec.Struct, frozen=True, kw_only=True):
     labels: Annotated[
         Mapping[str, str], _meta("Labels that placement rules can select on.", form="label")
     ] = field(default_factory=dict)
+    witness: Annotated[
+        bool,
+        _meta(
+            "Join as a witness: a voter that needs no libvirt and gets no VMs, images or keys. "
+            "Takes effect when the host joins a cluster."
+        ),
+    ] = False
 
 
 class Grpc(msgspec.Struct, frozen=True, kw_only=True):

@@ -52,6 +52,7 @@ from blixard.services.base.ports import (
     GuestPorts,
     ImagePorts,
 )
+from blixard.services.cluster.witness import no_hypervisor_error
 from blixard.services.images.replicas import nodes_with_intact_replica
 from blixard.services.pipeline import Pipeline
 from blixard.state.cluster import ClusterState
@@ -90,6 +91,7 @@ class NodeRuntime:
 
     :param node: a node that has the cluster state.
     :param cluster_switch: joins or leaves a cluster.
+    :param is_witness: whether the node is a witness, which never starts the local loops.
     """
 
     def __init__(
@@ -102,7 +104,9 @@ class NodeRuntime:
         certificates: Certificates,
         ca_sha256: str,
         cluster_switch: ClusterSwitch,
+        is_witness: bool = False,
     ) -> None:
+        self._is_witness = is_witness
         settings, name, on_failure = node.settings, node.settings.node.name, node.on_failure
         self.node, self.peers, self._membership = node, peers, membership
         self.vm_loops: VmLoops | None = None
@@ -176,6 +180,7 @@ class NodeRuntime:
             before_metrics=self._update_metrics,
             user_name=host.user_name,
             rates=RateLimiter(settings.limits.calls_per_second, settings.limits.calls_at_once),
+            is_witness=is_witness,
         )
         self._image_loop = ImageLoop(
             replica_ports,
@@ -256,6 +261,8 @@ class NodeRuntime:
                 stack.push_async_callback(loop.close)
 
     def _guest_ports(self) -> GuestPorts:
+        if self._is_witness:
+            raise no_hypervisor_error(self.node_ctx.node)
         if self.vm_loops is None:
             raise BlixardError(
                 Code.UNAVAILABLE,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from contextlib import AsyncExitStack
 from datetime import UTC, datetime
 from functools import partial
@@ -15,6 +16,7 @@ from blixard.aiokit.tasks import spawn
 from blixard.config.formats import is_unspecified, parse_bind_address
 from blixard.config.settings import Settings
 from blixard.daemon.cluster.engines import EtcdClusterSwitch
+from blixard.daemon.cluster.witness import joined_as_witness, runs_as_witness, witness_description
 from blixard.daemon.cluster_switch import ClusterSwitcher
 from blixard.daemon.host import facts as host
 from blixard.daemon.host.directories import create_directories
@@ -31,6 +33,7 @@ from blixard.daemon.runtime import NodeRuntime, cancel_tasks, open_secrets
 from blixard.hypervisor.contract.backend import Backend
 from blixard.model.errors import BlixardError, Code
 from blixard.security.pki import NodeCredentials, ensure
+from blixard.security.secretbox import SecretBox
 from blixard.services.backup.restore_files import remove_leftovers_periodically
 from blixard.services.startup_gate import StartupGate
 
@@ -88,7 +91,8 @@ class Daemon:
         :raises BlixardError: with a message for the operator.
         """
         node = self._node
-        require_programs()
+        if not self.settings.node.witness:
+            require_programs()
         await in_thread(partial(create_directories, self.settings))
         await self._listeners.open_local()
         self.listening.set()
@@ -97,8 +101,12 @@ class Daemon:
         credentials = await in_thread(self._load_credentials)
         peers = await self._open_network_listeners(credentials)
         await node.wait_for_state()
-        runtime = await self._serve(peers, credentials)
-        await runtime.start_local_loops(await self._open_backend(), self._listeners.address)
+        is_witness = await in_thread(partial(runs_as_witness, self.settings, node.state))
+        runtime = await self._serve(peers, credentials, is_witness=is_witness)
+        if not is_witness:
+            await runtime.start_local_loops(await self._open_backend(), self._listeners.address)
+        elif await in_thread(partial(joined_as_witness, self._data_dir)):
+            await node.registration.register(witness_description(self.settings.node.name))
         await node.wait_for_membership()
         node.not_ready_reason = ""
         self._start_tasks(runtime)
@@ -130,7 +138,9 @@ class Daemon:
         self._connected = True
         return peers
 
-    async def _serve(self, peers: PeerConnections, credentials: NodeCredentials) -> NodeRuntime:
+    async def _serve(
+        self, peers: PeerConnections, credentials: NodeCredentials, *, is_witness: bool
+    ) -> NodeRuntime:
         """Build the runtime, route calls to it, and start the tasks that need no hypervisor."""
         node = self._node
         renewer = CertificateRenewer(
@@ -138,7 +148,7 @@ class Daemon:
             self._load_credentials,
             partial(self._update_credentials, peers),
             request_from_voter=partial(self._request_certificate, peers),
-            is_voter=peers.is_voter,
+            is_voter=peers.needs_ca_key,
             now_ms=node.clocks.now_ms,
             on_failure=node.on_failure,
         )
@@ -148,10 +158,12 @@ class Daemon:
             node,
             peers,
             membership=node.engine,
-            secrets=await open_secrets(node),
+            # A witness stores nothing under this temporary key. It only signs console tickets.
+            secrets=SecretBox(os.urandom(32)) if is_witness else await open_secrets(node),
             certificates=renewer,
             ca_sha256=credentials.ca_fingerprint,
             cluster_switch=self._cluster_switch_port,
+            is_witness=is_witness,
         )
         self._stop_first.callback(runtime.pipeline.shutdown.stop)
         peers.on_address_change.append(runtime.cluster_loops.members.set_address)

@@ -94,7 +94,8 @@ class Member(Value, frozen=True):
 
     `leads` is whether the member is the Raft leader. `role` is the desired role, and `votes` is
     whether the member currently has a vote. `missing_entries` is the number of log entries that the
-    member lacks. `clock` is None if the responding node does not know the skew.
+    member lacks. `clock` is None if the responding node does not know the skew. `witness` is true
+    for a member that only votes and runs no VMs.
     """
 
     name: str = ""
@@ -108,6 +109,7 @@ class Member(Value, frozen=True):
     version: str = ""
     joined_at_ms: int = 0
     clock: MemberClock | None = None
+    witness: bool = False
 
 
 class Enrolment(Value, frozen=True):

@@ -58,6 +58,7 @@ class Reason(StrEnum):
     HA_NEEDS_FENCING = "ha_needs_fencing"  # the node has no watchdog, and no BMC may power it off
     GUEST_FENCED = "guest_fenced"  # the guest is armed, and its node has no valid lease or guard
     LEASE_BANNED = "lease_banned"  # the node may not renew its lease: its host is being powered off
+    WITNESS = "witness"  # a witness cannot do this, or the rules for witnesses forbid it
 
 
 class BlixardError(Exception):

@@ -33,7 +33,7 @@ class Secrets(msgspec.Struct, frozen=True, kw_only=True):
     """The cluster's secrets. ``repr`` omits both keys.
 
     `state_key` is the content of the key file that decrypts secrets in the cluster state. `ca_key`
-    is the CA key (PEM) for a Raft voter, and empty for other nodes.
+    is the CA key (PEM) for a Raft voter, and empty for other nodes. Both are empty for a witness.
     """
 
     state_key: bytes
@@ -61,11 +61,18 @@ class Issuer:
         self._directory = directory
 
     def issue(
-        self, request: CertificateRequest, identity: NodeIdentity, *, voter: bool, now: datetime
+        self,
+        request: CertificateRequest,
+        identity: NodeIdentity,
+        *,
+        voter: bool,
+        now: datetime,
+        witness: bool = False,
     ) -> IssuedCredentials:
         """Issue a node's certificate and secrets. Blocking.
 
         :param voter: whether the node also receives the CA key.
+        :param witness: whether the node is a witness, which receives neither key.
         :raises BlixardError: PERMISSION_DENIED if the request is for another node's name;
             FAILED_PRECONDITION if the key files are damaged; UNAVAILABLE if they cannot be read or
             this node lacks the CA key.
@@ -73,7 +80,8 @@ class Issuer:
         ca = self._load_authority(identity.cluster_id, now)
         certificate = ca.certify(request, identity, now=now)
         secrets = Secrets(
-            state_key=self._read_state_key(), ca_key=key_pem(ca.signing_key) if voter else b""
+            state_key=b"" if witness else self._read_state_key(),
+            ca_key=key_pem(ca.signing_key) if voter and not witness else b"",
         )
         return IssuedCredentials(
             certificate=certificate_pem(certificate),

@@ -48,6 +48,7 @@ from blixard.services.base.call import Call
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext, ScopedNodeContext
 from blixard.services.base.resources import SUBJECT_FIELD, check_tenant_unchanged, named_records
+from blixard.services.cluster.witness import check_runs_on_witness
 from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.importing.orphans import orphan_backing_images
 from blixard.services.registry import build_handlers, validate_request
@@ -80,6 +81,7 @@ class Pipeline:
         example while the hypervisor is unavailable.
     :param rates: the rate limit per caller; None means unlimited.
     :param before_metrics: updates the gauges before they are read.
+    :param is_witness: whether this node is a witness, which runs only some calls itself.
     """
 
     def __init__(
@@ -92,7 +94,9 @@ class Pipeline:
         user_name: Callable[[int], str],
         rates: RateLimiter | None = None,
         can_lead: Callable[[], bool] = lambda: False,
+        is_witness: bool = False,
     ) -> None:
+        self._is_witness = is_witness
         self.node_ctx = self._node_ctx = node_ctx
         self._metrics = metrics
         self._readiness = readiness
@@ -117,7 +121,7 @@ class Pipeline:
 
     async def unary(self, call: Call) -> Value:
         """Run a call that has one reply."""
-        context = self.admit(call)
+        context = self._admit_to_run(call)
         await self._linearize(call)
         context.reauthorize()
         record_cross_tenant_access(self._node_ctx, call, context.node_ctx.state)
@@ -128,7 +132,7 @@ class Pipeline:
 
     async def stream(self, call: Call) -> AsyncGenerator[Value, None]:
         """Run a call whose reply is a stream."""
-        context = self.admit(call)
+        context = self._admit_to_run(call)
         await self._linearize(call)
         context.reauthorize()
         record_cross_tenant_access(self._node_ctx, call, context.node_ctx.state)
@@ -182,6 +186,12 @@ class Pipeline:
             if error.code is Code.PERMISSION_DENIED or call.principal.kind == "enrolment":
                 record_denied(self._node_ctx, call, error)
             raise
+
+    def _admit_to_run(self, call: Call) -> CallContext:
+        context = self.admit(call)
+        if self._is_witness:
+            check_runs_on_witness(self._node_ctx.state, self._node_ctx.node, call.method)
+        return context
 
     def _check_call(self, call: Call) -> CallContext:
         """Check authorization, readiness, the request's syntax and the request ID."""

@@ -134,7 +134,8 @@ class Router:
         """Yield the audit log, merged with the denials that the other nodes recorded."""
         call, state = self._pipeline.admit(call).call, self._node_ctx.state
         assert isinstance(call.request, r.ListAuditEventsRequest)
-        nodes = [node for node in sorted(state.nodes) if node != self._node_ctx.node]
+        witnesses = [member.name for member in state.members.values() if member.is_witness]
+        nodes = sorted({*state.nodes, *witnesses} - {self._node_ctx.node})
         if call.request.from_index:
             nodes = []  # only changes are requested, and every node records those
         unreachable = {node for node in nodes if unreachable_reason(state, node)}

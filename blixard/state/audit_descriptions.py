@@ -195,7 +195,8 @@ def admit_member_fields(
 ) -> tuple[str, ...]:
     """Return the new member's role and ID, and the enrolment token that it used."""
     enrolment_field = (f"enrolment={body.enrolment}",) if body.enrolment else ()
-    return (f"role={body.member.role.value}", f"id={body.member.id}", *enrolment_field)
+    witness = ("witness",) if body.member.is_witness else ()
+    return (f"role={body.member.role.value}", f"id={body.member.id}", *enrolment_field, *witness)
 
 
 def change_member_fields(

@@ -23,6 +23,9 @@ _LEVEL_DESCRIPTIONS = {
 
 def node_level(state: ClusterState, name: str) -> int:
     """Return the newest level that a node supports, or 0 if the node has not reported it."""
+    member = state.members.get(name)
+    if member is not None and member.witness is not UNSET:
+        return member.witness.level
     node = state.nodes.get(name)
     if node is None:
         return 0

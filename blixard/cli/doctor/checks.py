@@ -56,7 +56,20 @@ def run_checks(facts: Facts) -> tuple[Finding, ...]:
         check_guest_logs,
         check_networks,
     )
-    return tuple(finding for check in checks for finding in check(facts))
+    witness_checks = (
+        check_python,
+        check_config,
+        check_group,
+        check_sockets,
+        check_daemon,
+        check_ports,
+        check_storage,
+        check_certificate,
+        check_time_sync,
+        check_clock_skew,
+    )
+    selected = witness_checks if facts.requirements.witness else checks
+    return tuple(finding for check in selected for finding in check(facts))
 
 
 def has_failure(findings: tuple[Finding, ...]) -> bool:

@@ -90,6 +90,7 @@ async def gather_facts(session: Session, path: Path, *, probe: bool) -> Facts:
         backend=settings.vm.backend,
         accelerator=settings.vm.accelerator,
         libvirt_uri=settings.vm.libvirt_uri,
+        witness=settings.node.witness,
     )
     binds = {
         "transport.http.bind_address": settings.transport.http.bind_address,
@@ -104,7 +105,8 @@ async def gather_facts(session: Session, path: Path, *, probe: bool) -> Facts:
         config=config,
         software=await asyncio.to_thread(gather.software, requirements.libvirt_uri),
         kvm=await asyncio.to_thread(
-            gather.kvm, runs_guest=await _probe_kvm(requirements, probe=probe)
+            gather.kvm,
+            runs_guest=await _probe_kvm(requirements, probe=probe),
         ),
         access=await asyncio.to_thread(gather.access, settings),
         daemon=await _query_daemon(session, settings),
@@ -121,7 +123,7 @@ async def gather_facts(session: Session, path: Path, *, probe: bool) -> Facts:
 async def _probe_kvm(requirements: Requirements, *, probe: bool) -> bool | None:
     """Return whether a test guest runs on KVM, or None if the probe is disabled or impossible."""
     should_probe = probe and requirements.backend == "libvirt" and requirements.accelerator != "tcg"
-    if not should_probe or not os.access("/dev/kvm", os.R_OK | os.W_OK):
+    if requirements.witness or not should_probe or not os.access("/dev/kvm", os.R_OK | os.W_OK):
         return None
     try:
         from blixard.hypervisor.contract.backend import Accelerator  # noqa: PLC0415

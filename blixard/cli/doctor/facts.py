@@ -164,6 +164,7 @@ class Requirements:
     backend: str
     accelerator: str
     libvirt_uri: str
+    witness: bool = False
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -44,6 +44,11 @@ def members_details(reply: ListMembersReply) -> str:
         ),
     )
     notes = "".join(f"{what}  -> {remedy}\n" for what, remedy in clock_problems(reply.members))
+    if len(voters) % 2 == 0 and any(member.witness for member in voters):
+        notes += (
+            f"with {len(voters)} voters, the witness adds no fault tolerance"
+            "  -> add a host as a voter, or remove the witness\n"
+        )
     return f"{head}\n{rows}" + (f"\n{notes}" if notes else "")
 
 
@@ -75,7 +80,8 @@ def _format_role(member: Member) -> str:
     """Format a member's current role, and its desired role if that differs."""
     current = "agent" if member.role is MemberRole.AGENT else "learner"
     current = "voter" if member.votes else current
-    return current if current == member.role.value else f"{current}, to be {member.role.value}"
+    text = current if current == member.role.value else f"{current}, to be {member.role.value}"
+    return f"{text} (witness)" if member.witness else text
 
 
 def enrolment_table(enrolments: Iterable[Enrolment], now_ms: int) -> str:

@@ -14,6 +14,7 @@ from blixard.daemon.cluster.force_new_cluster import (
     prepare_from_backup,
     prepare_from_log,
 )
+from blixard.daemon.cluster.witness import joined_as_witness
 from blixard.model.errors import BlixardError
 
 _WARNING = (
@@ -36,6 +37,12 @@ def run_recovery(settings: Settings, backup: Path | None, *, yes: bool) -> int:
         )
         return 1
     data_dir, now_ms = Path(settings.node.data_dir), time.time_ns() // 1_000_000
+    if joined_as_witness(data_dir):
+        _print_stderr(
+            "blixardd: error: this host is a witness and has neither the CA key nor the key for "
+            "secrets: run the recovery on another node, and let the witness join again"
+        )
+        return 1
     try:
         if finish_interrupted_recovery(data_dir):
             _print_stderr("completed an interrupted recovery: start the daemon")

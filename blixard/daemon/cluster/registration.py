@@ -8,6 +8,7 @@ from functools import partial
 from typing import Any
 
 import structlog
+from msgspec import UNSET
 
 from blixard.aiokit.tasks import spawn
 from blixard.config.settings import Settings
@@ -110,7 +111,15 @@ class NodeRegistration:
     async def _put_record(self, record: NodeRecord) -> None:
         state = self._state()
         compatible = record_for_level(record, state.level)
-        if state.nodes.get(record.name) != compatible:
+        member = state.members.get(record.name)
+        if member is not None and member.witness is not UNSET:
+            is_recorded = (member.witness.version, member.witness.level) == (
+                record.version,
+                record.level,
+            )
+        else:
+            is_recorded = state.nodes.get(record.name) == compatible
+        if not is_recorded:
             await self._propose(c.PutNode(node=compatible))
 
     async def _put_complete_record(self, record: NodeRecord) -> None:

@@ -52,11 +52,18 @@ class JoinAttempt(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def load_or_create(
-    data_dir: Path, *, token_id: str, name: str, address: str, names: Sequence[str], now_ms: int
+    data_dir: Path,
+    *,
+    token_id: str,
+    name: str,
+    address: str,
+    names: Sequence[str],
+    now_ms: int,
+    witness: bool = False,
 ) -> JoinAttempt:
     """Return the stored attempt, or create and store a new attempt. Blocking.
 
-    The stored attempt is used only if it has the same token, name and address.
+    The stored attempt is used only if it has the same token, name, address and `witness`.
 
     :raises OSError: if the attempt cannot be stored.
     """
@@ -67,11 +74,8 @@ def load_or_create(
             stored.token_id,
             stored.request.name,
             stored.request.address,
-        ) == (
-            token_id,
-            name,
-            address,
-        ):
+            stored.request.witness,
+        ) == (token_id, name, address, witness):
             return stored
         shutil.rmtree(directory)
     key, peer_key = new_key(), new_peer_key()
@@ -82,6 +86,7 @@ def load_or_create(
         certificate_request=signing_request.decode(),
         version=__version__,
         level=FEATURE_LEVEL,
+        witness=witness,
     )
     attempt = JoinAttempt(
         request_id=ids.new(now_ms, os.urandom(ids.RANDOM_BYTES)),

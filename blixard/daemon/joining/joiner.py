@@ -154,4 +154,5 @@ class Joiner:
             address=address,
             names=(*host.host_names(), *self._settings.tls.extra_names),
             now_ms=self._now_ms(),
+            witness=self._settings.node.witness,
         )

@@ -43,6 +43,8 @@ MEMBERS_FILE = "members.json"
 
 The node uses these addresses until it has received the cluster state.
 """
+WITNESS_FILE = "witness"
+"""An empty file in ``pki`` that marks a host that has joined as a witness."""
 
 _CLUSTER_PATHS = ("pki", "raft", "etcd", _AUDIT_DIR, MEMBERS_FILE)
 
@@ -176,10 +178,16 @@ def _pki_files(
     ):
         raise BlixardError(Code.INTERNAL, "the received certificate does not match the request")
     secrets = decrypt_secrets(reply.secrets, key, identity)
-    files = authority.file_contents(reply.ca_certificate.encode(), secrets.ca_key or None) | {
-        NODE_FILE: node_file(key, certificate, ca),
-        KEY_FILE: secrets.state_key,
-    }
+    is_witness = join_attempt.request.witness
+    if is_witness and secrets.state_key:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"the cluster runs a version without witnesses, and admitted {identity.name} as an "
+            f"ordinary node: remove {identity.name} there, upgrade the cluster, and join again",
+        )
+    files = authority.file_contents(reply.ca_certificate.encode(), secrets.ca_key or None)
+    files[NODE_FILE] = node_file(key, certificate, ca)
+    files |= {WITNESS_FILE: b""} if is_witness else {KEY_FILE: secrets.state_key}
     return files | ({PEER_KEY: join_attempt.peer_key_pem} if join_attempt.peer_key_pem else {})
 
 

@@ -210,7 +210,7 @@ class PeerConnections:
         call = Call(method=_RENEW_METHOD, request=request, principal=local(), transport="peer")
         failures = []
         for voter in self._node.state.voters():
-            if voter.id == self._identity.number:
+            if voter.id == self._identity.number or voter.is_witness:
                 continue
             try:
                 reply = await self._calls.peers.unary(
@@ -265,6 +265,11 @@ class PeerConnections:
         """Return whether the members table lists this node as a voter."""
         member = self._node.state.member_by_id(self._identity.number)
         return member is not None and member.role is MemberRole.VOTER
+
+    def needs_ca_key(self) -> bool:
+        """Return whether this node must have the CA key, as every voter but a witness must."""
+        member = self._node.state.member_by_id(self._identity.number)
+        return member is not None and member.is_full_voter
 
     def update_credentials(self, credentials: NodeCredentials) -> None:
         """Use a new certificate on new connections."""

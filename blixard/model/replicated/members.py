@@ -23,12 +23,22 @@ MEMBER_ID_MAX = 2**53 - 1
 """The largest member ID. JSON parsers lose precision on larger integers."""
 
 
+class WitnessRecord(Value, frozen=True):
+    """The version of a witness, and the newest feature level that the witness supports."""
+
+    version: str
+    level: int
+
+
 class MemberRecord(Value, frozen=True):
     """A node that belongs to the cluster.
 
     `id` is its Raft ID, from 1 to 2**53 - 1, generated when it joined and never reused. `role` is
     the desired role, and the leader changes the Raft configuration to match it. `address` is the
     ``HOST:PORT`` at which other members reach it.
+
+    `witness` is set for a member that only votes. A witness has no hypervisor, no CA key and no key
+    for secrets. It has no record in the nodes table, so nothing can be placed on it.
     """
 
     name: str
@@ -36,6 +46,17 @@ class MemberRecord(Value, frozen=True):
     role: MemberRole
     address: str = ""
     joined_at_ms: int = 0
+    witness: WitnessRecord | UnsetType = UNSET
+
+    @property
+    def is_witness(self) -> bool:
+        """Whether the member is a witness."""
+        return self.witness is not UNSET
+
+    @property
+    def is_full_voter(self) -> bool:
+        """Whether the member is a voter that holds the cluster's keys and can stay the leader."""
+        return self.role is MemberRole.VOTER and not self.is_witness
 
 
 class EnrolmentRecord(Value, frozen=True):

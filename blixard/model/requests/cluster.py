@@ -63,7 +63,7 @@ class JoinClusterRequest(Value, frozen=True):
     HOST:PORT at which other members reach the host. `level` is the newest feature level that it
     supports, and `now_ms` is its clock (Unix time). `shows` is the fingerprint (SHA-256, hex) of
     the certificate that the host currently serves at `address`; empty if there is none. Members use
-    the fingerprint to check that they can reach the host.
+    the fingerprint to check that they can reach the host. `witness` asks to join as a witness.
     """
 
     name: str = ""
@@ -73,6 +73,7 @@ class JoinClusterRequest(Value, frozen=True):
     level: int = 0
     now_ms: int = 0
     shows: str = ""
+    witness: bool = False
 
 
 class MemberAddress(Value, frozen=True):

@@ -112,10 +112,13 @@ class ClockLoop:
         """Transfer leadership to a voter with a correct clock. Without such a voter, do nothing."""
         if not status.is_leader:
             return
+        # A witness would transfer leadership back.
+        full_voters = {voter.id for voter in self._ports.state().voters() if voter.is_full_voter}
         successors = [
             (progress.matched, member_id)
             for member_id, progress in self._ports.membership.member_progress().items()
             if member_id != status.node
+            and member_id in full_voters
             and member_id in status.configuration.voters
             and progress.active
             and self._ports.clocks.ahead_ms(member_id) is not None

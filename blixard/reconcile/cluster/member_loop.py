@@ -21,7 +21,13 @@ from blixard.model.errors import BlixardError
 from blixard.model.replicated.commands import PLACEMENT_LEVEL, Body, ChangeMember
 from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.model.replicated.records import Outcome
-from blixard.reconcile.cluster.members import TransferLeadership, Wait, next_command, next_step
+from blixard.reconcile.cluster.members import (
+    TransferLeadership,
+    Wait,
+    next_command,
+    next_step,
+    witness_step,
+)
 from blixard.state.cluster import ClusterState
 
 _log = structlog.get_logger(__name__)
@@ -129,7 +135,10 @@ class MemberLoop:
                     _log_capacity_limits(ports.state())
                 continue
             roles = {member.id: member.role for member in state.members.values()}
-            step = next_step(roles, status, ports.membership.member_progress())
+            followers = ports.membership.member_progress()
+            step = witness_step(state, status, followers) or next_step(roles, status, followers)
+            if step is None and own is not None and own.is_witness:
+                step = Wait("no other voter can take over from the witness")
             if step is None or isinstance(step, Wait):
                 self._log_wait_reason("" if step is None else step.reason)
                 return step is not None
@@ -159,7 +168,7 @@ class MemberLoop:
 
     async def _execute(self, step: ConfChange | TransferLeadership) -> None:
         if isinstance(step, TransferLeadership):
-            _log.info("transferring leadership before this node is demoted", to=step.to)
+            _log.info("transferring leadership to a voter that can keep it", to=step.to)
             await self._ports.membership.transfer_leadership(step.to)
             return
         configuration = await self._ports.membership.change_configuration(step)

@@ -109,6 +109,26 @@ def _remaining_steps(
         yield _leadership_transfer_step([node for node in voters if node not in leaving], followers)
 
 
+def witness_step(
+    state: ClusterState, status: RaftStatus, followers: Mapping[int, MemberProgress]
+) -> TransferLeadership | None:
+    """Return the transfer that is due if the leader is a witness and another voter can take over.
+
+    Until then the witness changes the configuration like any leader, because its successor may
+    still have to be promoted.
+    """
+    leader = state.member_by_id(status.node)
+    if leader is None or not leader.is_witness:
+        return None
+    successors = [
+        member.id
+        for member in state.voters()
+        if member.is_full_voter and member.id in status.configuration.voters
+    ]
+    step = _leadership_transfer_step(successors, followers)
+    return step if isinstance(step, TransferLeadership) else None
+
+
 def no_quorum_reason(voters: Collection[int], reachable: Collection[int]) -> str:
     """Return why the reachable nodes among `voters` are not a quorum, or '' if they are."""
     unreachable = [voter for voter in voters if voter not in reachable]

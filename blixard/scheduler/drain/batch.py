@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 from msgspec import UNSET, UnsetType
 
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import (
     MigrationWay,
     OperationKind,
@@ -81,7 +81,14 @@ class BatchOptions:
 
 
 def check_node(state: ClusterState, node: str) -> None:
-    """Raise BlixardError (NOT_FOUND) if there is no node of that name."""
+    """Raise BlixardError if there is no node of that name that can have VMs."""
+    if node in state.members and state.members[node].is_witness:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{node} is a witness and has no VMs: it needs no drain before maintenance",
+            field="name",
+            reason=Reason.WITNESS,
+        )
     if node not in state.nodes:
         known = ", ".join(sorted(state.nodes))
         raise BlixardError(

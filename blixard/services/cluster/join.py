@@ -5,11 +5,13 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from functools import partial
 
+from msgspec import UNSET
+
 from blixard.aiokit.blocking import in_thread
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.members import MEMBER_ID_MAX, MemberRecord, MemberRole
+from blixard.model.replicated.members import MEMBER_ID_MAX, MemberRecord, MemberRole, WitnessRecord
 from blixard.security import enrolment
 from blixard.security.certificate_request import read_request
 from blixard.security.issuing import IssuedCredentials
@@ -19,6 +21,7 @@ from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.ports import ClusterSwitch
 from blixard.services.replication.last_copies import check_before_leaving
+from blixard.services.validation.version_gate import check_levels
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import removal
 from blixard.state.results import FUTURE_SLACK_MS
@@ -40,12 +43,15 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
     node_ctx = ctx.node_ctx
     try:
         _validate_join(node_ctx, request)
+        check_levels(node_ctx.state, request, 0)
         await in_thread(
             partial(node_ctx.cluster_ports.issuer.check, node_ctx.state.cluster_id, _now(node_ctx))
         )
     except BlixardError as error:
         record_denied(node_ctx, ctx.call, error)
         raise
+
+    witness = WitnessRecord(version=request.version, level=request.level)
 
     def decide(state: ClusterState) -> Decision:
         enrolment = state.enrolments.get(ctx.call.principal.name)
@@ -54,6 +60,7 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
             id=_generate_member_id(node_ctx, state),
             role=MemberRole.LEARNER if enrolment is None else enrolment.role,
             address=request.address,
+            witness=witness if request.witness else UNSET,
         )
         body = c.AdmitMember(member=member, level=request.level, enrolment=ctx.call.principal.name)
         return Decision(body=body, memo=str(member.id).encode())
@@ -193,6 +200,7 @@ async def _issue_certificate(
             csr,
             identity,
             voter=voter,
+            witness=member.is_witness,
             now=_now(node_ctx),
         )
     )

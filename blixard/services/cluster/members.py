@@ -11,7 +11,7 @@ import asyncio
 from blixard.consensus.raft.membership import Membership
 from blixard.model import requests as r
 from blixard.model.cluster import Member
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.members import MemberRecord, MemberRole
 from blixard.reconcile.cluster.members import no_quorum_reason
@@ -148,6 +148,13 @@ class MemberService:
                 Code.FAILED_PRECONDITION,
                 f"{member.name} is not a voter and cannot become the leader: promote it first",
                 field="name",
+            )
+        if member.is_witness:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"{member.name} is a witness and cannot stay the leader: choose another voter",
+                field="name",
+                reason=Reason.WITNESS,
             )
         if membership.status().leader != member.id:
             await membership.transfer_leadership(member.id)

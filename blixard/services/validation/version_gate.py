@@ -29,6 +29,7 @@ _FIELD_LEVELS = {
     "backup_limits": c.INTEGRITY_LEVEL,
     "new_labels": c.INTEGRITY_LEVEL,
     "drop_labels": c.INTEGRITY_LEVEL,
+    "witness": c.HA_LEVEL,
 }
 _SPEC_FIELD_LEVELS = {
     "autostart": c.AUTOSTART_LEVEL,

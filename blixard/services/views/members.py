@@ -19,7 +19,7 @@ def member_views(
     configuration = status.configuration
     views = []
     for record in state.members_sorted():
-        node = state.nodes.get(record.name)
+        node = record.witness or state.nodes.get(record.name)
         is_local = record.id == status.node
         progress = followers.get(record.id)
         matched = (
@@ -38,6 +38,7 @@ def member_views(
                 version="" if node is None else node.version,
                 joined_at_ms=record.joined_at_ms,
                 clock=_clock_view(clocks, record.id),
+                witness=record.is_witness,
             )
         )
     return tuple(views)

@@ -14,7 +14,7 @@ from blixard.model.errors import Code, Reason
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.members import MEMBER_ID_MAX, VOTERS_MAX, MemberRecord, MemberRole
 from blixard.state.cluster import ClusterState
-from blixard.state.nodes import enrolments, removal
+from blixard.state.nodes import enrolments, removal, witness
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 
@@ -52,11 +52,14 @@ def admit(state: ClusterState, command: c.Command, body: c.AdmitMember) -> RuleR
         raise Refused(Code.CONFLICT, "the node that bootstraps the cluster is not a member yet")
     if state.members:
         state = enrolments.record_use(state, body.enrolment, member.role)
+    if member.is_witness:
+        witness.check_admission(state, member)
     if member.role is MemberRole.VOTER:
         if (
             body.enrolment
             and state.enrolments[body.enrolment].or_agent is True
             and _has_max_voters(state)
+            and not member.is_witness
         ):
             member = replace(member, role=MemberRole.AGENT)
         else:
@@ -72,6 +75,7 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeMember) -> Rul
             _check_voter_limit(state)
         else:
             _check_other_voter(state, member)
+        witness.check_role_change(state, member, body.role)
         member = replace(member, role=body.role)
     if body.address is not None:
         member = replace(member, address=body.address)

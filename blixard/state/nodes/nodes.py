@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
 from blixard.state.cluster import ClusterState
+from blixard.state.nodes import witness
 from blixard.state.outcome import Refused
 from blixard.state.tables import vms as vm_table
 
@@ -25,6 +26,8 @@ def initialise(
 
 def put(state: ClusterState, command: c.Command, body: c.PutNode) -> tuple[ClusterState, str]:
     """Record a node's description of itself."""
+    if (member := state.members.get(body.node.name)) is not None and member.is_witness:
+        return witness.with_description(state, member, body.node), member.name
     old, new = state.nodes.get(body.node.name), body.node
     nodes = state.nodes.insert(new.name, new)
     if old is None or old.memory_mib != new.memory_mib:

@@ -1,0 +1,44 @@
+"""Determines whether this daemon runs as a witness, and records a witness's version."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import structlog
+
+from blixard import __version__
+from blixard.config.settings import Settings
+from blixard.daemon.joining.staging import WITNESS_FILE, initial_members
+from blixard.model.replicated.commands import FEATURE_LEVEL
+from blixard.model.replicated.records import NodeRecord
+from blixard.services.cluster.join import join_blocker
+from blixard.state.cluster import ClusterState
+
+_log = structlog.get_logger(__name__)
+
+
+def joined_as_witness(data_dir: Path) -> bool:
+    """Return whether the host has joined its cluster as a witness. Blocking."""
+    return (data_dir / "pki" / WITNESS_FILE).exists()
+
+
+def runs_as_witness(settings: Settings, state: ClusterState) -> bool:
+    """Return whether to start without a hypervisor and without the cluster's keys. Blocking.
+
+    A host keeps the kind that it joined with, so that an edit of ``node.witness`` cannot abandon
+    running VMs. The setting decides only while the host is alone in an empty cluster.
+    """
+    data_dir, name = Path(settings.node.data_dir), settings.node.name
+    is_undecided = not initial_members(data_dir) and not join_blocker(state, name)
+    is_witness = settings.node.witness if is_undecided else joined_as_witness(data_dir)
+    if is_witness != settings.node.witness:
+        _log.warning(
+            "ignoring node.witness, which takes effect only when the host joins a cluster",
+            witness=is_witness,
+        )
+    return is_witness
+
+
+def witness_description(name: str) -> NodeRecord:
+    """Return the description with which a witness reports its version and feature level."""
+    return NodeRecord(name=name, version=__version__, level=FEATURE_LEVEL)
