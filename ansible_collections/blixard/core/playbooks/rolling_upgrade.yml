@@ -48,6 +48,7 @@
     - name: Wait until the node has caught up with the cluster
       blixard.core.blixard_node_info:
         name: "{{ blixard_work.node }}"
+        include_witness: true
         wait: true
         wait_timeout: 600
       register: blixard_now

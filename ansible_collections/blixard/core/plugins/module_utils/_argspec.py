@@ -279,6 +279,7 @@ NODE = {
 NODE_INFO = {
     "argument_spec": _with_connection(
         name={"type": "str"},
+        include_witness={"type": "bool", "default": False},
         wait={"type": "bool", "default": False},
         can_miss={"type": "int", "default": 0},
         wait_timeout={"type": "float", "default": 300.0},

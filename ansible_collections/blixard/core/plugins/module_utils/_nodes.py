@@ -24,7 +24,7 @@ def info(client, params):
     end = time.monotonic() + params["wait_timeout"]
     while True:
         try:
-            result = _list_nodes(client, params["name"])
+            result = _list_nodes(client, params["name"], params["include_witness"])
             missing = _unmet_condition(client, result, params["can_miss"]) if params["wait"] else ""
         except ApiError as error:
             if not params["wait"] or error.code not in ("unavailable", "deadline_exceeded"):
@@ -38,11 +38,14 @@ def info(client, params):
         time.sleep(POLL_SECONDS)
 
 
-def _list_nodes(client, name):
+def _list_nodes(client, name, include_witness):
     """Return all nodes or the named node, and the number of voters that may fail."""
     members = client.call(MEMBERS, {})["members"]
     by_name = {member["name"]: member for member in members}
     nodes = client.call(LIST, {})["nodes"]
+    if include_witness:
+        witnesses = [_witness_node(member) for member in members if member.get("witness")]
+        nodes = sorted(nodes + witnesses, key=lambda node: node["name"])
     nodes = [dict(node, member=by_name.get(node["name"])) for node in nodes if name in (None, node["name"])]
     return {
         "changed": False,
@@ -50,6 +53,11 @@ def _list_nodes(client, name):
         "can_miss": spare_voters(members),
         "msg": "1 node" if len(nodes) == 1 else "{0} nodes".format(len(nodes)),
     }
+
+
+def _witness_node(member):
+    """Describe a witness in the form of a node. The API lists a witness only as a member."""
+    return {"name": member["name"], "version": member["version"], "state": "active", "reason": "", "vms": 0, "labels": {}}
 
 
 def spare_voters(members):

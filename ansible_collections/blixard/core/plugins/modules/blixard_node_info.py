@@ -16,6 +16,13 @@ options:
   name:
     description: Only the node with this name. The list is empty if there is none.
     type: str
+  include_witness:
+    description:
+      - Also list the witness, which votes but runs no VMs.
+      - Its entry has no RV(nodes[].load), and C(witness) is true in its RV(nodes[].member).
+    type: bool
+    default: false
+    version_added: 0.12.0
   wait:
     description:
       - Wait until the listed nodes are reachable and have caught up with the Raft log.

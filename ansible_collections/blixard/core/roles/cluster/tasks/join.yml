@@ -21,13 +21,18 @@
 
 - name: Join the cluster
   ansible.builtin.include_tasks: enter.yml
-  when: blixard_records | length == 0
+  when: blixard_records | length == 0 and not blixard_is_witness
 
 - name: Update the Raft role of an existing member
   ansible.builtin.include_tasks: part.yml
   when:
     - blixard_records | length > 0
     - blixard_member_role not in ['', blixard_records[0].role]
+
+# The cluster accepts a witness only after the other voters have joined.
+- name: Join the cluster as the witness
+  ansible.builtin.include_tasks: enter.yml
+  when: blixard_records | length == 0 and blixard_is_witness
 
 - name: Wait until every member has caught up
   ansible.builtin.command:

@@ -32,7 +32,9 @@
 
     - name: Migrate the node's data to other nodes
       ansible.builtin.include_tasks: evacuate.yml
-      when: not blixard_data_lost | bool and blixard_leaving.state not in ['unreachable', 'joining']
+      when:
+        - not blixard_data_lost | bool and blixard_leaving.state not in ['unreachable', 'joining']
+        - not blixard_leaving.witness | default(false)
 
     - name: Remove the node from the cluster
       ansible.builtin.command:

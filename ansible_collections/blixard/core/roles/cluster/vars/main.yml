@@ -1,6 +1,7 @@
 ---
 # This host's node name, and the cluster status that the host reports.
 blixard_member: "{{ (blixard_settings | default({})).node.name | default(ansible_facts.hostname) }}"
+blixard_is_witness: "{{ blixard_witness | default(false) | bool }}"
 blixard_status: "{{ blixard_seen.stdout | from_json }}"
 
 # The hosts and their cluster statuses, including hosts that are not part of this run.
@@ -15,7 +16,12 @@ blixard_statuses: >-
 blixard_led: >-
   {{ blixard_statuses | map(attribute='members') | map('selectattr', 'leads')
      | map('selectattr', 'state', 'eq', 'ready') | map('list') | map('length') }}
-blixard_sizes: "{{ blixard_led | zip(blixard_statuses | map(attribute='members') | map('length')) }}"
+# A witness that has not joined is a cluster of one too, but no host can join that cluster.
+blixard_can_found: >-
+  {{ blixard_hosts | map('extract', hostvars) | map(attribute='blixard_witness', default=false) | map('bool')
+     | map('ternary', 0, 1) }}
+blixard_sizes: >-
+  {{ blixard_led | zip(blixard_statuses | map(attribute='members') | map('length'), blixard_can_found) }}
 blixard_largest: "{{ blixard_sizes.index(blixard_sizes | max) }}"
 
 # This host's member record in the chosen cluster, if there is one. Member IDs are never reused.

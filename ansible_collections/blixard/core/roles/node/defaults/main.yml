@@ -4,6 +4,8 @@ blixard_wheelhouse: ""
 blixard_index_url: ""
 blixard_settings: {}
 blixard_consensus: raft
+blixard_witness: false
+blixard_fence_agents: false
 blixard_firewall: auto
 blixard_nftables_chain: inet filter input
 blixard_ports: [7001, 7002, 7003, 7004, 8001]
@@ -23,3 +25,4 @@ blixard_packages:
   - qemu-system-x86
   - qemu-utils
   - xz-utils
+blixard_witness_packages: [ca-certificates, logrotate, python3-venv]

@@ -48,6 +48,23 @@ argument_specs:
         choices: [raft, etcd]
         default: raft
         version_added: 0.9.0
+      blixard_witness:
+        description:
+          - Set the host up as a witness, which votes but runs no VMs. Two hosts and a witness keep
+            their quorum when one of the three fails.
+          - The role then installs O(blixard_witness_packages) instead of O(blixard_packages).
+          - Set this in the inventory, because the role C(blixard.core.cluster) reads it too. To
+            change it, first remove the host from its cluster.
+        type: bool
+        default: false
+        version_added: 0.12.0
+      blixard_fence_agents:
+        description:
+          - Install the fence agents for Redfish and IPMI. Every voter needs them if any node has a
+            BMC; see M(blixard.core.blixard_bmc).
+        type: bool
+        default: false
+        version_added: 0.12.0
       blixard_firewall:
         description:
           - The firewall in which to open the ports.
@@ -70,6 +87,12 @@ argument_specs:
         type: list
         elements: int
         default: [7002]
+      blixard_witness_packages:
+        description: The distribution's packages that a witness needs.
+        type: list
+        elements: str
+        default: [ca-certificates, logrotate, python3-venv]
+        version_added: 0.12.0
       blixard_packages:
         description: The distribution's packages that a node needs.
         type: list

@@ -16,9 +16,9 @@
   any_errors_fatal: true
   when: blixard_engines | length > 0 and blixard_engine not in blixard_engines
 
-- name: Install libvirt, QEMU and Python's venv
+- name: Install the system packages
   ansible.builtin.apt:
-    name: "{{ blixard_packages }}"
+    name: "{{ blixard_host_packages }}"
     install_recommends: false
     update_cache: true
     cache_valid_time: 3600

@@ -21,9 +21,11 @@
 
 - name: Set up the libvirt hook that checks run permits
   ansible.builtin.include_tasks: hook.yml
+  when: not blixard_witness | bool
 
 - name: Configure how guests shut down with the host
   ansible.builtin.include_tasks: shutdown.yml
+  when: not blixard_witness | bool
 
 - name: Create the accounts
   ansible.builtin.command:

@@ -10,6 +10,15 @@ blixard_wheelhouse_path: >-
   {{ lookup('ansible.builtin.first_found', [blixard_wheelhouse], skip=true)
      or ['.' | realpath, blixard_wheelhouse] | path_join }}
 
+# From Debian 13 on, each fence agent has its own package.
+blixard_fence_packages: >-
+  {{ ['fence-agents-redfish', 'fence-agents-ipmilan', 'ipmitool']
+     if ansible_facts.distribution == 'Debian' and ansible_facts.distribution_major_version != '12'
+     else ['fence-agents', 'ipmitool'] }}
+blixard_host_packages: >-
+  {{ blixard_witness_packages if blixard_witness | bool
+     else blixard_packages + (blixard_fence_packages if blixard_fence_agents | bool else []) }}
+
 blixard_socket: /run/blixard/api.sock
 
 # With blixard_consensus: etcd, the role provides the etcd connection settings. All other settings
@@ -23,7 +32,8 @@ blixard_on_etcd:
       cert_file: /etc/blixard/etcd/client.pem
       key_file: /etc/blixard/etcd/client.key
 blixard_all_settings: >-
-  {{ blixard_settings | combine(blixard_on_etcd, recursive=true) if blixard_consensus == 'etcd' else blixard_settings }}
+  {{ blixard_settings | combine(blixard_on_etcd if blixard_consensus == 'etcd' else {},
+                                {'node': {'witness': true}} if blixard_witness | bool else {}, recursive=true) }}
 blixard_all_ports: "{{ blixard_ports + ([2379, 2380] if blixard_consensus == 'etcd' else []) }}"
 blixard_nat_bridge: "{{ blixard_settings.vm.nat_network | default('blixard-nat') }}"
 

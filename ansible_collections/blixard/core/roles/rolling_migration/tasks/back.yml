@@ -17,3 +17,4 @@
     wait_timeout: "{{ blixard_return_timeout + 60 }}"
   register: blixard_returned
   failed_when: blixard_returned.error is defined and blixard_returned.node.state | default('') != 'active'
+  when: blixard_has_guests

@@ -8,6 +8,7 @@
 - name: Wait until the node has caught up with the cluster
   blixard.core.blixard_node_info:
     name: "{{ blixard_member }}"
+    include_witness: true
     wait: true
     wait_timeout: "{{ blixard_health_timeout }}"
   failed_when: false

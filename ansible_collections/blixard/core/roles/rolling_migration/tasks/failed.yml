@@ -13,4 +13,4 @@
     wait_timeout: "{{ blixard_return_timeout }}"
   register: blixard_reverted
   failed_when: false
-  when: not (blixard_taken_out or blixard_left or blixard_serviced)
+  when: blixard_has_guests and not (blixard_taken_out or blixard_left or blixard_serviced)

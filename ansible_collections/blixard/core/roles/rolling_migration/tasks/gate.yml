@@ -1,6 +1,7 @@
 ---
 - name: Wait until the node has caught up with the cluster
   blixard.core.blixard_node_info:
+    include_witness: true
     name: "{{ blixard_member }}"
     wait: true
     wait_timeout: "{{ blixard_health_timeout }}"
@@ -13,6 +14,7 @@
   until: blixard_answer.rc == 0
   retries: "{{ (blixard_health_timeout / 2) | int }}"
   delay: 2
+  when: blixard_has_guests
 
 - name: Wait until the etcd member has caught up
   ansible.builtin.command:

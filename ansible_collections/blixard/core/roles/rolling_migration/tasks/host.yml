@@ -3,6 +3,7 @@
   block:
     - name: Wait until the cluster has quorum without this host
       blixard.core.blixard_node_info:
+        include_witness: true
         name: "{{ blixard_member }}"
         wait: true
         can_miss: "{{ 0 if blixard_without_majority else blixard_voters_of_turn | length }}"

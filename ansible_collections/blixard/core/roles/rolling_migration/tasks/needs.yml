@@ -6,6 +6,7 @@
   changed_when: false
   failed_when: false
   check_mode: false
+  when: blixard_has_guests
 
 - name: List the VMs of this node
   blixard.core.blixard_vm_info:
@@ -33,4 +34,4 @@
 
 - name: Plan the drain
   ansible.builtin.include_tasks: plan.yml
-  when: blixard_record | length > 0 and (blixard_why | length > 0 or blixard_to_upgrade)
+  when: blixard_record | length > 0 and blixard_has_guests and (blixard_why | length > 0 or blixard_to_upgrade)

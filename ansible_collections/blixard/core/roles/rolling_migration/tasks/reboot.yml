@@ -4,6 +4,7 @@
     argv: "{{ blixard_guests_command }}"
   register: blixard_guests
   changed_when: false
+  when: blixard_has_guests
 
 - name: Refuse to reboot a host that has running guests
   ansible.builtin.include_tasks: still_on.yml

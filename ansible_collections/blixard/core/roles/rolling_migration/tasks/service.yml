@@ -16,6 +16,7 @@
     deadline: "{{ blixard_drain_timeout }}"
     wait_timeout: "{{ blixard_drain_timeout + 60 }}"
   register: blixard_drained
+  when: blixard_has_guests
 
 # From this point on, a host that fails is not returned to service automatically.
 - name: Mark the host as drained

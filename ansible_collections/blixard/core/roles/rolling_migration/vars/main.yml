@@ -16,6 +16,7 @@ blixard_steers: >-
 
 # This host's node record.
 blixard_record: "{{ blixard_own.nodes | default([]) | first | default({}) }}"
+blixard_has_guests: "{{ not blixard_record.member.witness | default(false) }}"
 
 # A node is out of service because of an interrupted run, or because an operator cordoned it. In the
 # second case it stays cordoned.
@@ -119,7 +120,8 @@ blixard_etcd_of_turn: >-
 
 # The scheduling state of a host that failed.
 blixard_stands: >-
-  {{ 'The node is active again.' if blixard_reverted.node.state | default('') == 'active'
+  {{ 'The host is the witness and has no VMs.' if not blixard_has_guests
+     else 'The node is active again.' if blixard_reverted.node.state | default('') == 'active'
      else 'The node stays cordoned, as it was before the run.' if blixard_taken_out
      else 'The node stays cordoned until you run: blixard node uncordon ' ~ blixard_member }}
 
