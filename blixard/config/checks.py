@@ -7,12 +7,13 @@ from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass
 from itertools import combinations
 
-from blixard.config.formats import FORMATS, is_unspecified, parse_bind_address
+from blixard.config.formats import FORMATS, is_unspecified, parse_bind_address, relay_origin
 from blixard.config.keys import format_value
 from blixard.config.settings import Migration, Settings
 
 # sockaddr_un.sun_path has 108 bytes, the last one for the terminating NUL (unix(7)).
 SOCKET_PATH_BYTES_MAX = 107
+RELAYS_MAX = 4
 
 
 @dataclass(frozen=True)
@@ -61,6 +62,7 @@ def find_conflicts(settings: Settings) -> Iterator[Conflict]:
             '"iroh" with transport.iroh.enabled = false disables all transports: change one of '
             "the two settings",
         )
+    yield from _relay_conflicts(settings)
     yield from _etcd_conflicts(settings)
     if grpc.unix_socket == http.unix_socket:
         yield Conflict(
@@ -75,6 +77,14 @@ def find_conflicts(settings: Settings) -> Iterator[Conflict]:
                 f"the path {format_value(path)} is {length} bytes long; the limit for a socket "
                 f"path is {SOCKET_PATH_BYTES_MAX}",
             )
+
+
+def _relay_conflicts(settings: Settings) -> Iterator[Conflict]:
+    iroh, key = settings.transport.iroh, "transport.iroh.fallback_relays"
+    if iroh.fallback_relays and not iroh.home_relay:
+        yield Conflict((key,), "requires a home relay: set transport.iroh.home_relay")
+    if len(iroh.fallback_relays) >= RELAYS_MAX:
+        yield Conflict((key,), f"too many relays: list at most {RELAYS_MAX - 1}")
 
 
 def _etcd_conflicts(settings: Settings) -> Iterator[Conflict]:
@@ -110,7 +120,8 @@ class Unimplemented:
 
 UNIMPLEMENTED: Mapping[str, Unimplemented] = {
     "transport.iroh.home_relay": Unimplemented(
-        bool, "relays are not supported in this version; nodes must reach each other directly"
+        lambda url: bool(url) and not relay_origin(str(url)),
+        "a relay is used only if its URL has the form https://HOST or https://HOST:PORT",
     ),
 }
 

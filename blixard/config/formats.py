@@ -105,6 +105,18 @@ def _is_web_url(text: str) -> bool:
     return parts.scheme in ("http", "https") and host is not None and is_host(host)
 
 
+def relay_origin(text: str) -> str:
+    """Return a relay's URL in the canonical form ``https://HOST[:PORT]``, or '' if it has none."""
+    if not _is_web_url(text):
+        return ""
+    parts = urlsplit(text)
+    extras = "@" in parts.netloc or parts.path.strip("/") or parts.query or parts.fragment
+    if parts.scheme != "https" or parts.port == 0 or extras:
+        return ""
+    host = f"[{parts.hostname}]" if ":" in str(parts.hostname) else parts.hostname
+    return f"https://{host}" if parts.port in (None, 443) else f"https://{host}:{parts.port}"
+
+
 def _is_etcd_url(text: str) -> bool:
     """Return whether the text is an etcd URL. Plain HTTP is allowed only for loopback hosts.
 
@@ -211,5 +223,8 @@ FORMATS = {
         _is_subnet, "an IPv4 network such as 192.168.147.0/24 without host bits, /29 or larger"
     ),
     "uri": StringFormat(lambda text: _URI.fullmatch(text) is not None, "a URI like qemu:///system"),
+    "relay": StringFormat(
+        lambda text: bool(relay_origin(text)), "a URL like https://HOST or https://HOST:PORT"
+    ),
     "url?": _or_empty(_URL),
 }

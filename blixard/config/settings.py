@@ -14,6 +14,8 @@ from typing import Annotated, Literal
 import msgspec
 from msgspec import Meta, field
 
+from blixard.config.formats import relay_origin
+
 
 def _meta(
     description: str,
@@ -115,15 +117,42 @@ class Iroh(msgspec.Struct, frozen=True, kw_only=True):
     enabled: Annotated[
         bool,
         _meta(
-            "Serve QUIC if transport.mode includes it, on the UDP port with the same number as "
-            "cluster.bind_address. false: never serve QUIC."
+            "Serve QUIC if transport.mode includes it or a member has a relay, on the UDP port "
+            "with the same number as cluster.bind_address. false: never serve QUIC, and contact "
+            "no relay."
         ),
     ] = True
     home_relay: Annotated[
         str,
         _meta(
-            "URL of the relay through which this node is reachable behind NAT. Empty: none.",
+            "URL of the relay through which other nodes reach this node behind NAT, in any "
+            "transport.mode. Empty: this node contacts no relay.",
             form="url?",
+        ),
+    ] = ""
+    fallback_relays: Annotated[
+        tuple[str, ...],
+        _meta("Up to 3 more relays to which this node stays connected.", form="relay"),
+    ] = ()
+    use_peer_relays: Annotated[
+        bool,
+        _meta(
+            "If home_relay is set, also connect to the relays of other members, without the relay "
+            "token. false: connect only to the relays in these settings."
+        ),
+    ] = True
+    relay_token_file: Annotated[
+        str,
+        _meta(
+            "File that contains the access token for home_relay and fallback_relays. Empty: none.",
+            form="path?",
+        ),
+    ] = ""
+    relay_ca_file: Annotated[
+        str,
+        _meta(
+            "PEM file with CA certificates to trust for relays, in addition to the system's.",
+            form="path?",
         ),
     ] = ""
     alpn_protocols: Annotated[
@@ -134,6 +163,12 @@ class Iroh(msgspec.Struct, frozen=True, kw_only=True):
             form="alpn",
         ),
     ] = ("blixard/vm/1", "blixard/vm-image/1")
+
+    @property
+    def relays(self) -> tuple[str, ...]:
+        """The canonical URLs of this node's relays, starting with the home relay."""
+        urls = (self.home_relay, *self.fallback_relays) if self.enabled and self.home_relay else ()
+        return tuple(dict.fromkeys(filter(None, map(relay_origin, urls))))
 
 
 ServiceGroup = Literal[
@@ -533,7 +568,8 @@ class Cluster(msgspec.Struct, frozen=True, kw_only=True):
         tuple[str, ...],
         _meta(
             "gRPC or HTTPS addresses of members of the cluster that this node joins at its first "
-            "start. Empty: the node bootstraps a new cluster.",
+            "start. Empty: the node bootstraps a new cluster, unless it has a home relay and the "
+            "enrolment token names a relay.",
             form="address",
         ),
     ] = ()

@@ -95,7 +95,8 @@ class Member(Value, frozen=True):
     `leads` is whether the member is the Raft leader. `role` is the desired role, and `votes` is
     whether the member currently has a vote. `missing_entries` is the number of log entries that the
     member lacks. `clock` is None if the responding node does not know the skew. `witness` is true
-    for a member that only votes and runs no VMs.
+    for a member that only votes and runs no VMs. `relays` are the URLs at which other members can
+    reach the member by its `peer_id`.
     """
 
     name: str = ""
@@ -110,6 +111,8 @@ class Member(Value, frozen=True):
     joined_at_ms: int = 0
     clock: MemberClock | None = None
     witness: bool = False
+    peer_id: str = ""
+    relays: tuple[str, ...] = ()
 
 
 class Enrolment(Value, frozen=True):

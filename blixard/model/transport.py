@@ -80,3 +80,46 @@ class TransportUse(Value, frozen=True):
     fallbacks: int = 0
     errors: int = 0
     answer_us: int = 0
+
+
+class PathKind(StrEnum):
+    """How QUIC datagrams reach a peer."""
+
+    NONE = "none"  # no path works
+    DIRECT = "direct"
+    RELAY = "relay"
+
+
+class PeerPath(Value, frozen=True):
+    """The path to another node, if either of the two nodes has a relay.
+
+    `address` is the ``IP:PORT`` of a direct path, or the URL of the relay. `round_trip_us` is the
+    path's smoothed round-trip time. `tcp_unreachable` is true if the node answers only over QUIC.
+    The byte counts and `switches`, the number of path changes, are totals since the daemon started.
+    """
+
+    node: str = ""
+    peer_id: str = ""
+    path: PathKind = PathKind.NONE
+    address: str = ""
+    round_trip_us: int = 0
+    tcp_unreachable: bool = False
+    switches: int = 0
+    direct_sent_bytes: int = 0
+    direct_received_bytes: int = 0
+    relay_sent_bytes: int = 0
+    relay_received_bytes: int = 0
+
+
+class RelayConnection(Value, frozen=True):
+    """A node's connection to one relay.
+
+    `configured` is true for a relay in the node's settings, and false for another member's relay.
+    `error` is why the node is not connected, or the problem that the relay reports.
+    """
+
+    url: str = ""
+    configured: bool = False
+    connected: bool = False
+    error: str = ""
+    round_trip_us: int = 0

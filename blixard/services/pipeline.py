@@ -391,7 +391,7 @@ def request_digest(call: Call, secrets: SecretBox) -> str:
     request: Any = call.request
     if isinstance(request, JoinClusterRequest):
         # These fields may differ between retries of the same request.
-        request = replace(request, now_ms=0, shows="")
+        request = replace(request, now_ms=0, shows="", relays=(), relay_connected=False)
     if isinstance(request, FetchVmImageRequest):
         header_fingerprints = {
             name: secrets.fingerprint(value) for name, value in request.headers.items()

@@ -202,9 +202,10 @@ def admit_member_fields(
 def change_member_fields(
     before: ClusterState, command: c.Command, body: c.ChangeMember
 ) -> tuple[str, ...]:
-    """Return the new role, and a marker if the address changed."""
+    """Return the new role, and markers if the address or the paths changed."""
     role = () if body.role is None else (f"role={body.role.value}",)
-    return role if body.address is None else (*role, "address")
+    address = () if body.address is None else ("address",)
+    return (*role, *address, *(() if body.paths is UNSET else ("paths",)))
 
 
 def remove_member_fields(

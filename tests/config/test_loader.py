@@ -105,8 +105,8 @@ def test_example_of_the_original_project_loads_verbatim(file: Path) -> None:
     assert p2p.enable_image_sharing is True
     assert p2p.image_cache_dir == "/var/lib/blixard/images"
     assert p2p.max_cache_size_gb == 100
-    warned = [warning.split(": ")[:2] for warning in result.warnings]
-    assert warned == [[f"{file}:10", 'transport.iroh.home_relay = "https://relay.example"']]
+    assert transport.iroh.relays == ("https://relay.example",)
+    assert result.warnings == ()
 
 
 def test_iroh_mode_with_iroh_disabled_is_rejected(file: Path) -> None:

@@ -18,6 +18,7 @@ from blixard.client.retry import NEVER
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.conftest import Daemons
+from tests.support.network import no_dns
 from tests.support.programs.daemon import DaemonFailed, DaemonProcess
 
 ORIGINAL_CONFIG = """\
@@ -43,7 +44,6 @@ enable_image_sharing = true
 image_cache_dir = "/var/lib/blixard/images"
 max_cache_size_gb = 100
 """
-IGNORED_KEYS = ("transport.iroh.home_relay",)
 NO_LIBVIRT = {"vm.backend": "libvirt", "vm.libvirt_uri": "qemu:///system?socket=/nonexistent/sock"}
 
 
@@ -234,11 +234,9 @@ def test_bad_configuration_names_file_line_and_key(daemons: Daemons, tmp_path: P
 def test_original_example_configuration_starts_the_daemon(daemons: Daemons, tmp_path: Path) -> None:
     config = tmp_path / "seed.toml"
     config.write_text(ORIGINAL_CONFIG)
-    daemon = daemons(config=config, settings={"p2p.image_cache_dir": str(tmp_path / "images")})
+    settings = {"p2p.image_cache_dir": str(tmp_path / "images"), **no_dns.SETTINGS}
+    daemon = daemons(config=config, settings=settings, prelude=no_dns.PRELUDE)
     daemon.start()
-    warnings = [event["event"] for event in daemon.events if event["level"] == "warning"]
-    for key in IGNORED_KEYS:
-        assert any(key in warning and str(config) in warning for warning in warnings), key
     with Client(daemon.endpoint) as client:
         assert client.status().leader == daemon.name
 

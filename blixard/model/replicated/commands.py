@@ -26,7 +26,7 @@ from blixard.model.placement import PlacementRules, RoomRecord
 from blixard.model.platform import Platform
 from blixard.model.replicated import ha
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
-from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
+from blixard.model.replicated.members import EnrolmentRecord, MemberPaths, MemberRecord, MemberRole
 from blixard.model.replicated.records import (
     ImageRecord,
     NodeRecord,
@@ -51,6 +51,8 @@ from blixard.model.volume import VolumeRecord, VolumeReport
 
 FEATURE_LEVEL = 15
 """The newest feature level that this version supports. A level's rules never change."""
+RELAY_LEVEL = 15
+"""Feature level from which a member's record has its peer ID and relays."""
 MEMBERS_LEVEL = 3
 """Feature level from which the state records cluster membership and its own level."""
 TENANTS_LEVEL = 4
@@ -432,11 +434,15 @@ class AdmitMember(Value, frozen=True, tag="admit_member"):
 
 
 class ChangeMember(Value, frozen=True, tag="change_member"):
-    """Changes a member's role or address. A field that is None is left unchanged."""
+    """Changes a member's role, address or paths. A field that is None or unset is left unchanged.
+
+    `paths` requires `RELAY_LEVEL`.
+    """
 
     name: str
     role: MemberRole | None = None
     address: str | None = None
+    paths: MemberPaths | UnsetType = UNSET
 
 
 class RemoveMember(Value, frozen=True, tag="remove_member"):

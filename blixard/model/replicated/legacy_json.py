@@ -8,6 +8,7 @@ same request.
 from __future__ import annotations
 
 _EMPTY_REQUEST_SUFFIXES = (
+    b',"relays":[],"relay_connected":false}',
     b',"witness":false}',
     b',"root_disk":""}',
     b',"backup_limits":null}',

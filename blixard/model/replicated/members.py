@@ -30,6 +30,19 @@ class WitnessRecord(Value, frozen=True):
     level: int
 
 
+class MemberPaths(Value, frozen=True):
+    """How a member can be reached apart from its address. Recorded from feature level 15.
+
+    `peer_id` is the member's Ed25519 public key (hex). `relays` are the URLs of the relays that the
+    member's settings name. A member with a relay need not be behind NAT, so the member measures and
+    reports `tcp_unreachable`: the IDs of the members that answer it over QUIC but not over TCP.
+    """
+
+    peer_id: str
+    relays: tuple[str, ...] = ()
+    tcp_unreachable: tuple[int, ...] = ()
+
+
 class MemberRecord(Value, frozen=True):
     """A node that belongs to the cluster.
 
@@ -57,6 +70,23 @@ class MemberRecord(Value, frozen=True):
     def is_full_voter(self) -> bool:
         """Whether the member is a voter that holds the cluster's keys and can stay the leader."""
         return self.role is MemberRole.VOTER and not self.is_witness
+
+    paths: MemberPaths | UnsetType = UNSET
+
+    @property
+    def peer_id(self) -> str:
+        """The member's peer ID, or '' if none is recorded."""
+        return "" if self.paths is UNSET else self.paths.peer_id
+
+    @property
+    def relays(self) -> tuple[str, ...]:
+        """The URLs of the member's relays."""
+        return () if self.paths is UNSET else self.paths.relays
+
+
+def has_tcp_path(source: MemberRecord, target: MemberRecord) -> bool:
+    """Return False if `source` has found that it reaches `target` only over QUIC."""
+    return source.paths is UNSET or target.id not in source.paths.tcp_unreachable
 
 
 class EnrolmentRecord(Value, frozen=True):

@@ -64,6 +64,8 @@ class JoinClusterRequest(Value, frozen=True):
     supports, and `now_ms` is its clock (Unix time). `shows` is the fingerprint (SHA-256, hex) of
     the certificate that the host currently serves at `address`; empty if there is none. Members use
     the fingerprint to check that they can reach the host. `witness` asks to join as a witness.
+    `relays` are the URLs of the host's relays. If `relay_connected` is true, the host need not be
+    reachable at `address`.
     """
 
     name: str = ""
@@ -74,14 +76,18 @@ class JoinClusterRequest(Value, frozen=True):
     now_ms: int = 0
     shows: str = ""
     witness: bool = False
+    relays: tuple[str, ...] = ()
+    relay_connected: bool = False
 
 
 class MemberAddress(Value, frozen=True):
-    """A member's address (HOST:PORT) and Raft `id`."""
+    """A member's address (HOST:PORT), Raft `id`, peer ID and relay URLs."""
 
     id: int = 0
     name: str = ""
     address: str = ""
+    peer_id: str = ""
+    relays: tuple[str, ...] = ()
 
 
 class JoinClusterReply(Value, frozen=True):
@@ -123,7 +129,7 @@ class EnterClusterRequest(Value, frozen=True):
     """Tells the node that receives the request to join another cluster.
 
     `addresses` are the API listeners (HOST:PORT) of that cluster's members, which are tried in
-    order.
+    order. They can be omitted if the token names a relay.
     """
 
     addresses: tuple[str, ...] = ()

@@ -5,8 +5,11 @@ from __future__ import annotations
 from blixard.model.base import Value
 from blixard.model.cluster import Certificate, Enrolment, Member
 from blixard.model.replicated.members import MemberRole
+from blixard.model.requests.cluster import MemberAddress
 from blixard.model.transport import (
+    PeerPath,
     RaftTransport,
+    RelayConnection,
     ServiceGroup,
     TransportLink,
     TransportMode,
@@ -76,7 +79,10 @@ class RevokeEnrolmentRequest(Value, frozen=True):
 
 
 class EnrolmentReply(Value, frozen=True):
+    """`relay_member` is a member through whose relay a host can join; None if there is none."""
+
     enrolment: Enrolment | None = None
+    relay_member: MemberAddress | None = None
 
 
 class BackupStateRequest(Value, frozen=True):
@@ -126,7 +132,7 @@ class GetTransportStatusRequest(Value, frozen=True):
 
 
 class TransportStatusReply(Value, frozen=True):
-    """A member's transport settings, link states and call statistics."""
+    """A member's transport settings, link states, call statistics, relays and paths."""
 
     name: str = ""
     mode: TransportMode = TransportMode.GRPC
@@ -135,6 +141,9 @@ class TransportStatusReply(Value, frozen=True):
     fallback_to_grpc: bool = False
     links: tuple[TransportLink, ...] = ()
     uses: tuple[TransportUse, ...] = ()
+    peer_id: str = ""
+    relays: tuple[RelayConnection, ...] = ()
+    paths: tuple[PeerPath, ...] = ()
 
 
 class LocateMemberRequest(Value, frozen=True):

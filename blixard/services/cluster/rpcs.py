@@ -61,6 +61,7 @@ RPCS = (
             "certificate_request": join_checks.CERTIFICATE_REQUEST,
             "version": line(join_checks.VERSION_MAX),
             "shows": optional(SHA256),
+            "relays": join_checks.RELAYS,
         },
     ),
     Rpc(r.RenewCertificateRequest, join.renew_certificate),

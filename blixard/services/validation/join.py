@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from blixard.config.formats import FORMATS
+from blixard.config.checks import RELAYS_MAX
+from blixard.config.formats import FORMATS, relay_origin
 from blixard.model.errors import BlixardError, invalid
 from blixard.model.syntax import validate as v
 from blixard.model.syntax.rule import Rule
@@ -40,6 +41,14 @@ def check_address(value: str, field: str) -> None:
         raise invalid(field, f"{v.shown(value)} is not {FORMATS['address'].expected}")
 
 
+def _check_relays(value: tuple[str, ...], field: str) -> None:
+    if len(value) > RELAYS_MAX:
+        raise invalid(field, f"too many relays: the maximum is {RELAYS_MAX}")
+    for url in value:
+        if not url or relay_origin(url) != url:
+            raise invalid(field, f"{v.shown(url)} is not {FORMATS['relay'].expected}")
+
+
 def _check_token(value: str, field: str) -> None:
     try:
         enrolment.parse(value)
@@ -51,4 +60,5 @@ NODE_NAME = Rule(_check_node_name, v.VM_NAME.keywords, required=True)
 ADDRESS = Rule(check_address, required=True)
 ADDRESSES = Rule(_check_addresses, {"minItems": 1, "maxItems": ADDRESSES_MAX}, required=True)
 CERTIFICATE_REQUEST = Rule(check_certificate_request, {"maxLength": CSR_LENGTH_MAX})
+RELAYS = Rule(_check_relays, {"maxItems": RELAYS_MAX})
 ENROLMENT_TOKEN = Rule(_check_token, required=True)

@@ -39,6 +39,8 @@ def member_views(
                 joined_at_ms=record.joined_at_ms,
                 clock=_clock_view(clocks, record.id),
                 witness=record.is_witness,
+                peer_id=record.peer_id,
+                relays=record.relays,
             )
         )
     return tuple(views)

@@ -8,6 +8,7 @@ Agent nodes copy the log without being Raft members.
 
 from __future__ import annotations
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code, Reason
@@ -68,7 +69,7 @@ def admit(state: ClusterState, command: c.Command, body: c.AdmitMember) -> RuleR
 
 
 def change(state: ClusterState, command: c.Command, body: c.ChangeMember) -> RuleResult:
-    """Change a member's role or address."""
+    """Change a member's role, address or paths."""
     member = _require_member(state, body.name)
     if body.role is not None and body.role is not member.role:
         if body.role is MemberRole.VOTER:
@@ -79,6 +80,8 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeMember) -> Rul
         member = replace(member, role=body.role)
     if body.address is not None:
         member = replace(member, address=body.address)
+    if body.paths is not UNSET:
+        member = replace(member, paths=body.paths)
     return _put(state, member)
 
 
