@@ -162,6 +162,22 @@ def new_caller_certificate(
     )
 
 
+def new_relay_certificate(
+    key: PublicKey, ca: x509.Certificate, ca_key: PrivateKey, *, names: Sequence[x509.GeneralName]
+) -> x509.Certificate:
+    """Create a relay's TLS server certificate. It is valid as long as the relay's private CA."""
+    return _new_leaf(
+        key,
+        ca,
+        ca_key,
+        subject="Blixard relay",
+        names=x509.SubjectAlternativeName(names),
+        uses=(ExtendedKeyUsageOID.SERVER_AUTH,),
+        not_before=ca.not_valid_before_utc,
+        not_after=ca.not_valid_after_utc,
+    )
+
+
 def _new_leaf(
     key: PublicKey,
     ca: x509.Certificate,

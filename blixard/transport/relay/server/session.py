@@ -112,6 +112,8 @@ class Session:
                 self._throttled_at = None
                 self._send_status()
             if self._unanswered_ping is not None:
+                if self._throttled_at is not None:
+                    continue  # the answer may wait behind frames that the relay has not read yet
                 raise TimeoutError
             self._unanswered_ping = os.urandom(frames.PING_BYTES)
             self.outbox.put_control(frames.encode(FrameType.PING, self._unanswered_ping))
