@@ -248,6 +248,16 @@ _TRANSPORT = _group(
     "Inspect the connections between nodes.",
     *_commands("cluster.transport", "status"),
 )
+_RELAY = Group(
+    "relay",
+    """Run a relay that connects nodes behind NAT.
+
+    A relay forwards encrypted packets between nodes that cannot reach each other directly. It runs
+    on a host that all nodes can reach, and needs no daemon. See docs/operations/relay.md.
+    """,
+    {"Commands": _commands("cluster.relay", "init run")},
+    default="run",
+)
 
 ROOT = Group(
     "blixard",
@@ -274,6 +284,7 @@ ROOT = Group(
             _NODE,
             _CLUSTER,
             _OPERATION,
+            _RELAY,
         ),
         "Access control": (_TOKEN, _CERT, _POLICY, _QUOTA, _AUDIT),
         "Troubleshooting": (
