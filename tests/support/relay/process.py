@@ -10,7 +10,7 @@ import sys
 import tempfile
 import time
 import urllib.request
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from contextlib import contextmanager, nullcontext
 from datetime import UTC, datetime
 from pathlib import Path
@@ -108,9 +108,16 @@ class RelayProcess:
 
 
 @contextmanager
-def relay_process(host: Host | None = None, settings: str = "") -> Iterator[RelayProcess]:
-    """Run a relay for the duration of the block."""
+def relay_process(
+    host: Host | None = None, settings: str = "", *, files: Mapping[str, bytes] | None = None
+) -> Iterator[RelayProcess]:
+    """Run a relay for the duration of the block.
+
+    :param files: files that exist before ``blixard relay init``, such as a CA.
+    """
     with tempfile.TemporaryDirectory(prefix="relay-") as directory:
+        for name, content in (files or {}).items():
+            Path(directory, name).write_bytes(content)
         relay = RelayProcess(Path(directory), host, settings)
         try:
             relay.start()
