@@ -9,7 +9,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.transport.relay.discovery import DEFAULT_PORT
 from blixard.transport.relay.server.limits import RelayLimits
 
@@ -34,7 +34,7 @@ class RelayConfig(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fiel
 
 def config_error(path: object, problem: object) -> BlixardError:
     """Return the error for a file that the operator must correct."""
-    return BlixardError(Code.FAILED_PRECONDITION, f"{path}: {problem}", reason="relay_config")
+    return BlixardError(Code.FAILED_PRECONDITION, f"{path}: {problem}", reason=Reason.RELAY_CONFIG)
 
 
 def load_config(path: Path) -> RelayConfig:
