@@ -183,6 +183,16 @@ _JOIN_TOKEN = _group(
     """,
     *_commands("cluster.members", "create list revoke"),
 )
+_HA = _group(
+    "ha",
+    """Inspect and control high availability.
+
+    A VM with '--ha restart' starts from a replica on another node when its host fails. To fail over
+    all VMs of a node yourself, use 'blixard vm recover --all --from NODE'. See
+    docs/guides/high-availability.md.
+    """,
+    *_commands("ha.commands", "status plan arm disarm"),
+)
 _CLUSTER = Group(
     "cluster",
     "Manage membership, quorum and cluster-wide settings.",
@@ -199,6 +209,7 @@ _CLUSTER = Group(
             *_commands("cluster.platform", "platform"),
             *_commands("migration.balance", "balance"),
         ),
+        "High availability": (_HA,),
         "Disaster recovery": _commands("cluster.members", "backup locate"),
     },
 )

@@ -18,6 +18,7 @@ from blixard.client.calls.access import AccessCalls
 from blixard.client.calls.base import log_warning
 from blixard.client.calls.cluster import ClusterCalls
 from blixard.client.calls.guests import GuestCalls
+from blixard.client.calls.ha import HaCalls
 from blixard.client.calls.image_copies import ImageCopyCalls
 from blixard.client.calls.images import ImageCalls
 from blixard.client.calls.members import MemberCalls
@@ -43,6 +44,7 @@ class AsyncClient(
     VmBackupCalls,
     OperationCalls,
     VmRecoveryCalls,
+    HaCalls,
     NodeCalls,
     SnapshotCalls,
     ImageCalls,

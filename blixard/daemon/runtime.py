@@ -24,6 +24,7 @@ from blixard.daemon.images.setup import make_fetcher, make_scrubber, make_store
 from blixard.daemon.node import STOPPING, Node
 from blixard.daemon.peers.ports import PeerPorts
 from blixard.daemon.telemetry.gauges import (
+    update_ha_gauges,
     update_host_gauges,
     update_leadership_gauges,
     update_replication_gauges,
@@ -275,6 +276,7 @@ class NodeRuntime:
     async def _update_metrics(self) -> None:
         node, node_ctx, metrics = self.node, self.node_ctx, self.node.metrics
         await update_host_gauges(metrics, node_ctx.images, node_ctx.cluster_ports.certificates)
+        await update_ha_gauges(metrics, node.state, node_ctx.now_ms())
         await update_schedule_gauges(metrics, node.state, node_ctx.now_ms())
         self._update_gauges()
         update_backup_store_gauges(metrics, node_ctx.backups)

@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from enum import StrEnum
 
+from blixard.model.base import Value
+
 FIELDS = ("ha", "max_loss_seconds", "on_crash")
 """The fields of VmSpec that need feature level 15."""
 MAX_LOSS_SECONDS_MAX = 7 * 86_400
@@ -44,3 +46,59 @@ class FencedBy(StrEnum):
 
     LEASE = "lease"  # the lease and the watchdog's timeout have passed
     BMC = "bmc"  # the host's BMC reported that the power is off
+
+
+class HaState(StrEnum):
+    """How well a VM with high availability is covered."""
+
+    PROTECTED = "protected"  # the VM would fail over if its host failed now
+    UNPROTECTED = "unprotected"  # the VM would not fail over
+    FAILING_OVER = "failing_over"  # the host has failed, and the VM will start on another node
+    WAITING = "waiting"  # the host has failed, and the VM needs an operator or its host
+
+
+class VmHa(Value, frozen=True):
+    """The public view of a VM's high availability.
+
+    `target` is the node to which the VM would fail over, and `loss_seconds` is the lag of the
+    replica there. `starts` is false for a guest that would stay off. `message` says why the VM is
+    unprotected or waiting.
+    """
+
+    name: str = ""
+    node: str = ""
+    state: HaState = HaState.UNPROTECTED
+    armed: bool = False
+    target: str = ""
+    starts: bool = False
+    loss_seconds: int = 0
+    max_loss_seconds: int = 0
+    message: str = ""
+
+
+class NodeHa(Value, frozen=True):
+    """The public view of a node's lease and fencing.
+
+    `lease` is None if the node has never had a lease. A node renews its lease only while it has
+    armed VMs. `message` says why the node cannot be fenced.
+    """
+
+    name: str = ""
+    lease: LeaseState | None = None
+    renewed_at_ms: int = 0
+    lease_seconds: int = 0
+    watchdog_seconds: int = 0
+    armed_vms: int = 0
+    message: str = ""
+
+
+class HostLoss(Value, frozen=True):
+    """What would happen if the host of `node` failed now.
+
+    `survives` means that the cluster keeps its quorum, and that all `vms` fail over.
+    """
+
+    node: str = ""
+    survives: bool = False
+    keeps_quorum: bool = False
+    vms: tuple[VmHa, ...] = ()

@@ -8,7 +8,7 @@ from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
 from blixard.model.forward import Forward
-from blixard.model.ha import HaMode, OnCrash
+from blixard.model.ha import HaMode, OnCrash, VmHa
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.placement import PlacementSpec
 from blixard.model.quiesce import Quiesce
@@ -229,7 +229,8 @@ class VmStatus(Value, frozen=True):
     values; 0 while it is stopped. `machine` is its machine type.
 
     `protection` is the replication status; None for a VM without replication. `disk_damage`
-    describes which of the VM's own disks failed their check; '' for none.
+    describes which of the VM's own disks failed their check; '' for none. `ha` is None for a VM
+    without high availability.
     """
 
     state: VmState = VmState.CREATING
@@ -243,6 +244,7 @@ class VmStatus(Value, frozen=True):
     machine: str = ""
     protection: Protection | None = None
     disk_damage: str = ""
+    ha: VmHa | None = None
 
 
 class SnapshotState(StrEnum):

@@ -20,6 +20,7 @@ from blixard.services.capacity_warnings import with_capacity_warnings
 from blixard.services.cluster import rpcs as cluster
 from blixard.services.cluster.service import ClusterService
 from blixard.services.guest import rpcs as guest
+from blixard.services.ha import rpcs as ha
 from blixard.services.images import rpcs as images
 from blixard.services.images.imports import ImageImportService
 from blixard.services.images.orphan_sweep import ImportTracker
@@ -48,7 +49,19 @@ def index(rpcs: Iterable[Rpc[Any]]) -> Mapping[type, Rpc[Any]]:
     return {rpc.request: rpc for rpc in rpcs}
 
 
-_SUBJECTS = (access, audit, backup, cluster, guest, images, importing, migration, replication, vm)
+_SUBJECTS = (
+    access,
+    audit,
+    backup,
+    cluster,
+    guest,
+    ha,
+    images,
+    importing,
+    migration,
+    replication,
+    vm,
+)
 RPCS = index(rpc for subject in _SUBJECTS for rpc in subject.RPCS)
 REQUEST_RULES = {request: rpc.fields for request, rpc in RPCS.items() if rpc.fields}
 """The field rules of each request type that has any."""

@@ -8,6 +8,7 @@ import msgspec
 import pytest
 import yaml
 
+from blixard.model.ha import HaMode, OnCrash
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.placement import PlacementSpec
 from blixard.model.quiesce import Quiesce
@@ -24,7 +25,7 @@ TYPES = {
     Firmware: FieldType.CHOICE,
     Graphics: FieldType.CHOICE,
     Autostart: FieldType.CHOICE,
-    Quiesce: FieldType.CHOICE,
+    **dict.fromkeys((Quiesce, HaMode, OnCrash), FieldType.CHOICE),
     **dict.fromkeys((GuestOs, DiskBus, NicModel, GuestClock), FieldType.CHOICE),
     bool: FieldType.BOOLEAN,
     tuple[DiskSpec, ...]: FieldType.DISK_LIST,

@@ -107,6 +107,10 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
             rules=PlacementRules(cpus_per_mille=9000), update_mask=("cpus_per_mille",)
         ),
     ),
+    "ClusterService/SetHaArmed": (
+        r.SetHaArmedRequest(armed=False),
+        r.SetHaArmedRequest(armed=True),
+    ),
     "ClusterService/RaisePlatform": (
         r.RaisePlatformRequest(),
         r.RaisePlatformRequest(dry_run=True),

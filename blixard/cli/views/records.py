@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import UTC, datetime
 
 from blixard.cli.base.tables import pairs, table, tenant_table
+from blixard.cli.views import ha as ha_views
 from blixard.cli.views import hardware
 from blixard.cli.views import replication as replication_views
 from blixard.cli.views.clocks import format_skew
@@ -74,6 +75,7 @@ def vm_details(vm: Vm, *, exists: bool = True) -> str:
             ("autostart", _format_autostart(spec)),
             *((name.replace("_", " "), value) for name, value in _placement_rows(spec.placement)),
             *replication_views.details(vm),
+            *ha_views.details(vm),
             ("labels", format_mapping(spec.labels)),
             ("user data", f"hmac-sha256 {vm.user_data_sha256}" if vm.user_data_sha256 else ""),
             ("reboot needed", "yes" if status.reboot_required else ""),

@@ -19,11 +19,13 @@ from blixard.reconcile.cluster.member_loop import MemberLoop, MemberPorts
 from blixard.reconcile.drain.deadline_loop import DeadlineLoop
 from blixard.reconcile.drain.loop import BatchLoop, BatchPorts
 from blixard.reconcile.drain.steps import ConcurrencyLimits
+from blixard.reconcile.ha.leader_loop import HaLeaderLoop, HaPorts
+from blixard.scheduler.ha.timings import timings_for_lease
 from blixard.services.base.node_context import PeerCaller
 
 
 class LeaderLoops:
-    """The loops for membership, liveness, clock skew and multi-VM operations such as a drain.
+    """The loops for membership, liveness, clock skew, failover and operations such as a drain.
 
     :param call_peer: calls another node.
     :param on_failure: called on an unexpected exception in a loop.
@@ -72,6 +74,13 @@ class LeaderLoops:
             ),
             stop_timeout_seconds=settings.vm.stop_timeout_seconds,
         )
+        ha_ports = HaPorts(
+            state=ports.state,
+            membership=ports.membership,
+            propose=ports.propose,
+            age_ms=batch_ports.age_ms,
+            timings=timings_for_lease(settings.ha.lease_seconds * 1000),
+        )
         self.members = MemberLoop(ports, on_failure=on_failure)
         self._loops = (
             self.members,
@@ -82,6 +91,7 @@ class LeaderLoops:
             ),
             BatchLoop(batch_ports, on_failure=on_failure),
             DeadlineLoop(batch_ports, on_failure=on_failure),
+            HaLeaderLoop(ha_ports, on_failure=on_failure),
         )
 
     def start(self) -> None:

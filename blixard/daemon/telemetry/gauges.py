@@ -13,6 +13,7 @@ from blixard.config.time_zones import zone_or_utc
 from blixard.consensus.raft.membership import RaftStatus
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError
+from blixard.model.ha import LeaseState
 from blixard.model.operation import OperationRecord, OperationState
 from blixard.model.schedule import ScheduledVm
 from blixard.observability.metrics import Metrics
@@ -20,6 +21,7 @@ from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.scheduler.backup import due as due_backups
 from blixard.services.base.ports import Certificates
 from blixard.services.cluster.certificates import certificate_reply
+from blixard.services.views.ha import host_losses
 from blixard.services.views.replication import is_lagging, replication_lag_seconds
 from blixard.state.cluster import ClusterState
 from blixard.state.replication import split_brains
@@ -83,6 +85,16 @@ def update_replication_gauges(
     metrics.replication.stored_bytes.set(
         sum(replica.size_bytes for replica in local_replicas if replica and replica.is_whole)
     )
+
+
+async def update_ha_gauges(metrics: Metrics, state: ClusterState, now_ms: int) -> None:
+    """Update the gauges of high availability. Every node reports the whole cluster."""
+    metrics.ha.armed.set(not state.ha_disarmed)
+    metrics.ha.expired_leases.set(
+        sum(lease.state is LeaseState.EXPIRED for lease in state.leases.values())
+    )
+    # Simulate in a thread, because the plan covers all VMs.
+    metrics.ha.set_losses(await asyncio.to_thread(host_losses, state, now_ms))
 
 
 def update_leadership_gauges(

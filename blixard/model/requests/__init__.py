@@ -14,6 +14,7 @@ everything that the caller is allowed to see.
 from blixard.model.requests.audit import *
 from blixard.model.requests.cluster import *
 from blixard.model.requests.guest import *
+from blixard.model.requests.ha import *
 from blixard.model.requests.image import *
 from blixard.model.requests.image_copy import *
 from blixard.model.requests.member import *

@@ -23,6 +23,7 @@ from blixard.scheduler.drain.batch import (
     plan_migration_step,
     unmovable_step,
 )
+from blixard.scheduler.ha import coverage
 from blixard.scheduler.placement import replica_warnings
 from blixard.scheduler.placement.replica_warnings import format_vm_names
 from blixard.scheduler.what_if import as_settled, with_planned_migrations, with_vm_on
@@ -73,6 +74,7 @@ def plan_drain(
     node_warnings = (
         *_stopped_vm_warnings(state, node, all_vms),
         *replica_warnings.cordon_warnings(state, node),
+        *coverage.drain_warnings(state, node),
     )
     if not vms:
         cordoned = node in state.cordons

@@ -1,6 +1,6 @@
 """Decides where and when the armed VMs of a failed node start. Pure.
 
-The leader, a VM's status and ``blixard cluster ha plan`` all use `assign`, so they agree.
+The leader, a VM's status and ``blixard cluster ha plan`` all use `assign_vm`, so they agree.
 """
 
 from __future__ import annotations
@@ -64,48 +64,48 @@ def assign(
     vms = [vm for vm in state.vms_on(node) if vm.spec.ha is HaMode.RESTART and not vm.deleting]
     assignments = []
     for vm in in_start_order(state, vms):
-        if not vm.is_armed:
-            reason = requirements.arming_blocker(state, vm, failed_at_ms) or NOT_ARMED
-            assignment = Assignment(vm, reason=reason)
-        elif reason := vm_brake(vm, age_ms, timings):
-            assignment = Assignment(vm, reason=reason)
-        elif vm.moving is not UNSET and failover.resolve_advice(state, vm):
-            target = state.operations[vm.moving].target
-            assignment = Assignment(vm, target, starts=starts(state, vm), finishes_migration=True)
-        else:
-            state, assignment = _to_newest_replica(state, vm, failed_at_ms)
+        assignment = assign_vm(state, vm, failed_at_ms=failed_at_ms, age_ms=age_ms, timings=timings)
         assignments.append(assignment)
+        if not assignment.finishes_migration and (replica := vm.standby_on(assignment.target)):
+            state = failover.transfer_to_replica(state, vm, replica, _power(state, vm))
     return assignments
 
 
-def _to_newest_replica(
-    state: ClusterState, vm: VmRecord, failed_at_ms: int
-) -> tuple[ClusterState, Assignment]:
-    """Choose the newest replica within `max_loss` whose node can run the VM.
-
-    Also return the state after that failover.
-    """
-    if reason := requirements.replica_blocker(vm, failed_at_ms):
-        return state, Assignment(vm, reason=reason)
-    power = Power.RUNNING if starts(state, vm) else Power.STOPPED
+def assign_vm(
+    state: ClusterState, vm: VmRecord, *, failed_at_ms: int, age_ms: int, timings: HaTimings
+) -> Assignment:
+    """Choose the newest replica within `max_loss` whose node can run the VM. See `assign`."""
+    if not vm.is_armed:
+        return Assignment(
+            vm, reason=requirements.arming_blocker(state, vm, failed_at_ms) or NOT_ARMED
+        )
+    if reason := vm_brake(vm, age_ms, timings):
+        return Assignment(vm, reason=reason)
+    if vm.moving is not UNSET and failover.resolve_advice(state, vm):
+        target = state.operations[vm.moving].target
+        return Assignment(vm, target, starts=starts(state, vm), finishes_migration=True)
     reasons = []
     for replica in failover.newest_replicas(state, vm):
         if not requirements.is_within_max_loss(vm, replica, failed_at_ms):
             continue
-        if reason := _target_blocker(state, vm, replica, power):
-            reasons.append(reason)
-            continue
-        loss_ms = requirements.loss_ms(vm, replica, failed_at_ms)
-        assignment = Assignment(vm, replica.node, loss_ms, starts=power is Power.RUNNING)
-        return failover.transfer_to_replica(state, vm, replica, power), assignment
-    return state, Assignment(vm, reason="; ".join(reasons))
+        if not (reason := _target_blocker(state, vm, replica)):
+            loss_ms = requirements.loss_ms(vm, replica, failed_at_ms)
+            return Assignment(vm, replica.node, loss_ms, starts=starts(state, vm))
+        reasons.append(reason)
+    return Assignment(
+        vm, reason="; ".join(reasons) or requirements.replica_blocker(vm, failed_at_ms)
+    )
 
 
-def _target_blocker(state: ClusterState, vm: VmRecord, replica: StandbyRecord, power: Power) -> str:
+def _power(state: ClusterState, vm: VmRecord) -> Power:
+    return Power.RUNNING if starts(state, vm) else Power.STOPPED
+
+
+def _target_blocker(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -> str:
     lease = state.leases.get(replica.node)
     if lease is not None and lease.state is not LeaseState.ACTIVE:
         return f"the lease of replica node {replica.node} is {lease.state.replace('_', ' ')}"
-    new = failover.record_after_failover(state, vm, replica, power)
+    new = failover.record_after_failover(state, vm, replica, _power(state, vm))
     objections = failover_objections(state, vm, new, failover.vms_left_on(state, vm.node))
     return next((objection.reason for objection in objections), "")
 

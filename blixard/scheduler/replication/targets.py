@@ -16,6 +16,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import FULL
 from blixard.model.volume import MIB
+from blixard.scheduler.ha.coverage import is_poor_failover_target
 from blixard.scheduler.placement.filters import missing_labels_error
 from blixard.scheduler.placement.platform import start_blocker
 from blixard.scheduler.vm.disks import check_image_available
@@ -34,6 +35,7 @@ class _Rank(NamedTuple):
     """Sort key of a candidate replica node; the lowest is the best."""
 
     unsuitable: bool
+    cannot_fail_over: bool
     in_vm_zone: bool
     in_replica_zone: bool
     incomplete: bool
@@ -105,6 +107,8 @@ def _unchanged_replica_nodes(state: ClusterState, vm: VmRecord, now_ms: int) -> 
         return []
     if len(domains) <= len(nodes) and not _has_one_zone(state):
         return []
+    if any(is_poor_failover_target(state, vm, node) for node in nodes):
+        return []
     return [] if any(_replica_node_blocker(state, vm, node, 0, now_ms) for node in nodes) else nodes
 
 
@@ -121,6 +125,7 @@ def _best_replica_nodes(
             continue
         ranks[node] = _Rank(
             unsuitable=unfit,
+            cannot_fail_over=is_poor_failover_target(state, vm, node),
             in_vm_zone=_failure_domain(state, node) == vm_domain,
             in_replica_zone=False,
             incomplete=replica is None or not replica.is_whole,

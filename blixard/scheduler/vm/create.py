@@ -6,6 +6,7 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.ha import HaMode
 from blixard.model.placement import ANY_NODE, PlacementSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import ImageRecord, VmRecord
@@ -14,6 +15,7 @@ from blixard.model.tenant import stored
 from blixard.model.vm import DesiredState, NicSpec, Power, VmSpec
 from blixard.model.vm_fields import FIELDS
 from blixard.model.volume import MIB
+from blixard.scheduler.ha import coverage
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
 from blixard.scheduler.vm import addresses, hardware, nics, spec_checks
@@ -40,6 +42,7 @@ def draft_record(state: ClusterState, desired: DesiredVm) -> VmRecord:
     spec_checks.check_feature_level(state, spec)
     spec_checks.check_limits(spec, desired.given)
     hardware.check_devices(spec)
+    coverage.check_spec(spec)
     power = Power.STOPPED
     if desired.state in {DesiredState.STARTED, DesiredState.RESTARTED}:
         power = Power.RUNNING
@@ -70,6 +73,8 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
     spec = media.spec
     node = state.nodes[node_name]
     spec_checks.check_memory_fits(node, spec)
+    if spec.ha is HaMode.RESTART and not desired.has_saved_spec:
+        coverage.check_cluster(state, node_name)
     nics.check_nics(state, node, None, spec.nics)
     spec = replace(spec, nics=addresses.assign_addresses(state, node, None, spec.nics))
     platform_number, first_platform = platform.platform_for_new_vm(state, node)

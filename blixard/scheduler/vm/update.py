@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, Reason
+from blixard.model.ha import HaMode
 from blixard.model.placement import ANY_NODE, NodeVerdict
 from blixard.model.platform import PlatformWish
 from blixard.model.replicated import commands as c
@@ -23,6 +24,7 @@ from blixard.model.syntax import validate
 from blixard.model.vm import DesiredState, Power, PowerAction, VmSpec, VmState
 from blixard.model.vm_fields import BY_NAME, Change, change_of, differing
 from blixard.model.volume import MIB
+from blixard.scheduler.ha import coverage
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
 from blixard.scheduler.vm import addresses, hardware, nics, spec_checks
@@ -53,6 +55,8 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     - `platform`: the platform of an existing VM from its next start; None for no change.
     - `new_tenant`: the tenant to transfer an existing VM to; '' for no transfer.
     - `explain`: report for each node why it was or was not chosen for a new VM.
+    - `has_saved_spec`: the spec comes from a backup or an archive. The VM is then created even if
+      the cluster cannot provide its high availability yet.
     """
 
     spec: VmSpec
@@ -73,6 +77,7 @@ class DesiredVm(Struct, frozen=True, kw_only=True):
     platform: PlatformWish | None = None
     new_tenant: str = ""
     explain: bool = False
+    has_saved_spec: bool = False
 
 
 @dataclass(frozen=True)
@@ -215,6 +220,9 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         spec_checks.check_feature_level(state, spec)
         spec_checks.check_limits(spec, desired.given)
         hardware.check_devices(spec)
+        coverage.check_spec(spec)
+    if spec.ha is HaMode.RESTART and record.spec.ha is HaMode.NONE:
+        coverage.check_cluster(state, record.node)
     spec_checks.check_memory_fits(state.nodes[record.node], spec)
     nics.check_nics(state, state.nodes[record.node], record, spec.nics)
     power_change = _power_change(record, desired)

@@ -226,6 +226,7 @@ class RestorePlan:
             spec = replace(spec, nics=conversion.assign_networks(spec.nics, self._request.networks))
         running = self._request.power is Power.RUNNING
         return DesiredVm(
+            has_saved_spec=True,
             spec=spec,
             # Mark all fields as given, so that empty fields in the backup do not get defaults.
             given=frozenset(validate.SPEC) - {"name"},

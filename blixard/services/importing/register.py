@@ -55,6 +55,7 @@ class VmRegistration:
         given = given_fields(spec, ()) | {"nics"}
         validate.vm_spec(spec, given)
         self._desired = DesiredVm(
+            has_saved_spec=True,
             spec=spec,
             given=given | {"image"} | (conversion.EXPLICIT_FIELDS - {"vcpus", "memory_mib"}),
             state=DesiredState.STARTED if power is Power.RUNNING else DesiredState.STOPPED,

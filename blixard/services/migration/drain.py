@@ -27,6 +27,7 @@ from blixard.scheduler.drain.batch import (
 )
 from blixard.scheduler.drain.drain import plan_drain, vms_to_drain
 from blixard.scheduler.drain.move_back import plan_return, vms_to_return
+from blixard.scheduler.ha import coverage
 from blixard.scheduler.placement import replica_warnings
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.migration.estimate import measure_for_batch
@@ -60,7 +61,11 @@ async def cordon_node(ctx: CallContext, request: r.CordonNodeRequest) -> r.NodeR
         return Decision(body=body)
 
     changed = await ctx.commit(decide) is not None
-    warnings = tuple(replica_warnings.cordon_warnings(ctx.node_ctx.state, request.name))
+    state = ctx.node_ctx.state
+    warnings = (
+        *replica_warnings.cordon_warnings(state, request.name),
+        *coverage.drain_warnings(state, request.name),
+    )
     return _node_reply(ctx, request.name, changed=changed, warnings=warnings)
 
 

@@ -24,6 +24,7 @@ from blixard.model.volume import Volume, VolumeRecord, VolumeState
 from blixard.scheduler.placement.filters import placement_violation
 from blixard.scheduler.vm.update import DeclaredVm
 from blixard.services.base.yaml_text import dump
+from blixard.services.views.ha import vm_ha
 from blixard.services.views.replication import replication_status
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import replica_nodes_of, source_nodes_of
@@ -40,7 +41,7 @@ _POWER_NAMES = {Power.RUNNING: "started", Power.STOPPED: "stopped", Power.PAUSED
 
 def status(record: VmRecord, state: ClusterState) -> VmStatus:
     """Return a VM's status. The state is UNKNOWN while the VM's node is unreachable."""
-    report = record.report
+    report, now_ms = record.report, time.time_ns() // 1_000_000
     split_brain = split_brains.describe(state, record.uuid)
     messages = (
         _migration_message(record, state),
@@ -58,7 +59,8 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
         vcpus=0 if report.vcpus is msgspec.UNSET else report.vcpus,
         memory_mib=0 if report.memory_mib is msgspec.UNSET else report.memory_mib,
         machine=report.machine or "",
-        protection=replication_status(record, state, time.time_ns() // 1_000_000),
+        protection=replication_status(record, state, now_ms),
+        ha=vm_ha(record, state, now_ms),
         disk_damage=disk_damage.describe_damage(disk_damage.known_damage(record)),
     )
     if not (outage := unreachable_reason(state, record.node)):

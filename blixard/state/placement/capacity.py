@@ -21,6 +21,7 @@ from blixard.model.replicated.records import NodeRecord, VmRecord
 from blixard.model.taken import Taken, taken_of_host
 from blixard.model.volume import MIB
 from blixard.state.cluster import ClusterState
+from blixard.state.ha import reservation
 from blixard.state.indexes import node_load
 from blixard.state.outcome import Refused
 from blixard.state.scope import ScopedState
@@ -62,8 +63,11 @@ def capacity_blocker(
 
 
 def compute_blocker(state: ClusterState, node: str, vm: VmRecord) -> str:
-    """Return why `node` lacks memory or CPUs for a VM whose files it already has, or ''."""
-    candidates = _shortages(state, node, vm, on=None)
+    """Return why `node` lacks memory or CPUs for a VM whose files it already has, or ''.
+
+    This is the check for a failover, so the capacity reserved for failovers counts as available.
+    """
+    candidates = _shortages(state, node, vm, on=None, is_failover=True)
     reason = next((reason for reason, kind in candidates if kind != "disk"), "")
     return redact_usage(reason) if isinstance(state, ScopedState) else reason
 
@@ -182,7 +186,7 @@ def _vm_resources_on(state: ClusterState, vm: VmRecord | None, node: str) -> Tak
 
 
 def _shortages(
-    state: ClusterState, node: str, vm: VmRecord, *, on: bool | None
+    state: ClusterState, node: str, vm: VmRecord, *, on: bool | None, is_failover: bool = False
 ) -> Iterator[tuple[str, str]]:
     """Yield (reason, resource kind) for each resource that `node` lacks for the VM."""
     record = state.nodes.get(node)
@@ -200,19 +204,23 @@ def _shortages(
         if vm.home == node:
             load, own = _without_reservations(load), _without_reservations(own)
         limits, needs = guest_limits(rules, record), taken_of_host(vm)
-        in_use = load.memory_mib - own.memory_mib
+        spare = Taken(0, 0)
+        if state.leases and not is_failover:
+            spare = reservation.reserved(state, node, except_vm=vm.uuid)
+        note = " (capacity in use includes the reserve for failovers)" if any(spare) else ""
+        in_use = load.memory_mib - own.memory_mib + spare.memory_mib
         if in_use + needs.memory_mib > limits.memory_mib:
             yield (
                 f"node {node} has a capacity of {limits.memory_mib} MiB: {in_use} are in use, VM "
-                f"{vm.name} needs {needs.memory_mib}",
+                f"{vm.name} needs {needs.memory_mib}{note}",
                 "memory",
             )
-        in_use = load.vcpus - own.vcpus
+        in_use = load.vcpus - own.vcpus + spare.vcpus
         if record.cpus and in_use + needs.vcpus > limits.vcpus:
             yield (
                 f"node {node} has a capacity of {limits.vcpus} virtual CPUs: {in_use} are in use, "
                 "VM "
-                f"{vm.name} needs {needs.vcpus}",
+                f"{vm.name} needs {needs.vcpus}{note}",
                 "vcpus",
             )
     if reason := disk_space_blocker(state, node, vm):

@@ -164,7 +164,7 @@ WITHOUT_ALTERNATIVE = {
     *(f"VmImageService/{verb}VmImage" for verb in ("Share", "Upload", "Fetch", "Verify")),
     *("VmImageService/DropVmImageCopy", "VmImageService/CancelImageTransfer"),
     *("ClusterService/SetImageRules", "ClusterService/RaisePlatform"),
-    "ClusterService/SetPlacementRules",
+    *("ClusterService/SetPlacementRules", "ClusterService/SetHaArmed"),
     *(f"BackupScheduleService/{verb}BackupSchedule" for verb in ("Set", "Delete", "Prune")),
     "ClusterService/JoinCluster",
     *("ClusterService/RenewCertificate", "NodeService/EnterCluster", "NodeService/LeaveCluster"),

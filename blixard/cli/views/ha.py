@@ -1,0 +1,80 @@
+"""Formats the status and the plan of high availability."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from blixard.cli.base.tables import pairs, table
+from blixard.model.ha import HaMode, HostLoss, NodeHa, VmHa
+from blixard.model.requests import HaPlanReply, HaStatusReply
+from blixard.model.vm import Vm
+
+_NO_VMS = " no VM has high availability: see 'blixard vm update --ha restart'\n"
+
+
+def details(vm: Vm) -> Iterator[tuple[str, str]]:
+    """Yield the rows of ``vm status`` for a VM with high availability."""
+    if vm.spec.ha is HaMode.NONE:
+        return
+    yield "ha", f"{vm.spec.ha}, max loss {vm.spec.allowed_loss_seconds} s"
+    if (status := vm.status.ha) is not None:
+        yield "ha state", f"{_state(status)}: {status.message or _outcome(status)}"
+
+
+def format_status(reply: HaStatusReply) -> str:
+    """Format the state of the cluster, a table of nodes and a table of VMs."""
+    summary = pairs(
+        (
+            ("cluster", "armed" if reply.armed else "disarmed"),
+            ("voters", str(reply.voters)),
+            ("problem", reply.message if reply.armed else ""),
+        )
+    )
+    nodes = table(("NODE", "LEASE", "ARMED VMS", "FENCING"), map(_node_row, reply.nodes))
+    rows = [
+        (vm.name, vm.node, _state(vm), "yes" if vm.armed else "no", vm.message or _outcome(vm))
+        for vm in reply.vms
+    ]
+    vms = table(("VM", "NODE", "STATE", "ARMED", "DETAILS"), rows) if rows else _NO_VMS
+    return f"{summary}\n{nodes}\n{vms}"
+
+
+def format_plan(reply: HaPlanReply) -> str:
+    """Format one row for each VM, and a verdict for each host."""
+    rows = [
+        (
+            loss.node,
+            vm.name,
+            vm.target,
+            f"{vm.loss_seconds} s" if vm.target else "",
+            ("" if vm.starts else "stays off") if vm.target else vm.message,
+        )
+        for loss in reply.losses
+        for vm in loss.vms
+    ]
+    vms = table(("WITHOUT", "VM", "FAILS OVER TO", "LOSES", "NOTE"), rows) if rows else ""
+    verdicts = pairs((f"without {loss.node}:", _verdict(loss)) for loss in reply.losses)
+    return f"{vms}\n{verdicts}" if vms else verdicts
+
+
+def _verdict(loss: HostLoss) -> str:
+    if not loss.keeps_quorum:
+        return "the cluster has no quorum, so no VM fails over"
+    if not loss.vms:
+        return "no VM with high availability is affected"
+    stranded = [vm.name for vm in loss.vms if not vm.target]
+    return f"no failover for {', '.join(stranded)}" if stranded else "every VM fails over"
+
+
+def _node_row(node: NodeHa) -> tuple[str, ...]:
+    fencing = f"watchdog, {node.watchdog_seconds} s" if node.watchdog_seconds else "BMC"
+    lease = "" if node.lease is None else node.lease.replace("_", " ")
+    return node.name, lease, str(node.armed_vms), node.message or fencing
+
+
+def _state(vm: VmHa) -> str:
+    return vm.state.replace("_", " ")
+
+
+def _outcome(vm: VmHa) -> str:
+    return f"would fail over to {vm.target} and lose {vm.loss_seconds} s" if vm.target else ""

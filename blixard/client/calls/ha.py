@@ -1,0 +1,30 @@
+"""Client methods for high availability."""
+
+from __future__ import annotations
+
+from blixard.client.calls.base import Calls
+from blixard.model import requests as r
+
+
+class HaCalls(Calls):
+    """AsyncClient's methods for high availability."""
+
+    async def ha_status(self) -> r.HaStatusReply:
+        """Return the leases of the nodes, and the state of each VM with high availability."""
+        return await self._unary(r.GetHaStatusRequest(), r.HaStatusReply)
+
+    async def ha_plan(self, without: str = "") -> r.HaPlanReply:
+        """Return where each VM would start if a host failed now, and what the VM would lose.
+
+        :param without: the node whose loss to simulate; '' for each node in turn.
+        """
+        return await self._unary(r.PlanHaRequest(without=without), r.HaPlanReply)
+
+    async def set_ha_armed(self, armed: bool, *, dry_run: bool = False) -> r.HaStatusReply:
+        """Arm or disarm high availability in the whole cluster.
+
+        Disarming stops failovers immediately. A guest can still be frozen until `ha_status` shows
+        that its node has disarmed the VM.
+        """
+        request = r.SetHaArmedRequest(armed=armed, dry_run=dry_run)
+        return await self._unary(request, r.HaStatusReply)

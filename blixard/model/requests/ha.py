@@ -1,0 +1,41 @@
+"""Requests and replies for high availability."""
+
+from __future__ import annotations
+
+from blixard.model.base import Value
+from blixard.model.ha import HostLoss, NodeHa, VmHa
+
+
+class GetHaStatusRequest(Value, frozen=True):
+    """Asks for the leases of the nodes and the state of each VM with high availability."""
+
+
+class SetHaArmedRequest(Value, frozen=True):
+    """Arms or disarms high availability in the whole cluster."""
+
+    armed: bool = False
+    dry_run: bool = False
+
+
+class HaStatusReply(Value, frozen=True):
+    """`message` says why no VM in the cluster can fail over automatically; '' if VMs can."""
+
+    armed: bool = False
+    voters: int = 0
+    message: str = ""
+    nodes: tuple[NodeHa, ...] = ()
+    vms: tuple[VmHa, ...] = ()
+    changed: bool = False
+
+
+class PlanHaRequest(Value, frozen=True):
+    """Simulates the loss of the host of node `without`; if empty, of each host in turn."""
+
+    without: str = ""
+
+
+class HaPlanReply(Value, frozen=True):
+    """`survives` means that the VMs with high availability survive each of the `losses`."""
+
+    survives: bool = False
+    losses: tuple[HostLoss, ...] = ()

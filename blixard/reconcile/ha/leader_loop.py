@@ -1,0 +1,138 @@
+"""The leader's side of high availability: expires leases, and fails the armed VMs over.
+
+The loop runs on every node, because each node measures the silence of the others. It proposes
+commands only while its node is the leader. All decisions are in `blixard.scheduler.ha`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine
+from dataclasses import dataclass
+from typing import Any
+
+import structlog
+
+from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.consensus.raft.membership import Membership
+from blixard.model.errors import BlixardError
+from blixard.model.replicated.commands import Body
+from blixard.model.replicated.records import Outcome
+from blixard.scheduler.ha.expiry import BmcQuery, plan_bmc_queries, plan_expiries
+from blixard.scheduler.ha.failover import plan_failovers
+from blixard.scheduler.ha.timings import HaTimings
+from blixard.scheduler.ha.watch import LeaseWatch, observe
+from blixard.state.cluster import ClusterState
+
+_log = structlog.get_logger(__name__)
+
+CHECK_SECONDS = 0.25
+"""The interval of the checks while any node has a lease. It adds twice to a failover's time."""
+IDLE_SECONDS = 1.0
+RETRY_SECONDS = 1.0
+"""The pause after a failed proposal."""
+BMC_PAUSE_SECONDS = 3.0
+"""The pause between two queries of one BMC."""
+
+
+@dataclass(frozen=True, kw_only=True)
+class HaPorts:
+    """The dependencies of `HaLeaderLoop`.
+
+    `age_ms` returns the current age of the state. `ask_bmc` asks the BMC of a silent node, if the
+    node has one, and proposes the expiry if the host is off.
+    """
+
+    state: Callable[[], ClusterState]
+    membership: Membership
+    propose: Callable[[Body], Awaitable[Outcome]]
+    age_ms: Callable[[], int]
+    timings: HaTimings
+    ask_bmc: Callable[[BmcQuery], Awaitable[None]] | None = None
+
+
+class HaLeaderLoop:
+    """Runs until closed. `on_failure` is called if the loop itself crashes.
+
+    Proposals and BMC queries run in tasks of their own. If they delayed the checks, the delay would
+    count as an outage of the cluster.
+    """
+
+    def __init__(self, ports: HaPorts, *, on_failure: Callable[[BaseException], None]) -> None:
+        self._ports = ports
+        self._on_failure = on_failure
+        self._watch = LeaseWatch()
+        self._task: asyncio.Task[None] | None = None
+        self._jobs: dict[str, asyncio.Task[None]] = {}
+
+    def start(self) -> None:
+        """Start the loop. The consensus engine must have started."""
+        self._task = spawn(self._run(), name="high availability", on_failure=self._on_failure)
+
+    async def close(self) -> None:
+        """Stop the loop. The next leader continues."""
+        await cancel_and_wait(self._task)
+        for job in self._jobs.values():
+            await cancel_and_wait(job)
+
+    async def _run(self) -> None:
+        while True:
+            try:
+                self._check()
+            except BlixardError as error:  # The engine is stopping.
+                _log.info("failed to check the leases", error=str(error))
+            await asyncio.sleep(CHECK_SECONDS if self._watch.sightings else IDLE_SECONDS)
+
+    def _check(self) -> None:
+        ports = self._ports
+        state, status = ports.state(), ports.membership.status()
+        self._watch = watch = observe(
+            self._watch,
+            state,
+            int(asyncio.get_running_loop().time() * 1000),
+            has_leader=bool(status.leader),
+            is_leader=status.is_leader,
+            timings=ports.timings,
+        )
+        self._jobs = {key: job for key, job in self._jobs.items() if not job.done()}
+        if not status.is_leader or not state.leases:
+            return
+        for expiry in plan_expiries(state, watch, ports.timings):
+            if (key := f"lease of {expiry.node}") not in self._jobs:
+                self._start(key, self._propose_all([expiry]))
+        if ports.ask_bmc is not None:
+            for query in plan_bmc_queries(state, watch, ports.timings):
+                if (key := f"BMC of {query.node}") not in self._jobs:
+                    self._start(key, self._ask_bmc(ports.ask_bmc, query))
+        if "failovers" not in self._jobs and (
+            failovers := plan_failovers(state, watch, age_ms=ports.age_ms(), timings=ports.timings)
+        ):
+            self._start("failovers", self._propose_all([*failovers]))
+
+    def _start(self, key: str, job: Coroutine[Any, Any, None]) -> None:
+        self._jobs[key] = spawn(job, name=key, on_failure=self._on_failure)
+
+    async def _propose_all(self, commands: list[Body]) -> None:
+        if not all(await asyncio.gather(*map(self._propose, commands))):
+            await asyncio.sleep(RETRY_SECONDS)
+
+    async def _propose(self, command: Body) -> bool:
+        """Return whether the command was applied. A failed command is planned again."""
+        try:
+            outcome = await self._ports.propose(command)
+        except BlixardError as error:
+            problem = str(error)
+        else:
+            if outcome.code is None:
+                _log.warning("high availability has acted", command=repr(command))
+                return True
+            problem = outcome.message
+        _log.info("high availability failed to act", command=repr(command), error=problem)
+        return False
+
+    async def _ask_bmc(self, ask: Callable[[BmcQuery], Awaitable[None]], query: BmcQuery) -> None:
+        try:
+            await ask(query)
+        except BlixardError as error:
+            _log.warning("failed to fence through the BMC", node=query.node, error=str(error))
+        await asyncio.sleep(BMC_PAUSE_SECONDS)

@@ -1,0 +1,16 @@
+"""Declares the RPCs for high availability."""
+
+from __future__ import annotations
+
+from blixard.model import requests as r
+from blixard.model.replicated.commands import HA_LEVEL
+from blixard.model.syntax.rule import optional
+from blixard.model.syntax.validate import VM_NAME
+from blixard.services.base.rpc import Rpc
+from blixard.services.ha import status
+
+RPCS = (
+    Rpc(r.GetHaStatusRequest, status.get_ha_status),
+    Rpc(r.PlanHaRequest, status.plan_ha, {"without": optional(VM_NAME)}),
+    Rpc(r.SetHaArmedRequest, status.set_ha_armed, level=HA_LEVEL),
+)

@@ -1,0 +1,60 @@
+"""Reports the state of high availability, simulates the loss of hosts, and arms the cluster."""
+
+from __future__ import annotations
+
+import asyncio
+
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.ha import SetHaArmed
+from blixard.services.base.context import CallContext, Decision
+from blixard.services.views import ha as views
+from blixard.state.cluster import ClusterState
+
+
+async def get_ha_status(ctx: CallContext, request: r.GetHaStatusRequest) -> r.HaStatusReply:
+    """Return the leases of the nodes, and the caller's VMs that have high availability."""
+    return _status(ctx, ctx.node_ctx.state, changed=False)
+
+
+async def set_ha_armed(ctx: CallContext, request: r.SetHaArmedRequest) -> r.HaStatusReply:
+    """Arm or disarm the cluster. The nodes then arm or disarm their VMs."""
+
+    def decide(state: ClusterState) -> Decision:
+        is_done = state.ha_disarmed is not request.armed
+        return Decision(body=None if is_done else SetHaArmed(armed=request.armed))
+
+    if request.dry_run:
+        body = decide(ctx.node_ctx.state).body
+        return _status(ctx, ctx.dry_run(body), changed=body is not None)
+    outcome = await ctx.commit(decide)
+    return _status(ctx, ctx.node_ctx.state, changed=outcome is not None)
+
+
+async def plan_ha(ctx: CallContext, request: r.PlanHaRequest) -> r.HaPlanReply:
+    """Return where each VM would start if a host failed now."""
+    state, now_ms = ctx.node_ctx.state, ctx.node_ctx.now_ms()
+    if not request.without:
+        losses = await asyncio.to_thread(views.host_losses, state, now_ms)
+    elif request.without in state.nodes or request.without in state.members:
+        losses = (await asyncio.to_thread(views.host_loss, state, request.without, now_ms),)
+    else:
+        raise BlixardError(
+            Code.NOT_FOUND,
+            f"there is no node {request.without} (nodes: {', '.join(sorted(state.nodes))})",
+            field="without",
+        )
+    return r.HaPlanReply(survives=all(loss.survives for loss in losses), losses=losses)
+
+
+def _status(ctx: CallContext, state: ClusterState, *, changed: bool) -> r.HaStatusReply:
+    now_ms = ctx.node_ctx.now_ms()
+    vms = (views.vm_ha(vm, state, now_ms) for vm in ctx.node_ctx.state.vms_sorted())
+    return r.HaStatusReply(
+        armed=not state.ha_disarmed,
+        voters=len(state.voters()),
+        message=views.cluster_blocker(state),
+        nodes=tuple(views.node_ha(state, node) for node in sorted(state.nodes)),
+        vms=tuple(filter(None, vms)),
+        changed=changed,
+    )

@@ -1,0 +1,149 @@
+"""Builds the API views of high availability."""
+
+from __future__ import annotations
+
+from blixard.model.ha import HaMode, HaState, HostLoss, LeaseState, NodeHa, VmHa
+from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import VmState
+from blixard.scheduler.ha.brakes import cluster_brake
+from blixard.scheduler.ha.coverage import keeps_quorum
+from blixard.scheduler.ha.failover import Assignment, assign, assign_vm
+from blixard.scheduler.ha.timings import HaTimings
+from blixard.scheduler.ha.watch import LeaseWatch
+from blixard.state.cluster import ClusterState
+from blixard.state.ha import requirements
+from blixard.state.ha.leases import armed_vms
+from blixard.state.liveness import unreachable_since
+
+_TIMINGS = HaTimings()
+"""Views use only the limit on failovers, which no setting changes."""
+_NO_QUORUM = "the cluster would have no quorum without the VM's host"
+
+
+def cluster_blocker(state: ClusterState) -> str:
+    """Return why no VM in the cluster can fail over automatically now, or ''."""
+    return cluster_brake(state, LeaseWatch()) or requirements.quorum_blocker(state)
+
+
+def vm_ha(vm: VmRecord, state: ClusterState, now_ms: int) -> VmHa | None:
+    """Return a VM's high availability, or None if the VM has none.
+
+    The VM is judged alone. `host_loss` also considers the VMs that compete with it for capacity.
+    """
+    if vm.spec.ha is not HaMode.RESTART or vm.deleting:
+        return None
+    failed_at_ms = _failure_time_ms(state, vm.node, now_ms)
+    assignment = assign_vm(
+        state, vm, failed_at_ms=failed_at_ms, age_ms=state.age_ms, timings=_TIMINGS
+    )
+    return _vm_view(state, assignment, _node_blocker(state, vm.node))
+
+
+def host_loss(state: ClusterState, node: str, now_ms: int) -> HostLoss:
+    """Return what would happen to the VMs with high availability if the node's host failed now."""
+    failed_at_ms = _failure_time_ms(state, node, now_ms)
+    assignments = assign(
+        state, node, failed_at_ms=failed_at_ms, age_ms=state.age_ms, timings=_TIMINGS
+    )
+    blocker = _node_blocker(state, node)
+    vms = tuple(_vm_view(state, assignment, blocker) for assignment in assignments)
+    has_quorum = keeps_quorum(state, node)
+    return HostLoss(
+        node=node,
+        survives=has_quorum and all(vm.target for vm in vms),
+        keeps_quorum=has_quorum,
+        vms=vms,
+    )
+
+
+def host_losses(state: ClusterState, now_ms: int) -> tuple[HostLoss, ...]:
+    """Return `host_loss` for each node and witness, sorted by name."""
+    return tuple(host_loss(state, node, now_ms) for node in sorted({*state.nodes, *state.members}))
+
+
+def node_ha(state: ClusterState, node: str) -> NodeHa:
+    """Return a node's lease and fencing."""
+    message = requirements.fencing_blocker(state, node)
+    if (lease := state.leases.get(node)) is None:
+        return NodeHa(name=node, message=message)
+    return NodeHa(
+        name=node,
+        lease=lease.state,
+        renewed_at_ms=lease.renewed_at_ms,
+        lease_seconds=lease.lease_ms // 1000,
+        watchdog_seconds=lease.watchdog_ms // 1000,
+        armed_vms=len(armed_vms(state, node)),
+        message=message,
+    )
+
+
+def _has_failed(state: ClusterState, node: str) -> bool:
+    lease = state.leases.get(node)
+    if lease is not None and lease.state is not LeaseState.ACTIVE:
+        return lease.state is not LeaseState.RELEASED
+    return bool(unreachable_since(state, node))
+
+
+def _failure_time_ms(state: ClusterState, node: str, now_ms: int) -> int:
+    lease = state.leases.get(node)
+    if not _has_failed(state, node):
+        return now_ms
+    # A node without armed VMs does not renew its lease, so its last renewal may be much older.
+    return (
+        lease.renewed_at_ms
+        if lease and armed_vms(state, node)
+        else (unreachable_since(state, node) or now_ms)
+    )
+
+
+def _node_blocker(state: ClusterState, node: str) -> str:
+    """Return why none of the node's VMs can fail over, or ''."""
+    lease = state.leases.get(node)
+    if blocker := cluster_blocker(state):
+        return blocker
+    if lease is not None and lease.state is LeaseState.EXPIRED:
+        return ""
+    if lease is not None and lease.state is LeaseState.RELEASED:
+        return f"blixardd was stopped on node {node}, which disarms the node's VMs"
+    return requirements.fencing_blocker(state, node) or (
+        "" if keeps_quorum(state, node) else _NO_QUORUM
+    )
+
+
+def _vm_view(state: ClusterState, assignment: Assignment, node_blocker: str) -> VmHa:
+    vm = assignment.vm
+    problem, has_failed = node_blocker or assignment.reason, _has_failed(state, vm.node)
+    if vm.recovering and not has_failed:
+        is_stuck = vm.report.state is VmState.FAILED
+        ha_state, message = HaState.WAITING if is_stuck else HaState.FAILING_OVER, vm.report.message
+    elif not has_failed:
+        ha_state, message = HaState.UNPROTECTED if problem else HaState.PROTECTED, problem
+    elif problem:
+        ha_state = HaState.WAITING
+        message = (
+            f"{problem}. The VM waits for node {vm.node}. If that host is off, 'blixard vm recover "
+            f"{vm.name} --dry-run' shows what a manual failover would lose"
+        )
+    else:
+        ha_state, message = HaState.FAILING_OVER, _progress_message(state, vm.node)
+    return VmHa(
+        name=vm.name,
+        node=vm.node,
+        state=ha_state,
+        armed=vm.is_armed,
+        target="" if problem else assignment.target,
+        starts=assignment.starts and not problem,
+        loss_seconds=0 if problem else assignment.loss_ms // 1000,
+        max_loss_seconds=vm.spec.allowed_loss_seconds,
+        message=message,
+    )
+
+
+def _progress_message(state: ClusterState, node: str) -> str:
+    match state.leases[node].state:
+        case LeaseState.EXPIRED:
+            return "the VM waits for its turn in the start order"
+        case LeaseState.SHUT_DOWN:
+            return f"the host of node {node} has shut down, and gets time to return"
+        case _:
+            return f"node {node} is not fenced yet"

@@ -1,0 +1,51 @@
+"""The capacity that a replica node reserves for the failover of VMs with high availability.
+
+One host is assumed to fail at a time. A node therefore reserves what the VMs of one other node
+need, and takes the largest such sum.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+
+from blixard.model.ha import HaMode
+from blixard.model.replicated.records import VmRecord
+from blixard.model.taken import Taken, taken_of_host
+from blixard.state.cluster import ClusterState
+from blixard.state.indexes import node_load
+
+
+def vms_reserved_on(state: ClusterState, node: str) -> Iterator[VmRecord]:
+    """Yield the running VMs that may fail over to `node` and are not yet part of its load."""
+    for uuid in state.replicas_by_node.get(node, ()):
+        vm = state.vms[uuid]
+        if (
+            vm.spec.ha is HaMode.RESTART
+            and node_load.is_on(vm, state.operations)
+            and node not in node_load.loads_of_vm(vm, state.operations)
+        ):
+            yield vm
+
+
+def total_size(vms: Iterable[VmRecord]) -> Taken:
+    """Return the CPUs and memory that the guests need together."""
+    sizes = [taken_of_host(vm) for vm in vms]
+    return Taken(sum(size.vcpus for size in sizes), sum(size.memory_mib for size in sizes))
+
+
+def reserved(state: ClusterState, node: str, *, except_vm: str = "") -> Taken:
+    """Return the CPUs and memory that `node` keeps free for a failover.
+
+    The VMs of a cordoned node do not count. They are leaving that node, and their reservation would
+    otherwise block their own drain.
+    """
+    by_source = defaultdict(list)
+    for vm in vms_reserved_on(state, node):
+        if vm.uuid != except_vm and vm.node not in state.cordons:
+            by_source[vm.node].append(vm)
+    sums = [total_size(vms) for vms in by_source.values()]
+    return Taken(
+        max((size.vcpus for size in sums), default=0),
+        max((size.memory_mib for size in sums), default=0),
+    )
