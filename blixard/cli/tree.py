@@ -161,6 +161,14 @@ _VOLUME = _group(
 _NETWORK = _group(
     "network", "List the networks that VMs can connect to.", *_commands("vm.network", "list")
 )
+_BMC = _group(
+    "bmc",
+    """Manage the BMCs that confirm that a failed host is off.
+
+    See docs/operations/bmc.md.
+    """,
+    *_commands("cluster.bmc", "set list check delete"),
+)
 _NODE = Group(
     "node",
     """Inspect nodes and drain them for maintenance.
@@ -173,6 +181,7 @@ _NODE = Group(
             *_commands("cluster.node", "cordon uncordon"),
             *_commands("migration.drain", "plan drain return"),
         ),
+        "Fencing": (_BMC,),
     },
 )
 _JOIN_TOKEN = _group(

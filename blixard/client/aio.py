@@ -16,6 +16,7 @@ from blixard.client.address import (
 from blixard.client.caller import Caller
 from blixard.client.calls.access import AccessCalls
 from blixard.client.calls.base import log_warning
+from blixard.client.calls.bmcs import BmcCalls
 from blixard.client.calls.cluster import ClusterCalls
 from blixard.client.calls.guests import GuestCalls
 from blixard.client.calls.ha import HaCalls
@@ -46,6 +47,7 @@ class AsyncClient(
     VmRecoveryCalls,
     HaCalls,
     NodeCalls,
+    BmcCalls,
     SnapshotCalls,
     ImageCalls,
     ImageCopyCalls,

@@ -154,6 +154,10 @@ class Client:
     old_disks = _blocking(AsyncClient.old_disks)
     delete_old_disk = _blocking(AsyncClient.delete_old_disk)
 
+    set_node_bmc = _blocking(AsyncClient.set_node_bmc)
+    check_node_bmc = _blocking(AsyncClient.check_node_bmc)
+    node_bmcs = _blocking(AsyncClient.node_bmcs)
+    delete_node_bmc = _blocking(AsyncClient.delete_node_bmc)
     cordon_node = _blocking(AsyncClient.cordon_node)
     uncordon_node = _blocking(AsyncClient.uncordon_node)
     drain_node = _blocking(AsyncClient.drain_node)

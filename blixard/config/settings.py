@@ -59,6 +59,13 @@ class Node(msgspec.Struct, frozen=True, kw_only=True):
     labels: Annotated[
         Mapping[str, str], _meta("Labels that placement rules can select on.", form="label")
     ] = field(default_factory=dict)
+    hardware_id: Annotated[
+        str,
+        _meta(
+            "UUID or serial number that this host's BMC reports. Empty: the system UUID and serial "
+            "number from the firmware."
+        ),
+    ] = ""
     witness: Annotated[
         bool,
         _meta(

@@ -16,6 +16,7 @@ from blixard.daemon.backup.stores import (
     start_scrubs,
     update_backup_store_gauges,
 )
+from blixard.daemon.cluster.fencing import make_bmc_ports, update_fencing_gauges
 from blixard.daemon.cluster.leader_loops import LeaderLoops
 from blixard.daemon.cluster.upgrade_secrets import encrypt_plaintext_user_data
 from blixard.daemon.host import facts as host
@@ -152,6 +153,7 @@ class NodeRuntime:
                 peers=peers,
                 cluster_switch=cluster_switch,
                 check_reachable=_check_reachable,
+                hardware_id=settings.node.hardware_id,
             ),
             image_ports=ImagePorts(
                 import_dirs=tuple(Path(path) for path in settings.images.import_dirs),
@@ -207,7 +209,12 @@ class NodeRuntime:
             changed_addresses=peers.changed_addresses,
         )
         self.cluster_loops = LeaderLoops(
-            member_ports, peers.call_peer, node.clocks, settings, on_failure=on_failure
+            member_ports,
+            peers.call_peer,
+            node.clocks,
+            settings,
+            bmc_ports=make_bmc_ports(node, peers.call_peer, secrets),
+            on_failure=on_failure,
         )
 
     async def open(self) -> None:
@@ -281,6 +288,7 @@ class NodeRuntime:
         self._update_gauges()
         update_backup_store_gauges(metrics, node_ctx.backups)
         update_replication_gauges(metrics, node.state, node_ctx.node, node_ctx.now_ms())
+        update_fencing_gauges(metrics.fencing, node.state, self._membership)
         update_leadership_gauges(metrics, node.state, self._membership.status(), node.clocks)
 
     def _update_gauges(self) -> None:

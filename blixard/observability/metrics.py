@@ -20,6 +20,7 @@ from blixard.model.operation import MigrationWay, OperationKind, OperationRecord
 from blixard.model.transfer import Carrier, Transfer, TransferPhase
 from blixard.model.vm import VmState
 from blixard.observability.backup_store_metrics import BackupStoreMetrics
+from blixard.observability.fencing_metrics import FencingMetrics
 from blixard.observability.ha_metrics import HaMetrics
 from blixard.observability.replication_metrics import ReplicationMetrics
 from blixard.observability.schedule_metrics import ScheduleMetrics
@@ -102,6 +103,7 @@ class Metrics:
         self.migrations = MigrationMetrics(self.registry)
         self.replication = ReplicationMetrics(self.registry)
         self.ha = HaMetrics(self.registry)
+        self.fencing = FencingMetrics(self.registry)
         self.transports = TransportMetrics(self.registry)
         self._vm_states: set[str] = set()
         # Looking up a series by its labels costs more than updating it. Caching is safe because

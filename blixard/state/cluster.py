@@ -20,6 +20,7 @@ from blixard.model.image import ImageRules
 from blixard.model.operation import OperationRecord
 from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
+from blixard.model.replicated.bmc import BmcRecord
 from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.model.replicated.records import (
@@ -78,7 +79,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     Keys of the other tables: `launches` by ``IMAGE@NODE`` (see :mod:`blixard.state.images.usage`);
     `operations` and `old_disks` by ID; `platforms` (CPU baselines, which are never removed) by
     number; `rooms` (free disk space) and `cordons` by node; backup `schedules` by name; their
-    `runs` by VM UUID; `leases` by node. `ha_disarmed` stops high availability in the whole cluster.
+    `runs` by VM UUID; `leases` and `bmcs` by node. `ha_disarmed` stops high availability in the
+    whole cluster.
     """
 
     cluster_id: str = ""
@@ -123,6 +125,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     runs: HashTrieMap[str, tuple[RunRecord, ...]] = HashTrieMap()
     leases: HashTrieMap[str, LeaseRecord] = HashTrieMap()
     ha_disarmed: bool = False
+    bmcs: HashTrieMap[str, BmcRecord] = HashTrieMap()
 
     @property
     def platform(self) -> Platform | None:
@@ -182,7 +185,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
     def secret_keys(self) -> frozenset[str]:
         """Return the IDs of the keys that the stored secrets are sealed with."""
-        sealed = (vm.sealed_user_data for vm in self.vms.values())
+        sealed = [vm.sealed_user_data for vm in self.vms.values()]
+        sealed += (bmc.password for bmc in self.bmcs.values())
         return frozenset(secret.key_id for secret in sealed if secret is not msgspec.UNSET)
 
     def vms_using_image(self, sha256: str) -> list[VmRecord]:

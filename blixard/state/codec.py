@@ -20,6 +20,7 @@ from blixard.model.image import ImageRules
 from blixard.model.operation import OperationRecord
 from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
+from blixard.model.replicated.bmc import BmcRecord
 from blixard.model.replicated.commands import FEATURE_LEVEL
 from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord
@@ -84,6 +85,7 @@ class Snapshot(Value, frozen=True):
     runs: list[RunRecord] | UnsetType = UNSET
     leases: list[LeaseRecord] | UnsetType = UNSET
     ha_disarmed: bool | UnsetType = UNSET
+    bmcs: list[BmcRecord] | UnsetType = UNSET
 
 
 _encoder = msgspec.msgpack.Encoder(order="deterministic")
@@ -147,6 +149,7 @@ def encode_parts(state: ClusterState) -> Iterator[bytes]:
             runs=[run for uuid in sorted(state.runs) for run in state.runs[uuid]] or UNSET,
             leases=sorted(state.leases.values(), key=lambda record: record.node) or UNSET,
             ha_disarmed=state.ha_disarmed or UNSET,
+            bmcs=sorted(state.bmcs.values(), key=lambda record: record.node) or UNSET,
         )
     )
 
@@ -234,6 +237,7 @@ def decode(data: bytes) -> ClusterState:
         runs=schedules.index_runs(snapshot.runs or ()),
         leases=HashTrieMap({record.node: record for record in snapshot.leases or ()}),
         ha_disarmed=snapshot.ha_disarmed is True,
+        bmcs=HashTrieMap({record.node: record for record in snapshot.bmcs or ()}),
     )
     return vm_table.with_all_vms(state, snapshot.vms)
 

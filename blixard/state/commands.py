@@ -15,15 +15,15 @@ from typing import Any, NamedTuple
 from blixard.model import schedule as s
 from blixard.model import vm_recovery as recovery
 from blixard.model.disk_damage import ReportDiskDamage
+from blixard.model.replicated import bmc, ha
 from blixard.model.replicated import commands as c
-from blixard.model.replicated import ha
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
 from blixard.state import audit_descriptions, failover, feature_levels, liveness
 from blixard.state.access import policies, quotas, tokens
 from blixard.state.backup import imports, restores, schedules
 from blixard.state.cluster import ClusterState
-from blixard.state.ha import arming, leases
+from blixard.state.ha import arming, bmcs, leases
 from blixard.state.images import records as images
 from blixard.state.images import replicas
 from blixard.state.migration import drain as drain_rules
@@ -351,6 +351,12 @@ COMMANDS: Mapping[type, CommandSpec] = {
     ha.LiftBan: CommandSpec(leases.lift_ban, "node/{0.node}", level=c.HA_LEVEL),
     ha.ExpireLease: CommandSpec(
         leases.expire, "node/{0.node}", leases.expire_audit_fields, level=c.HA_LEVEL
+    ),
+    bmc.PutBmc: CommandSpec(bmcs.put, "node/{0.node}", bmcs.put_audit_fields, level=c.HA_LEVEL),
+    bmc.DropBmc: CommandSpec(bmcs.drop, "node/{0.node}", level=c.HA_LEVEL),
+    bmc.RequestBmcCheck: CommandSpec(bmcs.request_check, "node/{0.node}", level=c.HA_LEVEL),
+    bmc.ReportBmcCheck: CommandSpec(
+        bmcs.report_check, bmcs.report_audit_resource, bmcs.report_audit_fields, level=c.HA_LEVEL
     ),
     ha.SetHaArmed: CommandSpec(
         arming.set_armed, "cluster/ha", arming.set_armed_audit_fields, level=c.HA_LEVEL

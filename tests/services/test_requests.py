@@ -21,6 +21,7 @@ from blixard.model.governing import Amounts
 from blixard.model.image import ImageRules
 from blixard.model.placement import PlacementRules
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.bmc import BmcSettings
 from blixard.model.replicated.members import MemberRole
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.requests import policies as g
@@ -47,6 +48,7 @@ TOKEN = r.CreateTokenRequest(
 ENROLMENT = r.CreateEnrolmentRequest(id="0123456789ab", secret_sha256="ab" * 32)
 SCHEDULE = BackupScheduleSpec(name="old", all_vms=True, at=("02:30",), paused=True)
 POLICY = 'forbid (principal == Caller::"token:nobody", action, resource);'
+BMC = BmcSettings(address="bmc.invalid", username="u", system_uri="/redfish/v1/Systems/1")
 REQUESTS: dict[str, tuple[Value, Value]] = {
     "VmService/CreateVm": (
         r.CreateVmRequest(spec=VmSpec(name="new", image="tiny")),
@@ -223,6 +225,18 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.MigrateVmRequest(vm_name="old", target_node_id="n4"),
     ),
     "NodeService/CordonNode": (r.CordonNodeRequest(name="n4"), r.CordonNodeRequest(name="n1")),
+    "NodeService/SetNodeBmc": (
+        r.SetNodeBmcRequest(name="n1", settings=BMC, password="one"),
+        r.SetNodeBmcRequest(name="n1", settings=BMC, password="two"),
+    ),
+    "NodeService/CheckNodeBmc": (
+        r.CheckNodeBmcRequest(name="n4"),
+        r.CheckNodeBmcRequest(name="n1"),
+    ),
+    "NodeService/DeleteNodeBmc": (
+        r.DeleteNodeBmcRequest(name="n4"),
+        r.DeleteNodeBmcRequest(name="n1"),
+    ),
     "NodeService/UncordonNode": (
         r.UncordonNodeRequest(name="n5"),
         r.UncordonNodeRequest(name="n4"),
@@ -301,6 +315,8 @@ async def prepare(node: InProcessNode) -> None:
         await node.call(f"VmService/{key}VmSnapshot", request)
     await node.join(4)
     await node.propose(c.PutNode(node=replace(node.state.nodes["n1"], name="n4")), "n4")
+    bmc = r.SetNodeBmcRequest(name="n4", settings=BMC, password="one")
+    await node.call("NodeService/SetNodeBmc", bmc)
     await begin_two_migrations(node)
     await record_drain(node, "n4", "plain")
     await node.propose(c.UncordonNode(node="n4"))

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from functools import partial
 
 from blixard.config.settings import Settings
 from blixard.daemon.cluster.timekeeping import make_clock_loop
@@ -19,6 +20,9 @@ from blixard.reconcile.cluster.member_loop import MemberLoop, MemberPorts
 from blixard.reconcile.drain.deadline_loop import DeadlineLoop
 from blixard.reconcile.drain.loop import BatchLoop, BatchPorts
 from blixard.reconcile.drain.steps import ConcurrencyLimits
+from blixard.reconcile.ha.bmc_check_loop import BmcCheckLoop
+from blixard.reconcile.ha.bmc_fencing import ask_bmc
+from blixard.reconcile.ha.bmc_ports import BmcPorts
 from blixard.reconcile.ha.leader_loop import HaLeaderLoop, HaPorts
 from blixard.scheduler.ha.timings import timings_for_lease
 from blixard.services.base.node_context import PeerCaller
@@ -38,6 +42,7 @@ class LeaderLoops:
         clocks: Clocks,
         settings: Settings,
         *,
+        bmc_ports: BmcPorts,
         on_failure: Callable[[BaseException], None],
     ) -> None:
         async def is_reachable(node: str) -> bool:
@@ -80,10 +85,12 @@ class LeaderLoops:
             propose=ports.propose,
             age_ms=batch_ports.age_ms,
             timings=timings_for_lease(settings.ha.lease_seconds * 1000),
+            ask_bmc=partial(ask_bmc, bmc_ports),
         )
         self.members = MemberLoop(ports, on_failure=on_failure)
         self._loops = (
             self.members,
+            BmcCheckLoop(bmc_ports, on_failure=on_failure),
             LivenessLoop(liveness_ports, on_failure=on_failure),
             clock_loop,
             ClockReportLoop(

@@ -12,6 +12,7 @@ everything that the caller is allowed to see.
 """
 
 from blixard.model.requests.audit import *
+from blixard.model.requests.bmc import *
 from blixard.model.requests.cluster import *
 from blixard.model.requests.guest import *
 from blixard.model.requests.ha import *

@@ -76,7 +76,7 @@ class ClusterPorts:
 
     `membership` is None if the consensus engine does not manage membership. `incarnation` comes
     from this node's log, and increases each time the cluster is recovered from lost quorum or
-    restored from a backup.
+    restored from a backup. `hardware_id` is the setting ``node.hardware_id``.
     """
 
     membership: Membership | None
@@ -86,6 +86,7 @@ class ClusterPorts:
     peers: PeerConnections
     cluster_switch: ClusterSwitch
     check_reachable: ReachabilityCheck
+    hardware_id: str = ""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -9,11 +9,12 @@ from blixard.model.replicated import commands as c
 from blixard.model.syntax.rule import Rule, optional
 from blixard.model.syntax.validate import SHA256, TOKEN_ID, VM_NAME, line
 from blixard.services.base.rpc import Rpc, bound
-from blixard.services.cluster import certificates, enrolments, join, placement_rules, platform
+from blixard.services.cluster import bmcs, certificates, enrolments, join, placement_rules, platform
 from blixard.services.cluster.members import MemberService
 from blixard.services.cluster.service import ClusterService
 from blixard.services.cluster.state_backup import backup_state
 from blixard.services.cluster.transports import get_transport_status
+from blixard.services.validation import bmc as bmc_checks
 from blixard.services.validation import join as join_checks
 from blixard.services.validation import placement as placement_checks
 from blixard.services.validation.fields import DAY_SECONDS, NAME, SECRET, required, seconds
@@ -91,6 +92,22 @@ RPCS = (
     ),
     Rpc(r.ListEnrolmentsRequest, enrolments.list_enrolments),
     Rpc(r.RevokeEnrolmentRequest, enrolments.revoke_enrolment, {"id": TOKEN_ID}),
+    Rpc(
+        r.SetNodeBmcRequest,
+        bmcs.set_node_bmc,
+        {**NAME, "settings": bmc_checks.SETTINGS, "password": bmc_checks.PASSWORD},
+        check=bmc_checks.check_set_request,
+        level=c.HA_LEVEL,
+    ),
+    Rpc(r.DeleteNodeBmcRequest, bmcs.delete_node_bmc, NAME, level=c.HA_LEVEL),
+    Rpc(
+        r.CheckNodeBmcRequest,
+        bmcs.check_node_bmc,
+        {**NAME, "timeout_seconds": seconds(600)},
+        level=c.HA_LEVEL,
+    ),
+    Rpc(r.ListNodeBmcsRequest, bmcs.list_node_bmcs),
+    Rpc(r.GetHardwareIdsRequest, bmcs.get_hardware_ids),
     Rpc(r.BackupStateRequest, backup_state),
     Rpc(r.GetMemberCertificateRequest, certificates.get_member_certificate, _OPTIONAL_MEMBER),
     Rpc(r.RenewMemberCertificateRequest, certificates.renew_member_certificate, _OPTIONAL_MEMBER),

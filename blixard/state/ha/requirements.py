@@ -26,6 +26,8 @@ def fencing_blocker(state: ClusterState, node: str) -> str:
     lease = state.leases.get(node)
     if lease is not None and lease.fences_itself:
         return ""
+    if (bmc := state.bmcs.get(node)) is not None and bmc.may_power_off:
+        return ""
     problem, remedy = (
         ("has no watchdog", "load a watchdog driver such as softdog")
         if lease is not None and lease.guard

@@ -120,6 +120,7 @@ def remove(state: ClusterState, command: c.Command, body: c.RemoveMember) -> Rul
         state,
         wrong_clocks=state.wrong_clocks.discard(body.name),
         leases=state.leases.discard(body.name),
+        bmcs=state.bmcs.discard(body.name),
     )
     if member is not None:
         removed = state.removed_members.insert(member.id)

@@ -177,6 +177,7 @@ WITHOUT_ALTERNATIVE = {
     *("PolicyService/SetPolicy", "PolicyService/DeletePolicy", "QuotaService/SetTenantQuota"),
     *("VmService/MigrateVm", "OperationService/AdmitMigration"),
     *("NodeService/CordonNode", "NodeService/UncordonNode"),
+    *(f"NodeService/{verb}NodeBmc" for verb in ("Set", "Check", "Delete")),
     *("NodeService/DrainNode", "NodeService/ReturnVms", "ClusterService/BalanceCluster"),
     *("OperationService/CancelOperation", "OperationService/ResolveOperation"),
 }
