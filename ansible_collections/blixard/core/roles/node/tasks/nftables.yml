@@ -4,17 +4,17 @@
 - name: Write the rule
   ansible.builtin.template:
     src: ports.nft.j2
-    dest: /etc/blixard/ports.nft
+    dest: "{{ blixard_nftables_file }}"
     mode: "0644"
   register: blixard_rule
 
 - name: Insert the rule at the start of the host's rules
   ansible.builtin.blockinfile:
     path: /etc/nftables.conf
-    marker: "# {mark} blixard"
+    marker: "# {mark} {{ blixard_nftables_own_chain }}"
     block: |
-      include "/etc/blixard/ports.nft"
-      insert rule {{ blixard_nftables_chain }} jump blixard
+      include "{{ blixard_nftables_file }}"
+      insert rule {{ blixard_nftables_chain }} jump {{ blixard_nftables_own_chain }}
     validate: nft --check --file %s
 
 - name: List the active rules
@@ -26,12 +26,12 @@
 
 - name: Load the rule
   ansible.builtin.command:
-    argv: [nft, --file, /etc/blixard/ports.nft]
+    argv: [nft, --file, "{{ blixard_nftables_file }}"]
   changed_when: true
-  when: blixard_rule is changed or 'jump blixard' not in blixard_rules.stdout
+  when: blixard_rule is changed or ('jump ' ~ blixard_nftables_own_chain) not in blixard_rules.stdout
 
 - name: Activate the rule
   ansible.builtin.command:
-    argv: "{{ ['nft', 'insert', 'rule'] + blixard_nftables_chain.split() + ['jump', 'blixard'] }}"
+    argv: "{{ ['nft', 'insert', 'rule'] + blixard_nftables_chain.split() + ['jump', blixard_nftables_own_chain] }}"
   changed_when: true
-  when: "'jump blixard' not in blixard_rules.stdout"
+  when: "('jump ' ~ blixard_nftables_own_chain) not in blixard_rules.stdout"

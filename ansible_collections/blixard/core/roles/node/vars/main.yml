@@ -65,6 +65,10 @@ blixard_links:
   /usr/bin/blixard: /opt/blixard/current/bin/blixard
   /usr/bin/blixardd: /opt/blixard/current/bin/blixardd
 
+# The role blixard.core.relay overrides these two, to keep its ports apart from the node's.
+blixard_nftables_own_chain: blixard
+blixard_nftables_file: /etc/blixard/ports.nft
+
 blixard_firewall_used: >-
   {{ blixard_firewall if blixard_firewall != 'auto'
      else ['firewalld', 'nftables'] | zip(blixard_firewalls.stdout_lines | select)

@@ -1,0 +1,4 @@
+---
+galaxy_info:
+  standalone: false
+  description: Runs a relay that connects Blixard nodes behind NAT
