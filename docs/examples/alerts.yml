@@ -54,6 +54,30 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "VMs that kept running on their old host after a failover: {{ $value }}"
+      - alert: BlixardHaVmWaiting
+        expr: max by (job) (blixard_cluster_ha_vms{state="waiting"}) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "VMs whose host has failed and that cannot fail over: {{ $value }}"
+      - alert: BlixardHaVmUnprotected
+        expr: max by (job) (blixard_cluster_ha_vms{state="unprotected"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "VMs with high availability that would not fail over: {{ $value }}"
+      - alert: BlixardHaWouldNotSurvive
+        expr: max by (job) (blixard_cluster_ha_critical_hosts) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Hosts whose loss the VMs with high availability would not survive: {{ $value }}"
+      - alert: BlixardHaDisarmed
+        expr: max by (job) (blixard_cluster_ha_armed) == 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "High availability is disarmed in the whole cluster"
       - alert: BlixardVmDamaged
         expr: max by (job, part) (blixard_cluster_damaged_vms) > 0
         for: 1m

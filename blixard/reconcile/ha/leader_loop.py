@@ -12,12 +12,15 @@ from dataclasses import dataclass
 from typing import Any
 
 import structlog
+from msgspec import to_builtins
 
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.consensus.raft.membership import Membership
 from blixard.model.errors import BlixardError
-from blixard.model.replicated.commands import Body
+from blixard.model.replicated.commands import Body, ResolveOperation
+from blixard.model.replicated.ha import ExpireLease, LiftBan
 from blixard.model.replicated.records import Outcome
+from blixard.model.vm_recovery import RecoverVm
 from blixard.scheduler.ha.expiry import BmcQuery, plan_bmc_queries, plan_expiries
 from blixard.scheduler.ha.failover import plan_failovers
 from blixard.scheduler.ha.timings import HaTimings
@@ -33,6 +36,13 @@ RETRY_SECONDS = 1.0
 """The pause after a failed proposal."""
 BMC_PAUSE_SECONDS = 3.0
 """The pause between two queries of one BMC."""
+
+_EVENTS: dict[type, str] = {
+    ExpireLease: "lease expired",
+    LiftBan: "renewals are accepted again",
+    RecoverVm: "VM failed over",
+    ResolveOperation: "finished a migration whose source is fenced",
+}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -124,10 +134,10 @@ class HaLeaderLoop:
             problem = str(error)
         else:
             if outcome.code is None:
-                _log.warning("high availability has acted", command=repr(command))
+                _log.warning(_EVENTS[type(command)], **to_builtins(command))
                 return True
             problem = outcome.message
-        _log.info("high availability failed to act", command=repr(command), error=problem)
+        _log.info("failed to commit a failover step", command=repr(command), error=problem)
         return False
 
     async def _ask_bmc(self, ask: Callable[[BmcQuery], Awaitable[None]], query: BmcQuery) -> None:

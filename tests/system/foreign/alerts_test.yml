@@ -186,3 +186,35 @@ tests:
             exp_annotations: {summary: "A replica on n2 failed verification: check its storage"}
       - {alertname: BlixardVmDamaged, eval_time: 1m}
       - {alertname: BlixardReplicaDamageFound, eval_time: 1m}
+
+  - interval: 1m
+    input_series:
+      - {series: 'blixard_cluster_ha_vms{job="blixard", instance="n1", state="waiting"}', values: 0 0 2x90}
+      - {series: 'blixard_cluster_ha_vms{job="blixard", instance="n1", state="unprotected"}', values: 0 0 2x90}
+      - {series: 'blixard_cluster_ha_critical_hosts{job="blixard", instance="n1"}', values: 0 0 2x90}
+      - {series: 'blixard_cluster_ha_armed{job="blixard", instance="n1"}', values: 1 1 0x90}
+    alert_rule_test:
+      - {alertname: BlixardHaVmWaiting, eval_time: 1m}
+      - alertname: BlixardHaVmWaiting
+        eval_time: 4m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: blixard}
+            exp_annotations: {summary: "VMs whose host has failed and that cannot fail over: 2"}
+      - {alertname: BlixardHaVmUnprotected, eval_time: 10m}
+      - alertname: BlixardHaVmUnprotected
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: blixard}
+            exp_annotations: {summary: "VMs with high availability that would not fail over: 2"}
+      - {alertname: BlixardHaWouldNotSurvive, eval_time: 10m}
+      - alertname: BlixardHaWouldNotSurvive
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: blixard}
+            exp_annotations: {summary: "Hosts whose loss the VMs with high availability would not survive: 2"}
+      - {alertname: BlixardHaDisarmed, eval_time: 50m}
+      - alertname: BlixardHaDisarmed
+        eval_time: 65m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: blixard}
+            exp_annotations: {summary: "High availability is disarmed in the whole cluster"}
