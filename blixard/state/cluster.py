@@ -62,6 +62,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
 
     - `vm_names`: the UUID of each VM by name.
     - `vms_by_node`: the UUIDs of each node's VMs.
+    - `armed_by_node`: the UUIDs of each node's armed VMs.
     - `replicas_by_node`: the UUIDs of the VMs that have a replica on each node.
     - `clones`: the UUID of a clone whose disk is not copied yet -> the UUID of its source.
     - `loads`: the CPUs and memory that guests use on each node.
@@ -91,6 +92,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     vm_writes: VmWrites = VmWrites()
     vm_names: HashTrieMap[str, str] = HashTrieMap()
     vms_by_node: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
+    armed_by_node: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
     replicas_by_node: HashTrieMap[str, HashTrieSet[str]] = HashTrieMap()
     images: HashTrieMap[str, ImageRecord] = HashTrieMap()
     tokens: HashTrieMap[str, TokenRecord] = HashTrieMap()

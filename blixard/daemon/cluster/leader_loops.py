@@ -82,6 +82,7 @@ class LeaderLoops:
         ha_ports = HaPorts(
             state=ports.state,
             membership=ports.membership,
+            read_index=ports.read_index,
             propose=ports.propose,
             age_ms=batch_ports.age_ms,
             timings=timings_for_lease(settings.ha.lease_seconds * 1000),

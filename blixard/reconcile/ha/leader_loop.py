@@ -15,7 +15,7 @@ import structlog
 from msgspec import to_builtins
 
 from blixard.aiokit.tasks import cancel_and_wait, spawn
-from blixard.consensus.raft.membership import Membership
+from blixard.consensus.raft.membership import Membership, RaftStatus
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.commands import Body, ResolveOperation
 from blixard.model.replicated.ha import ExpireLease, LiftBan
@@ -30,7 +30,7 @@ from blixard.state.cluster import ClusterState
 _log = structlog.get_logger(__name__)
 
 CHECK_SECONDS = 0.25
-"""The interval of the checks while any node has a lease. It adds twice to a failover's time."""
+"""The interval of the checks while any VM is armed. It adds twice to a failover's time."""
 IDLE_SECONDS = 1.0
 RETRY_SECONDS = 1.0
 """The pause after a failed proposal."""
@@ -55,6 +55,7 @@ class HaPorts:
 
     state: Callable[[], ClusterState]
     membership: Membership
+    read_index: Callable[[], Awaitable[int]]
     propose: Callable[[Body], Awaitable[Outcome]]
     age_ms: Callable[[], int]
     timings: HaTimings
@@ -72,6 +73,7 @@ class HaLeaderLoop:
         self._ports = ports
         self._on_failure = on_failure
         self._watch = LeaseWatch()
+        self._applied = self._progress_ms = 0
         self._task: asyncio.Task[None] | None = None
         self._jobs: dict[str, asyncio.Task[None]] = {}
 
@@ -91,20 +93,22 @@ class HaLeaderLoop:
                 self._check()
             except BlixardError as error:  # The engine is stopping.
                 _log.info("failed to check the leases", error=str(error))
-            await asyncio.sleep(CHECK_SECONDS if self._watch.sightings else IDLE_SECONDS)
+            await asyncio.sleep(
+                CHECK_SECONDS if self._ports.state().armed_by_node else IDLE_SECONDS
+            )
 
     def _check(self) -> None:
         ports = self._ports
         state, status = ports.state(), ports.membership.status()
+        self._jobs = {key: job for key, job in self._jobs.items() if not job.done()}
         self._watch = watch = observe(
             self._watch,
             state,
-            int(asyncio.get_running_loop().time() * 1000),
-            has_leader=bool(status.leader),
+            _now_ms(),
+            has_leader=self._is_log_working(state, status) and bool(status.leader),
             is_leader=status.is_leader,
             timings=ports.timings,
         )
-        self._jobs = {key: job for key, job in self._jobs.items() if not job.done()}
         if not status.is_leader or not state.leases:
             return
         for expiry in plan_expiries(state, watch, ports.timings):
@@ -118,6 +122,27 @@ class HaLeaderLoop:
             failovers := plan_failovers(state, watch, age_ms=ports.age_ms(), timings=ports.timings)
         ):
             self._start("failovers", self._propose_all([*failovers]))
+
+    def _is_log_working(self, state: ClusterState, status: RaftStatus) -> bool:
+        """Return whether this node has recently applied an entry or reached the quorum.
+
+        A node that has lost contact with etcd still names the last leader that it knew, so the
+        status alone does not reveal an outage.
+        """
+        if status.applied != self._applied or not state.armed_by_node:
+            self._applied, self._progress_ms = status.applied, _now_ms()
+        quiet_ms, outage_ms = _now_ms() - self._progress_ms, self._ports.timings.outage_ms
+        if 3 * quiet_ms > outage_ms and "quorum" not in self._jobs:
+            self._start("quorum", self._confirm_quorum())
+        return 3 * quiet_ms <= 2 * outage_ms
+
+    async def _confirm_quorum(self) -> None:
+        try:
+            await self._ports.read_index()
+        except BlixardError:
+            await asyncio.sleep(RETRY_SECONDS)
+        else:
+            self._progress_ms = _now_ms()
 
     def _start(self, key: str, job: Coroutine[Any, Any, None]) -> None:
         self._jobs[key] = spawn(job, name=key, on_failure=self._on_failure)
@@ -146,3 +171,7 @@ class HaLeaderLoop:
         except BlixardError as error:
             _log.warning("failed to fence through the BMC", node=query.node, error=str(error))
         await asyncio.sleep(BMC_PAUSE_SECONDS)
+
+
+def _now_ms() -> int:
+    return int(asyncio.get_running_loop().time() * 1000)

@@ -7,7 +7,6 @@ from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.state.cluster import ClusterState
-from blixard.state.ha.leases import armed_vms
 from blixard.state.ha.requirements import DISARMED
 
 
@@ -37,7 +36,7 @@ def lost_nodes(state: ClusterState, watch: LeaseWatch) -> list[str]:
         or (
             lease.state is LeaseState.ACTIVE
             and 2 * watch.silence_ms(node, lease.renewal) > lease.lease_ms
-            and armed_vms(state, node)
+            and node in state.armed_by_node
         )
     )
 

@@ -11,7 +11,6 @@ from blixard.scheduler.ha.brakes import cluster_brake
 from blixard.scheduler.ha.timings import HaTimings
 from blixard.scheduler.ha.watch import LeaseWatch
 from blixard.state.cluster import ClusterState
-from blixard.state.ha.leases import armed_vms
 
 
 class BmcQuery(Value, frozen=True):
@@ -77,7 +76,7 @@ def _overdue_leases(
     since_ms = watch.leader_since_ms
     if state.ha_disarmed or since_ms is None or watch.now_ms - since_ms < timings.new_leader_ms:
         return
-    for node in sorted(state.leases):
+    for node in sorted(state.armed_by_node):
         lease = state.leases[node]
         silence_ms = watch.silence_ms(node, lease.renewal)
         if lease.state is LeaseState.SHUT_DOWN:
@@ -85,5 +84,5 @@ def _overdue_leases(
         elif watch.is_missing_since_outage(node):
             silence_ms -= timings.outage_grace_ms
         is_overdue = silence_ms >= min(timings.ask_bmc_ms, fencing_wait_ms(lease, timings))
-        if is_overdue and lease.state is not LeaseState.EXPIRED and armed_vms(state, node):
+        if is_overdue and lease.state is not LeaseState.EXPIRED:
             yield lease, silence_ms

@@ -114,7 +114,11 @@ def plan_failovers(
     state: ClusterState, watch: LeaseWatch, *, age_ms: int, timings: HaTimings
 ) -> list[RecoverVm | ResolveOperation]:
     """Return the failovers that are due now. The leader may propose them concurrently."""
-    expired = [lease for lease in state.leases.values() if lease.state is LeaseState.EXPIRED]
+    expired = [
+        lease
+        for lease in state.leases.values()
+        if lease.state is LeaseState.EXPIRED and lease.node in state.armed_by_node
+    ]
     if not expired or watch.leader_since_ms is None or cluster_brake(state, watch):
         return []
     commands = []

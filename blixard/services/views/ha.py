@@ -91,7 +91,7 @@ def _failure_time_ms(state: ClusterState, node: str, now_ms: int) -> int:
     # A node without armed VMs does not renew its lease, so its last renewal may be much older.
     return (
         lease.renewed_at_ms
-        if lease and armed_vms(state, node)
+        if lease and node in state.armed_by_node
         else (unreachable_since(state, node) or now_ms)
     )
 

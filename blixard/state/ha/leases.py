@@ -85,7 +85,7 @@ def renew(state: ClusterState, command: c.Command, body: RenewLease) -> RuleResu
     check_not_banned(old)
     lease_ms, watchdog_ms = body.lease_ms, body.watchdog_ms
     shortens = lease_ms < old.lease_ms or 0 < watchdog_ms < old.watchdog_ms
-    if shortens and armed_vms(state, body.node):
+    if shortens and body.node in state.armed_by_node:
         # The node may never learn that this renewal succeeded, and then keeps its longer deadline.
         lease_ms = max(lease_ms, old.lease_ms)
         watchdog_ms = watchdog_ms and max(watchdog_ms, old.watchdog_ms)
@@ -114,7 +114,11 @@ def ban(state: ClusterState, command: c.Command, body: BanRenewals) -> RuleResul
     """Refuse the node's renewals from now on. Repeating the command has no further effect."""
     lease = require_lease(state, body.node)
     check_newest_renewal(lease, body.renewal)
-    if state.ha_disarmed or lease.state is LeaseState.EXPIRED or not armed_vms(state, body.node):
+    if (
+        state.ha_disarmed
+        or lease.state is LeaseState.EXPIRED
+        or body.node not in state.armed_by_node
+    ):
         raise Refused(Code.CONFLICT, f"node {body.node} no longer has to be fenced")
     return put(state, replace(lease, state=LeaseState.BANNED)), body.node
 

@@ -40,6 +40,8 @@ def put(state: ClusterState, vm: VmRecord) -> ClusterState:
         changed["vms_by_node"] = vms_by_node.with_vm(
             vms_by_node.without_vm(state.vms_by_node, old), vm
         )
+    if vm.armed_epoch is not UNSET or old.armed_epoch is not UNSET:
+        changed["armed_by_node"] = _armed_index(state, old, vm)
     if vm.standbys is not old.standbys:
         changed["replicas_by_node"] = replica_index.update_index(
             state.replicas_by_node, vm.uuid, old, vm
@@ -53,6 +55,16 @@ def put(state: ClusterState, vm: VmRecord) -> ClusterState:
             state.addresses, vm.uuid, old_nics, new_nics
         )
     return replace(state, **changed)
+
+
+def _armed_index(
+    state: ClusterState, old: VmRecord | None, new: VmRecord | None
+) -> vms_by_node.VmsByNode:
+    """Return the index of armed VMs after a VM's record changes from `old` to `new`."""
+    index = state.armed_by_node
+    if old is not None and old.is_armed:
+        index = vms_by_node.without_vm(index, old)
+    return vms_by_node.with_vm(index, new) if new is not None and new.is_armed else index
 
 
 def with_loads(
@@ -85,6 +97,7 @@ def _insert(state: ClusterState, vm: VmRecord) -> ClusterState:
         vm_writes=state.vm_writes.with_write(state.vms, vms, vm.uuid),
         vm_names=state.vm_names.insert(vm.name, vm.uuid),
         vms_by_node=vms_by_node.with_vm(state.vms_by_node, vm),
+        armed_by_node=_armed_index(state, None, vm),
         replicas_by_node=replica_index.update_index(state.replicas_by_node, vm.uuid, None, vm),
         macs=macs.update_index(state.macs, vm.uuid, (), vm.spec.nics),
         addresses=address_index.update_index(state.addresses, vm.uuid, (), vm.spec.nics),
@@ -103,6 +116,7 @@ def remove(state: ClusterState, vm: VmRecord) -> ClusterState:
         vm_writes=state.vm_writes.with_write(state.vms, vms, vm.uuid),
         vm_names=state.vm_names.remove(vm.name),
         vms_by_node=vms_by_node.without_vm(state.vms_by_node, vm),
+        armed_by_node=_armed_index(state, vm, None),
         replicas_by_node=replica_index.update_index(state.replicas_by_node, vm.uuid, vm, None),
         macs=macs.update_index(state.macs, vm.uuid, vm.spec.nics, ()),
         addresses=address_index.update_index(state.addresses, vm.uuid, vm.spec.nics, ()),
@@ -122,6 +136,7 @@ def with_all_vms(state: ClusterState, vms: Iterable[VmRecord]) -> ClusterState:
         vms=HashTrieMap(table),
         vm_names=HashTrieMap({vm.name: vm.uuid for vm in table.values()}),
         vms_by_node=vms_by_node.build_index(table.values()),
+        armed_by_node=vms_by_node.build_index(vm for vm in table.values() if vm.is_armed),
         replicas_by_node=replica_index.build_index(table.values()),
         macs=macs.build_index(table.values()),
         addresses=address_index.build_index(table.values()),

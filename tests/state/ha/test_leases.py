@@ -45,6 +45,7 @@ def test_failover_needs_an_expiry_keeps_the_old_disk_and_disarms_the_vm(cluster:
     cluster.commit(expiry(cluster))
     cluster.commit(failover(cluster))
     assert (cluster.vm().node, cluster.vm().is_armed) == ("n2", False)
+    assert not cluster.state.armed_by_node
     assert [disk.node for disk in cluster.state.old_disks.values()] == ["n1"]
 
 
@@ -156,7 +157,7 @@ def test_snapshot_keeps_leases_arming_and_the_switch(cluster: HaCluster) -> None
     cluster.commit(ha.SetHaArmed(armed=False))
     decoded = codec.decode(codec.encode(cluster.state))
     assert (decoded.leases, decoded.vms) == (cluster.state.leases, cluster.state.vms)
-    assert decoded.ha_disarmed
+    assert (decoded.ha_disarmed, decoded.armed_by_node) == (True, cluster.state.armed_by_node)
 
 
 def test_expiry_and_failover_are_audited_and_renewals_are_not(cluster: HaCluster) -> None:
