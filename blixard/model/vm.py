@@ -230,7 +230,7 @@ class VmStatus(Value, frozen=True):
 
     `protection` is the replication status; None for a VM without replication. `disk_damage`
     describes which of the VM's own disks failed their check; '' for none. `ha` is None for a VM
-    without high availability.
+    without high availability. `crash_restarts` counts the restarts after a crash of the guest.
     """
 
     state: VmState = VmState.CREATING
@@ -245,6 +245,7 @@ class VmStatus(Value, frozen=True):
     protection: Protection | None = None
     disk_damage: str = ""
     ha: VmHa | None = None
+    crash_restarts: int = 0
 
 
 class SnapshotState(StrEnum):

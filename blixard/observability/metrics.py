@@ -214,6 +214,11 @@ class NodeMetrics:
     def __init__(self, registry: CollectorRegistry) -> None:
         gauge = partial(Gauge, registry=registry)
         self._vms = gauge("blixard_node_vms", "VMs on this node by state.", ("state",))
+        self.crash_restarts = Counter(
+            "blixard_vm_crash_restarts_total",
+            "Guests that this node has restarted after a crash.",
+            registry=registry,
+        )
         self.store_used = gauge(
             "blixard_store_used_bytes", "Disk space used by images on this node, in bytes."
         )

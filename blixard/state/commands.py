@@ -18,6 +18,7 @@ from blixard.model.disk_damage import ReportDiskDamage
 from blixard.model.replicated import bmc, ha
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
+from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
 from blixard.state import audit_descriptions, failover, feature_levels, liveness
 from blixard.state.access import policies, quotas, tokens
@@ -32,7 +33,7 @@ from blixard.state.nodes import clock_skew, enrolments, members, nodes
 from blixard.state.placement import capacity, cordons, platforms
 from blixard.state.replication import old_disks, split_brains
 from blixard.state.replication import replicas as replica_rules
-from blixard.state.vm import addresses, clones, disk_damage, permits, snapshots, volumes
+from blixard.state.vm import addresses, clones, crashes, disk_damage, permits, snapshots, volumes
 from blixard.state.vm import lifecycle as vms
 
 
@@ -351,6 +352,13 @@ COMMANDS: Mapping[type, CommandSpec] = {
     ha.LiftBan: CommandSpec(leases.lift_ban, "node/{0.node}", level=c.HA_LEVEL),
     ha.ExpireLease: CommandSpec(
         leases.expire, "node/{0.node}", leases.expire_audit_fields, level=c.HA_LEVEL
+    ),
+    RestartCrashedVm: CommandSpec(
+        crashes.restart,
+        audit_descriptions.vm_resource,
+        crashes.audit_fields,
+        check_proposer=permits.check_proposer,
+        level=c.HA_LEVEL,
     ),
     bmc.PutBmc: CommandSpec(bmcs.put, "node/{0.node}", bmcs.put_audit_fields, level=c.HA_LEVEL),
     bmc.DropBmc: CommandSpec(bmcs.drop, "node/{0.node}", level=c.HA_LEVEL),

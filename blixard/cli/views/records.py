@@ -52,6 +52,7 @@ def vm_details(vm: Vm, *, exists: bool = True) -> str:
             ("state", status.state.value if exists else ""),
             ("message", status.message),
             ("disk damage", status.disk_damage),
+            ("restarts after a crash", str(status.crash_restarts or "")),
             ("requested", vm.power.value),
             ("node", vm.node),
             ("home", vm.home),

@@ -20,6 +20,7 @@ from blixard.images.store import ImageStore
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.secret import user_data_of
 from blixard.reconcile.host.autostart_loop import AutostartLoop
+from blixard.reconcile.host.crash_restart_loop import CrashRestartLoop
 from blixard.reconcile.host.disk_space_loop import DiskSpaceLoop, DiskSpacePorts
 from blixard.reconcile.host.nat_loop import NatLoop
 from blixard.reconcile.host.start_without_quorum import NoQuorumStarter
@@ -116,6 +117,9 @@ class VmLoops:
             wake_vm=self._vms.wake,
             on_failure=on_failure,
         )
+        self._crash_restarts = CrashRestartLoop(
+            ports, on_restart=node.metrics.node.crash_restarts.inc, on_failure=on_failure
+        )
         self._old_disks = OldDiskLoop(ports, layout, on_failure=on_failure)
         self._no_quorum_starter = NoQuorumStarter(
             ports, data_dir / "alone.json", on_failure=on_failure
@@ -152,6 +156,7 @@ class VmLoops:
     def _start_reconciling(self) -> None:
         self._vms.start()
         self._migrations.start()
+        self._crash_restarts.start()
         self._replication_source.start()
 
     async def close(self) -> None:
@@ -165,6 +170,7 @@ class VmLoops:
                 self._vms,
                 self._migrations,
                 self._autostart,
+                self._crash_restarts,
                 self._no_quorum_starter,
                 self._old_disks,
             )

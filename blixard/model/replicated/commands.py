@@ -24,7 +24,7 @@ from blixard.model.image import ImageRules, Placing
 from blixard.model.operation import OperationRecord, OperationState, Progress, StepRecord
 from blixard.model.placement import PlacementRules, RoomRecord
 from blixard.model.platform import Platform
-from blixard.model.replicated import bmc, ha
+from blixard.model.replicated import bmc, crashes, ha
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.members import EnrolmentRecord, MemberPaths, MemberRecord, MemberRole
 from blixard.model.replicated.records import (
@@ -748,6 +748,7 @@ Body = (
     | ha.LiftBan
     | ha.ExpireLease
     | ha.SetHaArmed
+    | crashes.RestartCrashedVm
     | bmc.PutBmc
     | bmc.DropBmc
     | bmc.RequestBmcCheck

@@ -15,6 +15,7 @@ from blixard.model.disk_damage import DiskDamageRecord
 from blixard.model.errors import Code
 from blixard.model.host_cpu import HostCpu, HostOffer
 from blixard.model.image import ImageFormat, Placing, SourceFile
+from blixard.model.replicated.crashes import CrashRecord
 from blixard.model.replicated.secret import Sealed
 from blixard.model.replicated.snapshots import RevertOrder, SnapshotRecord
 from blixard.model.standby import StandbyRecord
@@ -134,6 +135,7 @@ class VmRecord(Value, frozen=True):
 
     `armed_epoch` is the epoch of the run permit for which the VM's node has armed the VM; UNSET if
     it is disarmed. `failover_ages_ms` are the ages of the state at its last automatic failovers.
+    `crash` is UNSET unless the guest has crashed while `spec.on_crash` was RESTART.
     """
 
     name: str
@@ -175,6 +177,7 @@ class VmRecord(Value, frozen=True):
     disk_damage: tuple[DiskDamageRecord, ...] | UnsetType = UNSET
     armed_epoch: int | UnsetType = UNSET
     failover_ages_ms: tuple[int, ...] | UnsetType = UNSET
+    crash: CrashRecord | UnsetType = UNSET
 
     @property
     def owner(self) -> str:

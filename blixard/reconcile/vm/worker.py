@@ -14,9 +14,10 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.tasks import cancel_and_wait, spawn
-from blixard.hypervisor.contract.backend import Disk, Domain, Observation
+from blixard.hypervisor.contract.backend import Disk, Domain, DomainState, Observation
 from blixard.hypervisor.host.console_boot import mark_boot
 from blixard.model.errors import BlixardError, Code
+from blixard.model.ha import OnCrash
 from blixard.model.replicated.commands import (
     PLATFORM_LEVEL,
     SAVED_LEVEL,
@@ -371,6 +372,10 @@ class VmWorker:
         after = await self._ports.backend.observe(self._uuid)
         if after is None:
             return
+        if after.state is DomainState.FAILED and record.spec.on_crash is OnCrash.RESTART:
+            # The guest has started and crashed already. Report the start, so that the next report
+            # counts as a crash and not as a failed start.
+            after = replace(after, state=DomainState.RUNNING, reason="")
         if observed is None or is_off(observed):
             await self._report(record, boot_report(record, after, offset))
         else:

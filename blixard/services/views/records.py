@@ -33,7 +33,7 @@ from blixard.state.migration.drain import node_state
 from blixard.state.placement.capacity import node_capacity
 from blixard.state.placement.cordons import drain_shutdown_message
 from blixard.state.replication import split_brains
-from blixard.state.vm import disk_damage
+from blixard.state.vm import crashes, disk_damage
 
 _EMPTY = VmSpec()
 _POWER_NAMES = {Power.RUNNING: "started", Power.STOPPED: "stopped", Power.PAUSED: "paused"}
@@ -47,6 +47,7 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
         _migration_message(record, state),
         drain_shutdown_message(state, record),
         report.message,
+        crashes.describe(state, record),
         split_brain,
     )
     reported = VmStatus(
@@ -59,6 +60,7 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
         vcpus=0 if report.vcpus is msgspec.UNSET else report.vcpus,
         memory_mib=0 if report.memory_mib is msgspec.UNSET else report.memory_mib,
         machine=report.machine or "",
+        crash_restarts=record.crash.restarts if record.crash else 0,
         protection=replication_status(record, state, now_ms),
         ha=vm_ha(record, state, now_ms),
         disk_damage=disk_damage.describe_damage(disk_damage.known_damage(record)),

@@ -24,7 +24,7 @@ from blixard.state.indexes import macs
 from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, platforms
 from blixard.state.tables import vms as vm_table
-from blixard.state.vm import addresses, clones, forwards, permits, tenant_transfer
+from blixard.state.vm import addresses, clones, crashes, forwards, permits, tenant_transfer
 from blixard.state.vm.snapshots import volume_change_blocker
 from blixard.state.vm.volumes import attach_volumes
 
@@ -268,7 +268,8 @@ def report(state: ClusterState, command: c.Command, body: c.ReportVm) -> RuleRes
         raise Refused(
             Code.INVALID_ARGUMENT, "the report refers to a power request that was never made"
         )
-    return vm_table.put(state, replace(vm, report=body.report)), vm.uuid
+    reported = crashes.with_crash_recorded(vm, replace(vm, report=body.report), state.clock_ms)
+    return vm_table.put(state, reported), vm.uuid
 
 
 def encrypt_user_data(state: ClusterState, command: c.Command, body: c.SealVm) -> RuleResult:

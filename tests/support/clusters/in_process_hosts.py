@@ -45,6 +45,7 @@ from blixard.model.tunnel import TunnelOffer
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.reconcile.drain.deadline_loop import DeadlineLoop
 from blixard.reconcile.drain.loop import BatchLoop, BatchPorts
+from blixard.reconcile.host.crash_restart_loop import CrashRestartLoop
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.reconcile.migration.ports import MigrationPorts
@@ -244,6 +245,10 @@ class Host:
         self.deadlines = DeadlineLoop(plans, on_failure=self.defects.append)
         self.old_disks = OldDiskLoop(ports, self.layout, on_failure=self.defects.append)
         self.old_disks.start()
+        self.crash_restarts = CrashRestartLoop(
+            ports, on_restart=lambda: None, on_failure=self.defects.append
+        )
+        self.crash_restarts.start()
         standbys = ReplicationPorts(
             vms=ports,
             transport=self.replica_transport,
@@ -264,6 +269,7 @@ class Host:
         self.deadlines.start()
 
     async def stop(self) -> None:
+        await self.crash_restarts.close()
         await self.old_disks.close()
         await self.source_loop.close()
         self.replica_transport.admit = None

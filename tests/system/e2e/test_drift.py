@@ -9,11 +9,13 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from blixard.client import Client
 from blixard.model.errors import BlixardError
+from blixard.model.ha import OnCrash
 from blixard.model.vm import Power, Vm, VmSpec, VmState, VmStatus, WaitCondition
 from tests.hypervisor.hosts import BASE_BYTES, boot_sector
 from tests.support.programs.daemon import AFTER_IMPORTS, DaemonProcess
@@ -116,10 +118,10 @@ def guests(client: Client, daemon: DaemonProcess) -> Iterator[Callable[..., Gues
     """Creates running guests, and deletes them afterwards whatever their state."""
     names: list[str] = []
 
-    def make(image: str = "calm", *, on: bool = True) -> Guest:
+    def make(image: str = "calm", *, on: bool = True, **fields: Any) -> Guest:
         name = f"drift-{image}-{len(names)}"
         names.append(name)
-        spec = VmSpec(name=name, image=f"{image}:1", memory_mib=32)
+        spec = VmSpec(name=name, image=f"{image}:1", memory_mib=32, **fields)
         client.create_vm(spec, power=Power.RUNNING if on else Power.STOPPED)
         wanted = WaitCondition.RUNNING if on else WaitCondition.DEFINED
         vm = client.wait_vm(name, [wanted], timeout_seconds=TIMEOUT_SECONDS).vm
@@ -161,6 +163,22 @@ def test_virsh_shutdown(guest: Guest) -> None:
         virsh("shutdown", guest.uuid)  # a guest that is still booting ignores the request
         time.sleep(0.5)
     guest.wait_for_state(VmState.STOPPED, "shut down")
+
+
+def test_on_crash_restarts_a_dead_qemu_and_a_panic_but_not_a_shutdown(
+    guests: Callable[..., Guest], client: Client
+) -> None:
+    guest = guests(on_crash=OnCrash.RESTART)
+    pid = guest.pid
+    os.kill(pid, signal.SIGKILL)
+    guest.until(lambda s: (s.state, s.crash_restarts) == (VmState.RUNNING, 1), "it is restarted")
+    assert guest.pid != pid
+    test_virsh_shutdown(guest)
+    panicking = guests("panics", on=False, on_crash=OnCrash.RESTART)
+    client.start_vm(panicking.name)
+    status = panicking.wait_for_state(VmState.FAILED, "restarting 10 s after the crash (attempt 2)")
+    assert status.crash_restarts == 1
+    assert (guest.status.state, guest.status.crash_restarts) == (VmState.STOPPED, 1)
 
 
 def test_virsh_reset_does_not_change_the_status(guest: Guest) -> None:

@@ -1,0 +1,113 @@
+"""Rules for restarting a crashed guest on its node.
+
+A crash is a report that a running guest has failed: QEMU has died, or the guest has panicked. A
+guest that shuts itself down is reported as stopped, and stays off. The restart is an ordinary power
+request, so the VM's worker carries it out once, with all checks of a start.
+"""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.model.errors import Code
+from blixard.model.ha import OnCrash
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.crashes import CrashRecord, RestartCrashedVm
+from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import Power, VmState
+from blixard.state.cluster import ClusterState
+from blixard.state.outcome import Refused
+from blixard.state.placement.cordons import cordon_message
+from blixard.state.tables import vms as vm_table
+from blixard.state.vm import permits
+
+DELAYS_SECONDS = (1, 10, 20, 40, 80, 160, 300)
+"""The delay before the restart after the first crash in a row, the second, and so on."""
+STABLE_MS = 600_000
+"""A guest that has run for this long since its restart begins again with the first delay."""
+
+
+def with_crash_recorded(old: VmRecord, new: VmRecord, now_ms: int) -> VmRecord:
+    """Return the VM after a report, with a crash recorded if the report shows one.
+
+    A restart that fails counts as a crash too, so that the node keeps trying.
+    """
+    if new.spec.on_crash is not OnCrash.RESTART or new.state is not VmState.FAILED:
+        return new
+    last = old.crash or CrashRecord(power_generation=0, at_ms=0)
+    is_restart = last.restarted and last.power_generation == new.power_generation
+    was_running = old.settled and old.report.state in {VmState.RUNNING, VmState.PAUSED}
+    if not (was_running or (is_restart and not old.settled)):
+        return new
+    continues = is_restart and now_ms - last.at_ms < STABLE_MS
+    crash = CrashRecord(
+        power_generation=new.power_generation,
+        at_ms=now_ms,
+        streak=last.streak + 1 if continues else 1,
+        restarts=last.restarts,
+    )
+    return replace(new, crash=crash)
+
+
+def pending_crash(vm: VmRecord) -> CrashRecord | None:
+    """Return the crash after which the VM waits for its restart, or None."""
+    crash = vm.crash
+    if crash is UNSET or crash.restarted or crash.power_generation != vm.power_generation:
+        return None
+    is_wanted = vm.spec.on_crash is OnCrash.RESTART and vm.power is Power.RUNNING
+    return crash if is_wanted and vm.state is VmState.FAILED else None
+
+
+def delay_seconds(crash: CrashRecord) -> int:
+    """Return the delay between a crash and the restart."""
+    return DELAYS_SECONDS[min(crash.streak, len(DELAYS_SECONDS)) - 1]
+
+
+def restart_blocker(state: ClusterState, vm: VmRecord) -> str:
+    """Return why the VM cannot be restarted now, or ''."""
+    return permits.busy_message(state, vm) or cordon_message(state, vm.node)
+
+
+def describe(state: ClusterState, vm: VmRecord) -> str:
+    """Return the status message of a VM that waits for its restart, and otherwise ''."""
+    if (crash := pending_crash(vm)) is None:
+        return ""
+    if reason := restart_blocker(state, vm):
+        return f"the restart after the crash is waiting: {reason}"
+    return f"restarting {delay_seconds(crash)} s after the crash (attempt {crash.streak})"
+
+
+def restart(
+    state: ClusterState, command: c.Command, body: RestartCrashedVm
+) -> tuple[ClusterState, str]:
+    """Request the start of a crashed VM, unless a newer request has replaced the restart."""
+    vm = permits.require_vm(state, body.uuid)
+    crash = pending_crash(vm)
+    if crash is None or crash.power_generation != body.power_generation:
+        raise Refused(Code.CONFLICT, f"VM {vm.name} no longer waits for a restart")
+    if reason := restart_blocker(state, vm):
+        raise Refused(Code.CONFLICT, reason)
+    generation = vm.power_generation + 1
+    restarted = replace(
+        vm,
+        revision=vm.revision + 1,
+        power_generation=generation,
+        action=UNSET,
+        crash=replace(
+            crash,
+            power_generation=generation,
+            at_ms=state.clock_ms,
+            restarts=crash.restarts + 1,
+            restarted=True,
+        ),
+    )
+    return vm_table.put(state, restarted), vm.uuid
+
+
+def audit_fields(
+    before: ClusterState, command: c.Command, body: RestartCrashedVm
+) -> tuple[str, ...]:
+    """Return the audit fields: the number of crashes in a row."""
+    vm = before.vms.get(body.uuid)
+    return () if vm is None or vm.crash is UNSET else (f"attempt={vm.crash.streak}",)
