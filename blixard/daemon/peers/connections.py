@@ -147,7 +147,7 @@ class PeerConnections:
         self.tunnels: Tunnels = self._tunnels
         # Replication always uses the gRPC streams; Raft uses those that the strategy selects.
         replication = TunnelReplicationTransport(
-            self.grpc_network.streams, self._tunnels, lambda: node.state
+            self._identity.name, self.grpc_network.streams, self._tunnels, lambda: node.state
         )
         self.grpc_network.streams = self._calls.streams
         self.grpc_network.serve_replication(replication.serve_request)

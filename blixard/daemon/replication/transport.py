@@ -16,9 +16,10 @@ import msgspec
 
 from blixard.daemon.migration.tunnels import MigrationTunnels
 from blixard.dataplane.tunnel.subjects import REPLICATION_PREFIX
-from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.tunnel import TunnelOffer
 from blixard.reconcile.replication.ports import AdmitCallback
+from blixard.scheduler.placement.tcp_paths import path_blocker
 from blixard.state.cluster import ClusterState
 from blixard.transport.peer_streams import REPLICATION, PeerStreams
 from blixard.transport.unreachable import Unreachable
@@ -35,8 +36,9 @@ class TunnelReplicationTransport:
     """Implements `blixard.reconcile.replication.ports.ReplicationTransport`."""
 
     def __init__(
-        self, streams: PeerStreams, tunnels: MigrationTunnels, state: Callable[[], ClusterState]
+        self, node: str, streams: PeerStreams, tunnels: MigrationTunnels, state: Callable[[], ClusterState]
     ) -> None:
+        self._node = node
         self._streams = streams
         self._tunnels = tunnels
         self._state = state
@@ -98,6 +100,8 @@ class TunnelReplicationTransport:
     async def _request_tunnel(self, replica_node: str, request: _ReplicationRequest) -> TunnelOffer:
         if (member := self._state().members.get(replica_node)) is None:
             raise BlixardError(Code.UNAVAILABLE, f"{replica_node} is not a member of the cluster")
+        if why := path_blocker(self._state(), self._node, replica_node, "replication"):
+            raise BlixardError(Code.UNAVAILABLE, why, reason=Reason.NO_DIRECT_PATH)
         stream = self._streams.open(member.id, REPLICATION)
         try:
             async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):

@@ -23,6 +23,7 @@ from blixard.scheduler.migration.plan import choose_target, migration_objections
 from blixard.scheduler.placement.filters import placement_violation
 from blixard.scheduler.placement.replica_warnings import has_replica_on
 from blixard.scheduler.placement.scores import soft_affinity_counts
+from blixard.scheduler.placement.tcp_paths import can_connect
 from blixard.scheduler.vm.update import effective_power
 from blixard.state.cluster import ClusterState
 from blixard.state.placement.capacity import node_capacity
@@ -122,9 +123,10 @@ def _select_migrations(
     )
     while nodes and nodes[-1].percent - nodes[0].percent >= BALANCED_SPREAD_PERCENT:
         fullest = nodes.pop()
+        reachable = (node for node in nodes if can_connect(state, fullest.name, node.name))
         emptier = [
             node
-            for node in nodes[:TARGET_CANDIDATES]
+            for node in islice(reachable, TARGET_CANDIDATES)
             if fullest.percent - node.percent >= BALANCED_SPREAD_PERCENT
         ]
         best = _best_migration(state, fullest, emptier, excluded_nodes, excluded_vms)

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import OperationKind, Unmovable
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
@@ -24,7 +24,7 @@ from blixard.scheduler.drain.batch import (
     unmovable_step,
 )
 from blixard.scheduler.ha import coverage
-from blixard.scheduler.placement import replica_warnings
+from blixard.scheduler.placement import replica_warnings, tcp_paths
 from blixard.scheduler.placement.replica_warnings import format_vm_names
 from blixard.scheduler.what_if import as_settled, with_planned_migrations, with_vm_on
 from blixard.state.cluster import ClusterState
@@ -82,20 +82,23 @@ def plan_drain(
             None if cordoned else c.CordonNode(node=node, reason=reason), node_warnings
         )
     planned_state, steps, blockers = with_planned_migrations(state, vms, drained_node=node), [], []
+    reasons: set[str] = set()
     for vm in vms:
         planned_state = with_vm_on(planned_state, vm, node)
         try:
             step, planned_state = plan_migration_step(planned_state, vm, "", options)
         except BlixardError as error:
             blockers.append(_message_with_vm_name(vm, error))
+            reasons.add(error.reason)
             step = unmovable_step(vm, unmovable, error.message)
         steps.append(step)
     if blockers and unmovable is Unmovable.REFUSE:
-        raise _drain_error(node, blockers)
+        raise _drain_error(node, blockers, reasons)
     drain = build_operation(OperationKind.DRAIN_NODE, steps, options, unmovable)
     notes = (
         *node_warnings,
         *replica_warnings.plan_warnings(state, steps),
+        *tcp_paths.one_way_plan_warnings(state, node, steps),
         *_spare_capacity_warnings(planned_state, node),
     )
     drain = replace(drain, source=node, message=reason, notes=notes)
@@ -108,13 +111,14 @@ def _message_with_vm_name(vm: VmRecord, error: BlixardError) -> str:
     return error.message if has_name else f"VM {vm.name}: {error.message}"
 
 
-def _drain_error(node: str, blockers: list[str]) -> BlixardError:
+def _drain_error(node: str, blockers: list[str], reasons: set[str]) -> BlixardError:
     more = f"; and {len(blockers) - ITEMS_SHOWN} more VMs" if len(blockers) > ITEMS_SHOWN else ""
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"node {node} cannot be drained, and no migration was started: "
         f"{'; '.join(blockers[:ITEMS_SHOWN])}{more}",
         field="unmovable",
+        reason=Reason.NO_DIRECT_PATH if reasons == {Reason.NO_DIRECT_PATH} else "",
     )
 
 

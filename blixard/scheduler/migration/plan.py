@@ -20,7 +20,7 @@ from blixard.scheduler.migration.networks import (
     conflicting_addresses,
 )
 from blixard.scheduler.placement import filters as placement
-from blixard.scheduler.placement import replica_warnings
+from blixard.scheduler.placement import replica_warnings, tcp_paths
 from blixard.scheduler.placement.filters import (
     CAPACITY_FIELD,
     NodeChoice,
@@ -102,6 +102,7 @@ def _side_effect_notes(
     """Yield notes on the side effects of the migration."""
     yield from _network_verdict(state, vm, target, mode).notes
     yield from replica_warnings.migration_warnings(vm, target)
+    yield from tcp_paths.one_way_warnings(state, vm.node, target)
     if mode is MigrationWay.LIVE and (risk := lost_writes_warning(state.nodes[vm.node])):
         yield risk
 
@@ -227,7 +228,7 @@ def _override_objections(
 def _error_reason(objection: Objection) -> str:
     if objection.field == CAPACITY_FIELD:
         return Reason.NODE_FULL
-    return "" if objection.is_hard else Reason.FORCE_REQUIRED
+    return objection.error_reason if objection.is_hard else Reason.FORCE_REQUIRED
 
 
 def migration_objections(
@@ -248,6 +249,9 @@ def migration_objections(
         return
     if reason := unreachable_reason(state, vm.node):
         yield Objection(reason, "vm_name")
+    if reason := tcp_paths.path_blocker(state, vm.node, target, "migration"):
+        reason = f"{reason}, or restore a backup of the VM on node {target}"
+        yield Objection(reason, field, error_reason=Reason.NO_DIRECT_PATH)
     if known_damage(vm) and replica_warnings.has_replica_on(vm, target):
         yield Objection(
             f"VM {vm.name} has a damaged disk, and the migration would drop its intact replica on "
@@ -284,6 +288,8 @@ def migration_objections(
         )
     if reason := clock_skew_error(state, target):
         yield Objection(reason, field, is_hard=False)
+    if vm.spec.protect.copies and (reason := tcp_paths.replication_blocker(state, target)):
+        yield Objection(f"the replication of VM {vm.name} would stop: {reason}", field, is_hard=False)
     yield from (objection for objection in general if not objection.is_hard)
 
 

@@ -34,12 +34,14 @@ NODES_EXPLAINED_MAX = 100
 class Objection(NamedTuple):
     """A reason not to place a VM on a node. Force overrides it unless `is_hard` is set.
 
-    `field` is the request field that the objection concerns.
+    `field` is the request field that the objection concerns. `error_reason` is a value of `Reason`,
+    or ''.
     """
 
     reason: str
     field: str
     is_hard: bool = True
+    error_reason: str = ""
 
 
 NOT_MIGRATED_NOTE = "the VM stays on its current node until it is migrated"
@@ -157,7 +159,7 @@ def check_new_vm(
     :raises BlixardError: if the node cannot take the VM.
     """
     warnings = []
-    for reason, request_field, is_hard in placement_objections(state, vm, node):
+    for reason, request_field, is_hard, _ in placement_objections(state, vm, node):
         if request_field == CAPACITY_FIELD:
             if is_hard:
                 raise BlixardError(

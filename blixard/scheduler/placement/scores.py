@@ -11,11 +11,14 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from itertools import repeat
 from typing import NamedTuple
 
+from msgspec import UNSET
+
 from blixard.model.placement import PlacementSpec, Strategy
 from blixard.model.replicated.records import VmRecord
 from blixard.model.syntax.sizes import format_bytes, format_mib
 from blixard.model.taken import taken_of_host
 from blixard.scheduler.placement.replica_warnings import has_replica_on
+from blixard.scheduler.placement.tcp_paths import can_connect
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of
 from blixard.state.placement import affinity, capacity
@@ -28,6 +31,8 @@ IMAGE_FETCH_COST_PER_GIB = 2
 RESIDENT_VM_COST = 10
 """Cost of each VM that is already on the node. Applies only to the spread strategy."""
 
+_ONE_WAY_COST = 2_500
+"""Cost of migrating to a node from which the VM cannot migrate back. Outweighs all memory costs."""
 _REPLICA_DROP_COST = 5_000
 """Cost of migrating to a node that stores the VM's replica. The migration drops that replica.
 
@@ -143,6 +148,7 @@ def _node_scores(
     for name, cost in (
         *_image_locality_costs(state, vm),
         *_constraint_costs(state, vm, nodes, migrating_vms),
+        *_one_way_costs(state, vm),
     ):
         if name in positions:
             scores[positions[name]] += cost
@@ -175,6 +181,13 @@ def _image_locality_costs(state: ClusterState, vm: VmRecord) -> Iterator[tuple[s
         if (image := state.image_by_content(sha256)) is not None:
             costs = IMAGE_FETCH_COST + image.size_bytes * IMAGE_FETCH_COST_PER_GIB // 2**30
             yield from zip(source_nodes_of(state, sha256), repeat(-costs))
+
+
+def _one_way_costs(state: ClusterState, vm: VmRecord) -> Iterator[tuple[str, int]]:
+    """Yield a cost for each node that has no TCP path back to the VM's node."""
+    for member in state.members.values() if vm.node else ():
+        if member.paths is not UNSET and not can_connect(state, member.name, vm.node):
+            yield member.name, _ONE_WAY_COST
 
 
 def _constraint_costs(

@@ -19,6 +19,7 @@ from blixard.model.volume import MIB
 from blixard.scheduler.ha.coverage import is_poor_failover_target
 from blixard.scheduler.placement.filters import missing_labels_error
 from blixard.scheduler.placement.platform import start_blocker
+from blixard.scheduler.placement.tcp_paths import path_blocker
 from blixard.scheduler.vm.disks import check_image_available
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason, unreachable_since
@@ -161,7 +162,7 @@ def _replica_node_blocker(
     replica, since = vm.standby_on(node), unreachable_since(state, node)
     if since and (replica is None or now_ms - since >= REPLACE_UNREACHABLE_MS):
         return unreachable_reason(state, node)
-    if why := _start_blocker(state, vm, node):
+    if why := path_blocker(state, vm.node, node, "replication") or _start_blocker(state, vm, node):
         return why
     if replica is not None and not replica.error.startswith(FULL):
         # Keep an existing replica on a nearly full disk, as long as its updates still fit.

@@ -18,6 +18,7 @@ from blixard.model.volume import MIB
 from blixard.scheduler.ha import coverage
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
+from blixard.scheduler.placement.tcp_paths import check_replication
 from blixard.scheduler.vm import addresses, hardware, nics, spec_checks
 from blixard.scheduler.vm.disks import check_image_available, find_image, resolve_media
 from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
@@ -67,6 +68,8 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
     :raises BlixardError: if the node cannot take it.
     """
     warnings = placement.check_new_vm(state, draft, node_name, clone=bool(desired.clone_of))
+    if draft.spec.protect.copies:
+        check_replication(state, node_name)
     image = state.images[draft.image]
     check_image_available(state, image, node_name, "spec.image")
     media = resolve_media(state, draft.spec, None, node=node_name, tenant=desired.tenant)

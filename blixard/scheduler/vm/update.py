@@ -27,6 +27,7 @@ from blixard.model.volume import MIB
 from blixard.scheduler.ha import coverage
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
+from blixard.scheduler.placement.tcp_paths import check_replication
 from blixard.scheduler.vm import addresses, hardware, nics, spec_checks
 from blixard.scheduler.vm.disks import check_image_unchanged, is_same_disc, resolve_media
 from blixard.scheduler.vm.tenant_transfer import TenantTransfer, describe_transfer
@@ -223,6 +224,8 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         coverage.check_spec(spec)
     if spec.ha is HaMode.RESTART and record.spec.ha is HaMode.NONE:
         coverage.check_cluster(state, record.node)
+    if spec.protect.copies > record.spec.protect.copies:
+        check_replication(state, record.node)
     spec_checks.check_memory_fits(state.nodes[record.node], spec)
     nics.check_nics(state, state.nodes[record.node], record, spec.nics)
     power_change = _power_change(record, desired)
