@@ -34,7 +34,7 @@ TIMEOUT_SECONDS = 300.0
 class TcpOnlyHost(MoverHost):
     """A node that reaches peers only over loopback TCP, so that all its traffic is counted."""
 
-    async def open_relay(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
+    async def open_forwarded(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
         """Refuse the fallback transport.
 
         :raises BlixardError: always.

@@ -1,7 +1,7 @@
 """Connects this node's image transfer process (the mover) to the daemon.
 
 The mover transfers images over data channels, which are direct TLS connections to the movers of
-other nodes. If the movers cannot connect directly, the two daemons relay the data over a peer
+other nodes. If the movers cannot connect directly, the two daemons forward the data over a peer
 stream. A peer stream runs on the gRPC or QUIC connection between the daemons.
 """
 
@@ -14,7 +14,7 @@ import structlog
 
 from blixard.config.settings import Settings
 from blixard.daemon.host.channel_identity import advertised_host, channel_credentials, listen
-from blixard.daemon.images.transport import ImageRequestHandler, PeerImageTransport
+from blixard.daemon.images.transport import ImageRequestHandler, ImageStreams, PeerImageTransport
 from blixard.images.mover import messages as m
 from blixard.images.mover.client import MoverClient
 from blixard.images.mover.process import MoverProcess, start
@@ -59,7 +59,7 @@ class ImageSharing:
     `transfers` fetches images. `serve_request` serves the requests of other nodes, and implements
     `blixard.transport.peer_streams.StreamHandler`.
 
-    :param streams: the peer streams of each transport, in order of preference.
+    :param streams: returns the transports to a member ID, in order of preference.
     :param state: returns the latest applied state.
     :param on_failure: called on an unexpected exception.
     """
@@ -69,7 +69,7 @@ class ImageSharing:
         settings: Settings,
         identity: NodeIdentity,
         credentials: NodeCredentials,
-        streams: Sequence[tuple[Carrier, PeerStreams]],
+        streams: ImageStreams,
         *,
         state: Callable[[], ClusterState],
         metrics: ImageTransferMetrics,
@@ -83,7 +83,13 @@ class ImageSharing:
         self.transfers = MoverClient(
             identity.name,
             self._start_process,
-            PeerImageTransport(identity.cluster_id, streams, self._member_by_name),
+            PeerImageTransport(
+                identity.cluster_id,
+                streams,
+                self._member_by_name,
+                node=identity.name,
+                host=advertised_host(self._settings.bind_address),
+            ),
             observer=metrics,
             on_failure=on_failure,
         )
@@ -135,7 +141,7 @@ class ImageSharing:
     def _listen(self) -> socket.socket | None:
         """Open the socket on which other nodes connect to fetch images.
 
-        Returns None if the address cannot be bound. Images are then relayed over peer streams.
+        Returns None if the address cannot be bound. Images are then forwarded over peer streams.
         """
         address = self._settings.bind_address
         try:

@@ -5,8 +5,10 @@ that needs an image opens a peer stream (a stream on the gRPC or QUIC connection
 daemons) and sends an `_ImageRequest`.
 
 The request can ask for a data channel, which is a direct TLS connection between the two movers. The
-reply is then a `_ChannelOffer`. If the request does not ask for a data channel, the peer stream
-itself carries the image, and each daemon relays the bytes to and from its mover.
+reply is then a `_ChannelOffer`. If only the serving node can connect over TCP, the request contains
+the offer instead, and that node opens a reverse data channel. If the request does not ask for a
+data channel, the peer stream itself carries the image, and each daemon forwards the bytes to and
+from its mover.
 """
 
 from __future__ import annotations
@@ -15,37 +17,30 @@ import asyncio
 import socket
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import suppress
+from functools import partial
 from typing import Annotated
 
 import msgspec
 import structlog
+from msgspec import UNSET
 
 from blixard.aiokit.tasks import spawn
 from blixard.daemon.host.channel_identity import peer_identity, resolve_host
 from blixard.dataplane.channel.tickets import TICKET_BYTES
 from blixard.images.blobs.layout import check_sha256
-from blixard.images.mover.ports import ChannelOffer
+from blixard.images.mover.ports import ChannelOffer, ReverseChannel
 from blixard.images.mover.supervisor import MoverSupervisor
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.replicated.members import MemberRecord
+from blixard.model.replicated.members import MemberRecord, has_tcp_path
 from blixard.model.transfer import Carrier
 from blixard.transport.peer_streams import IMAGE, PeerStream, PeerStreams
 
 RESPONSE_TIMEOUT_SECONDS = 10.0
 """How long to wait for a peer's response on one transport before trying the next transport."""
 CLOSE_TIMEOUT_SECONDS = 10.0
-RELAY_BYTES = 256 * 1024
+FORWARD_BYTES = 256 * 1024
 
-
-class _ImageRequest(msgspec.Struct, frozen=True, array_like=True):
-    """A request for an image.
-
-    `carrier` is `Carrier.LANE` to ask for a data channel. Otherwise it names the transport of the
-    peer stream that will carry the image.
-    """
-
-    sha256: str
-    carrier: Carrier
+ImageStreams = Callable[[int], Sequence[tuple[Carrier, PeerStreams]]]
 
 
 class _ChannelOffer(msgspec.Struct, frozen=True, array_like=True):
@@ -60,6 +55,20 @@ class _ChannelOffer(msgspec.Struct, frozen=True, array_like=True):
     ticket: Annotated[bytes, msgspec.Meta(max_length=TICKET_BYTES)]
 
 
+class _ImageRequest(msgspec.Struct, frozen=True, array_like=True):
+    """A request for an image.
+
+    `carrier` is `Carrier.LANE` to ask for a data channel. Otherwise it names the transport of the
+    peer stream that will carry the image. With `reverse`, the serving node opens the data channel
+    with the given `subject`, and then replies with an empty frame.
+    """
+
+    sha256: str
+    carrier: Carrier
+    reverse: _ChannelOffer | None = None
+    subject: str = ""
+
+
 _log = structlog.get_logger(__name__)
 _encode = msgspec.msgpack.Encoder().encode
 _request_decoder = msgspec.msgpack.Decoder(_ImageRequest)
@@ -69,47 +78,76 @@ _offer_decoder = msgspec.msgpack.Decoder(_ChannelOffer)
 class PeerImageTransport:
     """Implements `blixard.images.mover.ports.ImageTransport`.
 
-    :param streams: the peer streams of each transport, in order of preference.
+    :param streams: returns the transports to a member ID, in order of preference.
     :param member: looks up a member by name; returns None if unknown.
+    :param node: this node's name.
+    :param host: the data channel host if it differs from this member's address, else ''.
     """
 
     def __init__(
         self,
         cluster_id: str,
-        streams: Sequence[tuple[Carrier, PeerStreams]],
+        streams: ImageStreams,
         member: Callable[[str], MemberRecord | None],
+        *,
+        node: str = "",
+        host: str = "",
     ) -> None:
         self._cluster_id = cluster_id
         self._streams = streams
         self._member = member
+        self._node = node
+        self._host = host
 
-    async def request_channel(self, peer: str, sha256: str) -> ChannelOffer | None:
-        """Ask a peer for a data channel for an image; return None if the peer offers none."""
-        member = self._require_member(peer)
-        stream, _ = await self._open_stream(member, sha256, Carrier.LANE)
+    async def request_channel(self, peer: str, sha256: str) -> ChannelOffer | ReverseChannel | None:
+        """Ask a peer for a data channel for an image; return None if none is possible."""
+        member, local = self._require_member(peer), self._member(self._node)
+        if local is not None and not has_tcp_path(local, member):
+            # A member without recorded paths may run a version without reverse data channels.
+            if member.paths is not UNSET and has_tcp_path(member, local):
+                return ReverseChannel(peer=peer_identity(self._cluster_id, member))
+            return None
+        reply = await self._ask(member, _ImageRequest(sha256, Carrier.LANE))
         try:
-            async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
-                offer = _offer_decoder.decode(await stream.read())
-        except TimeoutError as error:
-            raise _unreachable_error(peer) from error
+            offer = _offer_decoder.decode(reply)
         except msgspec.MsgspecError as error:
             raise BlixardError(
                 Code.UNAVAILABLE, f"{peer} sent an invalid reply: {error}"
             ) from error
+        return await _resolve_offer(self._cluster_id, member, offer) if offer.port else None
+
+    async def request_reverse_channel(
+        self, peer: str, sha256: str, *, port: int, ticket: bytes, subject: str
+    ) -> None:
+        """Make a peer open a data channel to this node, and serve an image on it."""
+        offer = _ChannelOffer(self._host, port, ticket)
+        await self._ask(
+            self._require_member(peer), _ImageRequest(sha256, Carrier.LANE, offer, subject)
+        )
+
+    async def open_forwarded(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
+        """Forward an image over a peer stream; return the mover's socket and the transport used."""
+        stream, carrier = await self._open_stream(
+            self._require_member(peer), partial(_ImageRequest, sha256)
+        )
+        daemon_end, mover_end = _socket_pair()
+        spawn(
+            _forward(stream, daemon_end),
+            name=f"image from {peer}",
+            on_failure=_log_forwarding_failure,
+        )
+        return mover_end, carrier
+
+    async def _ask(self, member: MemberRecord, request: _ImageRequest) -> bytes:
+        """Send a request that has a single reply, and return the reply."""
+        stream, _ = await self._open_stream(member, lambda _: request)
+        try:
+            async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
+                return await stream.read()
+        except TimeoutError as error:
+            raise _unreachable_error(member.name) from error
         finally:
             stream.close()
-        if not offer.port:
-            return None
-        host = await resolve_host(offer.host, member)
-        identity = peer_identity(self._cluster_id, member)
-        return ChannelOffer(peer=identity, host=host, port=offer.port, ticket=offer.ticket)
-
-    async def open_relay(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
-        """Relay an image over a peer stream; return the mover's socket and the transport used."""
-        stream, carrier = await self._open_stream(self._require_member(peer), sha256, None)
-        daemon_end, mover_end = _socket_pair()
-        spawn(_relay(stream, daemon_end), name=f"image from {peer}", on_failure=_log_relay_failure)
-        return mover_end, carrier
 
     def _require_member(self, peer: str) -> MemberRecord:
         member = self._member(peer)
@@ -118,16 +156,16 @@ class PeerImageTransport:
         return member
 
     async def _open_stream(
-        self, member: MemberRecord, sha256: str, requested: Carrier | None
+        self, member: MemberRecord, request: Callable[[Carrier], _ImageRequest]
     ) -> tuple[PeerStream, Carrier]:
         """Open a peer stream, send the request, and return the stream and its transport."""
         last_error = _unreachable_error(member.name)
-        for carrier, streams in self._streams:
+        for carrier, streams in self._streams(member.id):
             stream = streams.open(member.id, IMAGE)
             try:
                 async with asyncio.timeout(RESPONSE_TIMEOUT_SECONDS):
                     await stream.wait_accepted()
-                    await stream.write(_encode(_ImageRequest(sha256, requested or carrier)))
+                    await stream.write(_encode(request(carrier)))
             except BlixardError as error:
                 stream.close()
                 streams.reset_backoff(member.id, IMAGE)
@@ -177,6 +215,12 @@ class ImageRequestHandler:
         except msgspec.MsgspecError as error:
             raise invalid("image", f"{member.name} sent an invalid request: {error}") from error
         check_sha256(request.sha256)
+        if (reverse := request.reverse) is not None:
+            check_sha256(request.subject)
+            offer = await _resolve_offer(self._cluster_id, member, reverse)
+            await self._supervisor.dial_and_serve(offer, request.subject, request.sha256)
+            yield b""
+            return
         if request.carrier is Carrier.LANE:
             peer = peer_identity(self._cluster_id, member)
             port, ticket = await self._supervisor.admit(peer, request.sha256)
@@ -189,7 +233,9 @@ class ImageRequestHandler:
                     member.name, request.sha256, request.carrier, mover_end
                 )
             inbound_task = spawn(
-                _write_all(frames, daemon_end), name="image stream", on_failure=_log_relay_failure
+                _write_all(frames, daemon_end),
+                name="image stream",
+                on_failure=_log_forwarding_failure,
             )
             try:
                 while data := await _read(daemon_end):
@@ -197,6 +243,13 @@ class ImageRequestHandler:
             finally:
                 inbound_task.cancel()
                 await asyncio.wait([inbound_task])
+
+
+async def _resolve_offer(
+    cluster_id: str, member: MemberRecord, offer: _ChannelOffer
+) -> ChannelOffer:
+    host, identity = await resolve_host(offer.host, member), peer_identity(cluster_id, member)
+    return ChannelOffer(peer=identity, host=host, port=offer.port, ticket=offer.ticket)
 
 
 def refuse_image_request(number: int, frames: AsyncIterator[bytes]) -> AsyncGenerator[bytes, None]:
@@ -210,8 +263,8 @@ def refuse_image_request(number: int, frames: AsyncIterator[bytes]) -> AsyncGene
     )
 
 
-async def _relay(stream: PeerStream, local_socket: socket.socket) -> None:
-    """Relay bytes between a peer stream and the local transfer process until either closes."""
+async def _forward(stream: PeerStream, local_socket: socket.socket) -> None:
+    """Forward bytes between a peer stream and the local transfer process until either closes."""
 
     async def frames() -> AsyncIterator[bytes]:
         with suppress(BlixardError):  # the stream closed; the mover will see EOF
@@ -220,7 +273,9 @@ async def _relay(stream: PeerStream, local_socket: socket.socket) -> None:
 
     with local_socket:
         inbound_task = spawn(
-            _write_all(frames(), local_socket), name="image stream", on_failure=_log_relay_failure
+            _write_all(frames(), local_socket),
+            name="image stream",
+            on_failure=_log_forwarding_failure,
         )
         try:
             with suppress(BlixardError):
@@ -247,7 +302,7 @@ async def _write_all(frames: AsyncIterator[bytes], local_socket: socket.socket) 
 async def _read(local_socket: socket.socket) -> bytes:
     """Read the next bytes from the local transfer process; return b'' at EOF."""
     try:
-        return await asyncio.get_running_loop().sock_recv(local_socket, RELAY_BYTES)
+        return await asyncio.get_running_loop().sock_recv(local_socket, FORWARD_BYTES)
     except ConnectionError:
         return b""
 
@@ -262,5 +317,5 @@ def _unreachable_error(peer: str) -> BlixardError:
     return BlixardError(Code.UNAVAILABLE, f"{peer} is unreachable", retry_after=1.0)
 
 
-def _log_relay_failure(error: BaseException) -> None:
-    _log.error("unexpected error while relaying an image", exc_info=error)
+def _log_forwarding_failure(error: BaseException) -> None:
+    _log.error("unexpected error while forwarding an image", exc_info=error)

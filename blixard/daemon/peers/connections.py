@@ -164,7 +164,7 @@ class PeerConnections:
             self._settings,
             self._identity,
             credentials,
-            self._calls.image_streams(),
+            lambda _: self._calls.image_streams(),
             state=lambda: self._node.state,
             metrics=self._node.metrics.image_transfers,
             on_failure=self._node.on_failure,

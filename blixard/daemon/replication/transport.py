@@ -36,7 +36,11 @@ class TunnelReplicationTransport:
     """Implements `blixard.reconcile.replication.ports.ReplicationTransport`."""
 
     def __init__(
-        self, node: str, streams: PeerStreams, tunnels: MigrationTunnels, state: Callable[[], ClusterState]
+        self,
+        node: str,
+        streams: PeerStreams,
+        tunnels: MigrationTunnels,
+        state: Callable[[], ClusterState],
     ) -> None:
         self._node = node
         self._streams = streams

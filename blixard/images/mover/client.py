@@ -1,7 +1,7 @@
 """Controls the mover from the daemon: tracks fetch orders and arranges connections to peers.
 
 The mover is the helper process of blixardd that transfers images between nodes. It reaches a peer
-over a data channel (a direct TLS connection), or else over a socket that the two daemons relay.
+over a data channel (a direct TLS connection), or else over a socket that the two daemons forward.
 """
 
 from __future__ import annotations
@@ -15,9 +15,10 @@ from typing import Any, Protocol
 import structlog
 
 from blixard.aiokit.tasks import spawn
+from blixard.dataplane.channel.identity import Peer
 from blixard.images.mover import messages as m
 from blixard.images.mover.order import TrackedFetch
-from blixard.images.mover.ports import ImageTransport
+from blixard.images.mover.ports import ImageTransport, ReverseChannel
 from blixard.images.mover.process import MoverProcess
 from blixard.images.mover.supervisor import MoverSupervisor
 from blixard.images.ports import FetchOrder
@@ -189,28 +190,47 @@ class MoverClient:
                 self._spawn(self._submit(order))
 
     async def _connect_to_peer(self, process: MoverProcess, request: m.Dial) -> None:
-        """Answer a `Dial` with a data channel offer, or with a socket relayed by the daemons."""
+        """Answer a `Dial` with a data channel offer, or with a socket forwarded by the daemons."""
         call, peer, sha256 = request.call, request.peer, request.sha256
         try:
             with suppress(ConnectionError):  # the mover has ended
                 offer = (
                     None if request.no_way else await self._transport.request_channel(peer, sha256)
                 )
-                if offer is not None:
+                problem = request.no_way
+                if isinstance(offer, ReverseChannel):
+                    if not (problem := await self._open_reverse_channel(offer.peer, request)):
+                        await process.send(m.Reversed(call=call))
+                        return
+                elif offer is not None:
                     await process.send(m.Lane(call=call, offer=offer))
                     return
-                if request.no_way:
+                if problem:
                     _log.info(
-                        "no direct data channel, relaying the image through the daemons",
+                        "no direct data channel, forwarding the image through the daemons",
                         node=peer,
-                        why=request.no_way,
+                        why=problem,
                     )
-                connection, carrier = await self._transport.open_relay(peer, sha256)
+                connection, carrier = await self._transport.open_forwarded(peer, sha256)
                 with connection:
                     await process.send(m.Carried(call=call, carrier=carrier), [connection])
         except BlixardError as error:
             with suppress(ConnectionError):
                 await process.send(m.NoAnswer(call=call, why=error.message))
+
+    async def _open_reverse_channel(self, peer: Peer, request: m.Dial) -> str:
+        """Make a peer open a data channel to this node; return why that failed, or ''."""
+        subject = m.reverse_subject(request.call)
+        port, ticket = await self.supervisor.admit(peer, subject)
+        if not port:
+            return "this node accepts no data channels"
+        try:
+            await self._transport.request_reverse_channel(
+                peer.name, request.sha256, port=port, ticket=ticket, subject=subject
+            )
+        except BlixardError as error:
+            return error.message
+        return ""
 
     def _finish(self, order: TrackedFetch, code: Code, message: str) -> None:
         order.end(m.Fetched(sha256=order.order.sha256, code=code, message=message))

@@ -62,6 +62,18 @@ class Serve(Message, frozen=True):
     carrier: Carrier
 
 
+class DialAndServe(Message, frozen=True):
+    """Open a reverse data channel to a peer, and serve an image on it; answered by `Dialled`.
+
+    In a reverse data channel, the serving node connects, because the fetching node cannot.
+    """
+
+    call: int
+    offer: ChannelOffer
+    subject: str
+    sha256: str
+
+
 class Forget(Message, frozen=True):
     """Close the connections to a node that was removed from the cluster."""
 
@@ -75,8 +87,14 @@ class Lane(Message, frozen=True):
     offer: ChannelOffer
 
 
+class Reversed(Message, frozen=True):
+    """An answer to `Dial`: the peer has opened a data channel with `reverse_subject(call)`."""
+
+    call: int
+
+
 class Carried(Message, frozen=True):
-    """An answer to `Dial`: the daemons relay the attached socket to the peer."""
+    """An answer to `Dial`: the daemons forward the attached socket to the peer."""
 
     call: int
     carrier: Carrier
@@ -92,7 +110,7 @@ class NoAnswer(Message, frozen=True):
 class Dial(Message, frozen=True):
     """Asks the daemon for a connection to a peer, to fetch an image.
 
-    A non-empty `no_way` is the reason why a direct data channel failed, and requests a relay.
+    A non-empty `no_way` is the reason why a direct data channel failed, and requests forwarding.
     """
 
     call: int
@@ -105,6 +123,12 @@ class Issued(Answer, frozen=True):
     """The answer to `Issue`."""
 
     ticket: bytes
+
+
+class Dialled(Answer, frozen=True):
+    """The answer to `DialAndServe`. `problem` is '' if the data channel is open."""
+
+    problem: str = ""
 
 
 class Moved(Message, frozen=True):
@@ -133,10 +157,20 @@ class Refused(Message, frozen=True):
     why: str
 
 
+REVERSE_SUBJECT_PREFIX = "0" * 48
+"""The start of a reverse data channel's subject. No image has such a SHA-256."""
+
+
+def reverse_subject(call: int) -> str:
+    """Return the subject of the reverse data channel that answers the `Dial` with this number."""
+    return f"{REVERSE_SUBJECT_PREFIX}{call:016x}"
+
+
 ToMover = (
-    Begin | Present | Fetch | Cancel | Issue | Serve | Forget | Lane | Carried | NoAnswer
+    Begin | Present | Fetch | Cancel | Issue | Serve | DialAndServe | Forget
+    | Lane | Reversed | Carried | NoAnswer
 )  # fmt: skip
-ToDaemon = Dial | Issued | Moved | Fetched | Refused | Idle
+ToDaemon = Dial | Issued | Dialled | Moved | Fetched | Refused | Idle
 
 mover_decoder: msgspec.msgpack.Decoder[ToMover] = msgspec.msgpack.Decoder(ToMover)
 daemon_decoder: msgspec.msgpack.Decoder[ToDaemon] = msgspec.msgpack.Decoder(ToDaemon)

@@ -19,18 +19,33 @@ class ChannelOffer(Value, frozen=True):
     ticket: bytes
 
 
+class ReverseChannel(Value, frozen=True):
+    """States that this node cannot connect to `peer`, but that `peer` may connect to this node."""
+
+    peer: Peer
+
+
 class ImageTransport(Protocol):
     """The RPCs between daemons that set up an image transfer."""
 
-    async def request_channel(self, peer: str, sha256: str) -> ChannelOffer | None:
-        """Request a data channel from a node; return None if the node accepts none.
+    async def request_channel(self, peer: str, sha256: str) -> ChannelOffer | ReverseChannel | None:
+        """Request a data channel from a node; return None if no data channel is possible.
 
         :raises BlixardError: if the node is unreachable or refuses.
         """
         ...
 
-    async def open_relay(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
-        """Return a socket that both daemons relay to a node's image transfer process.
+    async def request_reverse_channel(
+        self, peer: str, sha256: str, *, port: int, ticket: bytes, subject: str
+    ) -> None:
+        """Make a node open a data channel to this node's `port`, and serve the image on it.
+
+        :raises BlixardError: if the node did not open the channel.
+        """
+        ...
+
+    async def open_forwarded(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
+        """Return a socket that both daemons forward to a node's image transfer process.
 
         The caller closes the socket.
 

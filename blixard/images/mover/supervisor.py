@@ -8,7 +8,9 @@ from collections.abc import Awaitable, Callable
 from blixard.dataplane.channel.identity import Peer
 from blixard.dataplane.sidecar import supervisor
 from blixard.images.mover import messages as m
+from blixard.images.mover.ports import ChannelOffer
 from blixard.images.mover.process import MOVER, MoverProcess
+from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Carrier
 
 
@@ -41,6 +43,19 @@ class MoverSupervisor(supervisor.Supervisor[m.ToDaemon]):
             process, lambda call: m.Issue(call=call, peer=peer, sha256=sha256), m.Issued
         )
         return process.port, issued.ticket
+
+    async def dial_and_serve(self, offer: ChannelOffer, subject: str, sha256: str) -> None:
+        """Open a reverse data channel to a peer, and start serving an image on it.
+
+        :raises BlixardError: if the peer is unreachable, or the mover cannot be started.
+        """
+        dialled = await self.request(
+            await self.ensure_running(),
+            lambda call: m.DialAndServe(call=call, offer=offer, subject=subject, sha256=sha256),
+            m.Dialled,
+        )
+        if dialled.problem:
+            raise BlixardError(Code.UNAVAILABLE, dialled.problem)
 
     async def serve(
         self, peer: str, sha256: str, carrier: Carrier, connection: socket.socket

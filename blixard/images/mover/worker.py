@@ -27,15 +27,17 @@ from blixard.dataplane.channel.ports import LinkBrokenError
 from blixard.dataplane.channel.tickets import TicketIssuer
 from blixard.dataplane.sidecar.messages import Idle, encode, receive_message
 from blixard.images.mover import messages as m
+from blixard.images.mover.ports import ChannelOffer
+from blixard.images.mover.reverse import ReverseChannels
 from blixard.images.swarm.engine import Swarm
 from blixard.model.errors import BlixardError, Code
 
 SHUTDOWN_SECONDS = 30.0
 """How long transfers may take to save their state during shutdown."""
-RELAY_FALLBACK_SECONDS = 60.0
-"""How long new connections to a peer are relayed by the daemon after a direct connection fails."""
+FORWARDING_SECONDS = 60.0
+"""How long new connections to a peer go through the daemons after a direct connection fails."""
 
-_DialReply = tuple[m.Lane | m.Carried | m.NoAnswer, list[int]]
+_DialReply = tuple[m.Lane | m.Reversed | m.Carried | m.NoAnswer, list[int]]
 
 
 class Worker:
@@ -55,6 +57,7 @@ class Worker:
         self._swarm = Swarm(Path(begin.root), begin.node, self._dial)
         self._tickets = TicketIssuer()
         self._pending_replies: dict[int, SimpleQueue[_DialReply]] = {}
+        self._reverse_channels = ReverseChannels()
         self._call_ids = itertools.count()
         self._direct_failures: dict[str, tuple[float, str]] = {}
         self._links: WeakSet[SocketLink] = WeakSet()
@@ -66,7 +69,7 @@ class Worker:
                 listen_socket,
                 self._contexts,
                 self._tickets,
-                serve=self._serve,
+                serve=self._accept,
                 on_refused=lambda reason: self._send(m.Refused(why=reason)),
             )
             self._listener.start()
@@ -104,7 +107,9 @@ class Worker:
             case m.Serve():
                 link = SocketLink(socket.socket(fileno=fds[0]), message.peer, message.carrier)
                 _start_thread("serve", lambda: self._serve(link, message.sha256))
-            case m.Lane() | m.Carried() | m.NoAnswer():
+            case m.DialAndServe():
+                _start_thread("serve", lambda: self._dial_and_serve(message))
+            case m.Lane() | m.Reversed() | m.Carried() | m.NoAnswer():
                 self._pending_replies.pop(message.call).put((message, fds))
             case m.Forget(peer=peer):
                 for link in [known for known in self._tracked_links() if known.peer == peer]:
@@ -140,40 +145,63 @@ class Worker:
         with self._track_job():
             self._swarm.serve(link, sha256)
 
-    def _dial(self, peer: str, sha256: str) -> SocketLink:
-        """Connect directly or by relay. Implements `blixard.images.swarm.fetching.Dial`."""
-        until, direct_failure = self._direct_failures.get(peer, (0.0, ""))
-        answer, fds = self._request_connection(
-            peer, sha256, direct_failure if time.monotonic() < until else ""
-        )
-        if isinstance(answer, m.Lane):
-            try:
-                link = dial(
-                    answer.offer.host,
-                    answer.offer.port,
-                    answer.offer.peer,
-                    subject=sha256,
-                    ticket=answer.offer.ticket,
-                    context=self._contexts.client,
-                )
-                return self._track_link(link)
-            except PeerUnreachableError as error:
-                self._direct_failures[peer] = time.monotonic() + RELAY_FALLBACK_SECONDS, str(error)
-                answer, fds = self._request_connection(peer, sha256, str(error))
-        if not isinstance(answer, m.Carried):
-            raise LinkBrokenError(
-                answer.why
-                if isinstance(answer, m.NoAnswer)
-                else "no connection to the node is available"
-            )
-        return self._track_link(SocketLink(socket.socket(fileno=fds[0]), peer, answer.carrier))
+    def _accept(self, link: SocketLink, subject: str) -> None:
+        """Serve an incoming data channel, or pass a reverse one to the thread that awaits it."""
+        if not subject.startswith(m.REVERSE_SUBJECT_PREFIX):
+            self._serve(link, subject)
+        elif not self._reverse_channels.deliver(link, subject):
+            link.close()
 
-    def _request_connection(self, peer: str, sha256: str, direct_failure: str) -> _DialReply:
-        """Ask the daemon for a connection to a peer. The daemon always answers."""
-        call, answer = next(self._call_ids), SimpleQueue[_DialReply]()
-        self._pending_replies[call] = answer
-        self._send(m.Dial(call=call, peer=peer, sha256=sha256, no_way=direct_failure))
-        return answer.get()
+    def _dial_and_serve(self, message: m.DialAndServe) -> None:
+        with self._track_job():
+            try:
+                link = self._open_channel(message.offer, message.subject)
+            except (PeerUnreachableError, LinkBrokenError) as error:
+                self._send(m.Dialled(call=message.call, problem=str(error)))
+                return
+            self._send(m.Dialled(call=message.call))
+            self._swarm.serve(link, message.sha256)
+
+    def _open_channel(self, offer: ChannelOffer, subject: str) -> SocketLink:
+        link = dial(
+            offer.host,
+            offer.port,
+            offer.peer,
+            subject=subject,
+            ticket=offer.ticket,
+            context=self._contexts.client,
+        )
+        return self._track_link(link)
+
+    def _dial(self, peer: str, sha256: str) -> SocketLink:
+        """Connect directly or through the daemons. Implements `swarm.fetching.Dial`."""
+        until, direct_failure = self._direct_failures.get(peer, (0.0, ""))
+        try:
+            return self._connect(peer, sha256, direct_failure if time.monotonic() < until else "")
+        except PeerUnreachableError as error:
+            self._direct_failures[peer] = time.monotonic() + FORWARDING_SECONDS, str(error)
+            return self._connect(peer, sha256, str(error))
+
+    def _connect(self, peer: str, sha256: str, direct_failure: str) -> SocketLink:
+        """Ask the daemon for a connection to a peer. The daemon always answers.
+
+        :raises PeerUnreachableError: if the daemon offered a data channel that cannot be opened.
+        """
+        call, replies = next(self._call_ids), SimpleQueue[_DialReply]()
+        self._pending_replies[call] = replies
+        with self._reverse_channels.expect(peer, m.reverse_subject(call)) as wait_for_channel:
+            self._send(m.Dial(call=call, peer=peer, sha256=sha256, no_way=direct_failure))
+            answer, fds = replies.get()
+            match answer:
+                case m.Lane():
+                    return self._open_channel(answer.offer, sha256)
+                case m.Reversed():
+                    return self._track_link(wait_for_channel())
+                case m.Carried():
+                    link = SocketLink(socket.socket(fileno=fds[0]), peer, answer.carrier)
+                    return self._track_link(link)
+                case m.NoAnswer():
+                    raise LinkBrokenError(answer.why)
 
     def _track_link(self, link: SocketLink) -> SocketLink:
         with self._changed:

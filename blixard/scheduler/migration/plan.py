@@ -289,7 +289,9 @@ def migration_objections(
     if reason := clock_skew_error(state, target):
         yield Objection(reason, field, is_hard=False)
     if vm.spec.protect.copies and (reason := tcp_paths.replication_blocker(state, target)):
-        yield Objection(f"the replication of VM {vm.name} would stop: {reason}", field, is_hard=False)
+        yield Objection(
+            f"the replication of VM {vm.name} would stop: {reason}", field, is_hard=False
+        )
     yield from (objection for objection in general if not objection.is_hard)
 
 

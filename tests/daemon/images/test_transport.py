@@ -48,7 +48,9 @@ class FixedReplyPeer:
 
 
 async def request_channel(answer: bytes) -> object:
-    transport = PeerImageTransport("c", [(Carrier.GRPC, FixedReplyPeer(answer))], lambda _: OTHER)
+    transport = PeerImageTransport(
+        "c", lambda _: [(Carrier.GRPC, FixedReplyPeer(answer))], lambda _: OTHER
+    )
     return await transport.request_channel("n2", SHA)
 
 

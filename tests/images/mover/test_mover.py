@@ -49,6 +49,19 @@ async def test_grpc_is_the_fallback_without_a_data_channel(
     assert [source.carrier for source in last.sources] == [Carrier.GRPC]
 
 
+async def test_node_behind_nat_connects_to_the_fetching_node(
+    hosts: list[MoverHost], content: bytes
+) -> None:
+    n1, n2, n3 = hosts
+    image = await n1.import_image(content)
+    n1.is_behind_nat = n1.hides_port = True
+    last = await n2.fetch(image, "n1")
+    assert [(source.node, source.carrier) for source in last.sources] == [("n1", Carrier.LANE)]
+    n3.hides_port = True
+    last = await n3.fetch(image, "n1")
+    assert [source.carrier for source in last.sources] == [Carrier.GRPC]
+
+
 async def test_damaged_replica_is_repaired_while_guests_have_it_open(
     hosts: list[MoverHost], content: bytes
 ) -> None:

@@ -12,12 +12,17 @@ from blixard.images.formats.manifest import HashKind
 from blixard.images.mover import messages as m
 from blixard.images.mover import process
 from blixard.images.mover.client import MoverClient
-from blixard.images.mover.ports import ChannelOffer
+from blixard.images.mover.ports import ChannelOffer, ReverseChannel
 from blixard.images.ports import FetchOrder
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Carrier, Transfer
 from tests.support.security.member_certificates import authority, member
+
+
+def _closed_port() -> int:
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        return int(free.getsockname()[1])
 
 
 class MoverHost:
@@ -33,6 +38,7 @@ class MoverHost:
         self.port = 0
         self.has_port = True
         self.hides_port = False
+        self.is_behind_nat = False
         self.refused = Counter[str]()
         self.started: list[process.MoverProcess] = []
         self.mover = MoverClient(
@@ -57,18 +63,27 @@ class MoverHost:
     def _on_failure(self, error: BaseException) -> None:
         raise error
 
-    async def request_channel(self, peer: str, sha256: str) -> ChannelOffer | None:
+    async def request_channel(self, peer: str, sha256: str) -> ChannelOffer | ReverseChannel | None:
         """Implement Ways.ask."""
         other = self._peer_host(peer)
+        if other.is_behind_nat:
+            return ReverseChannel(peer=other.peer)
         port, ticket = await other.mover.supervisor.admit(self.peer, sha256)
         if other.hides_port:
-            with socket.create_server(("127.0.0.1", 0)) as free:
-                port = free.getsockname()[1]
+            port = _closed_port()
         if not port:
             return None
         return ChannelOffer(peer=other.peer, host=other.address, port=port, ticket=ticket)
 
-    async def open_relay(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
+    async def request_reverse_channel(
+        self, peer: str, sha256: str, *, port: int, ticket: bytes, subject: str
+    ) -> None:
+        """Implement `ImageTransport.request_reverse_channel`."""
+        port = _closed_port() if self.hides_port else port
+        offer = ChannelOffer(peer=self.peer, host=self.address, port=port, ticket=ticket)
+        await self._peer_host(peer).mover.supervisor.dial_and_serve(offer, subject, sha256)
+
+    async def open_forwarded(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
         """Implement Ways.carry."""
         local_end, remote_end = socket.socketpair()
         with remote_end:

@@ -62,7 +62,7 @@ async def _ticket(env: DualCluster, bearer: str) -> ChannelOffer:
     try:
         streams = [(Carrier.GRPC, GrpcPeerStreams(channels))]
         offer = await PeerImageTransport(
-            identity.cluster_id, streams, lambda _: record
+            identity.cluster_id, lambda _: streams, lambda _: record
         ).request_channel(TARGET, IMAGE)
     finally:
         await channels.close()
