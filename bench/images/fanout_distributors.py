@@ -6,6 +6,7 @@ import asyncio
 import os
 import shutil
 import signal
+import socket
 import subprocess
 import sys
 import time
@@ -23,7 +24,8 @@ from blixard.aiokit.tasks import spawn
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.mover import process
 from blixard.images.ports import FetchOrder
-from blixard.model.errors import BlixardError
+from blixard.model.errors import BlixardError, Code
+from blixard.model.transfer import Carrier
 from tests.support.images.movers import MoverHost
 
 TIMEOUT_SECONDS = 560.0
@@ -60,6 +62,13 @@ class NamespacedHost(MoverHost):
         # Switching the event loop's thread is safe: nothing else in it needs the network.
         with self.net.enter_namespace():
             return await super()._start()
+
+    async def open_forwarded(self, peer: str, sha256: str) -> tuple[socket.socket, Carrier]:
+        """Refuse the fallback through the daemons, which would bypass the shaped links.
+
+        :raises BlixardError: always.
+        """
+        raise BlixardError(Code.UNAVAILABLE, f"{peer} is reachable only over the shaped link")
 
     def inject_fault(self, fault: Fault) -> None:
         """Inject a fault."""
