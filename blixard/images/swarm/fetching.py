@@ -440,3 +440,5 @@ class ImageFetch:
             neighbour.request(requests)
         if pieces and node in self._distant:
             state.intake.shared.claim(pieces)
+            if any(not planner.region.own_share >> piece & 1 for piece in pieces):
+                state.intake.shared.announce()  # other nodes may be about to choose these pieces
