@@ -96,7 +96,8 @@ class Member(Value, frozen=True):
     whether the member currently has a vote. `missing_entries` is the number of log entries that the
     member lacks. `clock` is None if the responding node does not know the skew. `witness` is true
     for a member that only votes and runs no VMs. `relays` are the URLs at which other members can
-    reach the member by its `peer_id`.
+    reach the member by its `peer_id`. `no_tcp_path_to` names the nodes that the member cannot
+    migrate or replicate VMs to, for lack of a direct TCP path.
     """
 
     name: str = ""
@@ -113,6 +114,7 @@ class Member(Value, frozen=True):
     witness: bool = False
     peer_id: str = ""
     relays: tuple[str, ...] = ()
+    no_tcp_path_to: tuple[str, ...] = ()
 
 
 class Enrolment(Value, frozen=True):

@@ -44,6 +44,12 @@ def members_details(reply: ListMembersReply) -> str:
         ),
     )
     notes = "".join(f"{what}  -> {remedy}\n" for what, remedy in clock_problems(reply.members))
+    notes += "".join(
+        f"{member.name} has no direct TCP path to {', '.join(member.no_tcp_path_to)}, so it cannot "
+        "migrate or replicate VMs there\n"
+        for member in reply.members
+        if member.no_tcp_path_to
+    )
     if len(voters) % 2 == 0 and any(member.witness for member in voters):
         notes += (
             f"with {len(voters)} voters, the witness adds no fault tolerance"

@@ -8,7 +8,7 @@ stream. A peer stream runs on the gRPC or QUIC connection between the daemons.
 from __future__ import annotations
 
 import socket
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable
 
 import structlog
 
@@ -21,12 +21,11 @@ from blixard.images.mover.process import MoverProcess, start
 from blixard.images.ports import FetchOrder
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRecord
-from blixard.model.transfer import Carrier, Transfer
+from blixard.model.transfer import Transfer
 from blixard.observability.metrics import ImageTransferMetrics
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
 from blixard.state.cluster import ClusterState
-from blixard.transport.peer_streams import PeerStreams
 
 _log = structlog.get_logger(__name__)
 

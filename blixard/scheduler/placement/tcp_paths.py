@@ -25,11 +25,11 @@ def can_connect(state: ClusterState, source: str, target: str) -> bool:
 
 
 def nodes_without_path(state: ClusterState, source: str) -> list[str]:
-    """Return the sorted names of the members that node `source` cannot connect to over TCP."""
-    member = state.members.get(source)
+    """Return the sorted names of the nodes that node `source` cannot connect to over TCP."""
+    member = state.members.get(source) if source in state.nodes else None
     if member is None or member.paths is UNSET or not member.paths.tcp_unreachable:
         return []
-    return sorted(other.name for other in state.members.values() if not has_tcp_path(member, other))
+    return sorted(node for node in state.nodes if not can_connect(state, source, node))
 
 
 def path_blocker(state: ClusterState, source: str, target: str, purpose: str) -> str:

@@ -9,6 +9,7 @@ from blixard.model.cluster import Enrolment, Member, MemberClock, MemberState
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.reconcile.cluster.members import CAUGHT_UP_ENTRIES
+from blixard.scheduler.placement.tcp_paths import nodes_without_path
 from blixard.state.cluster import ClusterState
 
 
@@ -41,6 +42,7 @@ def member_views(
                 witness=record.is_witness,
                 peer_id=record.peer_id,
                 relays=record.relays,
+                no_tcp_path_to=tuple(nodes_without_path(state, record.name)),
             )
         )
     return tuple(views)

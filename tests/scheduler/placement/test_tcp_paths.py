@@ -12,7 +12,7 @@ from rpds import HashTrieMap
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated.members import MemberPaths, MemberRecord, MemberRole
 from blixard.model.standby import Protect
-from blixard.model.vm import VmSpec
+from blixard.model.vm import DesiredState, VmSpec
 from blixard.scheduler.drain.balance_plan import plan_rebalance
 from blixard.scheduler.drain.batch import BatchOptions
 from blixard.scheduler.drain.drain import plan_drain
@@ -120,7 +120,11 @@ def test_new_replicated_vm_avoids_a_node_that_can_connect_to_no_other() -> None:
 
 def test_replication_cannot_be_enabled_without_a_path() -> None:
     state = with_vms(sites(a="", b="home"), {"web1": "a"})
-    desired = DesiredVm(spec=VmSpec(name="web1", protect=ONE_REPLICA), given=frozenset({"protect"}))
+    desired = DesiredVm(
+        spec=VmSpec(name="web1", protect=ONE_REPLICA),
+        given=frozenset({"protect"}),
+        state=DesiredState.PRESENT,
+    )
     assert refusal(lambda: plan_vm(state, desired)).reason == Reason.NO_DIRECT_PATH
 
 

@@ -27,6 +27,7 @@ class BadPeer:
     def __init__(self, name: str, serve: ServeFunction) -> None:
         self.peer = Peer(name=name, uri=f"urn:{name}", host=name)
         self.hides_port = False
+        self.is_behind_nat = False
         self._serve = serve
 
     @property

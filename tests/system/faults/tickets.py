@@ -66,7 +66,7 @@ async def _ticket(env: DualCluster, bearer: str) -> ChannelOffer:
         ).request_channel(TARGET, IMAGE)
     finally:
         await channels.close()
-    assert offer is not None
+    assert isinstance(offer, ChannelOffer)
     return offer
 
 
