@@ -382,6 +382,14 @@ class Backend(
         """
         ...
 
+    def set_fenced(self, uuids: frozenset[str]) -> None:
+        """Name the guests that the guard has frozen. May be called before open().
+
+        Calls for these guests raise UNAVAILABLE without reaching the hypervisor. For each guest
+        that leaves the set, the backend sends an event and corrects the guest's clock.
+        """
+        ...
+
     def events(self) -> AsyncIterator[Event]:
         """Yield change events from open() until close(). Supports only one consumer."""
         ...

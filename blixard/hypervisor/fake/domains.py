@@ -28,6 +28,7 @@ from blixard.hypervisor.fake.networks import guest_addresses, leases, mtus
 from blixard.hypervisor.fake.snapshot_files import SnapshotFiles
 from blixard.hypervisor.fake.store import DomainRecord, FakeStore
 from blixard.hypervisor.host.check import check_uuid
+from blixard.hypervisor.host.fenced_guests import FencedGuests
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.hypervisor.networks.table import BUILT_IN_ONLY, NetworkTable
 from blixard.model.errors import BlixardError, Code
@@ -77,6 +78,7 @@ class FakeDomains:
         self._records: dict[str, DomainRecord] = {}
         self._events = EventQueue()
         self._serial = KeyedQueue()
+        self._fenced = FencedGuests()
         self.reader_lock = ReaderLock()
         self._name_lock = asyncio.Lock()  # keeps two domains from taking the same name concurrently
         self._shutdown_tasks: set[asyncio.Task[None]] = set()
@@ -111,7 +113,15 @@ class FakeDomains:
 
     async def observe_all(self) -> tuple[Observation, ...]:
         self._begin_call("observe_all")
-        return tuple(self._observation(record) for _, record in sorted(self._records.items()))
+        return tuple(
+            self._observation(record)
+            for uuid, record in sorted(self._records.items())
+            if uuid not in self._fenced
+        )
+
+    def set_fenced(self, uuids: frozenset[str]) -> None:
+        for uuid in self._fenced.replace(uuids):
+            self._events.put(Event(uuid=uuid))
 
     async def events(self) -> AsyncIterator[Event]:
         async for event in self._events:
@@ -120,6 +130,7 @@ class FakeDomains:
     def _begin_call(self, operation: str, uuid: str = "") -> None:
         if not self._opened:
             raise BlixardError(Code.UNAVAILABLE, "the backend is not open")
+        self._fenced.check(uuid)
         self._inject_fault(operation, uuid)
 
     def _inject_fault(self, operation: str, uuid: str = "") -> None:

@@ -3,16 +3,21 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 from typing import Any, TypeVar
 
 T = TypeVar("T")
 
 
 class KeyedQueue:
-    """Runs coroutines one at a time for each key. Different keys run concurrently."""
+    """Runs coroutines one at a time for each key. Different keys run concurrently.
 
-    def __init__(self) -> None:
+    :param check: called with the key just before each coroutine starts. If it raises, the coroutine
+        does not start.
+    """
+
+    def __init__(self, check: Callable[[str], None] = lambda key: None) -> None:
+        self._check = check
         self._locks: dict[str, asyncio.Lock] = {}
         self._users: dict[str, int] = {}
 
@@ -28,17 +33,15 @@ class KeyedQueue:
         """
         lock = self._locks.setdefault(key, asyncio.Lock())
         self._users[key] = self._users.get(key, 0) + 1
+        has_started = False
         try:
-            try:
-                await lock.acquire()
-            except BaseException:
-                work.close()
-                raise
-            try:
+            async with lock:
+                self._check(key)
+                has_started = True
                 return await (work if cancellable else run_uninterrupted(work))
-            finally:
-                lock.release()
         finally:
+            if not has_started:
+                work.close()
             self._users[key] -= 1
             if not self._users[key]:
                 del self._users[key], self._locks[key]

@@ -77,7 +77,9 @@ class LibvirtBackend:
             timeout_seconds=call_timeout_seconds,
             directory=directory,
         )
-        self._agents = LibvirtAgents(uri, owner, timeout_seconds=call_timeout_seconds)
+        self._agents = LibvirtAgents(
+            uri, owner, timeout_seconds=call_timeout_seconds, check=client.fenced.check
+        )
         self._monitor = DomainMonitor(client, self._agents, accelerator, networks, clock_trusted)
         self._listeners = MigrationListeners()
         self.jobs = BackupJobs(connection, client.guest_pool, client.serial, owner, directory)
@@ -123,6 +125,10 @@ class LibvirtBackend:
         await self._listeners.close_all()
         await self._disconnect()
         self._monitor.close_events()
+
+    def set_fenced(self, uuids: frozenset[str]) -> None:
+        for uuid in self._client.fenced.replace(uuids):
+            self._monitor.on_unfenced(uuid)
 
     async def _disconnect(self) -> None:
         await self._monitor.stop()

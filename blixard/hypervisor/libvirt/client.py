@@ -6,6 +6,7 @@ from functools import partial
 from pathlib import Path
 
 from blixard.hypervisor.host.check import check_owner, check_uuid
+from blixard.hypervisor.host.fenced_guests import FencedGuests
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.hypervisor.libvirt.connection.dedicated import DedicatedPool
 from blixard.hypervisor.libvirt.connection.main import Connection
@@ -29,8 +30,9 @@ class LibvirtClient:
 
     `connection` serves the calls that never wait for a guest. Three pools serve the calls that can
     wait: `stop_pool` for forced stops, `memory_pool` for saving and restoring guest memory, and
-    `guest_pool` for all others. `serial` has one lock per domain UUID. `save_directory` and
-    `tpm_state_directory` are libvirt's directories for managed save files and for TPM states.
+    `guest_pool` for all others. `serial` has one lock per domain UUID, and refuses work for the
+    guests in `fenced`. `save_directory` and `tpm_state_directory` are libvirt's directories for
+    managed save files and for TPM states.
 
     :param directory: libvirtd's ``/var/lib/libvirt``, as this process sees it.
     """
@@ -50,7 +52,8 @@ class LibvirtClient:
         self.timeout_seconds = timeout_seconds
         self.save_directory = directory / "qemu/save"
         self.tpm_state_directory = directory / "swtpm"
-        self.serial = KeyedQueue()
+        self.fenced = FencedGuests()
+        self.serial = KeyedQueue(self.fenced.check)
         pool = partial(DedicatedPool, uri, timeout_seconds=timeout_seconds)
         self.guest_pool = pool("libvirt-guest", GUEST_CALLS_MAX)
         self.stop_pool = pool("libvirt-end", STOP_CALLS_MAX)

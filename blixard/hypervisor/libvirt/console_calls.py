@@ -24,7 +24,7 @@ class ConsoleCalls:
     client: LibvirtClient
 
     async def console(self, uuid: str, *, force: bool = False) -> ConsoleStream:
-        check_uuid(uuid)
+        self.client.fenced.check(check_uuid(uuid))
         console = LibvirtConsole(self.client.uri, uuid, timeout_seconds=self.client.timeout_seconds)
         try:
             await console.open(self.client.owner, force=force)
@@ -34,7 +34,7 @@ class ConsoleCalls:
         return console
 
     async def display(self, uuid: str) -> DisplayStream:
-        check_uuid(uuid)
+        self.client.fenced.check(check_uuid(uuid))
         handoff = DescriptorHandoff()
         connect_display = partial(open_display, uuid=uuid, owner=self.client.owner, handoff=handoff)
         try:

@@ -85,7 +85,7 @@ class DomainMonitor:
         self._events.close()
 
     async def observe(self, uuid: str) -> Observation | None:
-        check_uuid(uuid)
+        self._client.fenced.check(check_uuid(uuid))
         observe = partial(
             observing.observe, uuid=uuid, owner=self._client.owner, definitions=self._definitions
         )
@@ -161,8 +161,16 @@ class DomainMonitor:
         if uuid in self._managed_uuids:
             self._clock_sync.on_running(uuid, restored=restored)
 
+    def on_unfenced(self, uuid: str) -> None:
+        """Handle a guest that the guard has thawed, for which libvirt sends no event."""
+        self._clock_sync.on_running(uuid, restored=True)
+        self._agent_watch.wake(uuid)
+        self.on_change(uuid)
+
     async def _observe_if_possible(self, uuid: str) -> Observation | None:
         """Observe a domain, logging any error so that the other domains are still reported."""
+        if uuid in self._client.fenced:
+            return None
         try:
             return await self.observe(uuid)
         except BlixardError as error:
@@ -173,6 +181,8 @@ class DomainMonitor:
         """Return whether the domain is managed by this backend, or was when last observed."""
         if uuid in self._managed_uuids:
             return True
+        if uuid in self._client.fenced:
+            return False
         try:
             managed = await self._client.connection.call(
                 f"look up domain {uuid}",
@@ -187,6 +197,7 @@ class DomainMonitor:
         return managed
 
     async def _is_agent_connected(self, uuid: str) -> bool:
+        self._client.fenced.check(uuid)
         return await self._client.connection.call(
             f"check the guest agent connection of domain {uuid}",
             partial(observing.is_agent_connected, uuid=uuid, owner=self._client.owner),

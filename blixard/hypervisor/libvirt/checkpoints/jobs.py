@@ -117,12 +117,15 @@ class BackupJobs:
                 if error.code is not Code.UNAVAILABLE:
                     _log.warning("failed to list the frozen guests: %s", error)
                 continue  # this runs again after libvirtd reconnects
-            cleanups = (
-                self._serial.run(uuid, self._try_clean_up(uuid), cancellable=True) for uuid in uuids
-            )
-            if not all(await asyncio.gather(*cleanups)):
+            if not all(await asyncio.gather(*map(self._lock_and_clean_up, uuids))):
                 self._cleanup_requested = True
                 await asyncio.sleep(CLEANUP_RETRY_SECONDS)
+
+    async def _lock_and_clean_up(self, uuid: str) -> bool:
+        try:
+            return await self._serial.run(uuid, self._try_clean_up(uuid), cancellable=True)
+        except BlixardError:  # The guest is fenced.
+            return False
 
     async def _try_clean_up(self, uuid: str) -> bool:
         try:

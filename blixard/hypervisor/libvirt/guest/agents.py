@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import secrets
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable
 from contextlib import aclosing, asynccontextmanager
 
 from blixard.hypervisor.contract.agent import GuestCommand, GuestExit, GuestFile, GuestOutput
@@ -21,9 +21,20 @@ _TOKEN_BYTES = 8
 
 
 class LibvirtAgents:
-    """Runs guest agent operations for the domains of one libvirtd. See GuestAgentBackend."""
+    """Runs guest agent operations for the domains of one libvirtd. See GuestAgentBackend.
 
-    def __init__(self, uri: str, owner: str, *, timeout_seconds: float) -> None:
+    :param check: raises BlixardError for the UUID of a guest that must not be contacted.
+    """
+
+    def __init__(
+        self,
+        uri: str,
+        owner: str,
+        *,
+        timeout_seconds: float,
+        check: Callable[[str], None] = lambda uuid: None,
+    ) -> None:
+        self._check = check
         self._uri = uri
         self._owner = owner
         self._timeout_seconds = timeout_seconds
@@ -90,6 +101,7 @@ class LibvirtAgents:
 
     @asynccontextmanager
     async def _open_session(self, uuid: str) -> AsyncIterator[LibvirtAgentSession]:
+        self._check(uuid)
         session = LibvirtAgentSession(
             self._uri, uuid, self._limiter, timeout_seconds=self._timeout_seconds
         )

@@ -1,0 +1,86 @@
+"""Runs the real guard inside the daemon, with simulated processes and a simulated watchdog.
+
+A fake guest executes nothing, so a cluster of fake nodes can fail VMs over without a guard service.
+"""
+
+from __future__ import annotations
+
+import signal
+from collections.abc import Callable, Collection
+from pathlib import Path
+
+from blixard.guard.decision import ProcessState
+from blixard.guard.files import GuardFiles
+from blixard.guard.messages import Instructions, Status
+from blixard.guard.processes import GuestProcess
+from blixard.guard.service import Guard
+
+
+class SimulatedProcesses:
+    """Gives every guest one process, which reacts to signals at once."""
+
+    def __init__(self) -> None:
+        self._stopped: set[str] = set()
+        self._killed: set[str] = set()
+
+    def find(self, uuids: Collection[str]) -> list[GuestProcess]:
+        # A guest that the guard no longer asks about may have been started again.
+        self._killed.intersection_update(uuids)
+        return [
+            GuestProcess(uuid, 0, 0, self._state(uuid))
+            for uuid in uuids
+            if uuid not in self._killed
+        ]
+
+    def send(self, process: GuestProcess, signal_number: signal.Signals) -> None:
+        self._stopped.discard(process.uuid)
+        if signal_number is signal.SIGSTOP:
+            self._stopped.add(process.uuid)
+        elif signal_number is signal.SIGKILL:
+            self._killed.add(process.uuid)
+
+    def _state(self, uuid: str) -> ProcessState:
+        return ProcessState.STOPPED if uuid in self._stopped else ProcessState.RUNNING
+
+
+class SimulatedWatchdog:
+    """Accepts every timeout, and never resets the host."""
+
+    def __init__(self) -> None:
+        self.is_open = False
+        self._timeout_seconds = 0
+
+    def open(self, device: str) -> None:
+        self.is_open = True
+
+    def set_timeout(self, seconds: int) -> None:
+        self._timeout_seconds = seconds
+
+    def read_timeout(self) -> int:
+        return self._timeout_seconds
+
+    def feed(self) -> None:
+        pass
+
+    def allow_stop(self) -> None:
+        pass
+
+    def close(self) -> None:
+        self.is_open = False
+
+
+class SimulatedGuard(GuardFiles):
+    """Guard files whose guard does one check whenever the daemon uses the files."""
+
+    def __init__(self, run_dir: Path, boot_id: str, clock: Callable[[], float]) -> None:
+        super().__init__(run_dir, boot_id)
+        files = GuardFiles(run_dir, boot_id)
+        self._guard = Guard(files, SimulatedProcesses(), SimulatedWatchdog(), clock)
+
+    def write_instructions(self, instructions: Instructions) -> None:
+        self._guard.check()  # A real guard would have acted while the daemon was stalled.
+        super().write_instructions(instructions)
+
+    def read_status(self) -> Status:
+        self._guard.check()
+        return self._guard.status
