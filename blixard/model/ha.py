@@ -15,6 +15,8 @@ FIELDS = ("ha", "max_loss_seconds", "on_crash")
 MAX_LOSS_SECONDS_MAX = 7 * 86_400
 VOTERS_MIN = 3
 """With fewer voters, the loss of one host is also the loss of the quorum."""
+SHUTDOWN_LEASES = 10
+"""For how many lease durations armed guests may still run after their host announces a shutdown."""
 
 
 class HaMode(StrEnum):

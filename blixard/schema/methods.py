@@ -268,6 +268,8 @@ METHODS: tuple[Method, ...] = (
          _LOCAL, where=Routing.MEMBER, needs_quorum=False),
     _row(_MEMBER, r.GetTransportStatusRequest, r.TransportStatusReply,
          where=Routing.MEMBER, needs_quorum=False),
+    _row(_MEMBER, r.RenewLeaseRequest, r.RenewLeaseReply, "cluster.renew", _LOCAL,
+         needs_quorum=False),
     _row(_MEMBER, r.LocateMemberRequest, r.LocateMemberReply, "member.write", _LOCAL,
          needs_quorum=False),
     _row(_IMAGE, r.PrefetchVmImageRequest, r.ImageReply, "image.write", _REPLICATED),

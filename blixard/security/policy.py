@@ -29,7 +29,7 @@ class Permission(StrEnum):
     STATE_READ = "state.read"  # copy the complete replicated state
     VM_EXEC = "vm.exec"  # run programs, and read and write files, in guests, as their root
     CLUSTER_JOIN = "cluster.join"  # join the cluster
-    CLUSTER_RENEW = "cluster.renew"  # renew a node's certificate
+    CLUSTER_RENEW = "cluster.renew"  # renew a node's certificate or lease
     CLUSTER_MIGRATE = "cluster.migrate"  # migrate a guest to this node as part of an operation
     CLUSTER_ENTER = "cluster.enter"  # make a node join or leave a cluster
     VM_ALONE = "vm.alone"  # start a node's VM without quorum

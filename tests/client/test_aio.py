@@ -201,6 +201,7 @@ async def test_tls_endpoint_requires_a_token() -> None:
 NODE_ONLY_METHODS = {
     "ClusterService/JoinCluster",
     "ClusterService/RenewCertificate",
+    "MemberService/RenewLease",
     "OperationService/AdmitMigration",
     "OperationService/CheckVmDisks",
     "OperationService/MeasureVm",

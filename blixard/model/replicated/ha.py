@@ -45,7 +45,7 @@ class RenewLease(Value, frozen=True, tag="renew_lease"):
 
     If the command succeeds, the lease lasts `lease_ms` from the time at which the node sent it.
     `sent_at_ms` is the node's wall clock at that time. `watchdog_ms` is the timeout that the guard
-    read back from the watchdog device.
+    read back from the watchdog device. `turn` is `LeaseRecord.turn` at the time of the proposal.
     """
 
     node: str
@@ -53,6 +53,7 @@ class RenewLease(Value, frozen=True, tag="renew_lease"):
     lease_ms: int
     guard: bool = False
     watchdog_ms: int = 0
+    turn: int | None = None
 
 
 class ArmVms(Value, frozen=True, tag="arm_vms"):

@@ -157,3 +157,17 @@ class LocateMemberReply(Value, frozen=True):
     """`error` explains why the member is not reachable at the new address; empty if it is."""
 
     error: str = ""
+
+
+class RenewLeaseRequest(Value, frozen=True):
+    """Asks a member to commit a renewal for the calling node. See the command `RenewLease`."""
+
+    sent_at_ms: int = 0
+    lease_ms: int = 0
+    guard: bool = False
+    watchdog_ms: int = 0
+    turn: int = 0
+
+
+class RenewLeaseReply(Value, frozen=True):
+    """The renewal has been committed."""

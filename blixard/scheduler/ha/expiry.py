@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from blixard.model.base import Value
-from blixard.model.ha import LeaseState
+from blixard.model.ha import SHUTDOWN_LEASES, LeaseState
 from blixard.model.replicated.ha import ExpireLease, LeaseRecord, LiftBan
 from blixard.scheduler.ha.brakes import cluster_brake
 from blixard.scheduler.ha.timings import HaTimings
@@ -80,7 +80,7 @@ def _overdue_leases(
         lease = state.leases[node]
         silence_ms = watch.silence_ms(node, lease.renewal)
         if lease.state is LeaseState.SHUT_DOWN:
-            silence_ms -= timings.shutdown_grace_ms
+            silence_ms -= max(timings.shutdown_grace_ms, SHUTDOWN_LEASES * lease.lease_ms)
         elif watch.is_missing_since_outage(node):
             silence_ms -= timings.outage_grace_ms
         is_overdue = silence_ms >= min(timings.ask_bmc_ms, fencing_wait_ms(lease, timings))

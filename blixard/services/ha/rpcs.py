@@ -7,9 +7,10 @@ from blixard.model.replicated.commands import HA_LEVEL
 from blixard.model.syntax.rule import optional
 from blixard.model.syntax.validate import VM_NAME
 from blixard.services.base.rpc import Rpc
-from blixard.services.ha import status
+from blixard.services.ha import renewal, status
 
 RPCS = (
+    Rpc(r.RenewLeaseRequest, renewal.renew_lease, level=HA_LEVEL),
     Rpc(r.GetHaStatusRequest, status.get_ha_status),
     Rpc(r.PlanHaRequest, status.plan_ha, {"without": optional(VM_NAME)}),
     Rpc(r.SetHaArmedRequest, status.set_ha_armed, level=HA_LEVEL),

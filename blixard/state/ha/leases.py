@@ -50,6 +50,12 @@ def check_not_banned(lease: LeaseRecord) -> None:
         )
 
 
+def check_not_from_before_shutdown(lease: LeaseRecord, turn: int | None) -> None:
+    """Refuse a delayed renewal, which would end the longer lease of a host that shuts down."""
+    if lease.state is LeaseState.SHUT_DOWN and turn not in (None, lease.turn):
+        raise Refused(Code.CONFLICT, f"node {lease.node} has announced its shutdown since")
+
+
 def check_newest_renewal(lease: LeaseRecord, renewal: int) -> None:
     """Refuse a decision that the leader made before the node's newest sign of life."""
     if lease.renewal != renewal:
@@ -83,6 +89,7 @@ def renew(state: ClusterState, command: c.Command, body: RenewLease) -> RuleResu
         raise Refused(Code.NOT_FOUND, f"there is no node {body.node}", field="node")
     old = state.leases.get(body.node) or LeaseRecord(node=body.node)
     check_not_banned(old)
+    check_not_from_before_shutdown(old, body.turn)
     lease_ms, watchdog_ms = body.lease_ms, body.watchdog_ms
     shortens = lease_ms < old.lease_ms or 0 < watchdog_ms < old.watchdog_ms
     if shortens and body.node in state.armed_by_node:

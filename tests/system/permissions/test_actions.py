@@ -168,7 +168,7 @@ WITHOUT_ALTERNATIVE = {
     *(f"BackupScheduleService/{verb}BackupSchedule" for verb in ("Set", "Delete", "Prune")),
     "ClusterService/JoinCluster",
     *("ClusterService/RenewCertificate", "NodeService/EnterCluster", "NodeService/LeaveCluster"),
-    *("NodeService/StartVmAlone",),
+    *("NodeService/StartVmAlone", "MemberService/RenewLease"),
     *("VmService/RecoverVm", "OperationService/CheckVmDisks", "NodeService/DeleteOldDisk"),
     *("TokenService/CreateToken", "TokenService/RevokeToken"),
     *("MemberService/SetMemberRole", "MemberService/RemoveMember", "MemberService/LocateMember"),
