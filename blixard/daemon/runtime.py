@@ -19,6 +19,7 @@ from blixard.daemon.backup.stores import (
 from blixard.daemon.cluster.fencing import make_bmc_ports, update_fencing_gauges
 from blixard.daemon.cluster.leader_loops import LeaderLoops
 from blixard.daemon.cluster.upgrade_secrets import encrypt_plaintext_user_data
+from blixard.daemon.ha.lease import close_lease_loop, make_lease_loop
 from blixard.daemon.host import facts as host
 from blixard.daemon.host.node_report import build_node_record
 from blixard.daemon.images.setup import make_fetcher, make_scrubber, make_store
@@ -39,6 +40,8 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.backup.schedule_loop import ScheduleLoop
 from blixard.reconcile.cluster.member_loop import MemberPorts
+from blixard.reconcile.fencing import Fencing, NoFencing
+from blixard.reconcile.ha.lease_loop import LeaseLoop
 from blixard.reconcile.images.loop import ImageLoop
 from blixard.reconcile.images.replicas import ImageReplicaPorts, ImageReplicas
 from blixard.security.issuing import Issuer
@@ -112,6 +115,7 @@ class NodeRuntime:
         settings, name, on_failure = node.settings, node.settings.node.name, node.on_failure
         self.node, self.peers, self._membership = node, peers, membership
         self.vm_loops: VmLoops | None = None
+        self._fencing: Fencing = NoFencing()
         self._cluster_loops_started = False
         self._cleanup = AsyncExitStack()
 
@@ -227,6 +231,13 @@ class NodeRuntime:
         self.cluster_loops.start()
         self._cluster_loops_started = True
 
+    def start_lease_loop(self) -> LeaseLoop:
+        """Start the loop that arms VMs. Call this first, so that the loop stops last."""
+        self._fencing = loop = make_lease_loop(self.node, self.peers)
+        self._cleanup.push_async_callback(close_lease_loop, loop)
+        loop.start()
+        return loop
+
     async def start_local_loops(self, backend: Backend, address: str) -> None:
         """Register the node, and start the loops for its VMs, images and backups.
 
@@ -247,6 +258,7 @@ class NodeRuntime:
             images=node_ctx.images,
             image_replicas=node_ctx.image_ports.image_replicas,
             secrets=node_ctx.secrets,
+            fencing=self._fencing,
         )
         self._cleanup.push_async_callback(self.vm_loops.close)
         self.vm_loops.start()

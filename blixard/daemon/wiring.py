@@ -32,6 +32,7 @@ from blixard.daemon.peers.connections import DeferredNetwork, PeerConnections
 from blixard.daemon.runtime import NodeRuntime, cancel_tasks, open_secrets
 from blixard.hypervisor.contract.backend import Backend
 from blixard.model.errors import BlixardError, Code
+from blixard.reconcile.ha.lease_loop import LeaseLoop
 from blixard.security.pki import NodeCredentials, ensure
 from blixard.security.secretbox import SecretBox
 from blixard.services.backup.restore_files import remove_leftovers_periodically
@@ -104,7 +105,8 @@ class Daemon:
         is_witness = await in_thread(partial(runs_as_witness, self.settings, node.state))
         runtime = await self._serve(peers, credentials, is_witness=is_witness)
         if not is_witness:
-            await runtime.start_local_loops(await self._open_backend(), self._listeners.address)
+            backend = await self._open_backend(runtime.start_lease_loop())
+            await runtime.start_local_loops(backend, self._listeners.address)
         elif await in_thread(partial(joined_as_witness, self._data_dir)):
             await node.registration.register(witness_description(self.settings.node.name))
         await node.wait_for_membership()
@@ -228,13 +230,14 @@ class Daemon:
         _publish_ca_certificate(self._data_dir, credentials.ca_cert_pem)
         return credentials
 
-    async def _open_backend(self) -> Backend:
+    async def _open_backend(self, lease_loop: LeaseLoop) -> Backend:
         """Open the backend. If the hypervisor is not up yet, wait and report that in /ready."""
         self._node.not_ready_reason = "detecting the accelerator"
         owner = f"{self._node.state.cluster_id}.{self.settings.node.name}"
         backend = await make_backend(
             self.settings, owner=owner, is_clock_trusted=lambda: self._node.clocks.is_trusted
         )
+        lease_loop.report_frozen_to(backend.set_fenced)
         while True:
             try:
                 await backend.open()

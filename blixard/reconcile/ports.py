@@ -12,6 +12,7 @@ from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.permit_files import PermitFiles
 from blixard.model.replicated.commands import Body
 from blixard.model.replicated.records import Outcome, VmRecord
+from blixard.reconcile.fencing import Fencing, NoFencing
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.vm_locks import VmLocks
 from blixard.reconcile.volume_files import VolumeFiles
@@ -58,3 +59,4 @@ class ReconcilePorts:
     status_notes: dict[str, str] = field(default_factory=dict)
     before_stop_hooks: list[Callable[[str], Awaitable[None]]] = field(default_factory=list)
     vm_locks: VmLocks = field(default_factory=VmLocks)
+    fencing: Fencing = field(default_factory=NoFencing)

@@ -19,6 +19,7 @@ from blixard.hypervisor.networks.forwarding import PortForwarder
 from blixard.images.store import ImageStore
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.secret import user_data_of
+from blixard.reconcile.fencing import Fencing
 from blixard.reconcile.host.autostart_loop import AutostartLoop
 from blixard.reconcile.host.crash_restart_loop import CrashRestartLoop
 from blixard.reconcile.host.disk_space_loop import DiskSpaceLoop, DiskSpacePorts
@@ -55,6 +56,7 @@ class VmLoops:
         images: ImageStore,
         image_replicas: ImageReplicas,
         secrets: SecretBox,
+        fencing: Fencing,
     ) -> None:
         settings, data_dir, on_failure = node.settings, node.data_dir, node.on_failure
         layout, limits = Layout(data_dir), settings.migration
@@ -72,6 +74,7 @@ class VmLoops:
             volumes=VolumeFiles(backend, layout.volume),
             permits=self._permits,
             replicas=ReplicaStore(layout, backend, images.path),
+            fencing=fencing,
         )
         replication_ports = ReplicationPorts(
             vms=ports,

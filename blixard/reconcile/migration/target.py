@@ -59,6 +59,7 @@ class MigrationTarget:
         """
         await self._image_holds.aclose()
         vms = self._ports.vms
+        await vms.fencing.admit(vm.uuid)
         disks, sizes = self._volumes(vm)
         local_vm = drop_unusable_addresses(vms.state(), replace(vm, node=operation.target))
         domain = await self._image_holds.enter_async_context(

@@ -125,6 +125,12 @@ class OldDiskLoop:
 
     async def _destroy_guest(self, old_disk: OldDiskRecord) -> None:
         self._ports.permits.revoke(old_disk.vm)
+        was_running = await self._ports.fencing.end_lost_guest(old_disk.vm)
+        if was_running is not None:  # The guard has killed the guest.
+            if was_running:
+                _log.error("split brain: the guard killed a running guest", vm=old_disk.name)
+                self._found_running.add(old_disk.id)
+            return
         observed = await self._ports.backend.observe(old_disk.vm)
         if observed is not None and not is_off(observed):
             _log.error(

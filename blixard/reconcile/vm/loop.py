@@ -69,6 +69,7 @@ class ReconcileLoop:
                     self._ports.permits,
                     local_vms.vms,
                     updated if permits_in_sync else local_vms.vms.values(),
+                    self._ports.fencing.start_blocker,
                 )
                 permits_in_sync = True
             except BlixardError as error:

@@ -5,7 +5,7 @@ A run permit is the fencing token (node and epoch) that allows one node to run a
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 
 from msgspec import UNSET
 
@@ -20,13 +20,18 @@ STEPS_NEEDING_PERMIT = {Step.START, Step.RESUME, Step.REVERT}
 
 
 def sync_permits(
-    files: PermitFiles, vms: Mapping[str, VmRecord], changed: Iterable[VmRecord]
+    files: PermitFiles,
+    vms: Mapping[str, VmRecord],
+    changed: Iterable[VmRecord],
+    start_blocker: Callable[[VmRecord], str],
 ) -> None:
     """Write the run permits for a node's `vms`, keyed by UUID, and remove all other permits.
 
     The permit of a migrating VM is written and removed by its migration instead.
 
     :param changed: the VMs that have changed since the last successful call.
+    :param start_blocker: see `Fencing`. After a boot, an armed VM gets its permit only once the
+        guard lists the guest, because libvirt's hook checks the lease only for listed guests.
     :raises BlixardError: UNAVAILABLE if the files cannot be updated now.
     """
     epochs = files.epochs
@@ -35,7 +40,7 @@ def sync_permits(
             files.revoke(uuid)
         changed = (*changed, *(vms[uuid] for uuid in vms.keys() - epochs.keys()))
     for vm in changed:
-        if vm.moving is UNSET:
+        if vm.moving is UNSET and not start_blocker(vm):
             files.grant(vm.uuid, vm.permit_epoch)
     files.enforce()
 

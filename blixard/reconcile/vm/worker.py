@@ -148,6 +148,9 @@ class VmWorker:
                 if record is None or record.moving is not UNSET or record.node != self._ports.node:
                     next_round = NextRound()
                     continue
+                if self._ports.fencing.is_frozen(self._uuid):
+                    next_round = NextRound()
+                    continue
                 revision = record.revision
                 try:
                     next_round = await self._run_round(record)
@@ -252,6 +255,7 @@ class VmWorker:
     async def _execute(self, step: Step, record: VmRecord, observed: Observation | None) -> None:
         backend = self._ports.backend
         if step in STEPS_NEEDING_PERMIT:
+            await self._ports.fencing.admit(self._uuid)
             require_permit(self._ports, self._uuid)
         if step is Step.SHUTDOWN:
             # Record the button press first, because `shutdown` may press the button and then fail.

@@ -9,7 +9,7 @@ from msgspec import UNSET
 
 from blixard.aiokit.blocking import in_thread
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated.records import VmRecord
 from blixard.services.audit.service import record_start_without_quorum
 from blixard.services.base.context import CallContext
@@ -26,6 +26,15 @@ async def start_vm_alone(ctx: CallContext, request: r.StartVmAloneRequest) -> r.
     vm = node_ctx.vm(request.name)
     if blocker := _start_blocker(node_ctx, vm):
         raise BlixardError(Code.FAILED_PRECONDITION, blocker, field="name")
+    if vm.is_armed:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"VM {vm.name} is armed for high availability, so the other nodes may have started it "
+            "elsewhere: restore the quorum, or if the other nodes are lost for good, run "
+            "'blixardd --recover', which disarms all VMs",
+            field="name",
+            reason=Reason.GUEST_FENCED,
+        )
     if await _has_quorum(node_ctx):
         raise BlixardError(
             Code.FAILED_PRECONDITION,

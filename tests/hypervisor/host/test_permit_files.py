@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from blixard.guard.files import GuardFiles, boottime
+from blixard.guard.messages import Instructions
 from blixard.hypervisor.host.permit_files import PermitFiles
 from blixard.hypervisor.libvirt.xml.metadata import NAMESPACE
 from blixard.model.errors import BlixardError, Code
@@ -154,3 +156,25 @@ def test_permit_that_cannot_be_written_is_not_granted(host: Host) -> None:
         host.files.grant(VM, 1)
     assert caught.value.code is Code.UNAVAILABLE
     assert host.files.epochs == {}
+
+
+@pytest.mark.parametrize(
+    ("lease_seconds", "listed", "boot", "is_allowed"),
+    [
+        (3600, "guarded", BOOT, True),
+        (-1, "guarded", BOOT, False),
+        (3600, "lost", BOOT, False),
+        (-1, "guarded", "earlier-boot", True),
+    ],
+)
+def test_guarded_vm_starts_only_during_the_lease(
+    host: Host, lease_seconds: int, listed: str, boot: str, is_allowed: bool
+) -> None:
+    for uuid in (VM, OTHER):
+        host.files.grant(uuid, 1)
+    instructions = Instructions(deadline=boottime() + lease_seconds, **{listed: frozenset({VM})})
+    GuardFiles(host.run, boot).write_instructions(instructions)
+    for operation in STARTS:
+        assert ("no valid lease" not in host.hook(operation)) is is_allowed
+    assert host.hook("prepare", OTHER) == ""
+    assert host.hook("reconnect") == ""

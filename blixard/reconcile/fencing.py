@@ -1,0 +1,51 @@
+"""The interface between the VM loops and the node's guard. See `blixard.reconcile.ha`."""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+from blixard.model.replicated.records import VmRecord
+
+
+class Fencing(Protocol):
+    """Keeps guests from starting or being touched while the guard forbids them to run."""
+
+    def is_frozen(self, uuid: str) -> bool:
+        """Return whether the guest is frozen. The hypervisor sends an event when it is thawed."""
+        ...
+
+    def start_blocker(self, vm: VmRecord) -> str:
+        """Return why the VM's guest must not start or resume on this node now, or ''."""
+        ...
+
+    async def admit(self, uuid: str) -> None:
+        """Wait briefly until the guest may start or resume on this node.
+
+        :raises BlixardError: UNAVAILABLE if the guest may not run yet.
+        """
+        ...
+
+    async def end_lost_guest(self, uuid: str) -> bool | None:
+        """Wait until the guard has killed the guest of a VM that has failed over.
+
+        Return whether the guest was running, or None if the guard does not handle the guest.
+
+        :raises BlixardError: UNAVAILABLE if the guest's process still exists.
+        """
+        ...
+
+
+class NoFencing:
+    """The `Fencing` of a node without a lease loop, which arms no VM."""
+
+    def is_frozen(self, uuid: str) -> bool:
+        return False
+
+    def start_blocker(self, vm: VmRecord) -> str:
+        return ""
+
+    async def admit(self, uuid: str) -> None:
+        return None
+
+    async def end_lost_guest(self, uuid: str) -> bool | None:
+        return None

@@ -1,0 +1,145 @@
+"""Decides which guests a node's guard lists, and which VMs the node arms and disarms. Pure.
+
+The state may call a VM armed only while the guard lists the guest. A VM therefore passes through
+these steps, each of which must be complete before the next:
+
+1. The guard opens the watchdog, and the node renews its lease with the device's real timeout.
+2. The node lists the guest, and the guard acknowledges the list.
+3. The node commits `ArmVms`.
+4. Later, the node commits `DisarmVms`. This is needed even if step 3 seemed to fail, because that
+   command could still be committed.
+5. The node takes the guest off the list.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from blixard.guard.decision import lease_holds
+from blixard.guard.messages import Instructions, Status
+from blixard.model.base import Value
+from blixard.model.ha import LeaseState
+from blixard.model.replicated.ha import LeaseRecord
+from blixard.model.replicated.records import VmRecord
+from blixard.state.cluster import ClusterState
+from blixard.state.ha.requirements import arming_blocker
+
+
+class Ability(Value, frozen=True):
+    """A node's ability to fence itself, as its renewals state it."""
+
+    guard: bool = False
+    watchdog_ms: int = 0
+
+    def is_recorded(self, lease: LeaseRecord | None) -> bool:
+        """Return whether the lease record is active and promises no more than this ability."""
+        if lease is None:
+            return not self.guard
+        same_kind = (lease.guard, lease.watchdog_ms > 0) == (self.guard, self.watchdog_ms > 0)
+        is_active = lease.state is LeaseState.ACTIVE
+        return is_active and same_kind and lease.watchdog_ms >= self.watchdog_ms
+
+
+class ArmingPlan(Value, frozen=True):
+    """A node's next steps. `to_arm` maps each VM's UUID to the epoch of its run permit."""
+
+    to_list: frozenset[str] = frozenset()
+    to_arm: dict[str, int] = {}
+    to_disarm: frozenset[str] = frozenset()
+
+
+def is_guard_running(status: Status | None, now: float) -> bool:
+    """Return whether the guard runs and is not about to exit."""
+    return status is not None and status.is_current(now) and not status.stopping
+
+
+def is_acknowledged(instructions: Instructions, status: Status | None) -> bool:
+    """Return whether the guard enforces the newest list of guests."""
+    return status is not None and status.serial == instructions.serial
+
+
+def current_ability(
+    instructions: Instructions, status: Status | None, now: float, *, expected_watchdog_ms: int
+) -> Ability:
+    """Return the node's ability to fence itself.
+
+    :param expected_watchdog_ms: the configured timeout, or 0 if the device does not exist. A node
+        reports this value until the guard opens the device, because opening starts the timer.
+    """
+    if status is None or not is_guard_running(status, now):
+        return Ability()
+    if status.error:
+        return Ability(guard=True)
+    has_tried = instructions.watchdog is not None and (
+        bool(instructions.guarded) or is_acknowledged(instructions, status)
+    )
+    if has_tried and (status.timeout_seconds or is_acknowledged(instructions, status)):
+        return Ability(guard=True, watchdog_ms=status.timeout_seconds * 1000)
+    return Ability(guard=True, watchdog_ms=expected_watchdog_ms)
+
+
+def is_lost(state: ClusterState, node: str, uuid: str) -> bool:
+    """Return whether a VM has left the node, so that a guest that remains there must not run."""
+    if any(
+        (old_disk.vm, old_disk.node, old_disk.awaited) == (uuid, node, True)
+        for old_disk in state.old_disks.values()
+    ):
+        return True
+    if (vm := state.vms.get(uuid)) is not None:
+        return vm.node != node
+    return any(
+        operation.vm == uuid and node in operation.leftovers
+        for operation in state.operations.values()
+    )
+
+
+def with_lost_guests(instructions: Instructions, state: ClusterState, node: str) -> Instructions:
+    """Return the instructions in which each guarded guest whose VM has left the node is lost.
+
+    Apply this together with every extension of the deadline and every removal from the list.
+    Otherwise the guard would thaw a guest that has failed over.
+    """
+    lost = frozenset(uuid for uuid in instructions.guarded if is_lost(state, node, uuid))
+    return instructions._replace(guarded=instructions.guarded - lost, lost=instructions.lost | lost)
+
+
+def plan_arming(
+    state: ClusterState,
+    node: str,
+    vms: Iterable[VmRecord],
+    instructions: Instructions,
+    *,
+    ability: Ability,
+    acknowledged: bool,
+    now: float,
+    now_ms: int,
+) -> ArmingPlan:
+    """Return the node's next steps.
+
+    :param vms: the node's VMs, or at least those that are armed or ask for high availability.
+    :param acknowledged: whether the guard enforces `instructions`.
+    :param now: the time on the clock of the lease.
+    :param now_ms: the node's wall clock.
+    """
+    owned = {vm.uuid: vm for vm in vms}
+    armed = {uuid for uuid, vm in owned.items() if vm.is_armed}
+    wanted = {
+        uuid
+        for uuid, vm in owned.items()
+        if ability.guard and not arming_blocker(state, vm, now_ms)
+    }
+    # Listing a running guest without a lease would freeze the guest.
+    is_ready = (
+        acknowledged
+        and instructions.watchdog is not None
+        and lease_holds(instructions, now)
+        and ability.is_recorded(state.leases.get(node))
+    )
+    unlisted = wanted - instructions.guarded - instructions.lost
+    unarmed = (wanted & instructions.guarded) - armed if is_ready else set()
+    return ArmingPlan(
+        # After a boot of the host, VMs are still armed although the guard's list is empty.
+        to_list=frozenset(unlisted if is_ready else unlisted & armed),
+        to_arm={uuid: owned[uuid].permit_epoch for uuid in unarmed},
+        to_disarm=frozenset((instructions.guarded | armed) - wanted),
+    )

@@ -1,0 +1,366 @@
+"""A node's side of high availability: renews the lease, instructs the guard, and arms VMs.
+
+The loop needs no hypervisor and starts before the daemon connects to libvirtd, because libvirtd may
+be waiting for a frozen guest. A node without highly available VMs reports once whether it can fence
+itself, and then proposes nothing. `blixard.reconcile.ha.arming` makes the decisions.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from typing import Any
+
+import structlog
+
+from blixard.aiokit.tasks import spawn
+from blixard.guard.messages import Instructions
+from blixard.model.errors import BlixardError, Code, Reason
+from blixard.model.ha import SHUTDOWN_LEASES, HaMode
+from blixard.model.replicated.commands import HA_LEVEL, Body
+from blixard.model.replicated.ha import ArmVms, DisarmVms, ReleaseLease, RenewLease
+from blixard.model.replicated.records import VmRecord
+from blixard.reconcile.ha.arming import (
+    Ability,
+    ArmingPlan,
+    current_ability,
+    plan_arming,
+    with_lost_guests,
+)
+from blixard.reconcile.ha.guard_link import GuardLink
+from blixard.reconcile.ha.renewal import LeasePorts, send_renewal
+from blixard.reconcile.local_vms import LocalVms
+from blixard.state.ha.requirements import quorum_blocker
+
+_log = structlog.get_logger(__name__)
+
+ACKNOWLEDGE_POLL_SECONDS = 0.05
+ACTIVE_POLL_SECONDS = 0.5
+IDLE_POLL_SECONDS = 5.0
+"""How often the guard's status is read: while an answer is due, with HA VMs, and without any."""
+RETRY_SECONDS = 1.0
+WAIT_SECONDS = 10.0
+"""How long other loops wait for the guard, and a stopping daemon for its last command."""
+
+
+class LeaseLoop:
+    """Runs until closed, and implements `Fencing`. `on_failure` is called if the loop crashes."""
+
+    def __init__(
+        self, ports: LeasePorts, guard: GuardLink, *, on_failure: Callable[[BaseException], None]
+    ) -> None:
+        self._ports = ports
+        self.guard = guard
+        self._on_failure = on_failure
+        self._vms = LocalVms(ports.node, lambda vm: vm.spec.ha is HaMode.RESTART or vm.is_armed)
+        self._tasks: set[asyncio.Task[None]] = set()
+        self._arming_task: asyncio.Task[None] | None = None
+        self._wakeup = asyncio.Event()
+        self._pass_done = asyncio.Event()
+        # After a restart, the local state can be older than the one that the instructions reflect.
+        self._is_caught_up = False
+        self._last_renewal: tuple[float, Ability | None] = (-math.inf, None)
+        self._killed: dict[str, bool] = {}
+        self._on_frozen: Callable[[frozenset[str]], None] = lambda uuids: None
+        self.frozen: frozenset[str] = frozenset()
+
+    def start(self) -> None:
+        """Start the loop. The node must have the cluster state."""
+        self.guard.refresh()
+        self.frozen = self.guard.frozen_guests()
+        for work in (self._catch_up(), self._watch_state(), self._run()):
+            self._spawn(work)
+
+    def report_frozen_to(self, listener: Callable[[frozenset[str]], None]) -> None:
+        """Call `listener` with the frozen guests, now and after each change."""
+        self._on_frozen = listener
+        listener(self.frozen)
+
+    async def close(
+        self, *, is_host_shutting_down: Callable[[], Coroutine[Any, Any, bool]]
+    ) -> None:
+        """Stop the loop, and release the lease so that the stop causes no freeze and no failover.
+
+        Without quorum the guests stay armed, and the guard freezes them when the lease ends.
+        """
+        tasks = tuple(self._tasks)
+        for task in tasks:
+            task.cancel()
+        await asyncio.gather(*tasks, return_exceptions=True)
+        instructions = self.guard.instructions
+        if not instructions.guarded and not any(vm.is_armed for vm in self._vms.vms.values()):
+            return
+        shuts_down, sent_at = await is_host_shutting_down(), self.guard.clock()
+        try:
+            async with asyncio.timeout(WAIT_SECONDS):
+                release = ReleaseLease(host_shuts_down=shuts_down)
+                while not await self._commit(release):  # noqa: ASYNC110 - a retry, not a poll
+                    await asyncio.sleep(RETRY_SECONDS)
+        except TimeoutError:
+            _log.error("failed to release the lease: the guard will freeze the armed guests")
+            return
+        instructions = self._with_lost_guests()
+        if shuts_down:
+            # libvirt shuts the remaining guests down next, which can take longer than a lease.
+            deadline = sent_at + SHUTDOWN_LEASES * self._ports.lease_seconds
+            self._instruct(instructions._replace(deadline=deadline))
+        else:
+            self._instruct(instructions._replace(guarded=frozenset(), watchdog=None))
+
+    # `Fencing`.
+
+    def is_frozen(self, uuid: str) -> bool:
+        return uuid in self.frozen
+
+    def start_blocker(self, vm: VmRecord) -> str:
+        guard, uuid = self.guard, vm.uuid
+        if uuid in guard.instructions.lost or uuid in guard.acknowledged.lost:
+            return "blixard-guard has yet to end an earlier guest of this VM"
+        if not vm.is_armed and uuid not in guard.instructions.guarded:
+            return ""
+        if not guard.lease_holds or uuid in self.frozen:
+            return f"the VM is armed, and node {self._ports.node} has no valid lease"
+        is_listed = uuid in guard.instructions.guarded and uuid in guard.acknowledged.guarded
+        if not (is_listed and guard.is_running and self._is_ability_recorded()):
+            return "the VM is armed, and blixard-guard does not guard it yet"
+        return ""
+
+    async def admit(self, uuid: str) -> None:
+        def blocker() -> str:
+            vm = self._ports.state().vms.get(uuid)
+            if vm is None or (vm.node != self._ports.node and uuid not in self._lost_guests()):
+                return ""
+            return self.start_blocker(vm)
+
+        if not await self._wait_until(lambda: not blocker()):
+            raise BlixardError(Code.UNAVAILABLE, blocker(), reason=Reason.GUEST_FENCED)
+
+    async def end_lost_guest(self, uuid: str) -> bool | None:
+        def is_settled() -> bool:
+            listed = self.guard.instructions.guarded | self.guard.instructions.lost
+            return uuid not in listed or not self.guard.is_running
+
+        if not await self._wait_until(is_settled):
+            why = f"blixard-guard has not yet ended the guest of VM {uuid}"
+            raise BlixardError(Code.UNAVAILABLE, why, reason=Reason.GUEST_FENCED)
+        return self._killed.get(uuid)
+
+    async def _wait_until(self, condition: Callable[[], bool]) -> bool:
+        with suppress(TimeoutError):
+            async with asyncio.timeout(WAIT_SECONDS):
+                if not condition():
+                    self._wakeup.set()
+                while not condition():
+                    await self._pass_done.wait()
+        return condition()
+
+    def _lost_guests(self) -> frozenset[str]:
+        return self.guard.instructions.lost | self.guard.acknowledged.lost
+
+    # The loop.
+
+    def _spawn(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = spawn(work, name="lease", on_failure=self._on_failure)
+        self._tasks.add(task)
+        task.add_done_callback(self._tasks.discard)
+        return task
+
+    async def _catch_up(self) -> None:
+        while not self._is_caught_up:
+            try:
+                await self._ports.read_index()
+                self._is_caught_up = True
+            except BlixardError:
+                await asyncio.sleep(RETRY_SECONDS)
+        self._wakeup.set()
+
+    async def _watch_state(self) -> None:
+        last: tuple[object, ...] = ()
+        async for _ in self._ports.watch():
+            state = self._ports.state()
+            lease = state.leases.get(self._ports.node)
+            inputs = (lease, state.level, state.ha_disarmed, id(state.members))
+            if self._vms.refresh(state) or inputs != last:
+                self._wakeup.set()
+            last = inputs
+
+    async def _run(self) -> None:
+        while True:
+            self._wakeup.clear()
+            self._run_pass()
+            self._pass_done.set()
+            self._pass_done = asyncio.Event()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(self._poll_seconds()):
+                    await self._wakeup.wait()
+
+    def _poll_seconds(self) -> float:
+        guard = self.guard
+        if guard.is_running and not guard.is_acknowledged:
+            return ACKNOWLEDGE_POLL_SECONDS
+        if self._needs_lease() or guard.instructions.lost or self.frozen:
+            return min(ACTIVE_POLL_SECONDS, self._ports.renewal_seconds / 2)
+        return IDLE_POLL_SECONDS
+
+    def _run_pass(self) -> None:
+        """Take all steps that are possible now. Proposals run as tasks, so none delays another."""
+        self.guard.refresh()
+        self._vms.refresh(self._ports.state())
+        if self._is_caught_up:
+            self._update_instructions()
+            if self._arming_task is None or self._arming_task.done():
+                self._start_arming(self._plan())
+        self._renew_if_due()
+        if (frozen := self.guard.frozen_guests()) != self.frozen:
+            if frozen - self.frozen and not self.guard.lease_holds:
+                _log.warning("no valid lease: armed guests are frozen", guests=len(frozen))
+            elif not frozen:
+                _log.info("no guest is frozen any more")
+            self.frozen = frozen
+            self._on_frozen(frozen)
+
+    def _needs_lease(self) -> bool:
+        """Return whether the node lists guests, or has VMs that it may soon arm."""
+        if self.guard.instructions.guarded:
+            return True
+        return bool(self._vms.vms) and self.guard.is_running and not self._ports.state().ha_disarmed
+
+    def _ability(self) -> Ability:
+        guard, ports = self.guard, self._ports
+        expected_ms = ports.watchdog.timeout_seconds * 1000 if ports.has_watchdog() else 0
+        return current_ability(
+            guard.instructions, guard.status, guard.clock(), expected_watchdog_ms=expected_ms
+        )
+
+    def _is_ability_recorded(self) -> bool:
+        return self._ability().is_recorded(self._ports.state().leases.get(self._ports.node))
+
+    def _with_lost_guests(self) -> Instructions:
+        return with_lost_guests(self.guard.instructions, self._ports.state(), self._ports.node)
+
+    def _instruct(self, instructions: Instructions) -> None:
+        """Instruct the guard. After a failure the old instructions apply, which is always safe."""
+        try:
+            self.guard.instruct(instructions)
+        except BlixardError as error:
+            _log.error("failed to instruct the guard", error=str(error))
+
+    def _update_instructions(self) -> None:
+        guard, state = self.guard, self._ports.state()
+        instructions = self._with_lost_guests()
+        if guard.status is not None and guard.is_acknowledged:
+            for uuid in guard.instructions.lost - guard.status.alive:
+                self._killed[uuid] = uuid in guard.status.found_running
+                instructions = instructions._replace(lost=instructions.lost - {uuid})
+        if self._killed:
+            awaited = {old_disk.vm for old_disk in state.old_disks.values() if old_disk.awaited}
+            self._killed = {uuid: ran for uuid, ran in self._killed.items() if uuid in awaited}
+        watchdog = self._ports.watchdog if self._needs_lease() else None
+        self._instruct(instructions._replace(watchdog=watchdog))
+
+    def _plan(self) -> ArmingPlan:
+        return plan_arming(
+            self._ports.state(),
+            self._ports.node,
+            self._vms.vms.values(),
+            self.guard.instructions,
+            ability=self._ability(),
+            acknowledged=self.guard.is_acknowledged,
+            now=self.guard.clock(),
+            now_ms=self._ports.now_ms(),
+        )
+
+    def _start_arming(self, plan: ArmingPlan) -> None:
+        instructions = self.guard.instructions
+        self._instruct(instructions._replace(guarded=instructions.guarded | plan.to_list))
+        if plan.to_disarm:
+            self._arming_task = self._spawn(self._disarm(plan.to_disarm))
+        elif plan.to_arm:
+            turn = self._ports.state().leases[self._ports.node].turn
+            self._arming_task = self._spawn(self._arm(ArmVms(epochs=plan.to_arm, turn=turn)))
+
+    async def _arm(self, command: ArmVms) -> None:
+        if await self._commit(command):
+            _log.info("armed VMs", uuids=sorted(command.epochs))
+            self._wakeup.set()
+        else:
+            await asyncio.sleep(RETRY_SECONDS)
+
+    async def _disarm(self, uuids: frozenset[str]) -> None:
+        if await self._commit(DisarmVms(uuids=tuple(sorted(uuids)))):
+            _log.info("disarmed VMs", uuids=sorted(uuids))
+            instructions = self._with_lost_guests()
+            self._instruct(instructions._replace(guarded=instructions.guarded - uuids))
+            self._wakeup.set()
+        else:
+            await asyncio.sleep(RETRY_SECONDS)
+
+    async def _commit(self, body: Body) -> bool:
+        try:
+            outcome = await self._ports.propose(body)
+        except BlixardError as error:
+            _log.info("failed to propose", command=type(body).__name__, error=str(error))
+            return False
+        if outcome.code is not None:
+            _log.info("command refused", command=type(body).__name__, reason=outcome.message)
+        return outcome.code is None
+
+    def _renew_if_due(self) -> None:
+        state, ports, now = self._ports.state(), self._ports, self.guard.clock()
+        if state.level < HA_LEVEL or ports.node not in state.nodes:
+            return
+        lease, ability = state.leases.get(ports.node), self._ability()
+        if not self._needs_lease():
+            may_use_ha = lease is not None or not quorum_blocker(state)
+            if not (self._is_caught_up and may_use_ha) or ability.is_recorded(lease):
+                return
+        last_at, last_ability = self._last_renewal
+        if now - last_at < ports.renewal_seconds and ability == last_ability:
+            return
+        # A renewal can take effect although this node never learns of that. The longer deadline of
+        # a cancelled host shutdown must therefore end first.
+        deadline = now + ports.lease_seconds
+        if self.guard.instructions.deadline > deadline:
+            self._instruct(self.guard.instructions._replace(deadline=deadline))
+            if self.guard.instructions.deadline > deadline:
+                return
+        self._last_renewal = (now, ability)
+        renewal = RenewLease(
+            node=ports.node,
+            sent_at_ms=ports.now_ms(),
+            lease_ms=math.ceil(ports.lease_seconds * 1000),
+            guard=ability.guard,
+            watchdog_ms=ability.watchdog_ms,
+            turn=lease.turn if lease is not None else 0,
+        )
+        self._spawn(self._renew(renewal, deadline))
+
+    async def _renew(self, renewal: RenewLease, deadline: float) -> None:
+        """Send the renewal, and extend the lease until `deadline` if the renewal is committed."""
+
+        def extend(instructions: Instructions) -> None:
+            self._instruct(instructions._replace(deadline=max(instructions.deadline, deadline)))
+            self._wakeup.set()
+
+        def on_direct() -> None:
+            self._is_caught_up = True
+            extend(self._with_lost_guests())
+
+        # Only the log says which VMs have failed over, so a node that does not receive the log may
+        # keep a lease but not regain one. Its frozen guests then fail over instead of waiting.
+        def may_forward() -> bool:
+            return self.guard.lease_holds and bool(self.guard.instructions.guarded)
+
+        def on_forwarded() -> None:
+            if self.guard.lease_holds:
+                extend(self.guard.instructions)
+
+        await send_renewal(
+            self._ports,
+            renewal,
+            may_forward=may_forward,
+            on_direct=on_direct,
+            on_forwarded=on_forwarded,
+        )
