@@ -9,6 +9,7 @@ from blixard.cli.doctor.accelerator import check_accelerator
 from blixard.cli.doctor.backup_stores import check_backup_stores
 from blixard.cli.doctor.clocks import check_clock_skew, check_time_sync
 from blixard.cli.doctor.facts import Facts, Finding, Level, PathFacts
+from blixard.cli.doctor.guard import check_guard
 from blixard.cli.doctor.guest_logs import check_settings as check_log_settings
 from blixard.cli.doctor.networks import check_networks
 from blixard.cli.doctor.scratch_space import check_scratch_space
@@ -51,6 +52,7 @@ def run_checks(facts: Facts) -> tuple[Finding, ...]:
         check_clock_skew,
         check_split_brains,
         check_hook,
+        check_guard,
         check_autostart,
         check_confinement,
         check_guest_logs,

@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from enum import StrEnum
 
+from blixard.guard.messages import Status
 from blixard.model.cluster import Member
 from blixard.model.vm import Vm
 from blixard.model.vm_backup import VmBackupStore
@@ -196,6 +197,16 @@ class NetworkFacts:
 
 
 @dataclass(frozen=True, kw_only=True)
+class GuardFacts:
+    """The guard and the configured watchdog. `status` is None if the guard is not running."""
+
+    status: Status | None
+    device: str
+    has_device: bool
+    cannot_stop: bool = False
+
+
+@dataclass(frozen=True, kw_only=True)
 class Facts:
     """All inputs of the checks."""
 
@@ -213,3 +224,4 @@ class Facts:
     guest_logs: GuestLogs = GuestLogs()
     networks: NetworkFacts = NetworkFacts()
     scratch_free_bytes: int | None = None
+    guard: GuardFacts | None = None
