@@ -5,6 +5,8 @@ blixard_index_url: ""
 blixard_settings: {}
 blixard_consensus: raft
 blixard_witness: false
+blixard_guard: true
+blixard_watchdog_module: softdog
 blixard_fence_agents: false
 blixard_firewall: auto
 blixard_nftables_chain: inet filter input

@@ -58,6 +58,23 @@ argument_specs:
         type: bool
         default: false
         version_added: 0.12.0
+      blixard_guard:
+        description:
+          - Run C(blixard-guard.service), which freezes this host's highly available guests when the
+            node loses its lease. A VM cannot have high availability on a host without the guard.
+          - The guard does nothing until a VM on the host has high availability.
+        type: bool
+        default: true
+        version_added: 0.12.0
+      blixard_watchdog_module:
+        description:
+          - The kernel module to load if the host has no watchdog device when the guard starts.
+          - V(softdog) is the kernel's software watchdog, and works on every host. A hardware watchdog,
+            such as V(ipmi_watchdog) or V(iTCO_wdt), also resets a host whose kernel has hung.
+          - An empty value loads no module. The setting C(ha.watchdog) names the device.
+        type: str
+        default: softdog
+        version_added: 0.12.0
       blixard_fence_agents:
         description:
           - Install the fence agents for Redfish and IPMI. Every voter needs them if any node has a

@@ -1,4 +1,10 @@
 ---
+- name: Restart the guard
+  ansible.builtin.systemd_service:
+    name: blixard-guard.service
+    state: restarted
+  when: blixard_runs_guard | bool and not ansible_check_mode
+
 - name: Restart the daemon
   ansible.builtin.systemd_service:
     name: blixardd.service

@@ -42,6 +42,9 @@
   loop_control:
     label: "{{ item.key }}"
 
+- name: Set up the guard and the watchdog for high availability
+  ansible.builtin.include_tasks: guard.yml
+
 - name: Create or join the cluster on etcd
   ansible.builtin.include_role:
     name: blixard.core.etcd

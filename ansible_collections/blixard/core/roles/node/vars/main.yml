@@ -60,6 +60,10 @@ blixard_host_files:
 blixard_hook: /etc/libvirt/hooks/qemu.d/blixard
 blixard_libvirt_guests: /etc/default/libvirt-guests
 
+blixard_guard_unit: /etc/systemd/system/blixard-guard.service
+blixard_runs_guard: "{{ blixard_guard | bool and not blixard_witness | bool and blixard_own_guard.stat.exists }}"
+blixard_watchdog_device: "{{ (blixard_settings.ha | default({})).watchdog | default('/dev/watchdog') }}"
+
 blixard_links:
   /opt/blixard/current: "{{ blixard_home }}"
   /usr/bin/blixard: /opt/blixard/current/bin/blixard

@@ -1,0 +1,66 @@
+---
+- name: Check whether this version has a guard
+  ansible.builtin.stat:
+    path: "{{ blixard_home }}/share/blixard/systemd/blixard-guard.service"
+  register: blixard_own_guard
+
+- name: Set up the guard
+  when: blixard_runs_guard | bool
+  block:
+    - name: Link the guard's program
+      ansible.builtin.file:
+        src: /opt/blixard/current/bin/blixard-guard
+        dest: /usr/bin/blixard-guard
+        state: link
+        force: "{{ ansible_check_mode }}" # in check mode, the link to this version may be missing
+
+    - name: Install the guard's systemd unit
+      ansible.builtin.copy:
+        src: "{{ blixard_own_guard.stat.path }}"
+        dest: "{{ blixard_guard_unit }}"
+        remote_src: true
+        mode: "0644"
+      register: blixard_guard_copied
+
+    - name: Create the drop-in directory of the guard's unit
+      ansible.builtin.file:
+        path: "{{ blixard_guard_unit }}.d"
+        state: directory
+        mode: "0755"
+
+    - name: Configure the watchdog driver
+      ansible.builtin.template:
+        src: watchdog.conf.j2
+        dest: "{{ blixard_guard_unit }}.d/watchdog.conf"
+        mode: "0644"
+      register: blixard_guard_configured
+
+    # Before the guard exits, the daemon disarms the node's VMs, so a restart freezes no guest.
+    - name: Start the guard
+      ansible.builtin.systemd_service:
+        name: blixard-guard.service
+        enabled: true
+        state: "{{ 'restarted' if blixard_guard_copied is changed or blixard_guard_configured is changed else 'started' }}"
+        daemon_reload: true
+      when: not (ansible_check_mode and blixard_guard_copied is changed)
+
+- name: Remove a guard that is not wanted, or that belongs to a newer version
+  when: not blixard_runs_guard | bool
+  block:
+    - name: Check whether the guard is installed
+      ansible.builtin.stat:
+        path: "{{ blixard_guard_unit }}"
+      register: blixard_guard_installed
+
+    - name: Stop the guard
+      ansible.builtin.systemd_service:
+        name: blixard-guard.service
+        enabled: false
+        state: stopped
+      when: blixard_guard_installed.stat.exists
+
+    - name: Remove the guard's files
+      ansible.builtin.file:
+        path: "{{ item }}"
+        state: absent
+      loop: ["{{ blixard_guard_unit }}", "{{ blixard_guard_unit }}.d/watchdog.conf", /usr/bin/blixard-guard]
