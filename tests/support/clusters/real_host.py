@@ -5,8 +5,10 @@ from __future__ import annotations
 import subprocess
 
 from blixard.client import Client
+from blixard.model.vm import WaitCondition
 from tests.support.programs.daemon import ROOT
 
+STATE = ROOT / ".cache" / "real-host"
 TIMEOUT_SECONDS = 3600
 """The host's CPU is emulated, and this machine may be busy."""
 
@@ -33,4 +35,15 @@ class RealHost:
 
     def client(self) -> Client:
         """Return a local API client, because the CLI is slow to start on the emulated host."""
-        return Client(f"unix://{ROOT}/.cache/real-host/api.sock", timeout=TIMEOUT_SECONDS)
+        return Client(f"unix://{STATE}/api.sock", timeout=TIMEOUT_SECONDS)
+
+
+def await_guest(client: Client, name: str) -> None:
+    conditions = (WaitCondition.RUNNING, WaitCondition.AGENT, WaitCondition.ADDRESS)
+    client.wait_vm(name, conditions, timeout_seconds=900)
+
+
+def in_guest(client: Client, name: str, command: str) -> str:
+    replies = list(client.exec_vm(name, ("sh", "-c", command)))
+    assert replies[-1].exit_code == 0, replies
+    return b"".join(reply.stdout for reply in replies).decode().strip()

@@ -1,14 +1,27 @@
-"""One real host for all tests of this directory."""
+"""One real host and one VM for all tests of this directory, since each costs minutes."""
 
 from __future__ import annotations
 
 import os
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.support.clusters.real_host import RealHost
+from blixard.client import Client
+from blixard.model.vm import DiskSpec, NicSpec, Power, VmSpec
+from tests.support.clusters.real_host import RealHost, await_guest
+from tests.support.programs.daemon import ROOT
+
+GUEST_IMAGE = ROOT / ".cache" / "guest" / "tiny-debian.qcow2"
+SPEC = VmSpec(
+    name="web1",
+    image="tiny:1",
+    memory_mib=256,
+    nics=(NicSpec(network="nat"),),
+    disks=(DiskSpec(volume="data", size_mib=16),),
+)
 
 
 @pytest.fixture(scope="session")
@@ -24,3 +37,19 @@ def host() -> Iterator[RealHost]:
         print(host.run("journalctl --quiet --no-pager --lines 200 --unit blixardd"))
     finally:
         host("down")
+
+
+@pytest.fixture(scope="session")
+def client(host: RealHost) -> Iterator[Client]:
+    with host.client() as client:
+        yield client
+
+
+@pytest.fixture(scope="session")
+def vm(client: Client) -> str:
+    """The name of a running VM whose guest agent answers."""
+    subprocess.run([ROOT / "scripts" / "guest-image", GUEST_IMAGE], check=True)
+    client.upload_image(GUEST_IMAGE, "tiny", "1")
+    client.create_vm(SPEC, power=Power.RUNNING)
+    await_guest(client, SPEC.name)
+    return SPEC.name

@@ -1,32 +1,18 @@
-"""The packaged daemon on stock Debian 13, with KVM, enforcing AppArmor, NFS and a reboot.
-
-The tests share one host and one VM, since each costs minutes on an emulated CPU.
-"""
+"""The packaged daemon on stock Debian 13, with KVM, enforcing AppArmor, NFS and a reboot."""
 
 from __future__ import annotations
 
 import json
 import shlex
-import subprocess
-from collections.abc import Iterator
 
 import pytest
 
 from blixard.client import Client
-from blixard.model.vm import DiskSpec, NicSpec, Power, VmSpec, WaitCondition
-from tests.support.clusters.real_host import TIMEOUT_SECONDS, RealHost
-from tests.support.programs.daemon import ROOT
+from blixard.model.vm import WaitCondition
+from tests.support.clusters.real_host import TIMEOUT_SECONDS, RealHost, await_guest, in_guest
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_SECONDS)]
 
-GUEST_IMAGE = ROOT / ".cache" / "guest" / "tiny-debian.qcow2"
-SPEC = VmSpec(
-    name="web1",
-    image="tiny:1",
-    memory_mib=256,
-    nics=(NicSpec(network="nat"),),
-    disks=(DiskSpec(volume="data", size_mib=16),),
-)
 MARKER = "written before the backup"
 NFS = """set -e
 install -d -o nobody -g nogroup /srv/export
@@ -35,33 +21,6 @@ systemctl start nfs-server
 mkdir -p /mnt/nas
 mount -t nfs4 127.0.0.1:/srv/export /mnt/nas
 """
-
-
-@pytest.fixture(scope="module")
-def client(host: RealHost) -> Iterator[Client]:
-    with host.client() as client:
-        yield client
-
-
-@pytest.fixture(scope="module")
-def vm(client: Client) -> str:
-    """The name of a running VM whose guest agent answers."""
-    subprocess.run([ROOT / "scripts" / "guest-image", GUEST_IMAGE], check=True)
-    client.upload_image(GUEST_IMAGE, "tiny", "1")
-    client.create_vm(SPEC, power=Power.RUNNING)
-    await_guest(client, SPEC.name)
-    return SPEC.name
-
-
-def await_guest(client: Client, name: str) -> None:
-    conditions = (WaitCondition.RUNNING, WaitCondition.AGENT, WaitCondition.ADDRESS)
-    client.wait_vm(name, conditions, timeout_seconds=900)
-
-
-def in_guest(client: Client, name: str, command: str) -> str:
-    replies = list(client.exec_vm(name, ("sh", "-c", command)))
-    assert replies[-1].exit_code == 0, replies
-    return b"".join(reply.stdout for reply in replies).decode().strip()
 
 
 def assert_confined_on_kvm(host: RealHost, name: str) -> None:
