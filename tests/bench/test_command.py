@@ -41,8 +41,8 @@ def test_json_is_the_last_line_and_a_missed_target_is_no_failure(
 ) -> None:
     assert command.main(["daemon", "--quick", "--json"]) == 0
     out, err = capsys.readouterr()
-    said = json.loads(out.splitlines()[-1])
-    assert (said["name"], said["runs"], said["targets"][0]["holds"]) == ("daemon", 1, False)
+    report = json.loads(out.splitlines()[-1])
+    assert (report["name"], report["runs"], report["targets"][0]["holds"]) == ("daemon", 1, False)
     assert err == "measuring\n"
 
 
@@ -111,15 +111,19 @@ def benchmark(name: str) -> Any:
 
 @pytest.mark.parametrize("name", [benchmark(name) for name in sorted(command.BENCHMARKS)])
 def test_each_benchmark_reports_results(name: str) -> None:
-    said = json.loads(run(name, "--quick", "--json").splitlines()[-1])
-    assert said["name"] == name
-    assert said["runs"] >= (1 if name in ONCE else 3)
-    figures = {key: value for key, value in said["results"].items() if isinstance(value, float)}
+    report = json.loads(run(name, "--quick", "--json").splitlines()[-1])
+    assert report["name"] == name
+    assert report["runs"] >= (1 if name in ONCE else 3)
+    figures = {key: value for key, value in report["results"].items() if isinstance(value, float)}
     assert figures
     assert all(isfinite(value) for value in figures.values())
-    # The cost per item is a loop's time minus an empty play's, which noise can hide in a quick run.
-    differences = {key for key in figures if "an_item" in key or key == "ping_over_unchanged_ratio"}
+    # These figures are differences between two times, which noise can make negative in a quick run.
+    differences = {
+        key
+        for key in figures
+        if "an_item" in key or key.endswith("_added_ms") or key == "ping_over_unchanged_ratio"
+    }
     assert all(value >= 0 for key, value in figures.items() if key not in differences)
-    assert said["targets"]
-    for target in said["targets"]:
+    assert report["targets"]
+    for target in report["targets"]:
         assert target.keys() == {"what", "value", "op", "target", "holds"}
