@@ -108,6 +108,7 @@ class Pipeline:
         self.import_tracker = ImportTracker(
             node_ctx.images,
             lambda: node_ctx.state,
+            node_ctx.consensus.read_index,
             lambda: orphan_backing_images(node_ctx.files.vms, node_ctx.state.vms),
         )
         self._handlers = build_handlers(self.readiness, self.import_tracker)

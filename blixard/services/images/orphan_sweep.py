@@ -7,7 +7,7 @@ treated as an orphan, not even by the cleanup of another import of the same cont
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection
 from contextlib import asynccontextmanager
 
 import structlog
@@ -20,10 +20,14 @@ from blixard.state.cluster import ClusterState
 
 _log = structlog.get_logger(__name__)
 
+CATCH_UP_SECONDS = 2.0
+"""How long a sweep waits for the newest state. The daemon's start and new imports wait with it."""
+
 
 class ImportTracker:
     """Tracks the imports in progress on this node, and removes orphans when no import is running.
 
+    :param read_index: waits until `state` contains all committed changes.
     :param needed: returns the images to keep although they have no record. Blocking.
     """
 
@@ -31,10 +35,12 @@ class ImportTracker:
         self,
         images: ImageStore,
         state: Callable[[], ClusterState],
+        read_index: Callable[[], Awaitable[int]],
         needed: Callable[[], Collection[str]] = frozenset,
     ) -> None:
         self._images = images
         self._state = state
+        self._read_index = read_index
         self._needed = needed
         self._active_imports = 0
         self._needs_sweep = False
@@ -71,7 +77,7 @@ class ImportTracker:
                 await self.on_record_deleted()
 
     async def sweep(self) -> None:
-        """Remove files that have no record. Does nothing while an import is running.
+        """Remove files that have no record. Does nothing during an import or without a quorum.
 
         :raises BlixardError: INTERNAL when the store cannot be listed.
         """
@@ -84,10 +90,26 @@ class ImportTracker:
                 for stored in await self._images.list()
                 if self._state().image_by_content(stored.sha256) is None
             ]
-            needed = await in_thread(self._needed) if orphans else ()
+            if not orphans or not await self._catch_up():
+                return
+            needed = await in_thread(self._needed)
             for sha256 in orphans:
                 if sha256 not in needed:
                     await self._remove(sha256)
+
+    async def _catch_up(self) -> bool:
+        """Wait for the newest state; return False, and request another sweep, if that fails.
+
+        After a crash, the local state can lack the record of an import that was acknowledged. The
+        file of that import may be the image's only replica.
+        """
+        try:
+            async with asyncio.timeout(CATCH_UP_SECONDS):
+                await self._read_index()
+        except (BlixardError, TimeoutError):
+            self._needs_sweep = True
+            return False
+        return True
 
     async def _sweep_if_needed(self) -> None:
         if not self._needs_sweep:

@@ -140,12 +140,12 @@ class ImageNode:
         await self._log.join(int(self.name[1:]))
         me = NodeRecord(name=self.name, memory_mib=8192, labels=labels, level=c.FEATURE_LEVEL)
         assert (await self._log.propose(c.PutNode(node=me), self.name)).code is None
-        watch = self._log.node.consensus.watch
+        consensus = self._log.node.consensus
         self.loop = ImageLoop(
             self.ports,
             self.replicas,
-            watch,
-            sweep=ImportTracker(self.store, self.ports.state).sweep,
+            consensus.watch,
+            sweep=ImportTracker(self.store, self.ports.state, consensus.read_index).sweep,
             on_failure=self._log.defects.append,
         )
         self.loop.start()
