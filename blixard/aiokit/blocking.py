@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import os
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
 from typing import TypeVar
 
 T = TypeVar("T")
@@ -20,12 +22,7 @@ async def in_thread(call: Callable[[], T], *, undo: Callable[[T], object] | None
     """
     loop = asyncio.get_running_loop()
     future = loop.run_in_executor(None, call)
-    cancelled: asyncio.CancelledError | None = None
-    while not future.done():
-        try:
-            await asyncio.wait([future])
-        except asyncio.CancelledError as error:
-            cancelled = cancelled or error
+    cancelled = await wait_until_done(future)
     if cancelled is None:
         return future.result()
     failure = future.exception()
@@ -34,3 +31,29 @@ async def in_thread(call: Callable[[], T], *, undo: Callable[[T], object] | None
         undo_call = undo
         await in_thread(lambda: undo_call(result))
     raise cancelled from failure
+
+
+async def wait_until_done(
+    future: asyncio.Future[T], on_cancel: Callable[[], None] = lambda: None
+) -> asyncio.CancelledError | None:
+    """Wait for ``future`` even if the caller is cancelled. Return the cancellation, to be raised.
+
+    :param on_cancel: called each time the caller is cancelled.
+    """
+    cancelled: asyncio.CancelledError | None = None
+    while not future.done():
+        try:
+            await asyncio.wait([future])
+        except asyncio.CancelledError as error:
+            cancelled = cancelled or error
+            on_cancel()
+    return cancelled
+
+
+@asynccontextmanager
+async def closing_in_thread(fd: int) -> AsyncIterator[int]:
+    """Yield a file descriptor, and close it in a thread afterwards, because closing can block."""
+    try:
+        yield fd
+    finally:
+        await in_thread(lambda: os.close(fd))

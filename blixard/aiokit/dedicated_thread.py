@@ -7,6 +7,8 @@ from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
+from blixard.aiokit.blocking import wait_until_done
+
 T = TypeVar("T")
 
 
@@ -28,13 +30,7 @@ class DedicatedThread:
     async def run(self, call: Callable[[], T]) -> T:
         """Return the call's result. On cancellation, interrupt the call and wait for it to end."""
         future = asyncio.get_running_loop().run_in_executor(self._executor, call)
-        cancelled: asyncio.CancelledError | None = None
-        while not future.done():
-            try:
-                await asyncio.wait([future])
-            except asyncio.CancelledError as error:
-                cancelled = cancelled or error
-                self._interrupt()
+        cancelled = await wait_until_done(future, self._interrupt)
         if cancelled is not None:
             raise cancelled from future.exception()
         return future.result()

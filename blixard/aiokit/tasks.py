@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Collection, Coroutine
 from typing import Any, TypeVar
 
 T = TypeVar("T")
@@ -37,3 +37,31 @@ async def cancel_and_wait(task: asyncio.Task[Any] | None) -> None:
     if task is not None:
         task.cancel()
         await asyncio.wait({task})
+
+
+async def cancel_and_wait_all(tasks: Collection[asyncio.Task[Any]]) -> None:
+    """Apply `cancel_and_wait` to several tasks at once."""
+    for task in tasks:
+        task.cancel()
+    if tasks:
+        await asyncio.wait(tasks)
+
+
+async def cancel_all(*tasks: asyncio.Future[Any]) -> None:
+    """Cancel the tasks and wait until they have ended. Their errors are discarded.
+
+    Unlike `cancel_and_wait_all`, this passes a cancellation of the caller on to the tasks, and
+    asyncio does not log their errors as never retrieved.
+    """
+    for task in tasks:
+        task.cancel()
+    await asyncio.gather(*tasks, return_exceptions=True)
+
+
+async def cancel_and_raise(*tasks: asyncio.Future[Any]) -> None:
+    """Cancel the tasks and wait until they have ended. Raises the first error, if any failed."""
+    for task in tasks:
+        task.cancel()
+    for outcome in await asyncio.gather(*tasks, return_exceptions=True):
+        if isinstance(outcome, Exception):
+            raise outcome

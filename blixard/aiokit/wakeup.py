@@ -1,8 +1,10 @@
-"""Provides a lightweight signal that wakes a task waiting for work."""
+"""Provides helpers that wake a waiting task, or that wait with a time limit."""
 
 from __future__ import annotations
 
 import asyncio
+from contextlib import suppress
+from typing import Any
 
 
 class Wakeup:
@@ -34,3 +36,22 @@ class Wakeup:
         if not self._is_set:
             self._waiter = self._loop.create_future()
             await self._waiter
+
+
+async def wait_for_event(event: asyncio.Event, seconds: float | None) -> None:
+    """Wait until ``event`` is set, for at most ``seconds``. None means no time limit."""
+    with suppress(TimeoutError):
+        async with asyncio.timeout(seconds):
+            await event.wait()
+
+
+def resolve_future(
+    future: asyncio.Future[Any], result: object, error: BaseException | None
+) -> None:
+    """Complete a future with ``error``, if there is one, and otherwise with ``result``."""
+    if future.done():  # the caller was cancelled
+        return
+    if error is None:
+        future.set_result(result)
+    else:
+        future.set_exception(error)
