@@ -4,29 +4,38 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import json
 import os
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
 
-from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.blocking import closing_in_thread, in_thread
 from blixard.aiokit.tasks import cancel_and_wait
 from blixard.hypervisor.contract.backend import ProgressCallback
 from blixard.hypervisor.disks.overlay import read_header
-from blixard.hypervisor.disks.qemu_img import lend_to_sandbox
+from blixard.hypervisor.disks.qemu_img import (
+    METADATA_BYTES,
+    QEMU_IMG,
+    BlockNode,
+    block_node,
+    json_filename,
+    lend_to_sandbox,
+)
 from blixard.hypervisor.host.files import file_errors
 from blixard.model.errors import BlixardError, Code
 from blixard.security.sandbox import Limits, RunResult, Sandbox, fd_path, image_sandbox
 
-QEMU_IMG = "qemu-img"
 POLL_SECONDS = 0.25
 CHAIN_MAX = 64
 _MESSAGE_CHARACTERS = 500
-_TABLES_BYTES = 1 << 30
 _TIMEOUT_SECONDS = 86_400  # only a backstop: `on_progress` normally cancels the work
 _WORLD_READABLE = 0o004
+
+
+async def _ignore_progress(_done_bytes: int, _total_bytes: int) -> bool:
+    """Never abort the copy. The caller can still cancel it."""
+    return True
 
 
 async def flatten(
@@ -34,7 +43,7 @@ async def flatten(
     size_bytes: int,
     fd: int,
     *,
-    on_progress: ProgressCallback,
+    on_progress: ProgressCallback = _ignore_progress,
     format_: str = "qcow2",
     is_own_disk: bool = False,
     target_format: str = "qcow2",
@@ -59,11 +68,11 @@ async def flatten(
     async with AsyncExitStack() as stack:
         fds, image = await _open_chain(stack, source, format_, sandbox)
         await stack.enter_async_context(_lend_to_sandbox(fd, sandbox))
-        arguments = ("convert", "-q", "-O", target_format, f"json:{json.dumps(image)}", fd_path(fd))
+        arguments = ("convert", "-q", "-O", target_format, json_filename(image), fd_path(fd))
         limits = Limits(
             wall_seconds=_TIMEOUT_SECONDS,
             cpu_seconds=_TIMEOUT_SECONDS,
-            file_bytes=size_bytes + size_bytes // 64 + _TABLES_BYTES,
+            file_bytes=size_bytes + size_bytes // 64 + METADATA_BYTES,
         )
         # A plain create_task is safe here: every path awaits the task, so no failure is lost.
         run = sandbox.run(QEMU_IMG, arguments, fds=(*fds, fd), limits=limits)
@@ -84,23 +93,16 @@ async def flatten(
 async def flatten_into(path: Path, source: Path, format_: str, size_bytes: int) -> None:
     """Flatten one of this node's disks or images into a new file at `path`."""
 
-    async def ignore_progress(_done_bytes: int, _total_bytes: int) -> bool:
-        return True
-
     flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
     with file_errors(f"creating {path}"):
         fd = await in_thread(lambda: os.open(path, flags, 0o600), undo=os.close)
-    try:
-        await flatten(
-            source, size_bytes, fd, on_progress=ignore_progress, format_=format_, is_own_disk=True
-        )
-    finally:
-        await in_thread(lambda: os.close(fd))
+    async with closing_in_thread(fd):
+        await flatten(source, size_bytes, fd, format_=format_, is_own_disk=True)
 
 
 async def _open_chain(
     stack: AsyncExitStack, path: Path, format_: str, sandbox: Sandbox
-) -> tuple[tuple[int, ...], dict[str, object]]:
+) -> tuple[tuple[int, ...], BlockNode]:
     """Open a disk and its backing chain on `stack`. Return the descriptors and QEMU's options."""
     fds: list[int] = []
     formats: list[str] = []
@@ -110,13 +112,9 @@ async def _open_chain(
         opened = Path(f"/proc/self/fd/{fds[-1]}")
         header = await in_thread(partial(read_header, opened)) if format_ == "qcow2" else None
         if header is None or not header.backing_path:
-            image: dict[str, object] | None = None
+            image: BlockNode | None = None
             for fd, driver in zip(reversed(fds), reversed(formats), strict=True):
-                file = {"driver": "file", "filename": fd_path(fd)}
-                block_node: dict[str, object] = {"driver": driver, "file": file}
-                if driver == "qcow2":
-                    block_node["backing"] = image
-                image = block_node
+                image = block_node(fd, driver, image)
             assert image is not None
             return tuple(fds), image
         path, format_ = path.parent / header.backing_path, header.backing_format
@@ -130,14 +128,12 @@ async def _open_for_sandbox(path: Path, sandbox: Sandbox) -> AsyncIterator[int]:
     flags = os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC
     with file_errors(f"opening {path}"):
         fd = await in_thread(lambda: os.open(path, flags), undo=os.close)
-    try:
+    async with closing_in_thread(fd):
         if sandbox.identity is None or os.fstat(fd).st_mode & _WORLD_READABLE:
             yield fd
         else:
             async with lend_to_sandbox(path, sandbox) as lent_fd:
                 yield lent_fd
-    finally:
-        await in_thread(lambda: os.close(fd))
 
 
 @asynccontextmanager

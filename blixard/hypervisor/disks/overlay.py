@@ -16,11 +16,11 @@ from blixard.fileio.qcow2 import HEADER_READ_BYTES, Qcow2Header, parse_header
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.disks import saved_memory
 from blixard.hypervisor.disks.qemu_img import (
-    create_qcow2,
+    create_qcow2_atomically,
     resize_qcow2,
     write_qcow2,
 )
-from blixard.hypervisor.host.files import commit_partial, fsync_path, partial_path
+from blixard.hypervisor.host.files import fsync_path
 from blixard.model.errors import BlixardError, Code
 
 
@@ -36,16 +36,9 @@ async def ensure_overlay(overlay: Overlay) -> bool:
     """
     if await asyncio.to_thread(inspect_overlay, overlay):
         return False
-    path = Path(overlay.path)
-    partial = partial_path(path)
-    try:
-        # -u: do not open the base. It is untrusted, and check_base has already checked it.
-        base = ("-u", "-F", overlay.base_format, "-b", overlay.base_path)
-        await create_qcow2(partial, overlay.size_bytes, *base)
-        await asyncio.to_thread(commit_partial, path)
-    except BaseException:
-        await asyncio.to_thread(partial.unlink, missing_ok=True)
-        raise
+    # -u: do not open the base. It is untrusted, and check_base has already checked it.
+    base = ("-u", "-F", overlay.base_format, "-b", overlay.base_path)
+    await create_qcow2_atomically(Path(overlay.path), overlay.size_bytes, *base)
     return True
 
 

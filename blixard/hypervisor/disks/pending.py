@@ -6,6 +6,7 @@ import errno
 import os
 from pathlib import Path
 
+from blixard.fileio.descriptors import closing_fd
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.host.files import (
     PRIVATE_MODE,
@@ -44,11 +45,9 @@ class PendingFile:
         if not self._is_unnamed:
             commit_partial(self.path)
             return
-        directory = os.open(self.path.parent, os.O_RDONLY | os.O_CLOEXEC)
-        try:  # with a dir_fd Python calls linkat(2); link(2) would not follow the /proc link
+        with closing_fd(os.open(self.path.parent, os.O_RDONLY | os.O_CLOEXEC)) as directory:
+            # with a dir_fd Python calls linkat(2); link(2) would not follow the /proc link
             os.link(f"/proc/self/fd/{self.fd}", self.path.name, dst_dir_fd=directory)
-        finally:
-            os.close(directory)
         sync_directory(self.path.parent)
 
     def close(self) -> None:

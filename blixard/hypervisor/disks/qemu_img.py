@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import json
 import math
@@ -10,8 +11,8 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from blixard.aiokit.blocking import in_thread
-from blixard.hypervisor.host.files import PRIVATE_MODE, file_errors
+from blixard.aiokit.blocking import closing_in_thread, in_thread
+from blixard.hypervisor.host.files import PRIVATE_MODE, commit_partial, file_errors, partial_path
 from blixard.model.errors import BlixardError, Code
 from blixard.security.sandbox import Limits, Sandbox, fd_path, image_sandbox
 
@@ -29,6 +30,8 @@ _COMMANDS_PER_RUN = 16
 _MESSAGE_CHARACTERS = 500
 _LOCK_ERROR_TEXT = "Is another process using the image"
 
+BlockNode = dict[str, object]
+
 
 async def create_qcow2(path: Path, size_bytes: int, *options: str) -> None:
     """Create an image that only its owner can access, replacing any existing file.
@@ -42,6 +45,17 @@ async def create_qcow2(path: Path, size_bytes: int, *options: str) -> None:
     async with lend_to_sandbox(path, image_sandbox()) as fd:
         arguments = ("create", "-q", "-f", "qcow2", *options, fd_path(fd), str(size_bytes))
         await run_on_file(path, fd, arguments)
+
+
+async def create_qcow2_atomically(path: Path, size_bytes: int, *options: str) -> None:
+    """Create a qcow2 file that appears at ``path`` only when it is complete and durable."""
+    partial = partial_path(path)
+    try:
+        await create_qcow2(partial, size_bytes, *options)
+        await asyncio.to_thread(commit_partial, path)
+    except BaseException:
+        await asyncio.to_thread(partial.unlink, missing_ok=True)
+        raise
 
 
 async def create_qcow2_in(fd: int, path: Path, size_bytes: int) -> None:
@@ -107,15 +121,13 @@ async def lend_to_sandbox(path: Path, sandbox: Sandbox) -> AsyncIterator[int]:
     flags = os.O_RDWR | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
     with file_errors(f"opening {path}"):
         fd = await in_thread(lambda: os.open(path, flags), undo=os.close)
-    try:
+    async with closing_in_thread(fd):
         before = os.fstat(fd)
         await in_thread(lambda: _lend(fd, sandbox))
         try:
             yield fd
         finally:
             await in_thread(lambda: _restore_owner(fd, before, sandbox))
-    finally:
-        await in_thread(lambda: os.close(fd))
 
 
 def _lend(fd: int, sandbox: Sandbox) -> None:
@@ -132,10 +144,20 @@ def _restore_owner(fd: int, before: os.stat_result, sandbox: Sandbox) -> None:
     os.fchmod(fd, PRIVATE_MODE)
 
 
+def block_node(fd: int, format_: str, backing: BlockNode | None = None) -> BlockNode:
+    """Return QEMU options that open `fd` in `format_`, ignoring files named in its header."""
+    node: BlockNode = {"driver": format_, "file": {"driver": "file", "filename": fd_path(fd)}}
+    return node | {"backing": backing} if format_ == "qcow2" else node
+
+
+def json_filename(node: BlockNode) -> str:
+    """Return the file name under which QEMU's tools open a block node."""
+    return f"json:{json.dumps(node)}"
+
+
 def qcow2_without_backing(fd: int) -> str:
     """Return a QEMU file name that opens `fd` as qcow2 and ignores its backing file."""
-    file = {"driver": "file", "filename": fd_path(fd)}
-    return "json:" + json.dumps({"driver": "qcow2", "backing": None, "file": file})
+    return json_filename(block_node(fd, "qcow2"))
 
 
 async def run_on_file(

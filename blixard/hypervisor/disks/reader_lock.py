@@ -5,7 +5,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
+from weakref import WeakValueDictionary
 
+from blixard.aiokit.wakeup import wait_for_event
 from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.model.errors import BlixardError, Code
 
@@ -58,8 +60,8 @@ class ReaderLock:
     def __init__(self) -> None:
         self.time_slice_seconds = TIME_SLICE_SECONDS
         self.grace_seconds = GRACE_SECONDS
-        self._queues: dict[str, asyncio.Lock] = {}
-        self._waiter_counts: dict[str, int] = {}
+        # A queue is kept only while a reader waits in it.
+        self._queues: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
         self._current: dict[str, tuple[ReaderHold, float | None]] = {}
 
     @asynccontextmanager
@@ -96,19 +98,12 @@ class ReaderLock:
         await asyncio.gather(*(self.end(uuid, reason) for uuid in list(self._current)))
 
     async def _wait(self, uuid: str) -> ReaderHold:
-        queue = self._queues.setdefault(uuid, asyncio.Lock())
-        self._waiter_counts[uuid] = self._waiter_counts.get(uuid, 0) + 1
-        try:
-            async with queue:  # held by the first waiter
-                if current := self._current.get(uuid):
-                    await self._preempt(uuid, current[0])
-                hold = ReaderHold()
-                self._current[uuid] = (hold, None)
-                return hold
-        finally:
-            self._waiter_counts[uuid] -= 1
-            if not self._waiter_counts[uuid]:
-                del self._waiter_counts[uuid], self._queues[uuid]
+        async with self._queues.setdefault(uuid, asyncio.Lock()):  # held by the first waiter
+            if current := self._current.get(uuid):
+                await self._preempt(uuid, current[0])
+            hold = ReaderHold()
+            self._current[uuid] = (hold, None)
+            return hold
 
     async def _preempt(self, uuid: str, hold: ReaderHold) -> None:
         await hold.started.wait()
@@ -119,7 +114,5 @@ class ReaderLock:
             ):
                 await hold.ended.wait()
         hold.stop_requested.set()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(self.grace_seconds):
-                await hold.ended.wait()
+        await wait_for_event(hold.ended, self.grace_seconds)
         await hold.end("another reader was waiting for the disks")

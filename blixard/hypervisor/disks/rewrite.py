@@ -7,7 +7,6 @@ image. The sandbox never gets access to a guest's own files.
 from __future__ import annotations
 
 import asyncio
-import json
 import os
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -15,14 +14,17 @@ from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_and_wait
+from blixard.fileio.descriptors import closing_fd
 from blixard.hypervisor.contract.backend import Overlay, ProgressCallback
 from blixard.hypervisor.disks.flatten import POLL_SECONDS
 from blixard.hypervisor.disks.overlay import read_header
 from blixard.hypervisor.disks.qemu_img import (
     METADATA_BYTES,
     QEMU_IMG,
+    block_node,
     create_qcow2,
     exit_error,
+    json_filename,
     lend_to_sandbox,
     rebase_qcow2,
 )
@@ -31,8 +33,6 @@ from blixard.model.errors import BlixardError, Code
 from blixard.security.sandbox import Limits, fd_path, image_sandbox
 
 _TIMEOUT_SECONDS = 86_400  # only a backstop: `on_progress` normally cancels the work
-
-_BlockNode = dict[str, object]
 
 
 async def extract(
@@ -58,13 +58,11 @@ async def extract(
         fds, base = [source_fd, target_fd], None
         if overlay is not None:
             fds.append(await stack.enter_async_context(_open_read_only(overlay.base_path)))
-            base = _block_node(fds[-1], overlay.base_format)
+            base = block_node(fds[-1], overlay.base_format)
             arguments += ["-B", fd_path(fds[-1]), "-F", overlay.base_format]
         if snapshot:
             arguments += ["-l", f"snapshot.name={snapshot}"]
-        arguments += [
-            _json_filename(_block_node(fd, "qcow2", base)) for fd in (source_fd, target_fd)
-        ]
+        arguments += [json_filename(block_node(fd, "qcow2", base)) for fd in (source_fd, target_fd)]
         if not await _run(arguments, fds, size, on_progress):
             return False
     await in_thread(lambda: _finish(copy, target))
@@ -84,9 +82,7 @@ async def create_thin_overlay(copy: Path, overlay: Overlay, on_progress: Progres
         # The new, empty overlay is opened with `copy` as its backing file, and so has the same
         # content. A safe rebase onto the base image preserves that content by writing the
         # differences into the overlay.
-        overlay_name = _json_filename(
-            _block_node(target_fd, "qcow2", _block_node(source_fd, "qcow2"))
-        )
+        overlay_name = json_filename(block_node(target_fd, "qcow2", block_node(source_fd, "qcow2")))
         arguments = ["rebase", "-q", "-b", fd_path(base), "-F", overlay.base_format, overlay_name]
         if not await _run(arguments, [source_fd, target_fd, base], size, on_progress):
             return False
@@ -119,20 +115,8 @@ def _finish(copy: Path, target: Path) -> None:
 @asynccontextmanager
 async def _open_read_only(path: str) -> AsyncIterator[int]:
     fd = await in_thread(lambda: os.open(path, os.O_RDONLY | os.O_CLOEXEC), undo=os.close)
-    try:
+    with closing_fd(fd):
         yield fd
-    finally:
-        os.close(fd)
-
-
-def _block_node(fd: int, format_: str, backing: _BlockNode | None = None) -> _BlockNode:
-    """Return QEMU options that open `fd` in `format_`, ignoring files named in its header."""
-    node: _BlockNode = {"driver": format_, "file": {"driver": "file", "filename": fd_path(fd)}}
-    return node | {"backing": backing} if format_ == "qcow2" else node
-
-
-def _json_filename(node: _BlockNode) -> str:
-    return f"json:{json.dumps(node)}"
 
 
 async def _run(

@@ -8,9 +8,8 @@ from pathlib import Path
 
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.disks.overlay import read_header
-from blixard.hypervisor.disks.qemu_img import create_qcow2
+from blixard.hypervisor.disks.qemu_img import create_qcow2_atomically
 from blixard.hypervisor.host.files import (
-    commit_partial,
     file_errors,
     make_directory,
     partial_path,
@@ -25,17 +24,10 @@ async def create_volume(path: Path, size_bytes: int) -> None:
 
     Raises UNAVAILABLE when qemu-img did not finish in time.
     """
-    partial = partial_path(path)
     with file_errors(f"creating the volume {path}"):
         await asyncio.to_thread(make_directory, path.parent)
-        if await asyncio.to_thread(os.path.lexists, path):
-            return
-        try:
-            await create_qcow2(partial, size_bytes)
-            await asyncio.to_thread(commit_partial, path)
-        except BaseException:
-            await asyncio.to_thread(partial.unlink, missing_ok=True)
-            raise
+        if not await asyncio.to_thread(os.path.lexists, path):
+            await create_qcow2_atomically(path, size_bytes)
 
 
 def volume_size(path: Path) -> int | None:

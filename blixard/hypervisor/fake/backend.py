@@ -8,6 +8,7 @@ from pathlib import Path
 
 import msgspec
 
+from blixard.aiokit.tasks import cancel_and_raise
 from blixard.hypervisor.contract.adoption import OrphanPredicate, require_discardable
 from blixard.hypervisor.contract.backend import ACTIVE_STATES, Domain, DomainState, Event
 from blixard.hypervisor.contract.events import EventQueue
@@ -61,11 +62,7 @@ class FakeBackend(
         await self.reader_lock.end_all("the backend was closed")
         for uuid in (*self._consoles, *(uuid for uuid, _ in self._displays)):
             self._end_console(uuid)
-        for task in self._shutdown_tasks:
-            task.cancel()
-        for outcome in await asyncio.gather(*self._shutdown_tasks, return_exceptions=True):
-            if isinstance(outcome, Exception):
-                raise outcome
+        await cancel_and_raise(*self._shutdown_tasks)
         self._events.close()
 
     async def define(self, domain: Domain) -> None:

@@ -31,7 +31,6 @@ from blixard.hypervisor.fake import volumes as fake_volumes
 from blixard.hypervisor.fake.content import DiskContent, LogPosition
 from blixard.hypervisor.fake.domains import FakeDomains
 from blixard.hypervisor.fake.overlay import is_placeholder, placeholder_bytes, write_placeholder
-from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.check import check_path, check_size, check_uuid
 from blixard.hypervisor.host.files import make_directory
@@ -189,11 +188,6 @@ class FakeCheckpoints(FakeDomains):
             if chain_of(checkpoint) != chain
         }
         await self._save_silently(replace(record, checkpoints=kept))
-
-    async def _save_silently(self, record: DomainRecord) -> None:
-        """Save a record without emitting an event, because the observed state is unchanged."""
-        await asyncio.to_thread(self._store.save, record)
-        self._records[record.domain.uuid] = record
 
 
 def _read_boot_state(domain: Domain) -> BootState:

@@ -14,6 +14,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
+from blixard.fileio.descriptors import closing_fd
 from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent
 from blixard.hypervisor.disks import extents
 from blixard.hypervisor.fake.volumes import require_size
@@ -155,12 +156,11 @@ def truncate_torn_record(path: Path | str) -> None:
 
 
 def _append(path: Path | str, record: bytes) -> None:
-    with file_errors(f"writing to {path}"):
-        descriptor = os.open(path, os.O_WRONLY | os.O_APPEND)
-        try:
-            os.write(descriptor, record)  # a single call, so concurrent writes do not interleave
-        finally:
-            os.close(descriptor)
+    with (
+        file_errors(f"writing to {path}"),
+        closing_fd(os.open(path, os.O_WRONLY | os.O_APPEND)) as descriptor,
+    ):
+        os.write(descriptor, record)  # a single call, so concurrent writes do not interleave
 
 
 def _parse_writes(body: bytes) -> list[_Write]:

@@ -136,9 +136,13 @@ class FakeDomains:
                     field="name",
                 )
 
-    async def _save(self, record: DomainRecord) -> None:
+    async def _save_silently(self, record: DomainRecord) -> None:
+        """Save a record without emitting an event, because the observed state is unchanged."""
         await asyncio.to_thread(self._store.save, record)
         self._records[record.domain.uuid] = record
+
+    async def _save(self, record: DomainRecord) -> None:
+        await self._save_silently(record)
         self._events.put(Event(uuid=record.domain.uuid))
 
     def _observation(self, record: DomainRecord) -> Observation:

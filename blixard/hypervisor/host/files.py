@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from blixard.fileio.descriptors import closing_fd
 from blixard.fileio.sync import sync_directory
 from blixard.model.errors import BlixardError, Code
 
@@ -35,11 +36,8 @@ def partial_path(path: Path) -> Path:
 
 def fsync_path(path: Path) -> None:
     """Make a file's content durable."""
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
+    with closing_fd(os.open(path, os.O_RDONLY)) as descriptor:
         os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
 
 
 def commit_partial(path: Path) -> None:

@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any, TypeVar
 
+from blixard.aiokit.blocking import wait_until_done
+
 T = TypeVar("T")
 
 
@@ -49,12 +51,7 @@ async def run_uninterrupted(work: Coroutine[Any, Any, T]) -> T:
     # A TaskGroup would cancel the task. A plain create_task is safe here: every path awaits the
     # task, so no failure is lost.
     task = asyncio.get_running_loop().create_task(work)
-    cancelled: asyncio.CancelledError | None = None
-    while not task.done():
-        try:
-            await asyncio.wait([task])
-        except asyncio.CancelledError as error:
-            cancelled = error
+    cancelled = await wait_until_done(task)
     if cancelled is None:
         return task.result()
     raise cancelled from task.exception()

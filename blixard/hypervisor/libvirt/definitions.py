@@ -12,7 +12,6 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping
 from typing import Any
-from xml.etree.ElementTree import fromstring
 
 import libvirt
 import structlog
@@ -34,6 +33,7 @@ from blixard.hypervisor.libvirt.xml.metadata import (
     parse_mark,
     parse_number,
 )
+from blixard.hypervisor.libvirt.xml.text import from_xml
 from blixard.model.errors import BlixardError, Code
 
 BUSY_SECONDS = 1.0
@@ -82,8 +82,7 @@ def _read_metadata(domain: Any, namespace: str, *, live: bool) -> Mapping[str, s
             if not is_wrong_state(error):  # the domain is off, or has no persistent definition
                 raise
         else:
-            # S314 concerns untrusted XML. This XML comes from libvirtd, which runs as root.
-            return fromstring(text).attrib  # noqa: S314
+            return from_xml(text).attrib
     return None
 
 
@@ -169,16 +168,12 @@ class DefinitionCache:
             return None
         uuid = domain.UUIDString()
         cached = self._cache.get((uuid, live))
-        cached = cached or Definition(
-            uuid=uuid, name="", revision=0, directory="", owner="", nics=()
-        )
+        cached = cached or Definition(uuid=uuid, name="", revision=0, nics=())
         _, max_kib, memory_kib, vcpus, _ = domain.info()
         return replace(
             cached,
             name=domain.name(),
             revision=mark.revision,
-            directory=mark.directory,
-            owner=mark.owner,
             boot_revision=mark.boot_revision,
             platform=mark.platform,
             addresses=mark.addresses,

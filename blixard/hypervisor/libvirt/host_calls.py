@@ -14,6 +14,7 @@ from blixard.hypervisor.host.check import (
     check_dns_names,
 )
 from blixard.hypervisor.libvirt.client import LibvirtClient
+from blixard.hypervisor.libvirt.connection.versions import format_version
 from blixard.hypervisor.libvirt.domain import observe as observing
 from blixard.hypervisor.libvirt.host import host_cpu
 from blixard.hypervisor.libvirt.networks.dhcp import set_dns_names
@@ -41,8 +42,8 @@ class HostCalls:
             cpus=info.cpus,
             memory_mib=info.memory_mib,
             accelerator=self.accelerator,
-            hypervisor=f"QEMU {_format_version(info.hypervisor_version)}",
-            library=f"libvirt {_format_version(info.library_version)}",
+            hypervisor=f"QEMU {format_version(info.hypervisor_version)}",
+            library=f"libvirt {format_version(info.library_version)}",
             offer=offer,
             nat_subnet=subnet,
             mtus=mtus,
@@ -56,8 +57,3 @@ class HostCalls:
         await self.client.connection.call(
             "update the DNS names of the guests on the nat network", update
         )
-
-
-def _format_version(number: int) -> str:
-    """Format a libvirt version, packed as 1,000,000 * major + 1,000 * minor + release."""
-    return f"{number // 1_000_000}.{number // 1_000 % 1_000}.{number % 1_000}"

@@ -9,12 +9,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from typing import Any
-from xml.etree.ElementTree import Element, SubElement, fromstring, tostring
+from xml.etree.ElementTree import Element, SubElement
 
 import libvirt
 
 from blixard.hypervisor.libvirt.connection.errors import is_no_domain
 from blixard.hypervisor.libvirt.definitions import definition_xml
+from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 
 _CONTROLLERS = {"virtio-serial", "usb", "scsi"}
 _CONVENTIONAL_PCI_MODELS = {"e1000", "rtl8139", "vmxnet3"}
@@ -30,27 +31,27 @@ def with_current_addresses(connect: Any, xml: str, source_xml: str = "") -> str:
 
     :param source_xml: the definition to use if the domain does not exist on this host yet.
     """
-    root = _parse_xml(xml)
+    root = from_xml(xml)
     try:
         domain = connect.lookupByUUIDString(root.findtext("uuid", ""))
-        known = [_parse_xml(definition_xml(domain))]
+        known = [from_xml(definition_xml(domain))]
         if domain.isActive():
-            known.insert(0, _parse_xml(definition_xml(domain, live=True)))
+            known.insert(0, from_xml(definition_xml(domain, live=True)))
     except libvirt.libvirtError as error:
         if not is_no_domain(error):
             raise
-        known = [_parse_xml(source_xml)] if source_xml else []
+        known = [from_xml(source_xml)] if source_xml else []
     copied = copy_addresses(root, *known)
     assigned = [assign_root_port(nic, root) for nic in root.findall("devices/interface")]
-    return _to_xml(root) if copied or any(assigned) else xml
+    return to_xml(root) if copied or any(assigned) else xml
 
 
 def persist_addresses(connect: Any, running: Any) -> None:
     """Persist the PCI addresses of hot-plugged devices. Blocks, and may raise libvirtError."""
     flags = libvirt.VIR_DOMAIN_XML_INACTIVE | libvirt.VIR_DOMAIN_XML_SECURE
-    definition = _parse_xml(running.XMLDesc(flags))
-    if copy_addresses(definition, _parse_xml(running.XMLDesc())):
-        connect.defineXMLFlags(_to_xml(definition), libvirt.VIR_DOMAIN_DEFINE_VALIDATE)
+    definition = from_xml(running.XMLDesc(flags))
+    if copy_addresses(definition, from_xml(running.XMLDesc())):
+        connect.defineXMLFlags(to_xml(definition), libvirt.VIR_DOMAIN_DEFINE_VALIDATE)
 
 
 def copy_addresses(definition: Element, *known: Element) -> bool:
@@ -140,12 +141,3 @@ def _add_ports(definition: Element, count: int) -> None:
     for index in range(1, count + 1):
         if index not in existing:
             SubElement(devices, "controller", type="pci", index=str(index), model="pcie-root-port")
-
-
-def _parse_xml(xml: str) -> Element:
-    # S314 concerns untrusted XML. This XML comes from Blixard or from libvirtd, which is root.
-    return fromstring(xml)  # noqa: S314
-
-
-def _to_xml(root: Element) -> str:
-    return tostring(root, encoding="unicode")

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import structlog
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait_all, spawn
 from blixard.model.forward import Forward
 
 CONNECTIONS_MAX = 256
@@ -88,10 +88,7 @@ class PortForwarder:
     async def _close(self, route: Route) -> None:
         port = self._ports.pop(route)
         port.server.close()
-        for connection in port.connections:
-            connection.cancel()
-        if port.connections:
-            await asyncio.wait(port.connections)
+        await cancel_and_wait_all(port.connections)
 
     def _on_connection(
         self, route: Route, reader: asyncio.StreamReader, writer: asyncio.StreamWriter

@@ -18,7 +18,7 @@ import time
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
 from typing import Any, NamedTuple
-from xml.etree.ElementTree import Element, SubElement, fromstring, tostring
+from xml.etree.ElementTree import Element, SubElement
 
 import libvirt
 import libvirt_qemu
@@ -44,13 +44,18 @@ from blixard.hypervisor.libvirt.connection.errors import (
     is_no_metadata,
     is_no_snapshot,
     is_wrong_state,
+    suppress_errors,
 )
 from blixard.hypervisor.libvirt.definitions import query_mark
-from blixard.hypervisor.libvirt.domain.lookup import look_up, read_persistent_definition
+from blixard.hypervisor.libvirt.domain.lookup import (
+    find_managed,
+    read_persistent_definition,
+)
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.guest.agent import REPLY_TIMEOUT_SECONDS
 from blixard.hypervisor.libvirt.xml.disks import target
 from blixard.hypervisor.libvirt.xml.domain import agent_state
+from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.errors import BlixardError, Code
 
 NAMESPACE = "https://blixard.dev/xmlns/copy/1"
@@ -99,13 +104,13 @@ def inspect_source(connect: Any, /, *, clone_source: CloneSource, owner: str) ->
     Raises FAILED_PRECONDITION if the domain or snapshot is missing, or the domain has a managed
     save.
     """
-    domain = _managed_domain(connect, clone_source.uuid, owner)
+    domain = find_managed(connect, clone_source.uuid, owner)
     if domain is None:
         raise cannot_copy_error(clone_source.uuid, "does not exist")
     active = domain.isActive()
     if clone_source.snapshot:
         try:
-            snapshot = _parse_xml(domain.snapshotLookupByName(clone_source.snapshot).getXMLDesc())
+            snapshot = from_xml(domain.snapshotLookupByName(clone_source.snapshot).getXMLDesc())
         except libvirt.libvirtError as error:
             if is_no_snapshot(error):
                 raise missing_snapshot_error(clone_source) from error
@@ -114,7 +119,7 @@ def inspect_source(connect: Any, /, *, clone_source: CloneSource, owner: str) ->
     elif not active and is_saved(domain):
         raise cannot_copy_error(clone_source.uuid, PROBLEM_SAVED)
     else:
-        writable_disks = _writable_disks(_parse_xml(domain.XMLDesc()))
+        writable_disks = _writable_disks(from_xml(domain.XMLDesc()))
     return SourceState(
         root=read_persistent_definition(domain).disk_path,
         domain_id=domain.ID() if active else None,
@@ -125,7 +130,7 @@ def inspect_source(connect: Any, /, *, clone_source: CloneSource, owner: str) ->
 
 def is_active(connect: Any, /, *, uuid: str, owner: str) -> bool:
     """Return whether the domain exists and has a QEMU process."""
-    domain = _managed_domain(connect, uuid, owner)
+    domain = find_managed(connect, uuid, owner)
     return domain is not None and bool(domain.isActive())
 
 
@@ -211,7 +216,7 @@ def backup_xml(files: Mapping[str, str]) -> str:
         disk = SubElement(disks, "disk", name=name, backup="yes", type="file")
         SubElement(disk, "target", file=path)
         SubElement(disk, "driver", type="qcow2")
-    return tostring(root, encoding="unicode")
+    return to_xml(root)
 
 
 def progress(connect: Any, /, *, uuid: str, owner: str, domain_id: int) -> tuple[int, int] | None:
@@ -251,7 +256,7 @@ def domains_needing_cleanup(connect: Any, /, *, owner: str, directory: Path) -> 
     """
     uuids = []
     for domain in connect.listAllDomains():
-        try:
+        with suppress_errors(is_no_domain):
             mark = query_mark(domain)
             if mark is None or mark.owner != owner:
                 continue
@@ -260,9 +265,6 @@ def domains_needing_cleanup(connect: Any, /, *, owner: str, directory: Path) -> 
                 pull_job.scratch_files(directory, uuid)
             ):
                 uuids.append(uuid)
-        except libvirt.libvirtError as error:
-            if not is_no_domain(error):
-                raise
     return uuids
 
 
@@ -272,7 +274,7 @@ def clean_up(connect: Any, /, *, uuid: str, owner: str, abort_job: bool, directo
     With `abort_job`, also stop the job and remove its scratch files. Raises UNAVAILABLE if the job
     does not stop.
     """
-    domain = _managed_domain(connect, uuid, owner)
+    domain = find_managed(connect, uuid, owner)
     if domain is None:
         return True
     frozen = frozen_flag = _read_cleanup_flag(domain)
@@ -305,13 +307,8 @@ def clean_up(connect: Any, /, *, uuid: str, owner: str, abort_job: bool, directo
     return not frozen
 
 
-def _managed_domain(connect: Any, uuid: str, owner: str) -> Any:
-    lookup = look_up(connect, uuid, owner)
-    return None if lookup is None or lookup.mark is None else lookup.domain
-
-
 def _require_running(connect: Any, uuid: str, owner: str, domain_id: int) -> Any:
-    domain = _managed_domain(connect, uuid, owner)
+    domain = find_managed(connect, uuid, owner)
     if domain is None or domain.ID() != domain_id:
         raise BlixardError(
             Code.CONFLICT, f"domain {uuid} stopped while its disks were being copied"
@@ -328,18 +325,10 @@ def _writable_disks(root: Element, path_prefix: str = "") -> dict[str, str]:
     return targets
 
 
-def _parse_xml(xml: str) -> Element:
-    return fromstring(xml)  # noqa: S314 - trusted XML from libvirtd
-
-
 def _read_cleanup_flags(domain: Any) -> dict[str, str] | None:
-    try:
-        text = domain.metadata(_ELEMENT, NAMESPACE, _LIVE)
-    except libvirt.libvirtError as error:
-        if is_no_metadata(error) or is_wrong_state(error):
-            return None
-        raise
-    return _parse_xml(text).attrib
+    with suppress_errors(is_no_metadata, is_wrong_state):
+        return from_xml(domain.metadata(_ELEMENT, NAMESPACE, _LIVE)).attrib
+    return None
 
 
 def _read_cleanup_flag(domain: Any, flag_name: str = "frozen") -> bool | None:
@@ -356,7 +345,7 @@ def _write_cleanup_flags(domain: Any, **changes: bool) -> None:
     flags = (_read_cleanup_flags(domain) or {}) | {
         flag: "yes" if value else "no" for flag, value in changes.items()
     }
-    text = tostring(Element("copy", flags), encoding="unicode")
+    text = to_xml(Element("copy", flags))
     domain.setMetadata(_ELEMENT, text, "blixard-copy", NAMESPACE, _LIVE)
 
 
@@ -408,7 +397,7 @@ def _thaw(domain: Any) -> None:
 
 def _has_blixard_job(domain: Any) -> bool:
     try:
-        job = _parse_xml(domain.backupGetXMLDesc())
+        job = from_xml(domain.backupGetXMLDesc())
     except libvirt.libvirtError as error:
         if error.get_error_code() == libvirt.VIR_ERR_NO_DOMAIN_BACKUP:
             return False

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import fcntl
-import json
 import os
 import shutil
 import socket
@@ -22,13 +21,20 @@ from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.tasks import cancel_and_wait
+from blixard.fileio.descriptors import closing_fd
 from blixard.fileio.qcow2 import Qcow2Header
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.contract.checkpoints import DiskWriter
 from blixard.hypervisor.disks import bitmap_files, volume_files
 from blixard.hypervisor.disks.checkpoint_names import check_range
 from blixard.hypervisor.disks.overlay import ensure_overlay, grow_overlay, read_header
-from blixard.hypervisor.disks.qemu_img import METADATA_BYTES, exit_error, lend_to_sandbox
+from blixard.hypervisor.disks.qemu_img import (
+    METADATA_BYTES,
+    block_node,
+    exit_error,
+    json_filename,
+    lend_to_sandbox,
+)
 from blixard.hypervisor.host.files import (
     file_errors,
     fsync_path,
@@ -156,16 +162,15 @@ async def _require_header(path: Path) -> Qcow2Header:
 def _listen_and_connect(count: int) -> tuple[socket.socket, list[socket.socket]]:
     """Return a listening socket and `count` connections that wait in its backlog."""
     listener = socket.socket(socket.AF_UNIX)
-    with tempfile.TemporaryDirectory(prefix="blixard-nbd-") as directory:
+    with (
+        tempfile.TemporaryDirectory(prefix="blixard-nbd-") as directory,
         # Bind through a descriptor, because socket paths have a low length limit and TMPDIR may be
         # long.
-        fd = os.open(directory, os.O_RDONLY | os.O_CLOEXEC)
-        try:
-            listener.bind(f"/proc/self/fd/{fd}/door")
-            listener.listen(count)
-            return listener, [connect_unix(Path(directory, "door")) for _ in range(count)]
-        finally:
-            os.close(fd)
+        closing_fd(os.open(directory, os.O_RDONLY | os.O_CLOEXEC)) as fd,
+    ):
+        listener.bind(f"/proc/self/fd/{fd}/door")
+        listener.listen(count)
+        return listener, [connect_unix(Path(directory, "door")) for _ in range(count)]
 
 
 def _duplicate_fd(stack: AsyncExitStack, fd: int) -> int:
@@ -181,22 +186,14 @@ def _duplicate_fd(stack: AsyncExitStack, fd: int) -> int:
 def _open_base(stack: AsyncExitStack, header: Qcow2Header) -> list[int]:
     if not header.backing_path:
         return []
-    fd = os.open(header.backing_path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
-    try:
+    with closing_fd(os.open(header.backing_path, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)) as fd:
         return [_duplicate_fd(stack, fd)]
-    finally:
-        os.close(fd)
 
 
 def _json_filename(fd: int, base: Sequence[int], base_format: str) -> str:
     """Return a QEMU file name that opens these descriptors and ignores paths in their headers."""
-
-    def node(fd: int, format_: str, backing: object) -> dict[str, object]:
-        file = {"driver": format_, "file": {"driver": "file", "filename": fd_path(fd)}}
-        return {**file, "backing": backing} if format_ == "qcow2" else {**file}
-
-    backing_node = node(base[0], base_format, None) if base else None
-    return f"json:{json.dumps(node(fd, 'qcow2', backing_node))}"
+    backing = block_node(base[0], base_format) if base else None
+    return json_filename(block_node(fd, "qcow2", backing))
 
 
 def _start(

@@ -13,6 +13,7 @@ from collections import deque
 from pathlib import Path
 
 from blixard.aiokit.blocking import in_thread
+from blixard.fileio.descriptors import closing_fd
 from blixard.hypervisor.disks.qemu_img import create_qcow2_in
 from blixard.hypervisor.host.files import PRIVATE_MODE, translate_os_error
 from blixard.hypervisor.libvirt.checkpoints.bitmaps import DomainDisks, power_changed_error
@@ -73,12 +74,10 @@ async def _create_file(path: Path, size_bytes: int) -> None:
     """
     flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
     fd = await in_thread(lambda: os.open(path, flags, PRIVATE_MODE), undo=os.close)
-    try:
+    with closing_fd(fd):
         await create_qcow2_in(fd, path, size_bytes)
         directory_stat = await asyncio.to_thread(path.parent.stat)
         os.fchown(fd, directory_stat.st_uid, directory_stat.st_gid)
-    finally:
-        os.close(fd)
 
 
 def _spare_bytes(directory: Path) -> int:

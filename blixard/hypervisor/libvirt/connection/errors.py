@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import os
+from collections.abc import Callable
 
 import libvirt
 
@@ -88,6 +89,21 @@ def is_no_snapshot(error: libvirt.libvirtError) -> bool:
 def is_wrong_state(error: libvirt.libvirtError) -> bool:
     """Return whether the domain's state, such as off or already active, forbids the call."""
     return bool(error.get_error_code() == libvirt.VIR_ERR_OPERATION_INVALID)
+
+
+class suppress_errors:  # noqa: N801 - used like contextlib.suppress
+    """Suppresses the libvirt errors that match a predicate, such as `is_no_domain`."""
+
+    def __init__(self, *predicates: Callable[[libvirt.libvirtError], bool]) -> None:
+        self._predicates = predicates
+
+    def __enter__(self) -> None:
+        """Do nothing."""
+
+    def __exit__(self, _kind: object, error: BaseException | None, _trace: object) -> bool:
+        return isinstance(error, libvirt.libvirtError) and any(
+            matches(error) for matches in self._predicates
+        )
 
 
 def translate(error: libvirt.libvirtError, operation: str) -> BlixardError:

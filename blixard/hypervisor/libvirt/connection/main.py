@@ -235,10 +235,10 @@ def _open_connection(
                 # persistent definition but not the running guest.
                 (libvirt.VIR_DOMAIN_EVENT_ID_LIFECYCLE, _on_lifecycle_event, (on_change, on_run)),
                 (libvirt.VIR_DOMAIN_EVENT_ID_METADATA_CHANGE, _on_domain_event, on_change),
-                # A guest agent event has two extra arguments, a state and a reason, which
-                # `_on_domain_event` ignores.
+                # Guest agent and balloon events have extra arguments, such as a state or a size,
+                # which `_on_domain_event` ignores. QEMU sends at most one balloon event a second.
                 (libvirt.VIR_DOMAIN_EVENT_ID_AGENT_LIFECYCLE, _on_domain_event, on_agent),
-                (libvirt.VIR_DOMAIN_EVENT_ID_BALLOON_CHANGE, _on_balloon_change, on_change),
+                (libvirt.VIR_DOMAIN_EVENT_ID_BALLOON_CHANGE, _on_domain_event, on_change),
             )
         )
     except libvirt.libvirtError:
@@ -279,17 +279,6 @@ def _on_lifecycle_event(
     restored = event == libvirt.VIR_DOMAIN_EVENT_STARTED and detail in _RESTORED_EVENTS
     if restored or event == libvirt.VIR_DOMAIN_EVENT_RESUMED:
         _call_on_loop(loop, on_run, domain.UUIDString(), restored)
-
-
-def _on_balloon_change(
-    connect: object,
-    domain: Any,
-    actual_kib: int,
-    opaque: tuple[asyncio.AbstractEventLoop, Callable[[str], None]],
-) -> None:
-    """Forward a balloon size change, which QEMU reports at most once a second."""
-    loop, on_change = opaque
-    _call_on_loop(loop, on_change, domain.UUIDString())
 
 
 def _call_on_loop(

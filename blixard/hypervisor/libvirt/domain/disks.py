@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from pathlib import Path
 from typing import Any
-from xml.etree.ElementTree import Element, fromstring, tostring
+from xml.etree.ElementTree import Element
 
 import libvirt
 
@@ -18,6 +18,7 @@ from blixard.hypervisor.disks.volume_files import require_size
 from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS
 from blixard.hypervisor.libvirt.xml import disks as disks_xml
 from blixard.hypervisor.libvirt.xml.domain import CacheMode
+from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.errors import BlixardError, Code
 from blixard.model.hardware import DiskBus
 
@@ -56,7 +57,7 @@ def update_disks(running: Any, domain: Domain, cache: CacheMode) -> None:
 
 def check_volumes(domain: Any) -> None:
     """Raise FAILED_PRECONDITION, naming the file, for a volume that would make a start fail."""
-    root = _parse_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
+    root = from_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
     for path, disk in disks_xml.volumes(root):
         try:
             require_size(Path(path))
@@ -68,7 +69,7 @@ def check_volumes(domain: Any) -> None:
 
 def has_volumes(domain: Any) -> bool:
     """Return whether the persistent definition has volumes."""
-    root = _parse_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
+    root = from_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
     return any(True for _ in disks_xml.volumes(root))
 
 
@@ -90,7 +91,7 @@ def _detach(running: Any, to_detach: dict[str, Element]) -> list[str]:
         if time.monotonic() > deadline:
             break
         try:
-            running.detachDeviceFlags(_to_xml(to_detach[path]), _LIVE)
+            running.detachDeviceFlags(to_xml(to_detach[path]), _LIVE)
         except libvirt.libvirtError:
             # The detach is already pending or complete. The live XML below shows which.
             if not running.isActive():
@@ -114,7 +115,7 @@ def _attach(running: Any, disk: Disk, cache: CacheMode) -> None:
     element = disks_xml.disk_element(disk, disks_xml.free_target(root), cache.value, bus)
     disks_xml.copy_queues(root, element)
     try:
-        running.attachDeviceFlags(_to_xml(element), _LIVE)
+        running.attachDeviceFlags(to_xml(element), _LIVE)
     except libvirt.libvirtError as error:
         # Every translation of libvirt's "no free slot" error contains "PCI".
         if "PCI" not in str(error):
@@ -137,7 +138,7 @@ def _change_disc(running: Any, cdrom: Cdrom | None, drive: str = disks_xml.CDROM
             "the running guest has no CD-ROM drive: restart the guest to add a drive",
         )
     try:
-        running.updateDeviceFlags(_to_xml(disks_xml.cdrom_element(cdrom, drive)), _LIVE)
+        running.updateDeviceFlags(to_xml(disks_xml.cdrom_element(cdrom, drive)), _LIVE)
     except libvirt.libvirtError as error:
         # A guest locks the tray while the disc is mounted. QEMU has no error code for this.
         if "tray" not in str(error):
@@ -147,13 +148,4 @@ def _change_disc(running: Any, cdrom: Cdrom | None, drive: str = disks_xml.CDROM
 
 
 def _live_xml(domain: Any) -> Element:
-    return _parse_xml(domain.XMLDesc())
-
-
-def _parse_xml(xml: str) -> Element:
-    # S314 concerns untrusted XML. This XML comes from libvirtd, which runs as root.
-    return fromstring(xml)  # noqa: S314
-
-
-def _to_xml(element: Element) -> str:
-    return tostring(element, encoding="unicode")
+    return from_xml(domain.XMLDesc())

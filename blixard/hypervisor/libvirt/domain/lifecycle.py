@@ -17,12 +17,14 @@ from blixard.hypervisor.libvirt.connection.errors import (
     is_no_domain,
     is_no_snapshot,
     is_wrong_state,
+    suppress_errors,
 )
 from blixard.hypervisor.libvirt.definitions import is_qemu_busy
 from blixard.hypervisor.libvirt.domain.disks import check_volumes, has_volumes, resize_live
 from blixard.hypervisor.libvirt.domain.firmware import translate_firmware_errors
 from blixard.hypervisor.libvirt.domain.lookup import (
     check_directory,
+    find_managed,
     look_up,
     read_persistent_definition,
     require_managed,
@@ -175,13 +177,13 @@ def grow_disk(connect: Any, /, *, uuid: str, owner: str, size_bytes: int) -> str
 
 def grow_volume(connect: Any, /, *, uuid: str, owner: str, path: str, size_bytes: int) -> bool:
     """Grow a volume through the running guest. Return False if the guest is not using it."""
-    existing = look_up(connect, uuid, owner)
-    if existing is None or existing.mark is None:
+    domain = find_managed(connect, uuid, owner)
+    if domain is None:
         return False
     try:
-        return resize_live(existing.domain, path, size_bytes)
+        return resize_live(domain, path, size_bytes)
     except libvirt.libvirtError as error:
-        if is_wrong_state(error) and not existing.domain.isActive():
+        if is_wrong_state(error) and not domain.isActive():
             return False
         raise
 
@@ -216,14 +218,11 @@ def undefine(
             f"domain {uuid} is not managed by this node, so it was left unchanged",
             field="uuid",
         )
-    try:
+    with suppress_errors(is_no_domain):
         if domain.isActive():
             _call_idempotently(domain.destroy, lambda: not domain.isActive())
         delete_volume_snapshots(domain)
         domain.undefineFlags(UNDEFINE_ALL)
-    except libvirt.libvirtError as error:
-        if not is_no_domain(error):
-            raise
     update_reservations(connect, network, owner, {}, () if mark is None else mark.addresses.keys())
 
 
@@ -237,11 +236,8 @@ def delete_volume_snapshots(domain: Any) -> None:
     if not has_volumes(domain):
         return
     for snapshot in domain.listAllSnapshots():
-        try:
+        with suppress_errors(is_no_snapshot):
             snapshot.delete()
-        except libvirt.libvirtError as error:
-            if not is_no_snapshot(error):
-                raise
 
 
 def open_console(connect: Any, stream: Any, /, *, uuid: str, owner: str, force: bool) -> None:

@@ -15,7 +15,7 @@ import libvirt
 
 from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.libvirt import definitions
-from blixard.hypervisor.libvirt.connection.errors import is_no_domain
+from blixard.hypervisor.libvirt.connection.errors import is_no_domain, suppress_errors
 from blixard.hypervisor.libvirt.definitions import definition_xml, query_mark
 from blixard.hypervisor.libvirt.xml.domain import Definition, read_definition, unmarked_disk
 from blixard.hypervisor.libvirt.xml.metadata import DomainMark
@@ -38,12 +38,9 @@ class FoundDomain(NamedTuple):
 
 
 def _find(lookup: Any, key: str) -> Any:
-    try:
+    with suppress_errors(is_no_domain):
         return lookup(key)
-    except libvirt.libvirtError as error:
-        if is_no_domain(error):
-            return None
-        raise
+    return None
 
 
 def look_up(connect: Any, uuid: str, owner: str) -> FoundDomain | None:
@@ -51,13 +48,10 @@ def look_up(connect: Any, uuid: str, owner: str) -> FoundDomain | None:
     domain = _find(connect.lookupByUUIDString, uuid)
     if domain is None:
         return None
-    try:
+    with suppress_errors(is_no_domain):
         mark = query_mark(domain)
-    except libvirt.libvirtError as error:
-        if is_no_domain(error):
-            return None
-        raise
-    return FoundDomain(domain, mark if mark is not None and mark.owner == owner else None)
+        return FoundDomain(domain, mark if mark is not None and mark.owner == owner else None)
+    return None
 
 
 def list_uuids(connect: Any, /) -> tuple[str, ...]:
@@ -65,10 +59,15 @@ def list_uuids(connect: Any, /) -> tuple[str, ...]:
     return tuple(sorted(domain.UUIDString() for domain in connect.listAllDomains()))
 
 
+def find_managed(connect: Any, uuid: str, owner: str) -> Any:
+    """Return the virDomain with this uuid; None if it does not exist or is not managed."""
+    existing = look_up(connect, uuid, owner)
+    return None if existing is None or existing.mark is None else existing.domain
+
+
 def is_managed(connect: Any, /, *, uuid: str, owner: str) -> bool:
     """Return whether a managed domain has this uuid."""
-    existing = look_up(connect, uuid, owner)
-    return existing is not None and existing.mark is not None
+    return find_managed(connect, uuid, owner) is not None
 
 
 def is_qemu_busy(connect: Any, /, *, uuid: str, owner: str) -> bool:
@@ -79,10 +78,10 @@ def is_qemu_busy(connect: Any, /, *, uuid: str, owner: str) -> bool:
 
 def require_managed(connect: Any, uuid: str, owner: str) -> Any:
     """Return the virDomain with this uuid. Raises NOT_FOUND unless it is managed."""
-    existing = look_up(connect, uuid, owner)
-    if existing is None or existing.mark is None:
+    domain = find_managed(connect, uuid, owner)
+    if domain is None:
         raise _not_found_error(uuid)
-    return existing.domain
+    return domain
 
 
 def read_persistent_definition(domain: Any) -> Definition:

@@ -10,7 +10,7 @@ from blixard.hypervisor.disks.copy import PROBLEM_RUNNING, PROBLEM_SAVED, cannot
 from blixard.hypervisor.libvirt.connection.errors import is_wrong_state
 from blixard.hypervisor.libvirt.domain.lookup import (
     check_name_free,
-    look_up,
+    find_managed,
     read_persistent_definition,
     require_managed,
 )
@@ -39,11 +39,11 @@ def disk_to_copy(connect: Any, /, *, uuid: str, owner: str) -> str:
 
     Raises FAILED_PRECONDITION if the domain is missing, is active or has a managed save.
     """
-    existing = look_up(connect, uuid, owner)
-    if existing is None or existing.mark is None:
+    domain = find_managed(connect, uuid, owner)
+    if domain is None:
         raise cannot_copy_error(uuid, "does not exist")
-    if existing.domain.isActive():
+    if domain.isActive():
         raise cannot_copy_error(uuid, PROBLEM_RUNNING)
-    if is_saved(existing.domain):
+    if is_saved(domain):
         raise cannot_copy_error(uuid, PROBLEM_SAVED)
-    return read_persistent_definition(existing.domain).disk_path
+    return read_persistent_definition(domain).disk_path

@@ -12,6 +12,7 @@ from typing import Any
 
 import libvirt
 
+from blixard.fileio.descriptors import closing_fd
 from blixard.hypervisor.libvirt.xml.domain import parse_xml
 
 _FIRMWARE_END_ADDRESS = 1 << 32
@@ -38,9 +39,6 @@ def write_variables(domain: Any) -> None:
         )
     if Path(variables).read_bytes() != content:
         # Write in place: QEMU has the file open, and continues with the same content.
-        fd = os.open(variables, os.O_WRONLY | os.O_CLOEXEC)
-        try:
+        with closing_fd(os.open(variables, os.O_WRONLY | os.O_CLOEXEC)) as fd:
             os.pwrite(fd, content, 0)
             os.fsync(fd)
-        finally:
-            os.close(fd)

@@ -11,9 +11,13 @@ import structlog
 
 from blixard.hypervisor.contract.backend import ACTIVE_STATES, DomainState, Observation
 from blixard.hypervisor.disks.overlay import read_header
-from blixard.hypervisor.libvirt.connection.errors import is_connection_lost, is_no_domain
+from blixard.hypervisor.libvirt.connection.errors import (
+    is_connection_lost,
+    is_no_domain,
+    suppress_errors,
+)
 from blixard.hypervisor.libvirt.definitions import DefinitionCache, definition_xml, is_qemu_busy
-from blixard.hypervisor.libvirt.domain.lookup import look_up, require_managed
+from blixard.hypervisor.libvirt.domain.lookup import find_managed, require_managed
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.domain.process import is_stopped_by_signal
 from blixard.hypervisor.libvirt.domain.states import (
@@ -66,15 +70,12 @@ def observe(
     Never waits for the guest. Details that cannot be read are omitted, and the state is still
     returned.
     """
-    existing = look_up(connect, uuid, owner)
-    if existing is None or existing.mark is None:
+    domain = find_managed(connect, uuid, owner)
+    if domain is None:
         return None
-    try:
-        return _observe(existing.domain, definitions)
-    except libvirt.libvirtError as error:
-        if is_no_domain(error):
-            return None
-        raise
+    with suppress_errors(is_no_domain):
+        return _observe(domain, definitions)
+    return None
 
 
 def is_agent_connected(connect: Any, /, *, uuid: str, owner: str) -> bool:
@@ -104,7 +105,7 @@ def _observe(domain: Any, definitions: DefinitionCache) -> Observation | None:
             domain, "snapshots", lambda: _has_snapshots_or_checkpoints(domain), True
         )
     )
-    pid = qemu_pid(definition) if active else None
+    pid = qemu_pid_by_name(definition.name, definition.uuid) if active else None
     is_sigstopped = pid is not None and is_stopped_by_signal(pid)
     if state is DomainState.RUNNING and is_sigstopped:
         state, reason = DomainState.PAUSED, "its process is stopped (SIGSTOP)"
@@ -196,11 +197,6 @@ def _query_optional(domain: Any, description: str, query: Callable[[], T], defau
             error,
         )
         return default
-
-
-def qemu_pid(definition: Definition) -> int | None:
-    """Return the pid of the domain's QEMU process; None if it cannot be verified."""
-    return qemu_pid_by_name(definition.name, definition.uuid)
 
 
 def qemu_pid_by_name(name: str, uuid: str) -> int | None:

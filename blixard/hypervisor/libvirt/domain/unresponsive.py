@@ -10,8 +10,12 @@ from typing import Any
 
 import libvirt
 
-from blixard.hypervisor.libvirt.connection.errors import is_no_domain, is_wrong_state
-from blixard.hypervisor.libvirt.domain.lookup import look_up
+from blixard.hypervisor.libvirt.connection.errors import (
+    is_no_domain,
+    is_wrong_state,
+    suppress_errors,
+)
+from blixard.hypervisor.libvirt.domain.lookup import find_managed
 from blixard.hypervisor.libvirt.domain.observe import qemu_pid_by_name
 from blixard.hypervisor.libvirt.domain.process import is_stopped_by_signal
 
@@ -44,16 +48,14 @@ def check(connect: Any, /, *, uuid: str, owner: str) -> str:
 
     Returns '' if QEMU responds, or if the domain is off, missing or not managed.
     """
-    existing = look_up(connect, uuid, owner)
-    return "" if existing is None or existing.mark is None else unresponsive_reason(existing.domain)
+    domain = find_managed(connect, uuid, owner)
+    return "" if domain is None else unresponsive_reason(domain)
 
 
 def _busy_seconds(domain: Any) -> float:
     """Return how long libvirt has been unable to take a command for the domain; 0 if it can."""
-    try:
+    with suppress_errors(is_wrong_state, is_no_domain):
         control, _, milliseconds = domain.controlInfo()
-    except libvirt.libvirtError as error:
-        if is_wrong_state(error) or is_no_domain(error):
-            return 0.0
-        raise
-    return 0.0 if control == libvirt.VIR_DOMAIN_CONTROL_OK else float(milliseconds) / 1000
+        if control != libvirt.VIR_DOMAIN_CONTROL_OK:
+            return float(milliseconds) / 1000
+    return 0.0

@@ -13,7 +13,8 @@ from typing import NamedTuple
 
 import structlog
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_all, spawn
+from blixard.aiokit.wakeup import wait_for_event
 from blixard.model.errors import BlixardError
 
 POLL_SECONDS_MIN = 1.0
@@ -93,9 +94,7 @@ class AgentWatch:
         """Stop all watchers."""
         tasks = [watcher.task for watcher in self._watchers.values() if watcher.task is not None]
         self._watchers.clear()
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(*tasks)
 
     async def _watch(self, uuid: str, watcher: _Watcher) -> None:
         loop = asyncio.get_running_loop()
@@ -118,7 +117,7 @@ class AgentWatch:
             )
             await asyncio.sleep(min_interval)
             wait_started_at = loop.time()
-            await _wait_for_wakeup(watcher.wakeup, poll_seconds)
+            await wait_for_event(watcher.wakeup, poll_seconds)
             if loop.time() - wait_started_at >= REFRESH_SECONDS:
                 min_interval = POLL_SECONDS_MIN
 
@@ -137,15 +136,6 @@ class AgentWatch:
             # The agent is hung, paused or misbehaving. Keep its last reported addresses.
             _log.info("the guest agent of %s did not report its IP addresses: %s", uuid, error)
             return AgentState(True, before.addresses)
-
-
-async def _wait_for_wakeup(wakeup: asyncio.Event, timeout_seconds: float | None) -> None:
-    """Wait until `wakeup` is set, for at most `timeout_seconds` seconds."""
-    try:
-        async with asyncio.timeout(timeout_seconds):
-            await wakeup.wait()
-    except TimeoutError:
-        return
 
 
 def _log_unexpected_error(error: BaseException) -> None:

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable
 
 import structlog
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_all, spawn
 from blixard.hypervisor.qga.session import AgentRefusedError
 from blixard.model.errors import BlixardError, Code
 
@@ -70,10 +70,7 @@ class GuestClockSync:
 
     async def close(self) -> None:
         """Cancel all pending corrections."""
-        tasks = list(self._tasks.values())
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(*self._tasks.values())
 
     async def _sync_with_retries(self, uuid: str) -> None:
         try:

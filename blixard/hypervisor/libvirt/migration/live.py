@@ -24,10 +24,11 @@ from blixard.hypervisor.libvirt.connection.errors import (
     RETRY_AFTER_SECONDS,
     is_no_domain,
     is_wrong_state,
+    suppress_errors,
 )
 from blixard.hypervisor.libvirt.definitions import definition_xml, is_qemu_busy
 from blixard.hypervisor.libvirt.domain.lifecycle import UNDEFINE_KEEP_FILES
-from blixard.hypervisor.libvirt.domain.lookup import look_up, require_managed
+from blixard.hypervisor.libvirt.domain.lookup import find_managed, look_up, require_managed
 from blixard.hypervisor.libvirt.domain.nvram import write_variables
 from blixard.hypervisor.libvirt.domain.states import INCOMING_PAUSE_REASONS, domain_state
 from blixard.hypervisor.libvirt.domain.unresponsive import unresponsive_reason
@@ -156,10 +157,9 @@ def reclaim_guest(connect: Any, /, *, uuid: str, owner: str) -> bool | None:
     libvirt normally resumes the guest after a failed migration. If libvirtd itself exited, the
     guest stays paused as if it were still migrating, and is resumed here.
     """
-    existing = look_up(connect, uuid, owner)
-    if existing is None or existing.mark is None:
+    domain = find_managed(connect, uuid, owner)
+    if domain is None:
         return False
-    domain = existing.domain
     try:
         if hang_reason := unresponsive_reason(domain):
             # libvirt removes a guest from the source only after the guest has paused and the target
@@ -193,16 +193,16 @@ def has_arrived(connect: Any, /, *, uuid: str, owner: str, persist: bool) -> boo
     complete. With `persist`, also save everything that the guest needs to boot here if its process
     exits.
     """
-    existing = look_up(connect, uuid, owner)
-    if existing is None or existing.mark is None:
+    domain = find_managed(connect, uuid, owner)
+    if domain is None:
         return False
-    state, reason = existing.domain.state()
+    state, reason = domain.state()
     incoming = state == libvirt.VIR_DOMAIN_PAUSED and reason in INCOMING_PAUSE_REASONS
     running = domain_state(state, reason)[0] is DomainState.RUNNING
-    if incoming or running or not existing.domain.isPersistent():
+    if incoming or running or not domain.isPersistent():
         return False
     if persist and state == libvirt.VIR_DOMAIN_PAUSED:
-        write_variables(existing.domain)
+        write_variables(domain)
     return True
 
 
@@ -253,9 +253,6 @@ def _is_in_switchover(domain: Any) -> bool:
 
 def _query_if_present(query: Callable[[], T]) -> T | None:
     """Return the result of `query`; None if the guest has just left or has no job."""
-    try:
+    with suppress_errors(is_no_domain, is_wrong_state):
         return query()
-    except libvirt.libvirtError as error:
-        if not (is_no_domain(error) or is_wrong_state(error)):
-            raise
-        return None
+    return None

@@ -13,7 +13,7 @@ from typing import TypeVar
 
 import structlog
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.hypervisor.contract.migration import MigrationLimits, MigrationProgress, MigrationStage
 from blixard.hypervisor.disks import offline_stream
 from blixard.hypervisor.host.files import translate_os_error
@@ -130,8 +130,7 @@ class OfflineReceiver:
 
     async def close(self) -> None:
         """Stop receiving and wait for the task to end."""
-        self.end()
-        await asyncio.wait({self._task})
+        await cancel_and_wait(self._task)
 
     async def _run(self) -> None:
         loop = asyncio.get_running_loop()
@@ -178,12 +177,8 @@ async def run_socket_work(work: Callable[[], T], sock: socket.socket) -> T:
     except asyncio.CancelledError:
         with suppress(OSError):
             sock.shutdown(socket.SHUT_RDWR)
-        await run_uninterrupted(_wait_done(future))
+        await run_uninterrupted(asyncio.wait({future}))
         raise
-
-
-async def _wait_done(future: asyncio.Future[T]) -> None:
-    await asyncio.wait({future})
 
 
 async def connect_to_target(path: str) -> socket.socket:

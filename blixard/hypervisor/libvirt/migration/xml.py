@@ -9,13 +9,14 @@ from __future__ import annotations
 
 from functools import partial
 from pathlib import PurePosixPath
-from xml.etree.ElementTree import Element, fromstring, tostring
+from xml.etree.ElementTree import Element
 
 from blixard.hypervisor.contract.migration import TargetLayout
 from blixard.hypervisor.libvirt.xml.disks import CDROM, DRIVERS, is_volume, target, volume_name
 from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, CacheMode
 from blixard.hypervisor.libvirt.xml.metadata import NAMESPACE
 from blixard.hypervisor.libvirt.xml.nics import USER, interfaces, read_nic
+from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.errors import BlixardError, Code
 
 _MARK = f"metadata/{{{NAMESPACE}}}domain"
@@ -28,9 +29,9 @@ def relocate_domain(xml: str, layout: TargetLayout) -> str:
     The name is unchanged, because libvirt renames a migrating guest itself. Raises
     FAILED_PRECONDITION, naming the resource, if the target has no equivalent.
     """
-    root = fromstring(xml)  # noqa: S314 - trusted XML from libvirtd, which runs as root
+    root = from_xml(xml)
     _relocate(root, layout)
-    return tostring(root, encoding="unicode")
+    return to_xml(root)
 
 
 def relocate_snapshot(xml: str, layout: TargetLayout) -> str:
@@ -38,14 +39,14 @@ def relocate_snapshot(xml: str, layout: TargetLayout) -> str:
 
     Devices that the domain no longer has keep their old values. A revert then reports them missing.
     """
-    root = fromstring(xml)  # noqa: S314 - as above
+    root = from_xml(xml)
     for domain in (domain for tag in ("domain", "inactiveDomain") for domain in root.iterfind(tag)):
         name = domain.find("name")
         assert name is not None, "every domain has a name element"
         name.text = layout.name
         _remove_implicit_watchdog(domain)
         _relocate(domain, layout, strict=False)
-    return tostring(root, encoding="unicode")
+    return to_xml(root)
 
 
 def _remove_implicit_watchdog(domain: Element) -> None:
@@ -100,7 +101,7 @@ _HOST_DEVICES = {
 
 def host_dependency(xml: str) -> str:
     """Return why a running guest is tied to this host; '' if it can be migrated."""
-    root = fromstring(xml)  # noqa: S314 - as above
+    root = from_xml(xml)
     for device in root.iterfind("devices/*"):
         if device.tag in _HOST_DEVICES:
             return f"it has {_HOST_DEVICES[device.tag]}"

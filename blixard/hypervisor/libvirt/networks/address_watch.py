@@ -13,6 +13,7 @@ from pathlib import Path
 import structlog
 
 from blixard.aiokit.filewatch import FileWatch
+from blixard.aiokit.tasks import cancel_and_raise
 from blixard.hypervisor.networks.neighbours import NeighbourWatch
 from blixard.model.errors import BlixardError, Code
 
@@ -59,12 +60,8 @@ class AddressWatch:
         """Stop watching. Idempotent. Raises the error, if any, that ended the lease watcher."""
         self._neighbours.close()
         task, self._task = self._task, None
-        if task is None:
-            return
-        task.cancel()
-        (outcome,) = await asyncio.gather(task, return_exceptions=True)
-        if isinstance(outcome, Exception):
-            raise outcome
+        if task is not None:
+            await cancel_and_raise(task)
 
     def watch_leases(self) -> None:
         """Start the lease watcher unless it is running.

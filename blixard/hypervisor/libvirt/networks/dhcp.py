@@ -24,7 +24,12 @@ import libvirt
 import structlog
 
 from blixard.hypervisor.host.files import file_errors, partial_path
-from blixard.hypervisor.libvirt.connection.errors import is_no_domain, is_no_network, is_wrong_state
+from blixard.hypervisor.libvirt.connection.errors import (
+    is_no_domain,
+    is_no_network,
+    is_wrong_state,
+    suppress_errors,
+)
 from blixard.hypervisor.libvirt.definitions import query_mark
 from blixard.hypervisor.libvirt.xml.network import (
     host_xml,
@@ -64,14 +69,10 @@ def create_hosts_file(connect: Any, name: str, owner: str) -> Path:
 def _all_reservations(connect: Any, owner: str) -> dict[str, str]:
     reservations: dict[str, str] = {}
     for domain in connect.listAllDomains():
-        try:
+        with suppress_errors(is_no_domain):
             mark = query_mark(domain)
-        except libvirt.libvirtError as error:
-            if is_no_domain(error):
-                continue
-            raise
-        if mark is not None and mark.owner == owner:
-            reservations |= mark.addresses
+            if mark is not None and mark.owner == owner:
+                reservations |= mark.addresses
     return reservations
 
 
@@ -88,15 +89,12 @@ def update_reservations(
     """
     if not (reservations or released_macs):
         return
-    try:
+    with suppress_errors(is_no_network, is_wrong_state):  # the network just stopped
         if name in connect.listNetworks():
             with _lock:
                 _update_reservations(
                     connect, connect.networkLookupByName(name), owner, reservations, released_macs
                 )
-    except libvirt.libvirtError as error:
-        if not (is_no_network(error) or is_wrong_state(error)):  # the network just stopped
-            raise
 
 
 def _update_reservations(

@@ -14,7 +14,11 @@ from typing import Any
 
 import libvirt
 
-from blixard.hypervisor.libvirt.connection.errors import is_no_network, is_wrong_state
+from blixard.hypervisor.libvirt.connection.errors import (
+    is_no_network,
+    is_wrong_state,
+    suppress_errors,
+)
 from blixard.hypervisor.libvirt.networks.dhcp import create_hosts_file, update_reservations
 from blixard.hypervisor.libvirt.xml.network import nat_xml, read_network
 from blixard.hypervisor.libvirt.xml.nics import BRIDGE, NETWORK, NicDefinition
@@ -50,12 +54,9 @@ def list_leases(connect: Any, /, *, name: str) -> dict[str, tuple[str, ...]]:
     if network is None:
         return {}
     leases: dict[str, set[str]] = {}
-    try:
+    with suppress_errors(is_wrong_state, is_no_network):
         for lease in network.DHCPLeases():
             leases.setdefault(lease["mac"], set()).add(lease["ipaddr"])
-    except libvirt.libvirtError as error:
-        if not (is_wrong_state(error) or is_no_network(error)):
-            raise
     return {mac: tuple(sorted(addresses)) for mac, addresses in leases.items()}
 
 
@@ -155,9 +156,6 @@ def _nat_error(problem: str) -> BlixardError:
 
 
 def _find(connect: Any, name: str) -> Any:
-    try:
+    with suppress_errors(is_no_network):
         return connect.networkLookupByName(name)
-    except libvirt.libvirtError as error:
-        if is_no_network(error):
-            return None
-        raise
+    return None

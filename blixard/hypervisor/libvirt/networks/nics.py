@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple
-from xml.etree.ElementTree import Element, SubElement, fromstring, tostring
+from xml.etree.ElementTree import Element, SubElement
 
 import libvirt
 import structlog
@@ -31,6 +31,7 @@ from blixard.hypervisor.libvirt.xml.nics import (
     read_nic,
     resolve_nic,
 )
+from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.hypervisor.networks.neighbours import read_neighbours
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
@@ -172,7 +173,7 @@ def _neighbours() -> dict[str, tuple[str, ...]]:
 
 
 def _interfaces(running: Any) -> dict[str, Element]:
-    return interfaces(fromstring(running.XMLDesc()))  # noqa: S314 - trusted XML from libvirtd
+    return interfaces(from_xml(running.XMLDesc()))
 
 
 def _needs_replacement(element: Element, new: NicDefinition) -> bool:
@@ -185,9 +186,9 @@ def _needs_replacement(element: Element, new: NicDefinition) -> bool:
 
 def _attach(running: Any, new: NicDefinition, model: NicModel, *, boot_rom: bool) -> None:
     element = interface_element(new, model, boot_rom=boot_rom)
-    assign_root_port(element, fromstring(running.XMLDesc()))  # noqa: S314 - trusted XML from libvirtd
+    assign_root_port(element, from_xml(running.XMLDesc()))
     try:
-        running.attachDeviceFlags(_to_xml(element), _LIVE)
+        running.attachDeviceFlags(to_xml(element), _LIVE)
     except libvirt.libvirtError as error:
         if "PCI" not in str(error):
             raise
@@ -206,14 +207,14 @@ def _connect(running: Any, element: Element, new: NicDefinition) -> None:
         for part in element.findall(tag):
             element.remove(part)
     SubElement(element, "source", {new.kind: new.source})
-    running.updateDeviceFlags(_to_xml(element), _LIVE)
+    running.updateDeviceFlags(to_xml(element), _LIVE)
 
 
 def _detach(running: Any, element: Element) -> None:
     """Set the link down and request the detach. libvirt waits a few seconds for the guest."""
     _set_link(running, element, "down")
     try:
-        running.detachDeviceFlags(_to_xml(element), _LIVE)
+        running.detachDeviceFlags(to_xml(element), _LIVE)
     except libvirt.libvirtError as error:
         if "process of unplug" not in str(error):  # an earlier request is still pending
             raise
@@ -225,8 +226,4 @@ def _set_link(running: Any, element: Element, state: str) -> None:
         link = SubElement(element, "link", state="up")
     if link.get("state") != state:
         link.set("state", state)
-        running.updateDeviceFlags(_to_xml(element), _LIVE)
-
-
-def _to_xml(element: Element) -> str:
-    return tostring(element, encoding="unicode")
+        running.updateDeviceFlags(to_xml(element), _LIVE)

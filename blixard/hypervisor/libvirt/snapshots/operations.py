@@ -12,12 +12,16 @@ from __future__ import annotations
 import os
 from collections.abc import Iterable
 from typing import Any
-from xml.etree.ElementTree import Element, SubElement, fromstring, tostring
+from xml.etree.ElementTree import Element, SubElement
 
 import libvirt
 
 from blixard.hypervisor.contract.snapshots import ObservedSnapshot
-from blixard.hypervisor.libvirt.connection.errors import is_no_snapshot, is_wrong_state
+from blixard.hypervisor.libvirt.connection.errors import (
+    is_no_snapshot,
+    is_wrong_state,
+    suppress_errors,
+)
 from blixard.hypervisor.libvirt.domain.lookup import read_persistent_definition, require_managed
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.networks.host import prepare
@@ -25,14 +29,15 @@ from blixard.hypervisor.libvirt.xml.domain import REVERT_PREFIX, read_definition
 from blixard.hypervisor.libvirt.xml.machine import pin_added_vcpus
 from blixard.hypervisor.libvirt.xml.metadata import REVERT_NAMESPACE
 from blixard.hypervisor.libvirt.xml.nics import NicDefinition, read_nics
+from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import Power
+from blixard.model.volume import MIB
 
 TIMEOUT_SECONDS = 3600.0
 """Long enough to save or restore hundreds of gigabytes of guest memory on a slow disk."""
 
-MIB = 1024 * 1024
 
 _POWER_BY_STATE = {"running": Power.RUNNING, "paused": Power.PAUSED}
 _FAILURE_CODES = {libvirt.VIR_ERR_OPERATION_FAILED, libvirt.VIR_ERR_INTERNAL_ERROR}
@@ -52,11 +57,8 @@ def parse_snapshots(snapshot_objects: Iterable[Any]) -> tuple[ObservedSnapshot, 
     """
     snapshots = []
     for snapshot in snapshot_objects:
-        try:
+        with suppress_errors(is_no_snapshot):
             snapshots.append(_parse_snapshot(snapshot.getXMLDesc()))
-        except libvirt.libvirtError as error:
-            if not is_no_snapshot(error):
-                raise
     return tuple(sorted(snapshots, key=lambda observed: observed.name))
 
 
@@ -149,7 +151,7 @@ def saved_nics(xml: str) -> tuple[NicDefinition, ...]:
 
     The result is empty if the guest was off, because the snapshot then contains no memory.
     """
-    root = fromstring(xml)  # noqa: S314 - trusted XML from libvirtd
+    root = from_xml(xml)
     domain = root.find("domain")
     if domain is None or root.findtext("state", "") not in _POWER_BY_STATE:
         return ()
@@ -158,19 +160,14 @@ def saved_nics(xml: str) -> tuple[NicDefinition, ...]:
 
 def _pin_vcpus(domain: Any, snapshot: Any) -> None:
     """Redefine a memory snapshot that has hot-plugged vCPUs, so that QEMU can load it."""
-    root = _parse_xml(snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE))
+    root = from_xml(snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE))
     definition = root.find("domain")
     if _power_state(root) is Power.STOPPED or definition is None or not pin_added_vcpus(definition):
         return
     flags = libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_REDEFINE
     if snapshot.isCurrent():
         flags |= libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_CURRENT
-    domain.snapshotCreateXML(tostring(root, encoding="unicode"), flags)
-
-
-def _parse_xml(xml: str) -> Element:
-    # S314 concerns untrusted XML. This XML comes from libvirtd, which runs as root.
-    return fromstring(xml)  # noqa: S314
+    domain.snapshotCreateXML(to_xml(root), flags)
 
 
 def _power_state(root: Element) -> Power:
@@ -184,11 +181,11 @@ def _snapshot_xml(name: str, description: str) -> str:
         # XML cannot represent every character that the VM's record allows.
         printable = "".join(char if char.isprintable() else "?" for char in description)
         SubElement(root, "description").text = printable
-    return tostring(root, encoding="unicode")
+    return to_xml(root)
 
 
 def _parse_snapshot(xml: str) -> ObservedSnapshot:
-    root = _parse_xml(xml)
+    root = from_xml(xml)
     return ObservedSnapshot(
         name=root.findtext("name", ""),
         power=_power_state(root),
@@ -197,12 +194,9 @@ def _parse_snapshot(xml: str) -> ObservedSnapshot:
 
 
 def _find(domain: Any, name: str) -> Any:
-    try:
+    with suppress_errors(is_no_snapshot):
         return domain.snapshotLookupByName(name)
-    except libvirt.libvirtError as error:
-        if is_no_snapshot(error):
-            return None
-        raise
+    return None
 
 
 def _check_space(domain: Any) -> None:

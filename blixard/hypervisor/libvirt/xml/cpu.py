@@ -6,11 +6,12 @@ https://libvirt.org/formatdomaincaps.html.
 
 from __future__ import annotations
 
-from xml.etree.ElementTree import Element, SubElement, fromstring, tostring
+from xml.etree.ElementTree import Element, SubElement
 
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Accelerator, Domain
+from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.host_cpu import HostCpu
 
 MACHINE = "q35"
@@ -54,24 +55,24 @@ def cpu_element(domain: Domain, accelerator: Accelerator) -> Element:
 
 def host_model(capabilities: str) -> str:
     """Return the host-model CPU in domain capabilities as a ``<cpu>`` element; '' if none."""
-    mode = _parse_xml(capabilities).find("cpu/mode[@name='host-model'][@supported='yes']")
+    mode = from_xml(capabilities).find("cpu/mode[@name='host-model'][@supported='yes']")
     if mode is None or mode.find("model") is None:
         return ""
     element = Element("cpu")
     element.extend(mode)
-    return tostring(element, encoding="unicode")
+    return to_xml(element)
 
 
 def machine_types(capabilities: str) -> tuple[str, ...]:
     """Return the versioned machine types in a host's capabilities, sorted."""
-    elements = _parse_xml(capabilities).iterfind("guest/arch[@name='x86_64']/machine")
+    elements = from_xml(capabilities).iterfind("guest/arch[@name='x86_64']/machine")
     names = {element.text or "" for element in elements}
     return tuple(sorted(name for name in names if name.startswith(_VERSIONED_PREFIX)))
 
 
 def with_processor_details(cpu: HostCpu, capabilities: str) -> HostCpu:
     """Add the processor signature and address width from a host's capabilities to `cpu`."""
-    host = _parse_xml(capabilities)
+    host = from_xml(capabilities)
     signature, width = host.find("host/cpu/signature"), host.find("host/cpu/maxphysaddr")
     fields = () if signature is None else map(signature.get, ("family", "model", "stepping"))
     return replace(
@@ -88,11 +89,11 @@ def read_cpu(baseline_xml: str, expanded_xml: str, models: tuple[str, ...]) -> H
     :param expanded_xml: the expanded list of all features.
     :param models: the model names that libvirt knows.
     """
-    baseline = _parse_xml(baseline_xml)
+    baseline = from_xml(baseline_xml)
     return HostCpu(
         vendor=baseline.findtext("vendor", ""),
         model=baseline.findtext("model", ""),
-        features=_features(_parse_xml(expanded_xml), "require"),
+        features=_features(from_xml(expanded_xml), "require"),
         added=_features(baseline, "require"),
         missing=_features(baseline, "disable"),
         models=models,
@@ -104,8 +105,3 @@ def _features(element: Element, policy: str) -> tuple[str, ...]:
         feature.get("name", "") for feature in element.iterfind(f"feature[@policy='{policy}']")
     )
     return tuple(sorted(name for name in names if not name.startswith(_VMX_FEATURE_PREFIX)))
-
-
-def _parse_xml(xml: str) -> Element:
-    # S314 concerns untrusted XML. This XML comes from libvirtd, which runs as root.
-    return fromstring(xml)  # noqa: S314

@@ -18,10 +18,8 @@ from xml.etree.ElementTree import (
     Element,
     ParseError,
     SubElement,
-    fromstring,
     indent,
     register_namespace,
-    tostring,
 )
 
 import msgspec
@@ -49,6 +47,7 @@ from blixard.hypervisor.libvirt.xml.nics import (
     resolve_nic,
 )
 from blixard.hypervisor.libvirt.xml.pci_ports import add_hotplug_ports
+from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.hypervisor.networks.table import BUILT_IN_ONLY, NetworkTable
 from blixard.model.errors import BlixardError, Code
 from blixard.model.hardware import DiskBus, GuestClock
@@ -91,8 +90,6 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     uuid: str
     name: str
     revision: int
-    directory: str
-    owner: str
     nics: tuple[NicDefinition, ...]
     disk_path: str = ""
     changed: tuple[str, ...] = ()
@@ -144,7 +141,7 @@ def domain_xml(
     mark.attrib |= hardware_summary(root)
     add_hotplug_ports(devices)
     indent(root)
-    return tostring(root, encoding="unicode") + "\n"
+    return to_xml(root) + "\n"
 
 
 def mark_xml(domain: Domain, owner: str, *, boot_revision: int, platform: int = 0) -> str:
@@ -153,7 +150,7 @@ def mark_xml(domain: Domain, owner: str, *, boot_revision: int, platform: int = 
     ``boot_revision`` and ``platform`` are the values that the running guest booted with.
     """
     mark = _mark(domain, owner, platform).attrib | {"boot": str(boot_revision)}
-    return tostring(Element("domain", mark), encoding="unicode")
+    return to_xml(Element("domain", mark))
 
 
 def _mark(domain: Domain, owner: str, platform: int) -> Element:
@@ -180,8 +177,6 @@ def read_definition(xml: str) -> Definition | None:
         uuid=root.findtext("uuid", ""),
         name=root.findtext("name", ""),
         revision=mark.revision,
-        directory=mark.directory,
-        owner=mark.owner,
         nics=read_nics(root),
         disk_path=root_disk_path(root),
         changed=drifted_parts(element.attrib, root),
@@ -205,8 +200,7 @@ def unmarked_disk(xml: str) -> str:
 def parse_xml(xml: str) -> Element:
     """Parse XML from libvirt. Raises INTERNAL if it is malformed."""
     try:
-        # S314 concerns untrusted XML. This XML comes from libvirtd, which runs as root.
-        return fromstring(xml)  # noqa: S314
+        return from_xml(xml)
     except ParseError as error:
         raise BlixardError(Code.INTERNAL, f"libvirt returned malformed XML: {error}") from error
 
@@ -224,7 +218,7 @@ def agent_state(xml: str) -> str:
 
 def revert_xml(request_number: int) -> str:
     """Return the metadata that records a revert request, for virDomainSetMetadata."""
-    return tostring(Element("revert", order=str(request_number)), encoding="unicode")
+    return to_xml(Element("revert", order=str(request_number)))
 
 
 def _revert_request_number(root: Element) -> int:

@@ -12,12 +12,11 @@ from typing import NamedTuple
 from xml.etree.ElementTree import (
     Element,
     SubElement,
-    fromstring,
     indent,
     register_namespace,
-    tostring,
 )
 
+from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.syntax.subnet import guests, hosts_address
 
@@ -80,12 +79,12 @@ def nat_xml(table: NetworkTable, owner: str, hosts_file: str) -> str:
     ):
         SubElement(options, f"{{{_DNSMASQ}}}option", value=value)
     indent(root)
-    return tostring(root, encoding="unicode") + "\n"
+    return to_xml(root) + "\n"
 
 
 def host_xml(mac: str, address: str) -> str:
     """Return the XML of one DHCP reservation, for virNetworkUpdate."""
-    return tostring(Element("host", mac=mac, ip=address), encoding="unicode")
+    return to_xml(Element("host", mac=mac, ip=address))
 
 
 def hosts_text(hosts: Mapping[str, str]) -> str:
@@ -107,7 +106,7 @@ def read_hosts(text: str) -> dict[str, str]:
 
 def read_network(xml: str) -> Network:
     """Parse a network's XML."""
-    root = fromstring(xml)  # noqa: S314 - trusted XML from libvirtd
+    root = from_xml(xml)
     mark, address = root.find(f"metadata/{_MARK}"), root.find("ip")
     subnet = ""
     if address is not None and address.get("address"):

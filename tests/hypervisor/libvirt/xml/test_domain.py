@@ -98,8 +98,6 @@ def test_definition_round_trips(domain: Domain):
         uuid=domain.uuid,
         name=domain.name,
         revision=domain.revision,
-        directory=domain.directory,
-        owner="node-7",
         accelerator=Accelerator.KVM,
         nics=tuple(resolve_nic(nic, BUILT_IN_ONLY) for nic in domain.nics),
         addresses={nic.mac: nic.address for nic in domain.nics if nic.address},
