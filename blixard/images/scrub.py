@@ -7,6 +7,7 @@ import ctypes
 import platform
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import closing
 
 import structlog
 
@@ -63,8 +64,7 @@ class ImageScrubber:
 
     async def run(self) -> None:
         """Run until cancelled. An interrupted verification later restarts from the beginning."""
-        thread = DedicatedThread("scrub", lambda: None)
-        try:
+        with closing(DedicatedThread("scrub", lambda: None)) as thread:
             await thread.run(_set_idle_io_priority)
             while True:
                 await self._try_report()
@@ -75,8 +75,6 @@ class ImageScrubber:
                     await asyncio.sleep(min(wait, RECHECK_SECONDS))
                 else:
                     await self._verify(thread, due.sha256)
-        finally:
-            thread.close()
 
     async def _try_report(self) -> None:
         try:

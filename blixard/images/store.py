@@ -16,7 +16,7 @@ from pathlib import Path
 import structlog
 from msgspec.structs import replace
 
-from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.blocking import closing_in_thread, in_thread
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.fileio.sync import sync_directory
 from blixard.images.blobs import incoming_files, manifests
@@ -204,12 +204,10 @@ class ImageStore:
                 )
             except FileNotFoundError:
                 return "its file is missing"
-            try:
+            async with closing_in_thread(fd):
                 problem = await verify_file(fd, sha256, progress, step or unthrottled_step)
                 stamp = self._layout.verified_stamp(sha256)
                 await in_thread(lambda: record_result(fd, path, damage_marker, stamp, problem))
-            finally:
-                await in_thread(lambda: os.close(fd))
         if problem:
             _log.error("image %s is damaged: %s", sha256, problem)
         return problem

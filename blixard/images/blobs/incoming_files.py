@@ -12,6 +12,7 @@ import os
 from contextlib import suppress
 from pathlib import Path
 
+from blixard.fileio.descriptors import closing_fd
 from blixard.fileio.sparse import data_extents
 from blixard.fileio.sync import sync_directory
 from blixard.images.blobs.errors import free_bytes
@@ -64,17 +65,16 @@ def _make_writable(path: Path) -> None:
 
     If the file is already linked into the store, it must never change, so `path` is unlinked.
     """
-    with suppress(FileNotFoundError, BlockingIOError):  # no file, or another transfer has the lock
-        fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
-        try:
-            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            if is_same_file(path, fd):
-                if os.fstat(fd).st_nlink > 1:
-                    path.unlink()
-                else:
-                    os.fchmod(fd, _MODE)
-        finally:
-            os.close(fd)
+    with (
+        suppress(FileNotFoundError, BlockingIOError),  # no file, or another transfer has the lock
+        closing_fd(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)) as fd,
+    ):
+        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        if is_same_file(path, fd):
+            if os.fstat(fd).st_nlink > 1:
+                path.unlink()
+            else:
+                os.fchmod(fd, _MODE)
 
 
 def is_same_file(path: Path, fd: int) -> bool:
@@ -182,15 +182,13 @@ def _files(layout: Layout) -> list[tuple[float, Path]]:
 
 def _remove_unused(layout: Layout, path: Path) -> None:
     """Remove an incoming file unless a transfer has locked it."""
-    with suppress(FileNotFoundError):  # resumed and published in the meantime
-        fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
-        try:
-            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-            remove(layout, path.name)
-        except BlockingIOError:
-            pass
-        finally:
-            os.close(fd)
+    # The file may have been resumed and published in the meantime, or a transfer may have the lock.
+    with (
+        suppress(FileNotFoundError, BlockingIOError),
+        closing_fd(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)) as fd,
+    ):
+        fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        remove(layout, path.name)
 
 
 def _map_path(layout: Layout, sha256: str) -> Path:

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.blocking import closing_in_thread, in_thread
 from blixard.images.blobs.errors import storage_errors
 from blixard.model.errors import BlixardError, Code
 
@@ -62,10 +62,8 @@ class ImageLocks:
             fd = await in_thread(lambda: _open_locked(path, fcntl.LOCK_SH), undo=_close_if_open)
         if fd is None:
             raise BlixardError(Code.NOT_FOUND, f"image {path.name} is not in {self._root}")
-        try:
+        async with closing_in_thread(fd):
             yield
-        finally:
-            await in_thread(lambda: os.close(fd))
 
 
 def _open_locked(path: Path, operation: int) -> int | None:

@@ -10,6 +10,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from blixard.fileio.descriptors import closing_fd
 from blixard.fileio.sparse import write_all
 from blixard.images.blobs.layout import IMAGE_MODE
 from blixard.images.blobs.verify import FileHasher
@@ -51,16 +52,13 @@ def _open_for_writing(path: Path) -> int:
 
     The file is made writable first, because the process may lack CAP_DAC_OVERRIDE.
     """
-    fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
-    try:
+    with closing_fd(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)) as fd:
         os.fchmod(fd, 0o644)
         try:
             return os.open(path, os.O_RDWR | os.O_NOFOLLOW | os.O_CLOEXEC)
         except OSError:
             os.fchmod(fd, IMAGE_MODE)
             raise
-    finally:
-        os.close(fd)
 
 
 def _read(fd: int, offset: int, length: int) -> bytes | None:

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 
+from blixard.fileio.descriptors import closing_fd
 from blixard.images.blobs import manifests
 from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.layout import Layout
@@ -48,19 +49,18 @@ def reuse_local_chunks(
             source = manifests.load(layout, path.name, (kind, *HashKind))
             if source is None:
                 continue
-            with suppress(FileNotFoundError):  # deleted meanwhile
-                fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
-                try:
-                    if source.kind is kind:
-                        matches = chunks.find_in_image(source)
-                    else:
-                        matches = _match_by_rehashing(chunks, source, fd, progress)
-                    for index, source_index in matches:
-                        shared_counts[path.name] += 1
-                        if incoming.copy(index, fd, source_index * source.chunk_bytes):
-                            progress()
-                finally:
-                    os.close(fd)
+            with (
+                suppress(FileNotFoundError),  # deleted meanwhile
+                closing_fd(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)) as fd,
+            ):
+                if source.kind is kind:
+                    matches = chunks.find_in_image(source)
+                else:
+                    matches = _match_by_rehashing(chunks, source, fd, progress)
+                for index, source_index in matches:
+                    shared_counts[path.name] += 1
+                    if incoming.copy(index, fd, source_index * source.chunk_bytes):
+                        progress()
     return tuple(sha256 for sha256, _ in shared_counts.most_common())
 
 

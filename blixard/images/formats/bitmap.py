@@ -132,10 +132,6 @@ class Bitmap:
     def __sub__(self, other: Bitmap) -> Self:
         return self._from_int(self.size, self._value() & ~self._operand_value(other))
 
-    def copy(self) -> Self:
-        """Return an independent copy."""
-        return self._from_int(self.size, self._value())
-
     def _operand_value(self, other: Bitmap) -> int:
         if other.size != self.size:
             raise ValueError(f"cannot combine bitmaps of sizes {self.size} and {other.size}")

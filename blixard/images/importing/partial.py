@@ -16,6 +16,7 @@ import secrets
 from contextlib import suppress
 from pathlib import Path
 
+from blixard.fileio.descriptors import closing_fd
 from blixard.images.blobs.layout import IMAGE_MODE, Layout
 from blixard.images.blobs.publish import publish
 from blixard.images.blobs.stored import StoredImage, describe
@@ -131,13 +132,12 @@ def no_saved_prefix_error() -> BlixardError:
 def remove_stale(directory: Path) -> None:
     """Remove the partial files whose process has died. Blocking; raises OSError."""
     for path in directory.glob("*" + _SUFFIX):
-        with suppress(FileNotFoundError):  # the import has ended in the meantime
-            fd = os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)
-            try:
-                if _try_lock(fd):
-                    path.unlink()
-            finally:
-                os.close(fd)
+        with (
+            suppress(FileNotFoundError),  # the import has ended in the meantime
+            closing_fd(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_CLOEXEC)) as fd,
+        ):
+            if _try_lock(fd):
+                path.unlink()
 
 
 def _new_path(directory: Path) -> Path:

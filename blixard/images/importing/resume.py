@@ -16,6 +16,7 @@ from pathlib import Path
 
 import msgspec
 
+from blixard.fileio.descriptors import closing_fd
 from blixard.fileio.sync import sync_directory
 from blixard.images.blobs import incoming_files
 from blixard.images.blobs.layout import Layout
@@ -68,17 +69,15 @@ class ResumeState:
             fd = os.open(self._path, os.O_RDWR | os.O_NOFOLLOW | os.O_CLOEXEC)
         except (FileNotFoundError, PermissionError):
             return None
-        try:
-            with suppress(BlockingIOError, FileNotFoundError):  # another import took the file first
-                fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
-                if self.load() == saved_prefix and self._is_saved_file(fd):
-                    partial.hardlink_to(self._path)
-                    fcntl.flock(fd, fcntl.LOCK_SH)
-                    os.ftruncate(fd, saved_prefix.size_bytes)
-                    return os.dup(fd)
-            return None
-        finally:
-            os.close(fd)
+        with closing_fd(fd), suppress(BlockingIOError, FileNotFoundError):
+            # The errors mean that another import took the file first.
+            fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if self.load() == saved_prefix and self._is_saved_file(fd):
+                partial.hardlink_to(self._path)
+                fcntl.flock(fd, fcntl.LOCK_SH)
+                os.ftruncate(fd, saved_prefix.size_bytes)
+                return os.dup(fd)
+        return None
 
     def save(self, partial: Path, fd: int, saved_prefix: SavedPrefix) -> None:
         """Durably save the prefix of a partial file, unless another import uses the same key."""

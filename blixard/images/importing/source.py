@@ -14,6 +14,7 @@ import stat
 from collections.abc import Sequence
 from pathlib import Path, PurePosixPath
 
+from blixard.fileio.descriptors import closing_fd
 from blixard.model.errors import BlixardError, Code, invalid
 
 _SYS_OPENAT2 = 437  # the same on every architecture except Alpha
@@ -81,8 +82,7 @@ def _split(roots: Sequence[Path], path: str) -> tuple[Path, PurePosixPath]:
 
 
 def _open_regular(root_fd: int, relative: PurePosixPath, path: str) -> int:
-    path_fd = _open_path(root_fd, relative)
-    try:
+    with closing_fd(_open_path(root_fd, relative)) as path_fd:
         mode = os.fstat(path_fd).st_mode
         if stat.S_ISLNK(mode):
             raise OSError(errno.ELOOP, os.strerror(errno.ELOOP))
@@ -90,8 +90,6 @@ def _open_regular(root_fd: int, relative: PurePosixPath, path: str) -> int:
             raise invalid("source", f"{path!r} is not a regular file")
         # This reopens the inode that was just checked, so the file cannot be swapped in between.
         return os.open(f"/proc/self/fd/{path_fd}", os.O_RDONLY | os.O_CLOEXEC)
-    finally:
-        os.close(path_fd)
 
 
 def _open_path(root_fd: int, relative: PurePosixPath) -> int:

@@ -6,7 +6,6 @@ import asyncio
 import os
 from collections.abc import Awaitable, Callable
 from enum import Enum
-from types import TracebackType
 from typing import TYPE_CHECKING, Self
 
 import structlog
@@ -224,12 +223,7 @@ class Upload:
     async def __aenter__(self) -> Self:
         return self
 
-    async def __aexit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    async def __aexit__(self, *_exc: object) -> None:
         await self.interrupt()
 
     def _check_open(self) -> None:

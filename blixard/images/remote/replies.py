@@ -93,16 +93,16 @@ def classify_response(
             Code.NOT_FOUND, f"the server responded with status {status}", field="url"
         )
     if status in {401, 403}:
-        raise _download_error(
+        raise download_error(
             f"the server responded with status {status}: credentials are missing or were "
             "rejected; pass a user and password, or a header (--user, --header)"
         )
     if status == 416 and position.is_resumable:
         return Retry(reason="the file on the server became shorter", restart=True)
     if status not in {200, 206} or (status == 206 and not position.is_resumable):
-        raise _download_error(f"the server responded with status {status} instead of 200")
+        raise download_error(f"the server responded with status {status} instead of 200")
     if headers.get("Content-Encoding", "identity").lower() != "identity":
-        raise _download_error(
+        raise download_error(
             "the server applied a content encoding, although identity was requested"
         )
     return (
@@ -146,7 +146,7 @@ def _content_length(headers: Mapping[str, str]) -> int | None:
     if text is None or "Transfer-Encoding" in headers:  # RFC 9112, 6.3: it overrides the length
         return None
     if not _LENGTH.fullmatch(text):
-        raise _download_error("the server sent a Content-Length that is not a number")
+        raise download_error("the server sent a Content-Length that is not a number")
     return int(text)
 
 
@@ -156,5 +156,6 @@ def _etag(headers: Mapping[str, str]) -> str:
     return etag if _STRONG_ETAG.fullmatch(etag) else ""
 
 
-def _download_error(message: str) -> BlixardError:
+def download_error(message: str) -> BlixardError:
+    """Return the error for a URL that cannot be downloaded."""
     return BlixardError(Code.FAILED_PRECONDITION, message, field="url")

@@ -15,6 +15,7 @@ import paramiko
 from yarl import URL
 
 from blixard.images.remote import sftp
+from blixard.images.remote.replies import download_error
 from blixard.images.remote.resolving import DownloadInterruptedError
 from blixard.images.remote.urls import redact_url
 from blixard.model.errors import BlixardError, Code
@@ -35,7 +36,6 @@ class SftpFile:
         self._url = url
         self._decoder = sftp.PacketDecoder()
         self._pending_packets: Iterator[sftp.Packet] = iter(())
-        self._path = b""
         self._handle = b""
         self._id = _FIRST_ID
         self._read_ahead = sftp.ReadAhead(0, 0)
@@ -56,11 +56,13 @@ class SftpFile:
         self._send(sftp.encode_request(sftp.INIT, sftp.VERSION))
         hello = self._next_reply()
         if hello.kind != sftp.VERSION_REPLY or hello.id < sftp.VERSION:
-            raise sftp_error(f"{redact_url(self._url)}: the server does not support SFTP version 3")
+            raise download_error(
+                f"{redact_url(self._url)}: the server does not support SFTP version 3"
+            )
         # Check the type first: opening a pipe blocks, and opening a device can have side effects.
         attributes = sftp.decode_attributes(self._request(sftp.ATTRS, sftp.STAT, path))
         if attributes.mode is not None and not stat.S_ISREG(attributes.mode):
-            raise sftp_error(f"{redact_url(self._url)} is not a regular file")
+            raise download_error(f"{redact_url(self._url)} is not a regular file")
         self._handle = self._request(sftp.HANDLE, sftp.OPEN, path, sftp.OPEN_TO_READ, 0).string
         self.attributes = self._stat()
 
@@ -178,7 +180,3 @@ def translate_io_errors(call: Callable[[], T]) -> T:
         raise DownloadInterruptedError(
             "the connection broke, or the response was not SSH"
         ) from error
-
-
-def sftp_error(message: str) -> BlixardError:
-    return BlixardError(Code.FAILED_PRECONDITION, message, field="url")

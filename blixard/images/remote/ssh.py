@@ -24,7 +24,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.dedicated_thread import DedicatedThread
 from blixard.images.remote.addresses import Network
 from blixard.images.remote.known_hosts import SSH_PORT, KnownKeys, known_keys
-from blixard.images.remote.replies import Body, Position, Retry
+from blixard.images.remote.replies import Body, Position, Retry, download_error
 from blixard.images.remote.resolving import DownloadInterruptedError, Resolver, permitted_addresses
 from blixard.images.remote.urls import sftp_path
 from blixard.model.errors import BlixardError, Code
@@ -120,14 +120,14 @@ class SftpClient:
         """Load the SSH code, the private key and the host's known keys, before any network use."""
         known_file, key_file = self._credentials.known_hosts_file, self._credentials.key_file
         if known_file is None or key_file is None:
-            raise _credentials_error(
+            raise download_error(
                 "sftp needs the settings images.sftp_known_hosts_file and images.sftp_key_file"
             )
         try:
             # paramiko is an optional dependency that HTTP imports do not need.
             from blixard.images.remote import ssh_session  # noqa: PLC0415
         except ImportError as error:
-            raise _credentials_error(
+            raise download_error(
                 f"sftp needs the Python package paramiko ({error}): pip install paramiko"
             ) from error
         text = await in_thread(lambda: _read_known_hosts(known_file))
@@ -190,16 +190,12 @@ def _shut_down(sock: socket.socket) -> None:
 def _read_known_hosts(path: Path) -> str:
     try:
         if not path.is_file():
-            raise _credentials_error(
+            raise download_error(
                 f"images.sftp_known_hosts_file {path} does not exist or is not a file"
             )
         with path.open("rb") as file:
             return file.read(KNOWN_HOSTS_BYTES_MAX).decode("utf-8", "replace")
     except OSError as error:
-        raise _credentials_error(
+        raise download_error(
             f"images.sftp_known_hosts_file {path} cannot be read: {error.strerror}"
         ) from error
-
-
-def _credentials_error(message: str) -> BlixardError:
-    return BlixardError(Code.FAILED_PRECONDITION, message, field="url")

@@ -14,7 +14,8 @@ import paramiko
 from yarl import URL
 
 from blixard.images.remote.known_hosts import KnownKeys, fingerprint, format_host, usable_algorithms
-from blixard.images.remote.sftp_file import SftpFile, sftp_error, translate_io_errors
+from blixard.images.remote.replies import download_error
+from blixard.images.remote.sftp_file import SftpFile, translate_io_errors
 from blixard.images.remote.urls import redact_url
 
 Key = paramiko.PKey
@@ -35,18 +36,18 @@ def load_private_key(path: Path) -> Key:
     try:
         mode = path.stat().st_mode
         if not stat.S_ISREG(mode):
-            raise sftp_error(f"{setting} is not a regular file")
+            raise download_error(f"{setting} is not a regular file")
         if mode & 0o077:
-            raise sftp_error(f"{setting} is accessible to other users: chmod 0600 {path}")
+            raise download_error(f"{setting} is accessible to other users: chmod 0600 {path}")
         return paramiko.PKey.from_path(path)
     except OSError as error:
-        raise sftp_error(f"{setting} cannot be read: {error.strerror}") from error
+        raise download_error(f"{setting} cannot be read: {error.strerror}") from error
     except TypeError as error:  # cryptography raises TypeError for a missing passphrase
-        raise sftp_error(
+        raise download_error(
             f"{setting} is protected by a passphrase, which the daemon cannot enter"
         ) from error
     except (ValueError, paramiko.SSHException) as error:
-        raise sftp_error(f"{setting} is not a usable private key") from error
+        raise download_error(f"{setting} is not a usable private key") from error
 
 
 def connect(
@@ -126,23 +127,23 @@ def _handshake(
         translate_io_errors(lambda: transport.start_client(timeout=connect_seconds))
         key = translate_io_errors(transport.get_remote_server_key)
     except paramiko.ssh_exception.IncompatiblePeer as error:
-        raise sftp_error(
+        raise download_error(
             f"{host} and this node have no SSH algorithm in common, or the host has no key of a "
             "type that images.sftp_known_hosts_file lists for it "
             f"({', '.join(known.accepted) or 'none'})"
         ) from error
     shown_key = f"{key.get_name()} {fingerprint(key.asbytes())}"
     if key.asbytes() in known.revoked:
-        raise sftp_error(f"the host key of {host}, {shown_key}, is marked as revoked")
+        raise download_error(f"the host key of {host}, {shown_key}, is marked as revoked")
     if key.asbytes() in known.accepted.get(key.get_name(), frozenset()):
         return
     if known.accepted:
-        raise sftp_error(
+        raise download_error(
             f"the host key of {host} is {shown_key}, but images.sftp_known_hosts_file lists a "
             "different key: another machine may be impersonating the host, or the host was "
             "reinstalled"
         )
-    raise sftp_error(
+    raise download_error(
         f"{host} is not in images.sftp_known_hosts_file: verify its host key, {shown_key}, with "
         "the host's administrator, then add the key"
     )
@@ -153,11 +154,11 @@ def _log_in(transport: paramiko.Transport, url: URL, key: Key) -> None:
     try:
         further_methods = translate_io_errors(lambda: transport.auth_publickey(user, key))
     except paramiko.AuthenticationException as error:
-        raise sftp_error(
+        raise download_error(
             f"{redact_url(url.origin())} rejected the login of {user} with the key in "
             f"images.sftp_key_file ({key.get_name()} {fingerprint(key.asbytes())})"
         ) from error
     if further_methods:
-        raise sftp_error(
+        raise download_error(
             f"{redact_url(url.origin())} requires more than key authentication for {user}"
         )

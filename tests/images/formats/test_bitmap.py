@@ -31,12 +31,10 @@ def test_bitmap_behaves_like_a_set(members: set[int], other_members: set[int]) -
 @given(NUMBERS, st.integers(0, SIZE - 1))
 def test_add_and_discard_change_one_number(members: set[int], number: int) -> None:
     bitmap = Bitmap(SIZE, members)
-    kept = bitmap.copy()
     bitmap.add(number)
     assert set(bitmap) == members | {number}
     bitmap.discard(number)
     assert set(bitmap) == members - {number}
-    assert set(kept) == members
 
 
 @given(NUMBERS)
