@@ -1,4 +1,4 @@
-"""The transports that carry API calls and node-to-node traffic: HTTP, gRPC, QUIC and in-process.
+"""The transports that carry API calls and node-to-node traffic: HTTP, gRPC and QUIC.
 
 A transport's server decodes a call, passes it to the dispatcher (the service layer) and encodes the
 reply. A transport's client implements `blixard.transport.endpoint.Endpoint`. Start with that

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import structlog
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_all, spawn
 
 PENDING_MAX = 4096
 """Maximum number of connections in setup per acceptor. Beyond that, the oldest is dropped."""
@@ -66,9 +66,7 @@ class Acceptor:
         """Stop accepting, and drop the connections that are still being set up."""
         tasks = [*self._accept_tasks, *self._setup_tasks]
         self._accept_tasks.clear()
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(*tasks)
 
     async def _accept(self, listener: socket.socket, context: ssl.SSLContext | None) -> None:
         loop = asyncio.get_running_loop()

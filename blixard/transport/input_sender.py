@@ -6,6 +6,8 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from typing import Generic, TypeVar
 
+from blixard.aiokit.tasks import cancel_and_raise
+
 T = TypeVar("T")
 
 
@@ -45,10 +47,7 @@ class InputSender(Generic[T]):
 
         :raises Exception: if `abort` failed.
         """
-        self._task.cancel()
-        (ended,) = await asyncio.gather(self._task, return_exceptions=True)
-        if isinstance(ended, Exception):
-            raise ended
+        await cancel_and_raise(self._task)
 
     async def _send(self) -> None:
         try:

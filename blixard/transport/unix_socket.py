@@ -9,15 +9,18 @@ lock when the daemon exits for any reason.
 
 from __future__ import annotations
 
+import asyncio
 import fcntl
 import grp
 import os
 import shutil
+import socket
 import stat
 from contextlib import suppress
 from pathlib import Path
 
 from blixard.model.errors import BlixardError, Code
+from blixard.transport.listening import bind
 from blixard.transport.unreachable import probe
 
 DIRECTORY_MODE = 0o750
@@ -44,6 +47,20 @@ class PublishedSocket:
     def staging(self) -> Path:
         """Where to bind between `claim` and `publish`."""
         return self._staging_directory / "s"
+
+    async def listen(self) -> socket.socket:
+        """Claim the path, and return a listening socket that is published there."""
+        await asyncio.to_thread(self.claim)
+        listener = socket.socket(socket.AF_UNIX)
+        try:
+            bind(listener, str(self.staging), self.path)
+            listener.listen()
+            await asyncio.to_thread(self.publish)
+        except BaseException:
+            listener.close()
+            self.release()
+            raise
+        return listener
 
     def claim(self) -> None:
         """Take ownership of the path and remove what a dead owner left behind.

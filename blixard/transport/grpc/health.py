@@ -13,6 +13,7 @@ from typing import Any
 import grpc
 from grpc_health.v1 import health_pb2, health_pb2_grpc
 
+from blixard.aiokit.wakeup import wait_for_event
 from blixard.services.base.call import Dispatcher
 
 # Readiness has no change event, so watchers poll at this interval.
@@ -53,11 +54,7 @@ class Health(health_pb2_grpc.HealthServicer):  # type: ignore[misc] # grpc has n
                 last = status
             if self._closing.is_set():
                 return
-            try:
-                async with asyncio.timeout(_WATCH_SECONDS):
-                    await self._closing.wait()
-            except TimeoutError:
-                continue
+            await wait_for_event(self._closing, _WATCH_SECONDS)
 
     def _status(self, service: str) -> Any:
         response = health_pb2.HealthCheckResponse

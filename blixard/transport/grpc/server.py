@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 import ssl
 from pathlib import Path
 from typing import Any
@@ -23,7 +22,7 @@ from blixard.transport.grpc.health import Health
 from blixard.transport.grpc.listener import Listener
 from blixard.transport.grpc.reflection import add_reflection
 from blixard.transport.limits import Limits
-from blixard.transport.listening import bind, tcp_listener
+from blixard.transport.listening import tcp_listener
 from blixard.transport.proxies import FORWARDED_FOR, TrustedProxies
 from blixard.transport.unix_socket import PublishedSocket
 
@@ -59,16 +58,7 @@ class GrpcServer:
             listening on `path`. See `PublishedSocket.claim`.
         """
         published = PublishedSocket(path, group=group)
-        await asyncio.to_thread(published.claim)
-        sock = socket.socket(socket.AF_UNIX)
-        try:
-            bind(sock, str(published.staging), path)
-            sock.listen()
-            await asyncio.to_thread(published.publish)
-        except BaseException:
-            sock.close()
-            published.release()
-            raise
+        sock = await published.listen()
         self._new_listener(lambda _: Origin(self._dispatcher.unix_principal(None))).listen(sock)
         self._published.append(published)
 

@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import asyncio
-import socket
 import ssl
 from pathlib import Path
 from typing import Any
@@ -22,7 +21,7 @@ from blixard.transport.calls import Observer, null_observer
 from blixard.transport.http.handler import Handler
 from blixard.transport.http.replies import error_response
 from blixard.transport.limits import MIB, Limits
-from blixard.transport.listening import bind, tcp_listener
+from blixard.transport.listening import tcp_listener
 from blixard.transport.proxies import TrustedProxies
 from blixard.transport.status import TooLongError
 from blixard.transport.unix_socket import PublishedSocket
@@ -59,16 +58,7 @@ class HttpServer:
             listening on `path`. See `PublishedSocket.claim`.
         """
         published = PublishedSocket(path, group=group)
-        await asyncio.to_thread(published.claim)
-        listener = socket.socket(socket.AF_UNIX)
-        try:
-            bind(listener, str(published.staging), path)
-            listener.listen()
-            await asyncio.to_thread(published.publish)
-        except BaseException:
-            listener.close()
-            published.release()
-            raise
+        listener = await published.listen()
         self._acceptor.listen(listener)
         self._published.append(published)
 

@@ -14,6 +14,7 @@ from contextlib import asynccontextmanager, suppress
 
 from aiohttp import WebSocketError, WSCloseCode, WSMsgType, web
 
+from blixard.aiokit.tasks import cancel_all
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.schema.methods import Method
@@ -78,9 +79,7 @@ class WebSocketCall:
             if not self.client_closed:
                 raise
         finally:
-            for task in background:
-                task.cancel()
-            await asyncio.gather(*background, return_exceptions=True)
+            await cancel_all(*background)
 
     async def inputs(self, method: Method) -> AsyncGenerator[Value, None]:
         """Yield the client's items until the client ends its input.

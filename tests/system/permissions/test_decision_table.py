@@ -33,10 +33,10 @@ from blixard.transport.endpoint import Endpoint
 from blixard.transport.grpc import GrpcClient, GrpcServer
 from blixard.transport.http.client import HttpClient
 from blixard.transport.http.server import HttpServer
-from blixard.transport.inproc import InprocTransport
 from tests.support.clusters.in_process_node import InProcessNode, iter_chunks
 from tests.support.security.certificates import certificates
 from tests.support.security.member_certificates import authority
+from tests.support.transport.inproc import InprocTransport
 from tests.support.unix import short_directory
 from tests.transport.quic import harness as quic
 

@@ -28,8 +28,8 @@ from blixard.schema.methods import BY_KEY, METHODS, Method
 from blixard.security.policy import BY_ROLE, Permission
 from blixard.services.authz.actions import command_actions
 from blixard.services.base.resources import resource_of
-from blixard.transport.inproc import InprocTransport
 from tests.support.clusters.in_process_node import ROLES, InProcessNode
+from tests.support.transport.inproc import InprocTransport
 from tests.support.vm.backups import (
     back_up,
     delete,

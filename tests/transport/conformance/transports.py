@@ -22,13 +22,13 @@ from blixard.transport.endpoint import Endpoint
 from blixard.transport.grpc import GrpcClient, GrpcServer
 from blixard.transport.http.client import HttpClient
 from blixard.transport.http.server import HttpServer
-from blixard.transport.inproc import InprocTransport
 from blixard.transport.limits import Limits
 from blixard.transport.strategy.endpoint import FallbackEndpoint
 from blixard.transport.strategy.links import NodeLinks
 from blixard.transport.strategy.rules import Rules
 from tests.support.security.certificates import certificates
 from tests.support.security.member_certificates import authority, member
+from tests.support.transport.inproc import InprocTransport
 from tests.support.transport.scripted_dispatcher import TOKEN, ScriptedDispatcher
 from tests.transport.grpc.peer.harness import Net
 from tests.transport.quic import harness

@@ -6,7 +6,7 @@ An agent node copies the log without being a Raft member.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator
-from contextlib import aclosing
+from contextlib import aclosing, closing
 
 import msgspec
 
@@ -47,12 +47,9 @@ async def serve_follow(
 
 async def read_index(streams: PeerStreams, to: int) -> int:
     """Request a read index from a member."""
-    stream = streams.open(to, READ_INDEX)
-    try:
+    with closing(streams.open(to, READ_INDEX)) as stream:
         await stream.wait_accepted()
         return _index_decoder.decode(await stream.read())
-    finally:
-        stream.close()
 
 
 async def serve_read_index(inbox: Inbox) -> AsyncGenerator[bytes, None]:

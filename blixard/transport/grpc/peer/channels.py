@@ -11,7 +11,7 @@ from typing import Any
 import grpc
 import structlog
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_all, spawn
 from blixard.model.errors import BlixardError, Code
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
@@ -193,9 +193,7 @@ class Channels:
         for member, _ in tuple(self._connections):
             self.forget(member)
         channels = tuple(self._closing.values())
-        for task in self._closing:
-            task.cancel()
-        await asyncio.gather(*self._closing, return_exceptions=True)
+        await cancel_all(*self._closing)
         await asyncio.gather(*(channel.close() for channel in channels))
 
     def _new_channel(self, member: int, target: str) -> Any:

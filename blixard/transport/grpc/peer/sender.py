@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 
 import structlog
 
 from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.aiokit.wakeup import wait_for_event
 from blixard.consensus.core.messages import Message, MessageKind
 from blixard.model.errors import BlixardError
 from blixard.transport.grpc.peer.outbox import Outbox
@@ -86,9 +86,7 @@ class Sender:
                 await self._run_stream()
             except BlixardError as error:
                 self._on_stream_failure(error)
-                with suppress(TimeoutError):
-                    async with asyncio.timeout(self._backoff):
-                        await self._retry_now.wait()
+                await wait_for_event(self._retry_now, self._backoff)
                 self._backoff = min(2 * self._backoff, BACKOFF_MAX_SECONDS)
 
     async def _run_stream(self) -> None:

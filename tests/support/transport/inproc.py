@@ -45,7 +45,7 @@ class InprocTransport:
         request: Value,
         *,
         request_id: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
+        timeout: float | None = None,
         body: AsyncIterator[bytes] | None = None,
     ) -> Value:
         """Run a unary or upload call and return the reply."""
@@ -59,7 +59,7 @@ class InprocTransport:
         request: Value,
         *,
         request_id: str = "",
-        timeout: float | None = None,  # noqa: ASYNC109 - named by Endpoint
+        timeout: float | None = None,
         inputs: AsyncIterator[Value] | None = None,
     ) -> AsyncGenerator[Value, None]:
         """Run a streaming call and yield its replies."""
