@@ -107,6 +107,16 @@ def with_unreadable(listing: BackupListing, store: str) -> list[VmBackup]:
     return [*listing.backups, *unreadable]
 
 
+def check_may_act_for(ctx: CallContext, tenant: str) -> None:
+    """Raise PERMISSION_DENIED, and record the denial, if the caller is limited to other tenants."""
+    principal = ctx.call.principal
+    if principal.tenants and tenant not in principal.tenants:
+        message = f"{principal.describe()} may act only for {', '.join(principal.tenants)}"
+        error = BlixardError(Code.PERMISSION_DENIED, message, field="tenant")
+        record_denied(ctx.node_ctx, ctx.call, error)
+        raise error
+
+
 def check_local_node(ctx: CallContext) -> None:
     """Raise a BlixardError if the call names a node other than this node."""
     node = getattr(ctx.call.request, "node", "")

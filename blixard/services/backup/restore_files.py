@@ -25,7 +25,7 @@ from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.contract.checkpoints import READ_BYTES_MAX
 from blixard.hypervisor.disks.staging import STALE_SECONDS, Staging, find_stale
 from blixard.hypervisor.host import nvram_tpm
-from blixard.hypervisor.host.files import translate_os_error
+from blixard.hypervisor.host.files import file_errors
 from blixard.images.blobs.errors import free_bytes
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.blobs.verify import ProgressListener
@@ -248,10 +248,8 @@ async def remove_leftovers_periodically(node_ctx: NodeContext) -> None:
 
 
 async def _run_file_io(call: Callable[[], T]) -> T:
-    try:
+    with file_errors("cannot stage the restored files"):
         return await in_thread(call)
-    except OSError as error:
-        raise translate_os_error(error, "cannot stage the restored files") from error
 
 
 def _check_known_damage(store: OpenStore, content: StoredContent) -> None:

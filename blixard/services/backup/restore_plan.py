@@ -20,7 +20,7 @@ from blixard.scheduler.backup import restores
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.vm import nics
 from blixard.scheduler.vm.update import DesiredVm, given_fields
-from blixard.services.audit.service import record_denied
+from blixard.services.backup.access import check_may_act_for
 from blixard.services.backup.fencing import Fence
 from blixard.services.base.context import CallContext
 from blixard.services.base.generated_values import generate_uuid
@@ -129,16 +129,9 @@ class RestorePlan:
         )
 
     def _resolve_tenant(self) -> str:
-        requested, tenants, old = (
-            self._request.tenant,
-            self._ctx.call.principal.tenants,
-            self._original_vm,
-        )
-        if requested and tenants and requested not in tenants:
-            message = f"{self._ctx.call.principal.describe()} may act only for {', '.join(tenants)}"
-            denial = BlixardError(Code.PERMISSION_DENIED, message, field="tenant")
-            record_denied(self._ctx.node_ctx, self._ctx.call, denial)
-            raise denial
+        requested, old = self._request.tenant, self._original_vm
+        if requested:
+            check_may_act_for(self._ctx, requested)
         if old is None:
             validate.tenant(requested or self.backup.tenant)
             return requested or self.backup.tenant

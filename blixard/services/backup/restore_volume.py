@@ -23,7 +23,7 @@ from blixard.model.replicated.records import Outcome
 from blixard.model.syntax import validate
 from blixard.model.vm_backup import VmBackup
 from blixard.model.volume import MIB, Volume, VolumeRecord
-from blixard.services.audit.service import record_denied
+from blixard.services.backup.access import check_may_act_for
 from blixard.services.backup.restore_files import RestoreWriter, stage_restore
 from blixard.services.backup.selection import damaged_backup_error, read_manifest, select_backup
 from blixard.services.base.context import CallContext, Decision
@@ -136,13 +136,9 @@ def _with_volume_tenant(
     ctx: CallContext, request: r.RestoreVmDiskRequest, backup: VmBackup
 ) -> CallContext:
     """Return a context in which a new volume gets the requested tenant, or else the backup's."""
-    tenant, principal = request.tenant or backup.tenant, ctx.call.principal
+    tenant = request.tenant or backup.tenant
     validate.tenant(tenant)
-    if principal.tenants and tenant not in principal.tenants:
-        message = f"{principal.describe()} may act only for {', '.join(principal.tenants)}"
-        error = BlixardError(Code.PERMISSION_DENIED, message, field="tenant")
-        record_denied(ctx.node_ctx, ctx.call, error)
-        raise error
+    check_may_act_for(ctx, tenant)
     return replace(ctx, call=replace(ctx.call, request=replace(request, tenant=tenant)))
 
 

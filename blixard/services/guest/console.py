@@ -8,6 +8,7 @@ from contextlib import AsyncExitStack, aclosing
 from pathlib import Path
 
 from blixard.aiokit.filewatch import FileWatch
+from blixard.aiokit.tasks import cancel_all
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.services.base.node_context import NodeContext
@@ -77,8 +78,7 @@ async def read_console(
                 async for data in output:
                     yield r.ConsoleChunk(data=data)
         finally:
-            vm_left.cancel()
-            await asyncio.gather(vm_left, return_exceptions=True)
+            await cancel_all(vm_left)
         vm = node_ctx.state.vms.get(uuid)
         if vm is not None and vm.node != node_ctx.node:
             # An offline migration continues the same log file; a live migration starts a new file.

@@ -8,6 +8,7 @@ from contextlib import aclosing
 
 from msgspec.structs import replace
 
+from blixard.aiokit.tasks import cancel_all
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
@@ -45,8 +46,7 @@ class SharedInputs:
     async def close(self) -> None:
         """Cancel the pending read."""
         if self._pending_read is not None:
-            self._pending_read.cancel()
-            await asyncio.gather(self._pending_read, return_exceptions=True)
+            await cancel_all(self._pending_read)
 
     async def _read_next(self) -> Value | None:
         return await anext(self._items, None)

@@ -8,7 +8,9 @@ from contextlib import aclosing, asynccontextmanager
 
 import structlog
 
+from blixard.aiokit.tasks import cancel_all
 from blixard.hypervisor.contract.backend import ConsoleStream
+from blixard.hypervisor.contract.display import DisplayStream
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, invalid
@@ -23,16 +25,26 @@ _log = structlog.get_logger(__name__)
 
 OFF_STATES = {VmState.CREATING, VmState.STOPPED, VmState.FAILED, VmState.DELETING}
 
+SessionInput = r.ConsoleInput | r.DisplayInput
+SessionStream = ConsoleStream | DisplayStream
 
-class _Session:
+
+class Traffic:
+    """Counts the bytes that a console or display session has carried, for the log."""
+
+    def __init__(self) -> None:
+        self.read_bytes = 0
+        self.written_bytes = 0
+
+
+class _Session(Traffic):
     """A caller's session on a console."""
 
     def __init__(self, owner: str) -> None:
+        super().__init__()
         self.owner = owner
         self.successor = ""
         self.stream: ConsoleStream | None = None
-        self.read_bytes = 0
-        self.written_bytes = 0
 
     async def hand_over(self, successor: str) -> None:
         """End this session because `successor` takes over the console."""
@@ -71,7 +83,7 @@ class ConsoleSessions:
             # Use a plain task and not a TaskGroup, because this generator must not yield inside a
             # TaskGroup.
             input_task = asyncio.get_running_loop().create_task(
-                _forward_input(ctx, request, session, stream)
+                forward_input(ctx, request, session, stream)
             )
             try:
                 async with aclosing(_guest_output(ctx, record, request, stream)) as output:
@@ -149,8 +161,7 @@ async def _guest_output(
             async for data in output:
                 yield data
     finally:
-        stream_closed.cancel()
-        await asyncio.gather(stream_closed, return_exceptions=True)
+        await cancel_all(stream_closed)
         await asyncio.to_thread(reader.close)
 
 
@@ -159,8 +170,8 @@ async def _read_until_closed(stream: ConsoleStream) -> None:
         continue
 
 
-async def _forward_input(
-    ctx: CallContext, request: r.ConsoleInput, session: _Session, stream: ConsoleStream
+async def forward_input(
+    ctx: CallContext, request: SessionInput, session: Traffic, stream: SessionStream
 ) -> None:
     """Write the caller's input to the console. A failure ends the session."""
     assert ctx.call.inputs is not None
@@ -174,14 +185,14 @@ async def _forward_input(
         raise
 
 
-async def _write(session: _Session, stream: ConsoleStream, data: bytes) -> None:
+async def _write(session: Traffic, stream: SessionStream, data: bytes) -> None:
     if data:
         await stream.write(data)
         session.written_bytes += len(data)
 
 
 def _input_data(item: Value) -> bytes:
-    assert isinstance(item, r.ConsoleInput)
-    if item.name or item.force:
+    assert isinstance(item, SessionInput)
+    if item.name or (isinstance(item, r.ConsoleInput) and item.force):
         raise invalid("name", "only the first item may name the VM; later items carry only data")
     return item.data

@@ -10,23 +10,14 @@ import structlog
 
 from blixard.hypervisor.contract.display import DisplayStream
 from blixard.model import requests as r
-from blixard.model.base import Value
-from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Graphics
 from blixard.services.base.context import CallContext
-from blixard.services.guest.console_session import OFF_STATES
+from blixard.services.guest.console_session import OFF_STATES, Traffic, forward_input
 from blixard.services.guest.migrated_sessions import migrated_to
 
 _log = structlog.get_logger(__name__)
-
-
-class _Session:
-    """The byte counters of one viewer's session."""
-
-    def __init__(self) -> None:
-        self.read_bytes = 0
-        self.written_bytes = 0
 
 
 async def relay_display(ctx: CallContext, request: r.DisplayInput) -> AsyncIterator[r.DisplayChunk]:
@@ -47,7 +38,7 @@ async def relay_display(ctx: CallContext, request: r.DisplayInput) -> AsyncItera
         # Use a plain task and not a TaskGroup, because this generator must not yield inside a
         # TaskGroup.
         input_task = asyncio.get_running_loop().create_task(
-            _forward_input(ctx, request, session, stream)
+            forward_input(ctx, request, session, stream)
         )
         try:
             while data := await stream.read():
@@ -69,8 +60,8 @@ async def relay_display(ctx: CallContext, request: r.DisplayInput) -> AsyncItera
 @asynccontextmanager
 async def _open_session(
     ctx: CallContext, record: VmRecord
-) -> AsyncIterator[tuple[_Session, DisplayStream]]:
-    session = _Session()
+) -> AsyncIterator[tuple[Traffic, DisplayStream]]:
+    session = Traffic()
     principal = ctx.call.principal.describe()
     log = _log.bind(vm=record.name, principal=principal, wire=ctx.call.transport)
     try:
@@ -97,31 +88,3 @@ def _with_display_hint(record: VmRecord, error: BlixardError) -> BlixardError:
         f"VM {record.name} was started without a display: {graphics_hint}restart the VM",
         field="graphics",
     )
-
-
-async def _forward_input(
-    ctx: CallContext, request: r.DisplayInput, session: _Session, stream: DisplayStream
-) -> None:
-    """Forward the caller's input to the display. A failure ends the session."""
-    assert ctx.call.inputs is not None
-    try:
-        await _write(session, stream, request.data)
-        async for item in ctx.call.inputs:
-            await _write(session, stream, _input_data(item))
-    except Exception:
-        # Closing the stream wakes the reader, which then collects the error from this task.
-        await stream.close()
-        raise
-
-
-async def _write(session: _Session, stream: DisplayStream, data: bytes) -> None:
-    if data:
-        await stream.write(data)
-        session.written_bytes += len(data)
-
-
-def _input_data(item: Value) -> bytes:
-    assert isinstance(item, r.DisplayInput)
-    if item.name:
-        raise invalid("name", "only the first item may name the VM; later items carry only data")
-    return item.data

@@ -8,12 +8,12 @@ from __future__ import annotations
 import os
 from collections.abc import AsyncIterator
 
-from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.blocking import closing_in_thread, in_thread
 from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.read import ExtentReader
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code
 from blixard.services.base.context import CallContext
+from blixard.services.images.distribution import require_image
 
 
 async def export_vm_image(
@@ -24,15 +24,11 @@ async def export_vm_image(
     The file cannot be deleted during the export. A slow client does not block other callers.
     """
     images = ctx.node_ctx.images
-    record = ctx.node_ctx.state.images.get(f"{request.name}:{request.version}")
-    if record is None:
-        raise BlixardError(
-            Code.NOT_FOUND, f"there is no image {request.name}:{request.version}", field="name"
-        )
+    record = require_image(ctx.node_ctx.state, request.name, request.version)
     async with images.hold(record.sha256) as path:
         with storage_errors(images.root, f"read image {record.sha256}"):
             fd = await in_thread(lambda: os.open(path, os.O_RDONLY | os.O_CLOEXEC), undo=os.close)
-        try:
+        async with closing_in_thread(fd):
             reader = ExtentReader(fd)
             while True:
                 with storage_errors(images.root, f"read image {record.sha256}"):
@@ -40,5 +36,3 @@ async def export_vm_image(
                 if extent is None:
                     return
                 yield r.ImageExtent(zeros=extent.zeros, data=extent.data)
-        finally:
-            await in_thread(lambda: os.close(fd))

@@ -8,7 +8,7 @@ from contextlib import ExitStack, aclosing, asynccontextmanager, contextmanager
 
 from msgspec.structs import replace
 
-from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.blocking import closing_in_thread, in_thread
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.importing.checksums import ImportOptions
 from blixard.images.importing.partial import no_saved_prefix_error
@@ -339,10 +339,8 @@ async def open_source(node_ctx: NodeContext, path: str) -> AsyncIterator[int]:
     fd = await in_thread(
         lambda: open_beneath(node_ctx.image_ports.import_dirs, path), undo=os.close
     )
-    try:
+    async with closing_in_thread(fd):
         yield fd
-    finally:
-        await in_thread(lambda: os.close(fd))
 
 
 async def visible_stored_image(ctx: CallContext, sha256: str) -> StoredImage | None:

@@ -11,7 +11,7 @@ from typing import Any, Generic, TypeVar
 
 from msgspec.structs import replace
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.blobs.verify import ProgressListener
 from blixard.images.importing.checksums import StepProgress
@@ -55,8 +55,7 @@ async def run_with_progress(
         result = await task
     finally:
         if not task.done():
-            task.cancel()
-            await asyncio.wait({task})
+            await cancel_and_wait(task)
     yield TaskResult(result)
 
 

@@ -20,7 +20,7 @@ from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.pages import paginate
 from blixard.services.images import sources as image_sources
-from blixard.services.images.distribution import merge_placement
+from blixard.services.images.distribution import merge_placement, require_image
 from blixard.services.images.imports import visible_stored_image
 from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.images.progress import TaskResult, run_with_progress
@@ -51,13 +51,7 @@ class ImageService:
         self, ctx: CallContext, request: r.VerifyVmImageRequest
     ) -> AsyncIterator[r.VerifyProgress]:
         """Verify this node's replica of an image against its hash, and stream the progress."""
-        record = ctx.node_ctx.state.images.get(f"{request.name}:{request.version}")
-        if record is None:
-            raise BlixardError(
-                Code.NOT_FOUND,
-                f"there is no image {request.name}:{request.version}",
-                field="name",
-            )
+        record = require_image(ctx.node_ctx.state, request.name, request.version)
         items = run_with_progress(
             lambda progress: ctx.node_ctx.images.verify(record.sha256, progress=progress),
             name=f"verify {record.key}",
@@ -206,9 +200,7 @@ class ImageService:
         self, ctx: CallContext, name: str, version: str, memo: bytes
     ) -> Outcome:
         def decide(state: ClusterState) -> Decision:
-            key = f"{name}:{version}"
-            if key not in state.images:
-                raise BlixardError(Code.NOT_FOUND, f"there is no image {key}", field="name")
+            require_image(state, name, version)
             return Decision(body=c.DropImage(name=name, version=version), memo=memo)
 
         outcome = await ctx.commit(decide)

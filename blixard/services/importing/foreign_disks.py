@@ -67,7 +67,6 @@ async def copy_to_file(
             path,
             size,
             fd,
-            on_progress=_always_continue,
             format_=format_,
             is_own_disk=True,
             target_format=target_format.value,
@@ -132,17 +131,10 @@ async def _store_as_qcow2(
                 source,
                 size,
                 wrapped.fd,
-                on_progress=_always_continue,
                 format_="raw",
                 is_own_disk=True,
             )
         return await node_ctx.images.import_fd(wrapped.fd, declared_format=ImageFormat.QCOW2.value)
-
-
-async def _always_continue(done: int, total: int) -> bool:
-    # This progress callback never aborts the copy, because the copy is cancelled anyway when the
-    # API call ends.
-    return True
 
 
 def _declared_format(part: MachineFile) -> str:

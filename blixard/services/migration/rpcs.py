@@ -5,7 +5,7 @@ from __future__ import annotations
 from blixard.model import requests as r
 from blixard.model.errors import invalid
 from blixard.model.replicated import commands as c
-from blixard.model.syntax.rule import Rule, optional
+from blixard.model.syntax.rule import optional
 from blixard.model.syntax.validate import VM_NAME, line
 from blixard.scheduler.drain.batch import CONCURRENCY_MAX
 from blixard.services.base.pages import PAGE_RULES
@@ -21,20 +21,16 @@ from blixard.services.validation.fields import (
     required,
     seconds,
 )
+from blixard.services.validation.images import count_rule
 
 REASON_MAX = 256
-
-
-def _check_concurrency(value: int, field: str) -> None:
-    if not 0 <= value <= CONCURRENCY_MAX:
-        raise invalid(field, f"{value} is out of range: 0 to {CONCURRENCY_MAX}")
 
 
 _OPERATION = {
     "id": required("the operation's ID, as shown in the list of operations", line(OPERATION_ID_MAX))
 }
 _BATCH_OPTIONS = {
-    "at_once": Rule(_check_concurrency, {"minimum": 0, "maximum": CONCURRENCY_MAX}),
+    "at_once": count_rule(CONCURRENCY_MAX),
     "deadline_seconds": seconds(WAIT_SECONDS_MAX),
 }
 

@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, Iterable
 from contextlib import AsyncExitStack, aclosing
 from pathlib import Path
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait_all, spawn
 from blixard.hypervisor.host.console_boot import boot_inode
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
@@ -208,6 +208,4 @@ async def _watch_changes(
             wake.clear()
         raise failures[0]
     finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.wait(tasks)
+        await cancel_and_wait_all(tasks)

@@ -21,7 +21,6 @@ from blixard.services.base.context import CallContext
 from blixard.state.cluster import ClusterState
 
 Reply = TypeVar("Reply", r.VmReply, r.ApplyVmReply)
-VmSpecRequest = r.CreateVmRequest | r.UpdateVmRequest | r.ApplyVmRequest | r.CloneVmRequest
 ADDRESSES_SHOWN = 5
 
 
