@@ -7,7 +7,7 @@ import math
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Sequence
 from contextlib import aclosing, suppress
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.client.directory import Directory
 from blixard.client.discovery.found import Search
 from blixard.client.discovery.members import ask_members
@@ -131,8 +131,7 @@ class Failover:
     async def close(self) -> None:
         """Stop refreshing the member list, and close all transports."""
         if self._refresh_task is not None:
-            self._refresh_task.cancel()
-            await asyncio.wait([self._refresh_task])
+            await cancel_and_wait(self._refresh_task)
         for transport in self._transports.values():
             await transport.close()
 

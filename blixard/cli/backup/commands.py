@@ -20,7 +20,7 @@ from blixard.cli.base.progress import spinner, transfer_bar
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import tenant_table
 from blixard.cli.base.values import mapping
-from blixard.cli.base.wait import Timeout, Wait, wait_for_vm
+from blixard.cli.base.wait import Start, Timeout, Wait, wait_for_vm
 from blixard.cli.views.records import format_time, vm_details, vm_line
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.syntax.sizes import format_bytes
@@ -319,7 +319,7 @@ async def restore(
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Show the resulting VM. Change nothing.")
     ] = False,
-    start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = False,
+    start: Start = False,
     wait: Wait = True,
     wait_timeout: Timeout = None,
 ) -> None:

@@ -58,7 +58,7 @@ def cancel_on_signal() -> Iterator[list[int]]:
 async def read_keys(fd: int, detached: asyncio.Event) -> AsyncGenerator[bytes, None]:
     """Yield typed input as it arrives. Set `detached` on Ctrl-] or when the terminal closes."""
     while True:
-        await _wait_readable(fd)
+        await wait_readable(fd)
         try:
             data = os.read(fd, _READ_BYTES)
         except OSError:  # EIO: the terminal was hung up
@@ -71,10 +71,14 @@ async def read_keys(fd: int, detached: asyncio.Event) -> AsyncGenerator[bytes, N
             return
 
 
-async def _wait_readable(fd: int) -> None:
+async def wait_readable(fd: int) -> None:
+    """Wait until a read from `fd` does not block. The wait can be cancelled."""
     loop = asyncio.get_running_loop()
     ready = asyncio.Event()
-    loop.add_reader(fd, ready.set)
+    try:
+        loop.add_reader(fd, ready.set)
+    except PermissionError:
+        return  # epoll refuses regular files: they are always readable
     try:
         await ready.wait()
     finally:

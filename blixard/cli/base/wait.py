@@ -10,9 +10,10 @@ import typer
 from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import seconds
-from blixard.model.vm import Vm, WaitCondition
+from blixard.model.vm import Power, Vm, WaitCondition
 
 Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until the change is complete.")]
+Start = Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")]
 Timeout = Annotated[
     int | None,
     typer.Option(
@@ -50,3 +51,10 @@ async def wait_for_vm(
         vm.spec.name, [condition], timeout_seconds=effective_timeout(timeout_seconds)
     )
     return reply.vm or vm
+
+
+def start_targets(start: bool) -> tuple[Power, WaitCondition]:
+    """Return the power state of a new VM and the condition to wait for, given --start."""
+    if start:
+        return Power.RUNNING, WaitCondition.RUNNING
+    return Power.STOPPED, WaitCondition.DEFINED

@@ -18,6 +18,7 @@ from blixard.cli.base.completion import vm_names
 from blixard.cli.base.options import command
 from blixard.cli.base.progress import transfer_bar
 from blixard.cli.base.session import Session
+from blixard.cli.base.terminal import wait_readable
 from blixard.cli.base.values import mapping, seconds
 from blixard.client.directories import DirectoryCopy
 from blixard.model.errors import BlixardError, Code
@@ -278,22 +279,9 @@ async def _read_all(fd: int) -> bytes:
     """Read standard input until it ends or exceeds the size limit. The read can be cancelled."""
     data = b""
     while len(data) < _STDIN_MAX:
-        await _wait_readable(fd)
+        await wait_readable(fd)
         part = await asyncio.to_thread(os.read, fd, _STDIN_MAX - len(data))
         if not part:
             break
         data += part
     return data
-
-
-async def _wait_readable(fd: int) -> None:
-    loop = asyncio.get_running_loop()
-    ready = asyncio.Event()
-    try:
-        loop.add_reader(fd, ready.set)
-    except PermissionError:
-        return  # epoll refuses regular files: they are always readable
-    try:
-        await ready.wait()
-    finally:
-        loop.remove_reader(fd)

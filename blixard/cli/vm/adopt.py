@@ -13,13 +13,13 @@ from blixard.cli.base.progress import transfer_bar
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import table
 from blixard.cli.base.values import mapping
-from blixard.cli.base.wait import Timeout, Wait, wait_for_vm
+from blixard.cli.base.wait import Start, Timeout, Wait, start_targets, wait_for_vm
 from blixard.cli.views import hardware
 from blixard.cli.views.records import vm_details, vm_line
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
 from blixard.model.syntax.sizes import format_mib
-from blixard.model.vm import Power, Vm, WaitCondition
+from blixard.model.vm import Vm
 
 Networks = Annotated[
     list[str] | None,
@@ -72,7 +72,7 @@ async def adopt(
     disk_bus: hardware.Bus = None,
     nic_model: hardware.Model = None,
     dry_run: DryRun = False,
-    start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = False,
+    start: Start = False,
     wait: Wait = True,
     wait_timeout: Timeout = None,
     tenant: Tenant = "",
@@ -110,9 +110,7 @@ async def adopt(
         disk_bus=disk_bus,
         nic_model=nic_model,
     )
-    power, goal = (
-        (Power.RUNNING, WaitCondition.RUNNING) if start else (Power.STOPPED, WaitCondition.DEFINED)
-    )
+    power, goal = start_targets(start)
     vm = None
     with transfer_bar(domain, quiet=session.settings.quiet) as report:
         items = session.client.adopt_vm(

@@ -12,12 +12,11 @@ from blixard.cli.base.options import command
 from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import mapping, seconds
-from blixard.cli.base.wait import Wait
+from blixard.cli.base.wait import Wait, start_targets
 from blixard.cli.views import hardware
 from blixard.cli.views.records import vm_line
 from blixard.cli.vm.query import Name
 from blixard.model.syntax.validate import vm_name
-from blixard.model.vm import Power, WaitCondition
 
 CLONE_TIMEOUT_SECONDS = 3600
 """Default timeout for a clone. Copying a disk takes much longer than starting a VM."""
@@ -90,9 +89,7 @@ async def clone(
         tpm=tpm,
         disks=() if no_volumes else None,
     )
-    power, goal = (
-        (Power.RUNNING, WaitCondition.RUNNING) if start else (Power.STOPPED, WaitCondition.DEFINED)
-    )
+    power, goal = start_targets(start)
     with spinner(f"cloning {name}", quiet=session.settings.quiet):
         vm = await session.client.clone_vm(
             name, spec, update_mask=mask, power=power, from_snapshot=snapshot

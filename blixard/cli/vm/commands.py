@@ -13,7 +13,15 @@ from blixard.cli.base.options import Tenant, command
 from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import disks, mapping
-from blixard.cli.base.wait import Timeout, Wait, effective_timeout, vm_spinner, wait_for_vm
+from blixard.cli.base.wait import (
+    Start,
+    Timeout,
+    Wait,
+    effective_timeout,
+    start_targets,
+    vm_spinner,
+    wait_for_vm,
+)
 from blixard.cli.guest.console import Follow, Tail, write_log
 from blixard.cli.views import hardware
 from blixard.cli.views import replication as replication_views
@@ -24,7 +32,7 @@ from blixard.cli.vm.network import Nics
 from blixard.cli.vm.query import Name
 from blixard.model.placement import PlacementSpec
 from blixard.model.platform import PlatformWish
-from blixard.model.vm import DesiredState, NicSpec, Power, WaitCondition
+from blixard.model.vm import DesiredState, NicSpec, WaitCondition
 
 FIRST_BOOT_NOTE = (
     "cloud-init reads user-data only at the first boot. If the guest has already "
@@ -76,7 +84,7 @@ async def create(
     copy_every: replication_views.ReplicationInterval = None,
     quiesce_replicas: replication_views.QuiesceReplicas = None,
     quiesce_backups: replication_views.QuiesceBackups = None,
-    start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = True,
+    start: Start = True,
     wait: Wait = True,
     wait_timeout: Timeout = None,
     nic: Nics = None,
@@ -147,9 +155,7 @@ async def create(
         state = DesiredState.STARTED if start else DesiredState.STOPPED
         await show_placement(session, spec, state=state, tenant=tenant, on_node=node, mask=mask)
         return
-    power, goal = (
-        (Power.RUNNING, WaitCondition.RUNNING) if start else (Power.STOPPED, WaitCondition.DEFINED)
-    )
+    power, goal = start_targets(start)
     with vm_spinner(session, f"creating {name}", name):
         given = hardware.explicit_default_fields(spec, mask)
         vm = await session.client.create_vm(

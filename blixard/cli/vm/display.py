@@ -11,6 +11,7 @@ from typing import Annotated
 
 import typer
 
+from blixard.aiokit.tasks import cancel_and_raise
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.guest.vnc_proxy import Listener, parse_listen_address
@@ -100,11 +101,7 @@ async def _serve(session: Session, name: str, listener: Listener, stopped: async
         session.print_note("Press Ctrl-C to stop.")
         await stopped.wait()
         server.close()
-        for viewer in viewers:
-            viewer.cancel()
-        for outcome in await asyncio.gather(*viewers, return_exceptions=True):
-            if isinstance(outcome, Exception):
-                raise outcome
+        await cancel_and_raise(*viewers)
 
 
 async def _serve_viewer(

@@ -11,12 +11,11 @@ from blixard.cli.base import vm_fields
 from blixard.cli.base.options import Tenant, command
 from blixard.cli.base.progress import transfer_bar
 from blixard.cli.base.session import Session
-from blixard.cli.base.wait import Timeout, Wait, wait_for_vm
+from blixard.cli.base.wait import Start, Timeout, Wait, start_targets, wait_for_vm
 from blixard.cli.views.records import vm_line
 from blixard.cli.vm.adopt import DryRun, Networks, show_dry_run
 from blixard.cli.vm.clone import Source
 from blixard.model.syntax.sizes import format_bytes
-from blixard.model.vm import Power, WaitCondition
 
 
 @command("vm export")
@@ -93,7 +92,7 @@ async def import_(
         ),
     ] = "",
     dry_run: DryRun = False,
-    start: Annotated[bool, typer.Option("--start/--no-start", help="Start the VM.")] = False,
+    start: Start = False,
     wait: Wait = True,
     wait_timeout: Timeout = None,
     tenant: Tenant = "",
@@ -112,9 +111,7 @@ async def import_(
     spec, _ = vm_fields.spec_from_options(
         name=name or "archive", vcpus=vcpus, memory_mib=memory, disk_mib=disk, hostname=hostname
     )
-    power, goal = (
-        (Power.RUNNING, WaitCondition.RUNNING) if start else (Power.STOPPED, WaitCondition.DEFINED)
-    )
+    power, goal = start_targets(start)
     with transfer_bar(file.name, quiet=session.settings.quiet) as report:
         vm = await session.client.import_vm(
             file,

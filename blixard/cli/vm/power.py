@@ -75,16 +75,12 @@ async def start(
         vm = await session.client.start_vm(name)
         return await wait_for_vm(session, vm, WaitCondition.RUNNING, wait, wait_timeout)
 
-    if alone:
-        await _run_for_each(
-            session,
-            names,
-            "starting",
-            start_vm,
-            lambda vm: f"{vm.spec.name} was started",
-        )
-    else:
-        await _run_for_each(session, names, "starting", start_vm)
+    format_line = _started_line if alone else vm_line
+    await _run_for_each(session, names, "starting", start_vm, format_line)
+
+
+def _started_line(vm: Vm) -> str:
+    return f"{vm.spec.name} was started"
 
 
 @command("vm stop")

@@ -12,6 +12,7 @@ from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import pairs, tenant_table
 from blixard.cli.base.values import seconds, size_mib
+from blixard.cli.base.wait import Wait, effective_timeout
 from blixard.cli.views.records import format_time
 from blixard.model.errors import BlixardError, Code
 from blixard.model.syntax.sizes import format_mib
@@ -30,15 +31,12 @@ Size = Annotated[
         help="Size of the volume, such as 10GiB or 512MiB.",
     ),
 ]
-Wait = Annotated[bool, typer.Option("--wait/--no-wait", help="Wait until the change is complete.")]
 Timeout = Annotated[
     int | None,
     typer.Option(
         "--timeout", parser=seconds, metavar="TIME", help="Maximum time to wait. Default: 5m."
     ),
 ]
-
-_DEFAULT_TIMEOUT_SECONDS = 300
 
 
 @command("volume create")
@@ -130,17 +128,17 @@ async def _wait_applied(
     """Wait until the node has applied the change, if `wait` is set, and return the volume."""
     if not wait:
         return volume
-    limit = _DEFAULT_TIMEOUT_SECONDS if timeout_seconds is None else timeout_seconds
-    volume = await session.client.volume(volume.name, wait_seconds=limit)
+    volume = await session.client.volume(
+        volume.name, wait_seconds=effective_timeout(timeout_seconds)
+    )
     if volume.state is VolumeState.FAILED:
         raise BlixardError(Code.FAILED_PRECONDITION, volume.message)
     return volume
 
 
 async def _wait_deleted(session: Session, name: str, timeout_seconds: int | None) -> None:
-    limit = _DEFAULT_TIMEOUT_SECONDS if timeout_seconds is None else timeout_seconds
     try:
-        await session.client.volume(name, wait_seconds=limit)
+        await session.client.volume(name, wait_seconds=effective_timeout(timeout_seconds))
     except BlixardError as error:
         if error.code is not Code.NOT_FOUND:
             raise

@@ -11,7 +11,7 @@ from typing import BinaryIO
 
 from msgspec.structs import replace
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.client.caller import Body
 from blixard.client.calls.base import Calls
 from blixard.client.upload import FileBody, Progress, StreamBody
@@ -190,8 +190,7 @@ class ImageImportCalls(Calls):
         try:
             reply = await self._upload_call(request, r.ImageReply, body_then_signal)
         finally:
-            poll_task.cancel()
-            await asyncio.wait({poll_task})
+            await cancel_and_wait(poll_task)
         _require_verified_checksum(reply.image, request.checksum)
         return reply
 
