@@ -18,7 +18,4 @@ class VmLocks:
 
     def lock(self, uuid: str) -> asyncio.Lock:
         """Return the lock of a VM."""
-        lock = self._locks.get(uuid)
-        if lock is None:
-            lock = self._locks[uuid] = asyncio.Lock()
-        return lock
+        return self._locks.setdefault(uuid, asyncio.Lock())

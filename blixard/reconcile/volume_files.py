@@ -52,8 +52,7 @@ class VolumeFiles:
 
     async def remove(self, volume: VolumeRecord) -> None:
         """Remove the file."""
-        path = str(self._path(volume.uuid))
-        await self._serial.run(volume.uuid, self._backend.remove_volume(path))
+        await self.discard(volume.uuid)
 
     async def discard(self, uuid: str) -> None:
         """Remove the file of a volume that belongs to another node or no longer exists."""

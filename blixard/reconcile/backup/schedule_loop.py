@@ -15,7 +15,7 @@ from typing import Any
 
 import structlog
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait_all, spawn
 from blixard.config.time_zones import zone_or_utc
 from blixard.model.errors import BlixardError, Code
 from blixard.model.schedule import MESSAGE_MAX, BeginRun, EndRun, RunRecord, ScheduleRecord
@@ -88,10 +88,7 @@ class ScheduleLoop:
     async def close(self) -> None:
         """Cancel the running backups. The daemon's next start retries them."""
         tasks = {*self._tasks, *self._running.values()}
-        for task in tasks:
-            task.cancel()
-        if tasks:
-            await asyncio.wait(tasks)
+        await cancel_and_wait_all(tasks)
 
     async def _watch_state(self) -> None:
         state = self._ports.state

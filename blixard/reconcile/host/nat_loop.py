@@ -10,11 +10,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextlib import suppress
 
 import structlog
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_all, spawn
+from blixard.aiokit.wakeup import wait_for_event
 from blixard.hypervisor.networks.forwarding import PortForwarder, Route
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.records import VmRecord
@@ -65,9 +65,7 @@ class NatLoop:
 
         The DNS names stay, because guests keep running and using them while blixardd is stopped.
         """
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_all(*self._tasks)
         await self._forwarding.close()
 
     async def _watch_state(self) -> None:
@@ -118,7 +116,5 @@ class NatLoop:
 
 
 async def _wait_for_wakeup(wakeup: asyncio.Event, *, retry: bool) -> None:
-    with suppress(TimeoutError):
-        async with asyncio.timeout(RETRY_SECONDS if retry else None):
-            await wakeup.wait()
+    await wait_for_event(wakeup, RETRY_SECONDS if retry else None)
     wakeup.clear()

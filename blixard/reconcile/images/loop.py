@@ -14,7 +14,8 @@ from functools import partial
 import structlog
 
 from blixard.aiokit.blocking import in_thread
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_all, spawn
+from blixard.aiokit.wakeup import wait_for_event
 from blixard.aiokit.watermark import Watch
 from blixard.images.blobs.stored import StoredImage
 from blixard.model.errors import BlixardError, Code
@@ -84,10 +85,7 @@ class ImageLoop:
 
     async def close(self) -> None:
         """Stop between steps. The daemon's next start resumes partial transfers."""
-        tasks = [*self._tasks, *self._fetching.values()]
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(*self._tasks, *self._fetching.values())
 
     async def _watch_state(self) -> None:
         async for _ in self._watch(lambda: _decision_inputs(self._ports.state(), self._ports.node)):
@@ -96,11 +94,7 @@ class ImageLoop:
 
     async def _run(self) -> None:
         while True:
-            try:
-                async with asyncio.timeout(self._backoff.seconds_until_retry(RESYNC_SECONDS)):
-                    await self._wakeup.wait()
-            except TimeoutError:
-                pass
+            await wait_for_event(self._wakeup, self._backoff.seconds_until_retry(RESYNC_SECONDS))
             self._wakeup.clear()  # Cleared before the work, so that no wake-up is lost.
             try:
                 await self._reconcile()
@@ -182,7 +176,7 @@ class ImageLoop:
             return
         _log.info("image replica is needed on this node", sha256=image.sha256, reason=image.reason)
         work = self._run_with_backoff(
-            image.sha256, partial(self._fetch, image.sha256, image.priority)
+            image.sha256, partial(self._replicas.fetch_and_record, image.sha256, image.priority)
         )
         task = spawn(work, name=f"image {image.sha256[:12]}", on_failure=self._on_failure)
         self._fetching[image.sha256] = task
@@ -191,9 +185,6 @@ class ImageLoop:
     def _on_fetch_done(self, sha256: str) -> None:
         self._fetching.pop(sha256, None)
         self._wakeup.set()
-
-    async def _fetch(self, sha256: str, priority: Priority) -> None:
-        await self._replicas.fetch_and_record(sha256, priority)
 
     async def _evict(self, eviction: Eviction) -> None:
         _log.info("evicting image replica", sha256=eviction.sha256, reason=eviction.reason)

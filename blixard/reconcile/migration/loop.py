@@ -15,7 +15,8 @@ import structlog
 from msgspec import UNSET
 from rpds import HashTrieMap
 
-from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.aiokit.tasks import cancel_and_wait, cancel_and_wait_all, spawn
+from blixard.aiokit.wakeup import wait_for_event
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationRecord, OperationState
 from blixard.model.replicated.commands import TidyOperation
@@ -159,9 +160,7 @@ class _Participant:
     async def close(self) -> None:
         """Stop between steps."""
         tasks = {self._task, self._prestart_task}
-        for task in tasks:
-            task.cancel()
-        await asyncio.wait(tasks)
+        await cancel_and_wait_all(tasks)
         await self.target.close()
         self._release_slot()
 
@@ -175,11 +174,7 @@ class _Participant:
     async def _run(self) -> None:
         wait: float | None = 0.0
         while True:
-            try:
-                async with asyncio.timeout(wait):
-                    await self._wakeup.wait()
-            except TimeoutError:
-                pass
+            await wait_for_event(self._wakeup, wait)
             self._wakeup.clear()  # Cleared before the work, so that no wake-up is lost.
             try:
                 if await self._reconcile():

@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
-from contextlib import suppress
 
+from blixard.aiokit.wakeup import wait_for_event
 from blixard.hypervisor.contract.backend import Backend
 from blixard.reconcile.vm.plan import ACPI_REPEAT_SECONDS, is_off
 
@@ -39,7 +39,5 @@ async def shut_down(
             await backend.shutdown(uuid)
             pressed_at = clock()
         wakeup.clear()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(min(ACPI_REPEAT_SECONDS, max(deadline - clock(), 0))):
-                await wakeup.wait()
+        await wait_for_event(wakeup, min(ACPI_REPEAT_SECONDS, max(deadline - clock(), 0)))
     return True

@@ -16,7 +16,7 @@ from typing import Any
 import structlog
 from msgspec.structs import replace
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait_all, spawn
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.contract.migration import MigrationLimits, MigrationProgress, MigrationStage
 from blixard.hypervisor.contract.tunnels import Tunnel
@@ -225,9 +225,7 @@ class MigrationSource:
                 await self._release_permit()
             return sent
         finally:
-            for task in tasks:
-                task.cancel()
-            await asyncio.wait(tasks)
+            await cancel_and_wait_all(tasks)
             await tunnel.close()
 
     def _spawn_helper(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:

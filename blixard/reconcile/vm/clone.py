@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -13,16 +13,15 @@ from blixard.hypervisor.contract.clone_source import CloneSource
 from blixard.hypervisor.host import nvram_tpm
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import CloneMade
-from blixard.model.replicated.records import Cloning, VmRecord, VmReport
+from blixard.model.replicated.records import Cloning, VmRecord
 from blixard.model.volume import MIB
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.domain import build_domain
+from blixard.reconcile.vm.image_progress import ReportCallback
 from blixard.state.vm.clones import cloning_blocker, snapshots_blocker
 
 PROGRESS_SECONDS = 2.0
 """How often a long copy reports its progress. Each report is a log entry."""
-
-ReportCallback = Callable[[VmRecord, VmReport], Awaitable[None]]
 
 
 async def clone_disks(

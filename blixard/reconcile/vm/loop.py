@@ -11,7 +11,7 @@ from collections.abc import Callable
 
 import structlog
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_all, spawn
 from blixard.model.errors import BlixardError
 from blixard.reconcile.local_vms import LocalVms
 from blixard.reconcile.ports import ReconcilePorts
@@ -51,9 +51,7 @@ class ReconcileLoop:
 
     async def close(self) -> None:
         """Stop between steps. Guests are not touched."""
-        for task in self._tasks:
-            task.cancel()
-        await asyncio.gather(*self._tasks, return_exceptions=True)
+        await cancel_all(*self._tasks)
         await asyncio.gather(*(worker.close() for worker in self._workers.values()))
         self._workers.clear()
 
@@ -106,8 +104,7 @@ class ReconcileLoop:
                         self._wake_all()
                         continue
                     self.on_change(event.uuid)
-                    if event.uuid in self._workers:
-                        self._workers[event.uuid].wake()
+                    self.wake(event.uuid)
                 return
             except BlixardError as error:
                 _log.error("hypervisor event stream was interrupted", error=str(error))

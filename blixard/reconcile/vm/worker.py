@@ -69,13 +69,12 @@ from blixard.reconcile.vm.revert import (
     revert_failed_report,
     reverted_report,
 )
-from blixard.reconcile.vm.snapshots import SnapshotReconciler, is_due_when_settled
+from blixard.reconcile.vm.snapshots import TRANSIENT_CODES, SnapshotReconciler, is_due_when_settled
 
 _log = structlog.get_logger(__name__)
 
 RETRY_SECONDS = (0.5, 1.0, 2.0, 5.0, 10.0, 30.0)
 """How long to wait after the first failure, the second, and so on."""
-_TRANSIENT_CODES = {Code.UNAVAILABLE, Code.CONFLICT, Code.DEADLINE_EXCEEDED}
 
 
 AUTOSTART_WAIT_MESSAGE = (
@@ -227,7 +226,7 @@ class VmWorker:
         try:
             return (await self._ports.propose(command)).code is None
         except BlixardError as error:
-            if error.code not in _TRANSIENT_CODES:
+            if error.code not in TRANSIENT_CODES:
                 raise
             _log.info("failed to assign addresses", vm=record.name, error=str(error))
             return False
@@ -439,7 +438,7 @@ class VmWorker:
 
     async def _handle_failure(self, record: VmRecord, error: BlixardError) -> NextRound:
         """Retry after a transient error. After any other error, give up and report it."""
-        if error.code in _TRANSIENT_CODES or record.deleting:
+        if error.code in TRANSIENT_CODES or record.deleting:
             return await self._schedule_retry(record, error)
         _log.error("vm step failed, giving up", vm=record.name, error=str(error))
         if self._has_no_domain:
