@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Coroutine, Iterable
 from typing import Any, TypeVar
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_all, spawn
 
 T = TypeVar("T")
 
@@ -40,9 +40,7 @@ async def run_concurrently(
             for task in done:
                 task.result()
     finally:
-        for task in tasks:
-            task.cancel()
-        await asyncio.gather(*tasks, return_exceptions=True)
+        await cancel_all(*tasks)
 
 
 def _start_task(work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:

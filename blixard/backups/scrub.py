@@ -14,6 +14,7 @@ import asyncio
 import random
 import time
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
 
 import structlog
@@ -204,11 +205,8 @@ def _save_state(store: OpenStore, state: ScrubState) -> None:
 
 
 def _verify_pack(store: OpenStore, pack: str) -> int:
-    reader = PackReader(store.directory)
-    try:
+    with closing(PackReader(store.directory)) as reader:
         reader.verify(pack)
-    finally:
-        reader.close()
     return reader.read_bytes
 
 

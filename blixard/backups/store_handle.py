@@ -20,6 +20,7 @@ from typing import Any, TypeVar
 
 import structlog
 
+from blixard.aiokit.wakeup import resolve_future
 from blixard.backups import index
 from blixard.backups.chunks import ChunkStore
 from blixard.backups.directory import StoreDirectory
@@ -214,16 +215,8 @@ class StoreHandle:
     def _deliver_result(
         self, future: asyncio.Future[Any], result: object, error: Exception | None
     ) -> None:
-        def deliver() -> None:
-            if future.done():
-                return
-            if error is None:
-                future.set_result(result)
-            else:
-                future.set_exception(error)
-
         with suppress(RuntimeError):  # the loop has ended meanwhile
-            self._loop.call_soon_threadsafe(deliver)
+            self._loop.call_soon_threadsafe(resolve_future, future, result, error)
 
     def _translate_error(self, error: Exception) -> Exception:
         store = self._store

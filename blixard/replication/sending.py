@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 from blixard.aiokit.blocking import in_thread
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_all, spawn
 from blixard.hypervisor.contract.checkpoints import (
     CheckpointBackend,
     CheckpointExport,
@@ -109,7 +109,7 @@ async def send(
             )
         on_replica_state(plan.point, reply.result()[0].size_bytes)
     finally:
-        await _cancel_all(reply)
+        await cancel_all(reply)
     if quiesce and not export.quiesced:
         return f"not quiesced: {export.freeze_problem or 'the guest agent is not responding'}"
     return export.freeze_problem
@@ -181,7 +181,7 @@ async def _run_until_interrupted(
                 "replication was interrupted because another job needed the VM's disks",
             )
     finally:
-        await _cancel_all(sending, stop_wait)
+        await cancel_all(sending, stop_wait)
 
 
 async def _send_all(
@@ -201,7 +201,7 @@ async def _send_all(
                     await connection.send(*ready, timeout_seconds=STALL_SECONDS)
                 ready = await next_piece
             finally:
-                await _cancel_all(next_piece)
+                await cancel_all(next_piece)
     if ready is not None:
         await connection.send(*ready, timeout_seconds=STALL_SECONDS)
     await connection.send(End(), timeout_seconds=STALL_SECONDS)
@@ -234,10 +234,3 @@ async def _read_piece(key: str, disk: DiskReader, batch: list[Extent]) -> tuple[
 def _start_task(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
     """Start a task. The caller must retrieve its result or cancel it."""
     return spawn(work, name="replication transfer", on_failure=lambda error: None)
-
-
-async def _cancel_all(*tasks: asyncio.Future[Any]) -> None:
-    """Cancel the tasks and wait for them, ignoring their results."""
-    for task in tasks:
-        task.cancel()
-    await asyncio.gather(*tasks, return_exceptions=True)

@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import ssl
 
+from blixard.fileio.descriptors import closing_fd
+
 
 def load_pems(context: ssl.SSLContext, chain: bytes, key: bytes) -> None:
     """Make `context` present a PEM certificate chain on future connections.
@@ -12,9 +14,6 @@ def load_pems(context: ssl.SSLContext, chain: bytes, key: bytes) -> None:
     :param chain: the certificates, leaf first.
     """
     # The ssl module reads keys only from files. A memfd keeps the key in private memory.
-    file = os.memfd_create("blixard-key")
-    try:
+    with closing_fd(os.memfd_create("blixard-key")) as file:
         os.write(file, key + chain)
         context.load_cert_chain(f"/proc/self/fd/{file}")
-    finally:
-        os.close(file)

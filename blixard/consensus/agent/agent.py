@@ -10,12 +10,12 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Coroutine, Sequence
-from contextlib import suppress
 from typing import Any
 
 import structlog
 
 from blixard.aiokit.tasks import spawn
+from blixard.aiokit.wakeup import wait_for_event
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.agent.follower import MemberFollower, candidate_order
 from blixard.consensus.agent.local_state import LocalState
@@ -119,9 +119,7 @@ class Agent(NodeBase):
         """Wait up to `Options.stall_seconds` for pending requests to finish."""
         self._drained.clear()
         self._wake()
-        with suppress(TimeoutError):
-            async with asyncio.timeout(self._options.stall_seconds):
-                await self._drained.wait()
+        await wait_for_event(self._drained, self._options.stall_seconds)
 
     async def stop(self) -> None:
         """Stop immediately, without finishing pending requests."""

@@ -14,7 +14,7 @@ from contextlib import aclosing, suppress
 
 import structlog
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait_all, spawn
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.agent.batches import BatchCache
 from blixard.consensus.agent.updates import Update, encode_frames
@@ -136,10 +136,7 @@ class UpdatePublisher:
 
     async def _stop_tasks(self) -> None:
         tasks, self._tasks = self._tasks, []
-        for task in tasks:
-            task.cancel()
-        if tasks:
-            await asyncio.wait(tasks)
+        await cancel_and_wait_all(tasks)
 
     async def _batch_entries(self) -> None:
         async for _ in self._applied.watch():

@@ -11,7 +11,7 @@ from functools import partial
 import structlog
 
 from blixard.aiokit.blocking import in_thread
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait_all, spawn
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.etcd import messages as m
 from blixard.consensus.etcd.client import EtcdClient
@@ -86,10 +86,7 @@ class Snapshotter:
 
     async def stop(self) -> None:
         """Cancel the snapshots in progress. The next snapshot deletes their leftover pieces."""
-        for task in self._tasks:
-            task.cancel()
-        if self._tasks:
-            await asyncio.wait(self._tasks)
+        await cancel_and_wait_all(self._tasks)
 
     async def _take_snapshot(self) -> None:
         async with self._lock:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait_all, spawn
 from blixard.consensus.ports import OutcomeUnknown
 from blixard.consensus.raft.ports import Network
 from blixard.consensus.raft.proposals import Proposal, Proposals
@@ -49,10 +49,7 @@ class ProposalForwarder:
     async def close(self) -> None:
         """Cancel all requests in flight."""
         tasks = list(self._in_flight.values())
-        for task in tasks:
-            task.cancel()
-        if tasks:
-            await asyncio.wait(tasks)
+        await cancel_and_wait_all(tasks)
 
     async def _send_batch(self, leader: int, batch: list[Proposal]) -> None:
         proposals = self._proposals

@@ -14,6 +14,7 @@ from queue import SimpleQueue
 from threading import Thread
 from typing import Any, Protocol, TypeVar
 
+from blixard.aiokit.wakeup import resolve_future
 from blixard.consensus.core.messages import Entry, HardState, Snapshot, SnapshotMeta
 from blixard.consensus.core.storage import LogStorage
 from blixard.consensus.storage.raft.identity import Identity
@@ -120,19 +121,8 @@ def _run_call(
     try:
         result = call()
     except BaseException as error:
-        settle = partial(_resolve_future, future, None, error)
+        settle = partial(resolve_future, future, None, error)
     else:
-        settle = partial(_resolve_future, future, result, None)
+        settle = partial(resolve_future, future, result, None)
     with suppress(RuntimeError):  # the loop is closed, so the result has no receiver
         loop.call_soon_threadsafe(settle)
-
-
-def _resolve_future(
-    future: asyncio.Future[Any], result: object, error: BaseException | None
-) -> None:
-    if future.done():  # the caller was cancelled
-        return
-    if error is None:
-        future.set_result(result)
-    else:
-        future.set_exception(error)

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Sequence
 
 import structlog
 
-from blixard.aiokit.tasks import spawn
+from blixard.aiokit.tasks import cancel_and_wait_all, spawn
 from blixard.consensus.core.messages import Message, MessageKind
 from blixard.consensus.raft.commit_delay import HOLD_SECONDS, CommitDelay
 from blixard.consensus.raft.ports import Network
@@ -83,10 +83,7 @@ class MessageSender:
     async def close(self) -> None:
         """Cancel the snapshot transfers in progress."""
         tasks = list(self._snapshot_tasks)
-        for task in tasks:
-            task.cancel()
-        if tasks:
-            await asyncio.wait(tasks)
+        await cancel_and_wait_all(tasks)
 
     def _begin_snapshot(self, message: Message) -> None:
         task = spawn(

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable
 import structlog
 
 from blixard.aiokit.tasks import spawn
+from blixard.aiokit.wakeup import resolve_future
 from blixard.consensus.core.errors import Compacted
 from blixard.consensus.core.messages import SnapshotMeta
 from blixard.consensus.ports import StateMachine
@@ -134,9 +135,4 @@ class Snapshotter:
 
 def _resolve_requests(requests: list[asyncio.Future[None]], error: BlixardError | None) -> None:
     for request in requests:
-        if request.done():  # the caller was cancelled
-            continue
-        if error is None:
-            request.set_result(None)
-        else:
-            request.set_exception(error)
+        resolve_future(request, None, error)

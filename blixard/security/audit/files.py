@@ -17,6 +17,7 @@ from pathlib import Path
 
 import msgspec
 
+from blixard.fileio.descriptors import closing_fd
 from blixard.fileio.sync import sync_directory
 from blixard.model.audit import AuditChain, AuditEvent
 from blixard.model.errors import BlixardError, Code
@@ -111,8 +112,7 @@ class ChainFiles:
             prune(self._directory, self._name, paths, self._keep_bytes)
 
     def _write(self, path: Path, data: bytes) -> None:
-        descriptor = os.open(path, os.O_WRONLY | os.O_CREAT, _PRIVATE_MODE)
-        try:
+        with closing_fd(os.open(path, os.O_WRONLY | os.O_CREAT, _PRIVATE_MODE)) as descriptor:
             # Discard any bytes that a failed write left after the end of the chain.
             os.ftruncate(descriptor, self._size)
             os.lseek(descriptor, self._size, os.SEEK_SET)
@@ -120,8 +120,6 @@ class ChainFiles:
             while view:
                 view = view[os.write(descriptor, view) :]
             os.fsync(descriptor)
-        finally:
-            os.close(descriptor)
         if not self._size:
             sync_directory(self._directory)
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable
+from contextlib import closing
 from pathlib import Path
 
 import msgspec
@@ -122,13 +123,12 @@ def write_initial_files(
     with translate_write_errors(directory):
         clear_incomplete(directory)
         SnapshotDirectory.create(directory / STATES, first, data)
-        log = RaftLog.create(directory / ENTRIES, log_id=log_id, start=first, hard_state=hard_state)
-        try:
+        with closing(
+            RaftLog.create(directory / ENTRIES, log_id=log_id, start=first, hard_state=hard_state)
+        ) as log:
             for entries in batches:
                 hard_state = msgspec.structs.replace(hard_state, commit=entries[-1].index)
                 log.save(hard_state, entries, must_sync=True)
-        finally:
-            log.close()
         before_identity()
         write_identity(directory, identity, log_id)
 

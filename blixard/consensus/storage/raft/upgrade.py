@@ -21,6 +21,7 @@ step 3, the next `RaftStore.open` deletes the old files.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import structlog
@@ -94,8 +95,7 @@ def upgrade_single_node(directory: Path, identity: Identity) -> None:
 def _convert(directory: Path, identity: Identity) -> None:
     remove_guard(directory)
     newest = newest_snapshot(directory / OLD_SNAPSHOTS) or Snapshot(index=0, data=b"")
-    log = Log.open(directory / OLD_LOG)
-    try:
+    with closing(Log.open(directory / OLD_LOG)) as log:
         if log.first_index > newest.index + 1:
             raise BlixardError(
                 Code.INTERNAL,
@@ -118,8 +118,6 @@ def _convert(directory: Path, identity: Identity) -> None:
             snapshot_index=newest.index,
             last_index=max(log.last_index, newest.index),
         )
-    finally:
-        log.close()
 
 
 def _batches(log: Log, after: int, node: int) -> Iterator[list[Entry]]:
