@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
@@ -67,15 +68,13 @@ class OpenDisks:
                 raise result
 
 
+@dataclass(frozen=True)
 class ReplicaDisks:
     """The disks in one replica directory. `image_path` maps an image's SHA-256 to its file."""
 
-    def __init__(
-        self, directory: Path, backend: CheckpointBackend, image_path: Callable[[str], Path]
-    ) -> None:
-        self.directory = directory
-        self.backend = backend
-        self.image_path = image_path
+    directory: Path
+    backend: CheckpointBackend
+    image_path: Callable[[str], Path]
 
     @asynccontextmanager
     async def open_disks(self, point: ReplicaCheckpoint) -> AsyncIterator[OpenDisks]:

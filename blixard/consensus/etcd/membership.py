@@ -8,6 +8,7 @@ log) is reported as the leader.
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Callable, Mapping
+from dataclasses import dataclass
 
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.core.messages import ConfState
@@ -16,34 +17,32 @@ from blixard.consensus.raft.membership import MemberProgress, RaftStatus
 from blixard.model.errors import BlixardError, Code
 
 
+@dataclass(frozen=True)
 class EtcdMembership:
     """Implements the read methods of `Membership` for a node whose log is in etcd.
 
     :param configuration: returns the cluster's members according to the applied state.
     """
 
-    def __init__(
-        self, session: LeaseSession, applied: Watermark, configuration: Callable[[], ConfState]
-    ) -> None:
-        self._session = session
-        self._applied = applied
-        self._configuration = configuration
+    session: LeaseSession
+    applied: Watermark
+    configuration: Callable[[], ConfState]
 
     def status(self) -> RaftStatus:
         """Return the status, with this node's applied index as the commit index."""
         return RaftStatus(
-            node=self._session.node_id,
-            leader=self._session.leader,
-            term=self._session.elected,
-            commit=self._applied.value,
-            applied=self._applied.value,
-            configuration=self._configuration(),
+            node=self.session.node_id,
+            leader=self.session.leader,
+            term=self.session.elected,
+            commit=self.applied.value,
+            applied=self.applied.value,
+            configuration=self.configuration(),
         )
 
     async def watch_status(self) -> AsyncIterator[RaftStatus]:
         """Yield the status now and on each change of leader, term or configuration."""
         previous = None
-        async for _ in self._session.changes.watch():
+        async for _ in self.session.changes.watch():
             status = self.status()
             if previous is None or _change_key(status) != _change_key(previous):
                 previous = status
@@ -51,11 +50,11 @@ class EtcdMembership:
 
     def member_progress(self) -> Mapping[int, MemberProgress]:
         """Report every member as caught up, because etcd does not track each node's progress."""
-        if self._session.term is None:
+        if self.session.term is None:
             return {}
-        configuration, registered = self._configuration(), self._session.node_ids
+        configuration, registered = self.configuration(), self.session.node_ids
         return {
-            number: MemberProgress(matched=self._applied.value, active=number in registered)
+            number: MemberProgress(matched=self.applied.value, active=number in registered)
             for number in (*configuration.voters, *configuration.learners)
         }
 

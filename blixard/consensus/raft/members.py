@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Mapping
+from dataclasses import KW_ONLY, dataclass
 
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.core.errors import ConfChangeRejected, ProposalDropped
@@ -17,6 +18,7 @@ from blixard.model.errors import BlixardError, Code
 _LEADER = Role.LEADER
 
 
+@dataclass(frozen=True)
 class RaftMembership:
     """Implements `blixard.consensus.raft.membership.Membership` on top of a Raft core.
 
@@ -24,57 +26,49 @@ class RaftMembership:
     :param transfer_seconds: timeout for a leadership transfer.
     """
 
-    def __init__(
-        self,
-        core: RawNode,
-        proposals: Proposals,
-        *,
-        changes: Watermark,
-        wake: Callable[[], None],
-        transfer_seconds: float,
-    ) -> None:
-        self._core = core
-        self._proposals = proposals
-        self._changes = changes
-        self._wake = wake
-        self._transfer_seconds = transfer_seconds
+    core: RawNode
+    proposals: Proposals
+    _: KW_ONLY
+    changes: Watermark
+    wake: Callable[[], None]
+    transfer_seconds: float
 
     def status(self) -> RaftStatus:
         """Return the current status."""
-        status = self._core.basic_status()
+        status = self.core.basic_status()
         return RaftStatus(
             node=status.id,
             leader=status.soft_state.leader,
             term=status.hard_state.term,
             commit=status.hard_state.commit,
             applied=status.applied,
-            configuration=self._core.conf_state(),
+            configuration=self.core.conf_state(),
         )
 
     async def watch_status(self) -> AsyncIterator[RaftStatus]:
         """Yield the status now and on each change of leader, term or configuration."""
-        async for _ in self._changes.watch():
+        async for _ in self.changes.watch():
             yield self.status()
 
     def member_progress(self) -> Mapping[int, MemberProgress]:
         """Return each member's replication progress; empty unless this node is the leader."""
-        own_id = self._core.status().basic.id
+        own_id = self.core.status().basic.id
         return {
             node: MemberProgress(
                 matched=progress.match, active=progress.responsive or node == own_id
             )
-            for node, progress in self._core.status().progress.items()
+            for node, progress in self.core.status().progress.items()
         }
 
     async def change_configuration(self, change: ConfChange) -> ConfState:
         """Change the configuration and return it once applied. Fails on a non-leader."""
         self._require_leader("change the membership")
         try:
-            index = self._core.propose_conf_change(change)
+            index = self.core.propose_conf_change(change)
         except ProposalDropped as error:
             raise BlixardError(Code.UNAVAILABLE, error.message, retry_after=1.0) from None
-        applied = self._proposals.await_entry(LogPosition(self._core.term, index))
-        self._wake()
+        applied = self.proposals.await_entry(LogPosition(self.core.term, index))
+        self.wake()
         result = await applied
         if isinstance(result, ConfState):
             return result
@@ -97,10 +91,10 @@ class RaftMembership:
             )
         if to == before.node:
             return
-        self._core.transfer_leader(to)
-        self._wake()
+        self.core.transfer_leader(to)
+        self.wake()
         try:
-            async with asyncio.timeout(self._transfer_seconds):
+            async with asyncio.timeout(self.transfer_seconds):
                 async for status in self.watch_status():
                     if status.leader not in (0, before.node):
                         return
@@ -124,9 +118,9 @@ class RaftMembership:
         return max(candidates)[1] if candidates else 0
 
     def _require_leader(self, action: str) -> None:
-        if self._core.role is not _LEADER:
+        if self.core.role is not _LEADER:
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"only the leader can {action}; the leader is member "
-                f"{self._core.leader or 'unknown'}",
+                f"{self.core.leader or 'unknown'}",
             )

@@ -13,6 +13,7 @@ import os
 import socket
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
+from dataclasses import KW_ONLY, dataclass
 from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -47,23 +48,16 @@ class SftpCredentials(msgspec.Struct, frozen=True, kw_only=True):
     key_file: Path | None = None
 
 
+@dataclass(frozen=True)
 class SftpClient:
     """Opens files on SFTP servers. See `blixard.images.remote.connect.Connector` for parameters."""
 
-    def __init__(
-        self,
-        credentials: SftpCredentials,
-        *,
-        allowed: tuple[Network, ...],
-        resolve: Resolver,
-        connect_seconds: float,
-        idle_seconds: float,
-    ) -> None:
-        self._credentials = credentials
-        self._allowed = allowed
-        self._resolve = resolve
-        self._connect_seconds = connect_seconds
-        self._idle_seconds = idle_seconds
+    credentials: SftpCredentials
+    _: KW_ONLY
+    allowed: tuple[Network, ...]
+    resolve: Resolver
+    connect_seconds: float
+    idle_seconds: float
 
     @asynccontextmanager
     async def read(
@@ -83,11 +77,11 @@ class SftpClient:
         addresses = await permitted_addresses(
             host,
             port,
-            allowed=self._allowed,
-            resolve=self._resolve,
-            timeout_seconds=self._connect_seconds,
+            allowed=self.allowed,
+            resolve=self.resolve,
+            timeout_seconds=self.connect_seconds,
         )
-        sock = await _connect(addresses, port, self._connect_seconds)
+        sock = await _connect(addresses, port, self.connect_seconds)
         thread = DedicatedThread("sftp", lambda: _shut_down(sock))
         try:
             file = await thread.run(
@@ -96,8 +90,8 @@ class SftpClient:
                     url,
                     known=known,
                     key=key,
-                    connect_seconds=self._connect_seconds,
-                    idle_seconds=self._idle_seconds,
+                    connect_seconds=self.connect_seconds,
+                    idle_seconds=self.idle_seconds,
                 )
             )
             try:
@@ -118,7 +112,7 @@ class SftpClient:
         self, host: str, port: int
     ) -> tuple[Callable[..., SftpFile], Key, KnownKeys]:
         """Load the SSH code, the private key and the host's known keys, before any network use."""
-        known_file, key_file = self._credentials.known_hosts_file, self._credentials.key_file
+        known_file, key_file = self.credentials.known_hosts_file, self.credentials.key_file
         if known_file is None or key_file is None:
             raise download_error(
                 "sftp needs the settings images.sftp_known_hosts_file and images.sftp_key_file"

@@ -8,6 +8,7 @@ reports that failed.
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
 
 import structlog
 
@@ -21,23 +22,17 @@ from blixard.state.images.sources import source_nodes
 _log = structlog.get_logger(__name__)
 
 
+@dataclass(frozen=True)
 class ImageHealthReporter:
     """Reports the replica health of one node.
 
     :param propose: commits a command on behalf of the node itself.
     """
 
-    def __init__(
-        self,
-        node: str,
-        images: ImageStore,
-        state: Callable[[], ClusterState],
-        propose: Callable[[c.Body], Awaitable[Outcome]],
-    ) -> None:
-        self._node = node
-        self._images = images
-        self._state = state
-        self._propose = propose
+    node: str
+    images: ImageStore
+    state: Callable[[], ClusterState]
+    propose: Callable[[c.Body], Awaitable[Outcome]]
 
     async def report(self, sha256: str, *, damaged: bool) -> bool:
         """Record whether this node's replica is damaged. Return True if the state changed.
@@ -45,19 +40,17 @@ class ImageHealthReporter:
         :raises BlixardError: if the report cannot be committed.
         """
         recorded = {
-            self._node in image.damaged_on
-            for image in self._state().images.values()
-            if image.sha256 == sha256 and self._node in image.holders
+            self.node in image.damaged_on
+            for image in self.state().images.values()
+            if image.sha256 == sha256 and self.node in image.holders
         }
         if (not damaged) not in recorded:  # no record needs to change
             return False
-        outcome = await self._propose(
-            c.ReportImage(sha256=sha256, node=self._node, damaged=damaged)
-        )
+        outcome = await self.propose(c.ReportImage(sha256=sha256, node=self.node, damaged=damaged))
         # If the report was rejected, the last image record with this content was deleted meanwhile,
         # and there is nothing to log.
         if outcome.code is None and damaged:
-            intact = source_nodes(records_with_sha256(self._state(), sha256))
+            intact = source_nodes(records_with_sha256(self.state(), sha256))
             remedy = (
                 f"the image will be fetched again from {', '.join(sorted(intact))}"
                 if intact
@@ -74,7 +67,7 @@ class ImageHealthReporter:
         :raises BlixardError: if the store cannot be read or a report cannot be committed.
         """
         local_images = {
-            image.sha256 for image in self._state().images.values() if self._node in image.holders
+            image.sha256 for image in self.state().images.values() if self.node in image.holders
         }
         for sha256 in sorted(local_images):
-            await self.report(sha256, damaged=not await self._images.is_intact(sha256))
+            await self.report(sha256, damaged=not await self.images.is_intact(sha256))
