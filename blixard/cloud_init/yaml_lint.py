@@ -32,8 +32,7 @@ def lookalikes(top: yaml.Node | None) -> Iterator[str]:
         if character and (not node.style or character in INVISIBLE):
             yield (
                 f"line {line(node)}: contains {lookalike(character)}; YAML treats it as an "
-                "ordinary "
-                "character"
+                "ordinary character"
             )
 
 

@@ -121,8 +121,7 @@ class Manifest:
                 raise invalid(
                     "",
                     f"{sanitize(file)} is damaged: its {algorithm.upper()} does not match the .mf "
-                    "file. Get the file again; if you edited it, remove its line from the .mf "
-                    "file",
+                    "file. Get the file again; if you edited it, remove its line from the .mf file",
                 )
 
     def _checksums_for(self, names: Iterable[str]) -> list[tuple[str, str]]:

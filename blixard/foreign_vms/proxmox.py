@@ -137,8 +137,7 @@ def _parse_settings(text: str) -> tuple[Settings, str, list[str]]:
             if match is None:
                 raise description_error(
                     f"line {line_number} is '{sanitize(line[:40])}', but a Proxmox configuration "
-                    "has "
-                    "KEY: "
+                    "has KEY: "
                     "VALUE lines, and an OVF or domain XML file begins with <"
                 )
             key = match[1].lower()
@@ -146,8 +145,7 @@ def _parse_settings(text: str) -> tuple[Settings, str, list[str]]:
             if settings.setdefault(key, value) != value:
                 raise description_error(
                     f"line {line_number} sets {sanitize(key)} again with a different value: keep "
-                    "only "
-                    "one of the lines"
+                    "only one of the lines"
                 )
     sections = [line.strip("[]") for line in lines if line.startswith("[")]
     return settings, " ".join(notes), sections

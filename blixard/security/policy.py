@@ -146,8 +146,7 @@ def check(principal: Principal, permission: Permission, resource: Resource = CLU
         raise BlixardError(
             Code.PERMISSION_DENIED,
             f"{principal.describe()} is restricted to {tenant_names}: {permission.value} is "
-            "denied on "
-            f"resources that belong to {resource.tenant or 'the cluster'}",
+            f"denied on resources that belong to {resource.tenant or 'the cluster'}",
         )
 
 

@@ -260,8 +260,7 @@ async def restore(
         typer.Option(
             "--host-is-off",
             help="With --replace: confirm that the VM's host is powered off, and restore on "
-            "another node. If the host is still running, the VM will run twice (split "
-            "brain).",
+            "another node. If the host is still running, the VM will run twice (split brain).",
         ),
     ] = False,
     from_node: Annotated[

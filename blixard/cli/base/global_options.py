@@ -16,8 +16,7 @@ ENDPOINT_HELP = (
 )
 CREDENTIAL_HELP = (
     "API token for https and grpc; quic needs a client certificate. Prefer the environment "
-    "variable, because other users can "
-    "see arguments with ps."
+    "variable, because other users can see arguments with ps."
 )
 CA_FILE_HELP = "CA certificate of the cluster (PEM)."
 OUTPUT_HELP = "Output format. Default: table."

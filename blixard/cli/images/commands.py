@@ -128,8 +128,7 @@ async def verify(
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"damaged images: {damaged_count} of {len(problems)}; they are repaired from nodes "
-            "that have "
-            "an intact replica. If no node has one, import the same file again",
+            "that have an intact replica. If no node has one, import the same file again",
         )
 
 

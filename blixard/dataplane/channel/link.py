@@ -66,8 +66,7 @@ class SocketLink:
         if len(header) > MAX_HEADER_BYTES or len(body) > MAX_BODY_BYTES:
             raise ValueError(
                 f"the frame is too large: the header has {len(header)} bytes (maximum "
-                f"{MAX_HEADER_BYTES}) and the body has {len(body)} bytes (maximum "
-                f"{MAX_BODY_BYTES})"
+                f"{MAX_HEADER_BYTES}) and the body has {len(body)} bytes (maximum {MAX_BODY_BYTES})"
             )
         with self._send_lock:
             self._check_open()

@@ -149,8 +149,7 @@ class FakeAgents:
             if exists and self._is_directory(uuid, member_path) != (file.kind == tarfile.DIRTYPE):
                 text = (
                     f"was not changed: {member_path} is a directory on one side of the copy but "
-                    "not on the "
-                    "other"
+                    "not on the other"
                 )
                 raise _path_error(path, name, text, field="directory")
         files.update(

@@ -89,8 +89,7 @@ def not_connected_error(name: str) -> BlixardError:
     return BlixardError(
         Code.FAILED_PRECONDITION,
         f"no guest agent is connected in VM {name}: install the package qemu-guest-agent in the "
-        "guest and start its service; if the guest is still booting, wait for the agent to "
-        "connect",
+        "guest and start its service; if the guest is still booting, wait for the agent to connect",
         field="agent",
     )
 

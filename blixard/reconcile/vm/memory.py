@@ -22,6 +22,5 @@ def memory_mismatch_message(record: VmRecord, observed: Observation) -> str:
         return ""
     return (
         f"the guest has {observed.memory_mib} MiB of memory instead of {wanted} MiB: the balloon "
-        "driver is missing, has not responded yet, or cannot reclaim memory that programs are "
-        "using"
+        "driver is missing, has not responded yet, or cannot reclaim memory that programs are using"
     )

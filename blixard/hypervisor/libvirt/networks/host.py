@@ -141,8 +141,7 @@ def _check_managed(network: Any, table: NetworkTable, owner: str) -> None:
             problem = "is not active"
         raise _nat_error(
             f"the libvirt network {table.nat_name!r} {problem}, so it was left unchanged: remove "
-            "it "
-            f"(virsh net-destroy {table.nat_name}; virsh net-undefine {table.nat_name}), or set "
+            f"it (virsh net-destroy {table.nat_name}; virsh net-undefine {table.nat_name}), or set "
             "vm.nat_network to another name"
         )
 
