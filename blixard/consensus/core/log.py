@@ -13,12 +13,7 @@ from collections.abc import Iterator, Sequence
 
 from blixard.consensus.core.errors import Compacted, LogLost, Unavailable
 from blixard.consensus.core.messages import Entry, EntryKind, Snapshot
-from blixard.consensus.core.storage import (
-    ENTRY_OVERHEAD_BYTES,
-    NO_LIMIT,
-    LogStorage,
-    count_fitting,
-)
+from blixard.consensus.core.storage import ENTRY_OVERHEAD_BYTES, NO_LIMIT, LogStorage, count_fitting
 
 
 class RaftLog:

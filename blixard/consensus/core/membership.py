@@ -10,13 +10,7 @@ from typing import TYPE_CHECKING
 
 from blixard.consensus.core import confchange, outbound, proposal, read_index
 from blixard.consensus.core.errors import ProposalDropped
-from blixard.consensus.core.messages import (
-    NO_NODE,
-    ConfChange,
-    ConfState,
-    EntryKind,
-    Role,
-)
+from blixard.consensus.core.messages import NO_NODE, ConfChange, ConfState, EntryKind, Role
 
 if TYPE_CHECKING:
     from blixard.consensus.core.raft import Raft

@@ -5,12 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Protocol
 
-from blixard.consensus.core.messages import (
-    ConfState,
-    Entry,
-    HardState,
-    Snapshot,
-)
+from blixard.consensus.core.messages import ConfState, Entry, HardState, Snapshot
 
 NO_LIMIT = 2**63 - 1
 

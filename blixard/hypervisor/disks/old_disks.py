@@ -12,11 +12,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from blixard.fileio.sync import sync_directory
-from blixard.hypervisor.host.files import (
-    file_errors,
-    make_directory,
-    remove_directory,
-)
+from blixard.hypervisor.host.files import file_errors, make_directory, remove_directory
 from blixard.hypervisor.host.layout import Layout
 
 _STAT_BLOCK_BYTES = 512  # the unit of st_blocks, regardless of the file system's block size

@@ -15,11 +15,7 @@ from pathlib import Path
 from blixard.fileio.qcow2 import HEADER_READ_BYTES, Qcow2Header, parse_header
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.disks import saved_memory
-from blixard.hypervisor.disks.qemu_img import (
-    create_qcow2_atomically,
-    resize_qcow2,
-    write_qcow2,
-)
+from blixard.hypervisor.disks.qemu_img import create_qcow2_atomically, resize_qcow2, write_qcow2
 from blixard.hypervisor.host.files import fsync_path
 from blixard.model.errors import BlixardError, Code
 

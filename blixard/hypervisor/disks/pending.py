@@ -8,12 +8,7 @@ from pathlib import Path
 
 from blixard.fileio.descriptors import closing_fd
 from blixard.fileio.sync import sync_directory
-from blixard.hypervisor.host.files import (
-    PRIVATE_MODE,
-    commit_partial,
-    make_directory,
-    partial_path,
-)
+from blixard.hypervisor.host.files import PRIVATE_MODE, commit_partial, make_directory, partial_path
 
 
 class PendingFile:

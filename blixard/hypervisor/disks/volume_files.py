@@ -9,11 +9,7 @@ from pathlib import Path
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.disks.overlay import read_header
 from blixard.hypervisor.disks.qemu_img import create_qcow2_atomically
-from blixard.hypervisor.host.files import (
-    file_errors,
-    make_directory,
-    partial_path,
-)
+from blixard.hypervisor.host.files import file_errors, make_directory, partial_path
 from blixard.model.errors import BlixardError, Code
 
 

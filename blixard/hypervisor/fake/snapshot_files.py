@@ -11,11 +11,7 @@ import msgspec
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.fake.store import DomainRecord
-from blixard.hypervisor.host.files import (
-    file_errors,
-    make_directory,
-    write_private,
-)
+from blixard.hypervisor.host.files import file_errors, make_directory, write_private
 from blixard.model.vm import Power
 
 POWER_BY_STATE = {

@@ -8,11 +8,7 @@ import msgspec
 
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.backend import Domain, DomainState
-from blixard.hypervisor.host.files import (
-    file_errors,
-    make_directory,
-    write_private,
-)
+from blixard.hypervisor.host.files import file_errors, make_directory, write_private
 from blixard.model.errors import BlixardError, Code
 
 _SUFFIX = ".json"

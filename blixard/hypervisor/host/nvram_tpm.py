@@ -5,11 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from blixard.hypervisor.contract.backend import Domain
-from blixard.hypervisor.host.files import (
-    file_errors,
-    make_directory,
-    write_private,
-)
+from blixard.hypervisor.host.files import file_errors, make_directory, write_private
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.boot_state import BootState
 

@@ -9,14 +9,10 @@ from pathlib import Path
 
 from blixard.foreign_vms.machine import Machine
 from blixard.hypervisor.contract.adoption import OrphanPredicate, never_orphaned
-from blixard.hypervisor.contract.backend import (
-    ProgressCallback,
-)
+from blixard.hypervisor.contract.backend import ProgressCallback
 from blixard.hypervisor.disks.flatten import flatten
 from blixard.hypervisor.host import nvram_tpm
-from blixard.hypervisor.host.check import (
-    check_uuid,
-)
+from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.host.domain_dir import remove_storage
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import foreign, tpm_state

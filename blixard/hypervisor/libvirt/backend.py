@@ -5,9 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
-from blixard.hypervisor.contract.backend import (
-    Accelerator,
-)
+from blixard.hypervisor.contract.backend import Accelerator
 from blixard.hypervisor.libvirt.adoption_calls import AdoptionCalls
 from blixard.hypervisor.libvirt.checkpoints.calls import CheckpointCalls
 from blixard.hypervisor.libvirt.checkpoints.clones import DiskCloner

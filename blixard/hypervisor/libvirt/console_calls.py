@@ -5,13 +5,9 @@ from __future__ import annotations
 from dataclasses import dataclass
 from functools import partial
 
-from blixard.hypervisor.contract.backend import (
-    ConsoleStream,
-)
+from blixard.hypervisor.contract.backend import ConsoleStream
 from blixard.hypervisor.contract.display import DisplayStream
-from blixard.hypervisor.host.check import (
-    check_uuid,
-)
+from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.guest.console import LibvirtConsole
 from blixard.hypervisor.libvirt.guest.display import DescriptorHandoff, LibvirtDisplay, open_display

@@ -7,20 +7,14 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from blixard.hypervisor.contract.backend import (
-    Domain,
-    ProgressCallback,
-)
+from blixard.hypervisor.contract.backend import Domain, ProgressCallback
 from blixard.hypervisor.contract.clone_source import CloneSource
 from blixard.hypervisor.disks import bitmap_files
 from blixard.hypervisor.disks.clone import check_clone_source
 from blixard.hypervisor.disks.copy import copy_root_disk
 from blixard.hypervisor.disks.flatten import flatten
 from blixard.hypervisor.disks.overlay import inspect_overlay, read_header
-from blixard.hypervisor.host.check import (
-    check_domain,
-    check_uuid,
-)
+from blixard.hypervisor.host.check import check_domain, check_uuid
 from blixard.hypervisor.libvirt.checkpoints.clones import DiskCloner
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import names

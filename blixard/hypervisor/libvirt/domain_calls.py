@@ -9,17 +9,9 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from blixard.hypervisor.contract.backend import (
-    Accelerator,
-    Domain,
-)
+from blixard.hypervisor.contract.backend import Accelerator, Domain
 from blixard.hypervisor.disks.overlay import ensure_overlay
-from blixard.hypervisor.host.check import (
-    check_directory,
-    check_domain,
-    check_name,
-    check_uuid,
-)
+from blixard.hypervisor.host.check import check_directory, check_domain, check_name, check_uuid
 from blixard.hypervisor.host.domain_dir import prepare_storage, remove_storage
 from blixard.hypervisor.host.files import supports_direct_io
 from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs

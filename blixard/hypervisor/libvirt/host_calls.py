@@ -6,13 +6,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
 
-from blixard.hypervisor.contract.backend import (
-    Accelerator,
-    HostFacts,
-)
-from blixard.hypervisor.host.check import (
-    check_dns_names,
-)
+from blixard.hypervisor.contract.backend import Accelerator, HostFacts
+from blixard.hypervisor.host.check import check_dns_names
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.connection.versions import format_version
 from blixard.hypervisor.libvirt.domain import observe as observing

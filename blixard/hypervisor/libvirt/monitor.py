@@ -18,9 +18,7 @@ from blixard.hypervisor.contract.backend import (
     Observation,
 )
 from blixard.hypervisor.contract.events import RESYNC, EventQueue
-from blixard.hypervisor.host.check import (
-    check_uuid,
-)
+from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.definitions import DefinitionCache
 from blixard.hypervisor.libvirt.domain import lookup

@@ -13,13 +13,7 @@ from pathlib import Path
 
 import msgspec
 
-from blixard.consensus.core.messages import (
-    NO_NODE,
-    ConfState,
-    Entry,
-    HardState,
-    SnapshotMeta,
-)
+from blixard.consensus.core.messages import NO_NODE, ConfState, Entry, HardState, SnapshotMeta
 from blixard.consensus.storage.durable import (
     make_directory,
     sync_directory_entries,

@@ -9,13 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
-from blixard.consensus.core.messages import (
-    NO_NODE,
-    ConfState,
-    Entry,
-    HardState,
-    SnapshotMeta,
-)
+from blixard.consensus.core.messages import NO_NODE, ConfState, Entry, HardState, SnapshotMeta
 from blixard.consensus.storage.durable import (
     make_directory,
     sync_directory_entries,

@@ -22,11 +22,7 @@ from blixard.consensus.core.errors import Compacted
 from blixard.consensus.core.messages import SnapshotMeta
 from blixard.consensus.storage.durable import make_directory, sync_directory_entries
 from blixard.consensus.storage.files import remove_temporaries
-from blixard.consensus.storage.raft.snapshot_file import (
-    SnapshotFile,
-    read_snapshot,
-    write_snapshot,
-)
+from blixard.consensus.storage.raft.snapshot_file import SnapshotFile, read_snapshot, write_snapshot
 from blixard.consensus.storage.segment import RECOVERY_ADVICE
 from blixard.model.errors import BlixardError, Code
 

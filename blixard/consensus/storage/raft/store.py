@@ -17,20 +17,10 @@ from pathlib import Path
 import msgspec
 
 from blixard.consensus.core.errors import Compacted, SnapshotUnavailable, Unavailable
-from blixard.consensus.core.messages import (
-    ConfState,
-    Entry,
-    HardState,
-    Snapshot,
-    SnapshotMeta,
-)
+from blixard.consensus.core.messages import ConfState, Entry, HardState, Snapshot, SnapshotMeta
 from blixard.consensus.storage.durable import make_directory, translate_write_errors
 from blixard.consensus.storage.lock import DirectoryLock
-from blixard.consensus.storage.raft.identity import (
-    Identity,
-    check_identity,
-    read_identity,
-)
+from blixard.consensus.storage.raft.identity import Identity, check_identity, read_identity
 from blixard.consensus.storage.raft.layout import (
     ENTRIES,
     INCOMING,

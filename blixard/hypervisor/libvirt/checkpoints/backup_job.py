@@ -47,10 +47,7 @@ from blixard.hypervisor.libvirt.connection.errors import (
     suppress_errors,
 )
 from blixard.hypervisor.libvirt.definitions import query_mark
-from blixard.hypervisor.libvirt.domain.lookup import (
-    find_managed,
-    read_persistent_definition,
-)
+from blixard.hypervisor.libvirt.domain.lookup import find_managed, read_persistent_definition
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.guest.agent import REPLY_TIMEOUT_SECONDS
 from blixard.hypervisor.libvirt.xml.disks import target

@@ -22,11 +22,7 @@ from blixard.hypervisor.disks.volume_files import create_volume, remove_volume
 from blixard.hypervisor.host import migration_sockets
 from blixard.hypervisor.host.check import check_domain, check_uuid
 from blixard.hypervisor.host.domain_dir import prepare_storage, remove_storage
-from blixard.hypervisor.host.files import (
-    file_errors,
-    make_directory,
-    supports_direct_io,
-)
+from blixard.hypervisor.host.files import file_errors, make_directory, supports_direct_io
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import lifecycle as domains
 from blixard.hypervisor.libvirt.domain import tpm_state

@@ -14,13 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import StrEnum
-from xml.etree.ElementTree import (
-    Element,
-    ParseError,
-    SubElement,
-    indent,
-    register_namespace,
-)
+from xml.etree.ElementTree import Element, ParseError, SubElement, indent, register_namespace
 
 import msgspec
 

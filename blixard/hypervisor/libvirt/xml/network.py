@@ -9,12 +9,7 @@ import ipaddress
 import uuid
 from collections.abc import Mapping
 from typing import NamedTuple
-from xml.etree.ElementTree import (
-    Element,
-    SubElement,
-    indent,
-    register_namespace,
-)
+from xml.etree.ElementTree import Element, SubElement, indent, register_namespace
 
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.hypervisor.networks.table import NetworkTable
