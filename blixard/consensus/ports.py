@@ -33,7 +33,6 @@ class StateMachine(Protocol):
         Must be deterministic and must not use I/O or a clock. A command that cannot be executed
         returns an error *value*. Raising an exception is a bug and halts the node.
         """
-        ...
 
     def snapshot(self) -> Iterable[bytes]:
         """Capture the current state and return its encoding as an iterable of chunks.
@@ -41,7 +40,6 @@ class StateMachine(Protocol):
         The call must be fast because it runs between two entries. Another thread consumes the
         chunks while `apply` continues. Each chunk must be small because encoding holds the GIL.
         """
-        ...
 
     def decode(self, data: bytes) -> Any:
         """Decode the output of `snapshot` into the value that `restore` accepts.
@@ -49,11 +47,9 @@ class StateMachine(Protocol):
         Runs in another thread and must not modify the state. The call may be slow but must let
         other threads run. Raises ValueError if the data cannot be decoded.
         """
-        ...
 
     def restore(self, state: Any, index: int) -> None:
         """Replace the state with ``state``, which includes the entry at ``index``. Must be fast."""
-        ...
 
 
 class Consensus(Protocol):
@@ -65,11 +61,9 @@ class Consensus(Protocol):
         Raises FAILED_PRECONDITION if the data directory is in use or unusable, INTERNAL if it is
         corrupt, and UNAVAILABLE if the disk is full.
         """
-        ...
 
     async def stop(self) -> None:
         """Reject new proposals, finish the accepted proposals and release the data directory."""
-        ...
 
     async def propose(self, payload: bytes) -> object:
         """Commit ``payload`` to the log and return the result of `StateMachine.apply`.
@@ -87,7 +81,6 @@ class Consensus(Protocol):
         Raises INVALID_ARGUMENT if the payload is empty or too large, and INTERNAL if the node
         halts, in which case the outcome is unknown.
         """
-        ...
 
     async def read_index(self) -> int:
         """Wait until all writes acknowledged before this call are applied, and return that index.
@@ -95,16 +88,13 @@ class Consensus(Protocol):
         A subsequent read of the state is linearizable. Raises UNAVAILABLE if the engine is not
         serving or if there is no leader for some time.
         """
-        ...
 
     @property
     def applied_index(self) -> int:
         """Index of the last applied entry; 0 before the first."""
-        ...
 
     async def wait_applied(self, index: int) -> None:
         """Wait until ``index`` is applied. Raises UNAVAILABLE if the engine stops first."""
-        ...
 
     def watch(self, watched: WatchedValues | None = None) -> AsyncIterator[int]:
         """Yield the applied index now and after each increase, until the engine stops.
@@ -113,15 +103,12 @@ class Consensus(Protocol):
         function. If it is given, an entry wakes the consumer only if it changes the function's
         result.
         """
-        ...
 
     async def snapshot(self) -> None:
         """Write a durable snapshot of the applied state and compact the log up to it.
 
         Raises UNAVAILABLE if the engine is not serving or the disk is full.
         """
-        ...
 
     def members(self) -> tuple[str, ...]:
         """Return the sorted names of the members."""
-        ...

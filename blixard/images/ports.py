@@ -47,12 +47,9 @@ class ImageMover(Protocol):
         :raises BlixardError: UNAVAILABLE if no reachable node has the image; RESOURCE_EXHAUSTED
             if the disk is full; CONFLICT if the transfer was cancelled.
         """
-        ...
 
     def transfers(self) -> tuple[Transfer, ...]:
         """Return the active and recently finished transfers to this node."""
-        ...
 
     async def cancel(self, sha256: str) -> None:
         """Cancel the transfer of an image, if any. The received data is kept for some time."""
-        ...

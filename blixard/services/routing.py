@@ -43,11 +43,9 @@ class Peers(Protocol):
 
     async def unary(self, to: int, call: Call) -> Value:
         """Run a UNARY or UPLOAD call on node `to`."""
-        ...
 
     def stream(self, to: int, call: Call) -> AsyncGenerator[Value, None]:
         """Run a SERVER_STREAM or BIDIRECTIONAL call on node `to`."""
-        ...
 
 
 class Router:

@@ -33,7 +33,6 @@ class Endpoint(Protocol):
         :raises BlixardError: see the module docstring. An exception from `body` is raised
             unchanged.
         """
-        ...
 
     def stream(
         self,
@@ -52,8 +51,6 @@ class Endpoint(Protocol):
         :raises BlixardError: as `unary`, possibly after some items. An exception from `inputs`
             cancels the call and is raised unchanged.
         """
-        ...
 
     async def close(self) -> None:
         """Close all connections and cancel the calls in progress."""
-        ...

@@ -36,45 +36,37 @@ class PeerStream(Protocol):
     @property
     def target(self) -> str:
         """The remote end, for logs and error messages."""
-        ...
 
     @property
     def is_superseded(self) -> bool:
         """Whether a better connection now exists. If so, finish and open a new stream."""
-        ...
 
     async def wait_accepted(self) -> None:
         """Wait until the peer admits this node.
 
         :raises BlixardError: if the peer refuses this node or cannot be reached.
         """
-        ...
 
     async def read(self) -> bytes:
         """Return the next frame.
 
         :raises BlixardError: if the stream has ended.
         """
-        ...
 
     async def write(self, frame: bytes) -> None:
         """Send a frame and wait for buffer space.
 
         :raises BlixardError: if the stream ended.
         """
-        ...
 
     def check(self) -> None:
         """Raise the `BlixardError` that ended the stream, if the stream has ended."""
-        ...
 
     async def finish(self) -> None:
         """Stop sending, and wait until the peer has read everything."""
-        ...
 
     def close(self) -> None:
         """Close the stream."""
-        ...
 
 
 class PeerStreams(Protocol):
@@ -88,11 +80,9 @@ class PeerStreams(Protocol):
         :param on_end: called when either side ends the stream.
         :raises BlixardError: UNAVAILABLE if the node's address is not known.
         """
-        ...
 
     def reset_backoff(self, member: int, purpose: str) -> None:
         """Reset the backoff of a failed connection, so that the next use reconnects."""
-        ...
 
 
 StreamHandler = Callable[[int, AsyncIterator[bytes]], AsyncGenerator[bytes, None]]

@@ -37,7 +37,6 @@ class LogStorage(Protocol):
 
     def initial_state(self) -> tuple[HardState, ConfState]:
         """Return the hard state and the configuration at `Config.applied`. Read once at startup."""
-        ...
 
     def entries(self, lo: int, hi: int, max_bytes: int) -> Sequence[Entry]:
         """Return the longest prefix of [lo, hi) that fits in ``max_bytes``.
@@ -46,26 +45,21 @@ class LogStorage(Protocol):
 
         Raises `Compacted` if ``lo < first_index()`` and `Unavailable` if ``hi > last_index() + 1``.
         """
-        ...
 
     def term(self, index: int) -> int:
         """Return the term of entry ``index``, which may be the snapshot's last entry.
 
         Raises `Compacted` before ``first_index() - 1`` and `Unavailable` after ``last_index()``.
         """
-        ...
 
     def first_index(self) -> int:
         """Return the first index that `entries` can return; 1 for a new log."""
-        ...
 
     def last_index(self) -> int:
         """Return the last index in the log, or ``first_index() - 1`` if there are no entries."""
-        ...
 
     def snapshot(self) -> Snapshot:
         """Return a snapshot of applied state for a follower that needs compacted entries.
 
         The snapshot's index is at least ``first_index() - 1``. Raises `SnapshotUnavailable`.
         """
-        ...

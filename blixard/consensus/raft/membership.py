@@ -38,15 +38,12 @@ class Membership(Protocol):
 
     def status(self) -> RaftStatus:
         """Return the current status."""
-        ...
 
     def watch_status(self) -> AsyncIterator[RaftStatus]:
         """Yield the status now and on each leader, term or configuration change until shutdown."""
-        ...
 
     def member_progress(self) -> Mapping[int, MemberProgress]:
         """Return each member's replication progress; empty unless this node is the leader."""
-        ...
 
     async def change_configuration(self, change: ConfChange) -> ConfState:
         """Change the configuration and return the new configuration once it is applied locally.
@@ -54,7 +51,6 @@ class Membership(Protocol):
         Raises FAILED_PRECONDITION if this node is not the leader, CONFLICT if another change is in
         progress or the change is invalid, and UNAVAILABLE if leadership is lost meanwhile.
         """
-        ...
 
     async def transfer_leadership(self, to: int) -> None:
         """Transfer leadership to a voter and return once another member is the leader.
@@ -62,4 +58,3 @@ class Membership(Protocol):
         Raises FAILED_PRECONDITION if this node is not the leader or `to` is not a voter, and
         UNAVAILABLE if the transfer times out.
         """
-        ...

@@ -38,7 +38,6 @@ class Network(Protocol):
         `Inbox.report_unreachable` is then called later, once per interruption. Each member's queue
         is bounded, and messages that do not fit are dropped.
         """
-        ...
 
     async def send_snapshot(self, to: int, message: Message, snapshot: SnapshotFile) -> None:
         """Send a member the data of a snapshot, followed by the SNAP message that describes it.
@@ -46,7 +45,6 @@ class Network(Protocol):
         Resumes an interrupted transfer. Returns when the receiver has passed the message to its
         core. Raises a BlixardError on failure.
         """
-        ...
 
     async def propose(self, to: int, payloads: Sequence[bytes]) -> LogPosition:
         """Ask the leader to append commands to its log.
@@ -54,7 +52,6 @@ class Network(Protocol):
         Raises UNAVAILABLE if the member is not the leader or is unreachable. If `retry_after` is
         set, the commands are definitely not in the log. Otherwise the outcome is unknown.
         """
-        ...
 
     def follow(self, to: int, after: int) -> AsyncGenerator[bytes, None]:
         """Stream a member's updates to an agent that has applied up to ``after``.
@@ -62,11 +59,9 @@ class Network(Protocol):
         See `Inbox.stream_updates`. Raises UNAVAILABLE if the node is unreachable or is not a Raft
         member.
         """
-        ...
 
     async def read_index(self, to: int) -> int:
         """Call `Consensus.read_index` on a member and return the result."""
-        ...
 
 
 class InboundSnapshot(Protocol):
@@ -75,11 +70,9 @@ class InboundSnapshot(Protocol):
     @property
     def offset(self) -> int:
         """The number of bytes received so far, which is where the sender must resume."""
-        ...
 
     async def write(self, offset: int, piece: bytes) -> None:
         """Write the bytes at `offset`. Raises the same errors as `SnapshotReceiver.write`."""
-        ...
 
     async def finish(self) -> None:
         """Verify the snapshot and pass its SNAP message to the Raft core.
@@ -87,11 +80,9 @@ class InboundSnapshot(Protocol):
         Raises FAILED_PRECONDITION if bytes are missing, and INTERNAL if the data does not match the
         offer.
         """
-        ...
 
     async def close(self) -> None:
         """Close the files. Partial data is kept so that the transfer can resume."""
-        ...
 
 
 class Inbox(Protocol):
@@ -99,24 +90,20 @@ class Inbox(Protocol):
 
     def receive(self, sender: int, messages: Sequence[Message]) -> None:
         """Handle a member's messages in order. Drop messages that are not from ``sender``."""
-        ...
 
     def report_unreachable(self, node: int) -> None:
         """Report that the latest messages to a member may have been lost."""
-        ...
 
     async def open_snapshot(
         self, sender: int, message: Message, offer: SnapshotOffer
     ) -> InboundSnapshot:
         """Start receiving a snapshot. Raises UNAVAILABLE while another is being received."""
-        ...
 
     async def append_forwarded(self, payloads: Sequence[bytes]) -> LogPosition:
         """Append commands forwarded by another node. See `Network.propose`.
 
         Calls for the same sender must be sequential, in the order of proposal.
         """
-        ...
 
     def stream_updates(self, agent: int, after: int) -> AsyncGenerator[bytes, None]:
         """Yield `blixard.consensus.agent.updates` frames for an agent that follows this member.
@@ -127,8 +114,6 @@ class Inbox(Protocol):
         The transport requests the next frame only when it is ready to send. The stream continues
         until closed. Raises UNAVAILABLE if this node is stopping or is not a Raft member.
         """
-        ...
 
     async def read_index(self) -> int:
         """Wait until all acknowledged writes are applied, and return that index."""
-        ...

@@ -33,7 +33,6 @@ class Store(LogStorage, Protocol):
     @property
     def newest_snapshot(self) -> SnapshotFile | None:
         """The newest snapshot."""
-        ...
 
     def save(
         self,
@@ -44,27 +43,21 @@ class Store(LogStorage, Protocol):
         snapshot: Snapshot | None = None,
     ) -> None:
         """Persist the hard state, entries and snapshot of a `Ready`."""
-        ...
 
     def save_committed(self, hard_state: HardState, entries: Sequence[Entry]) -> None:
         """Store committed entries without an fsync."""
-        ...
 
     def compact(self, index: int) -> None:
         """Drop the entries up to ``index``, which a snapshot covers."""
-        ...
 
     def save_snapshot(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> SnapshotFile:
         """Make the applied state durable."""
-        ...
 
     def receive(self, offer: SnapshotOffer) -> SnapshotReceiver:
         """Start receiving a snapshot that a leader offers."""
-        ...
 
     def close(self) -> None:
         """Close the files."""
-        ...
 
 
 class Worker(Protocol):
@@ -75,11 +68,9 @@ class Worker(Protocol):
 
         After `close`, the call is not run and the future raises UNAVAILABLE.
         """
-        ...
 
     def close(self) -> None:
         """Stop after the calls submitted so far have finished."""
-        ...
 
 
 class WorkerThread:

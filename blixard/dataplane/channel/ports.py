@@ -44,7 +44,6 @@ class Link(Protocol):
 
         :raises LinkBrokenError: if the connection has ended.
         """
-        ...
 
     def receive(self) -> tuple[bytes, memoryview] | None:
         """Return the next frame's header and body, or None if the peer has closed cleanly.
@@ -53,12 +52,9 @@ class Link(Protocol):
 
         :raises LinkBrokenError: if the connection has ended in any other way.
         """
-        ...
 
     def send_stats(self) -> SendStats:
         """Return the send statistics since the link was opened."""
-        ...
 
     def close(self) -> None:
         """Close the connection after the frames already sent. Idempotent."""
-        ...

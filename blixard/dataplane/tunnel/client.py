@@ -53,11 +53,9 @@ class Observer(Protocol):
 
     def on_bytes_forwarded(self, sent: int, received: int) -> None:
         """Count the bytes that were sent to and received from other nodes since the last call."""
-        ...
 
     def on_channel_refused(self, reason: str) -> None:
         """Count an incoming data channel that was refused, for example for an expired ticket."""
-        ...
 
 
 def _do_nothing() -> None:

@@ -36,7 +36,6 @@ class AdoptionBackend(Protocol):
         self, is_orphaned: OrphanPredicate = never_orphaned
     ) -> tuple[ForeignDomain, ...]:
         """Return the host's foreign domains, sorted by name, with any obstacle to adoption."""
-        ...
 
     async def discard_foreign(self, name: str, is_orphaned: OrphanPredicate) -> None:
         """Remove an orphaned domain and its directory, like `undefine` but by name.
@@ -44,7 +43,6 @@ class AdoptionBackend(Protocol):
         Raises NOT_FOUND if the domain does not exist. Raises FAILED_PRECONDITION if the domain is
         active, or was created outside Blixard and so is not orphaned.
         """
-        ...
 
     async def describe_foreign(
         self, name: str, is_orphaned: OrphanPredicate = never_orphaned
@@ -54,14 +52,12 @@ class AdoptionBackend(Protocol):
         Raises NOT_FOUND if the domain does not exist or is not foreign, and FAILED_PRECONDITION
         with the reason if it cannot be adopted.
         """
-        ...
 
     async def read_tpm_state(self, uuid: str) -> bytes:
         """Return the TPM state of a stopped domain, whether or not the domain is foreign.
 
         The result is empty if the domain has no TPM.
         """
-        ...
 
     async def export_foreign(
         self,
@@ -81,7 +77,6 @@ class AdoptionBackend(Protocol):
         Raises NOT_FOUND if the domain does not exist or is not foreign, FAILED_PRECONDITION with
         the reason if it cannot be adopted, and CONFLICT if the disk changed during the export.
         """
-        ...
 
 
 def require_discardable(domains: tuple[ForeignDomain, ...], name: str) -> ForeignDomain:

@@ -103,7 +103,6 @@ class GuestAgentBackend(Protocol):
         Raises NOT_FOUND with field ``command`` if the guest has no such program, and
         DEADLINE_EXCEEDED if the command was killed at its timeout.
         """
-        ...
 
     async def write_to_guest(
         self, uuid: str, path: str, mode: int, body: AsyncIterator[bytes]
@@ -113,7 +112,6 @@ class GuestAgentBackend(Protocol):
         Raises FAILED_PRECONDITION with field ``path`` if the guest cannot write to the path.
         Exceptions from ``body`` propagate.
         """
-        ...
 
     def read_from_guest(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
         """Read a regular file: yield its metadata, its bytes, then the metadata with the hash.
@@ -121,7 +119,6 @@ class GuestAgentBackend(Protocol):
         Data appended during the read is omitted. Raises NOT_FOUND with field ``path`` if the file
         does not exist, and FAILED_PRECONDITION if it is not a regular file or its content changed.
         """
-        ...
 
     async def write_directory(self, uuid: str, path: str, body: AsyncIterator[bytes]) -> GuestFile:
         """Upload a complete tar archive, unpack it in the guest, and return its metadata.
@@ -133,11 +130,9 @@ class GuestAgentBackend(Protocol):
         non-directory or the reverse, in which case nothing is changed. Exceptions from ``body``
         propagate.
         """
-        ...
 
     def read_directory(self, uuid: str, path: str) -> AsyncGenerator[GuestFile | bytes, None]:
         """Read a directory as a tar archive, like read_from_guest. Member names are untrusted.
 
         Raises with field ``directory``: NOT_FOUND, or INVALID_ARGUMENT for a non-directory.
         """
-        ...

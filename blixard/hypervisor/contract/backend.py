@@ -174,18 +174,15 @@ class ConsoleStream(Protocol):
 
     async def read(self) -> bytes:
         """Return the guest's next output; b'' once the guest is off or the console is closed."""
-        ...
 
     async def write(self, data: bytes) -> None:
         """Send input to the guest. Return when the stream can accept more.
 
         Raises FAILED_PRECONDITION if the console has ended, and UNAVAILABLE on a timeout.
         """
-        ...
 
     async def close(self) -> None:
         """Disconnect without affecting the guest, and end :meth:`read`. Idempotent."""
-        ...
 
 
 class Backend(
@@ -212,19 +209,15 @@ class Backend(
     @property
     def name(self) -> str:
         """The backend's name in configuration and metrics."""
-        ...
 
     async def open(self) -> None:
         """Connect to the hypervisor. Raises UNAVAILABLE on failure; the call may be retried."""
-        ...
 
     async def close(self) -> None:
         """Disconnect; guests keep running. Ends :meth:`events`."""
-        ...
 
     async def facts(self) -> HostFacts:
         """Return the host's resources and capabilities."""
-        ...
 
     async def define(self, domain: Domain) -> None:
         """Write the persistent definition, and create the domain's missing files.
@@ -242,7 +235,6 @@ class Backend(
         RESOURCE_EXHAUSTED if the disk is full; and FAILED_PRECONDITION with field ``firmware`` if
         the host lacks the firmware.
         """
-        ...
 
     async def update(self, domain: Domain) -> None:
         """Apply the definition set by define() to a running guest. Do nothing if it is off.
@@ -254,7 +246,6 @@ class Backend(
         UNAVAILABLE if the guest has not released a device yet but may still do so, and
         RESOURCE_EXHAUSTED if the host lacks a resource.
         """
-        ...
 
     async def start(self, uuid: str) -> None:
         """Boot the guest, or resume a paused guest. Do nothing if it is running.
@@ -262,26 +253,21 @@ class Backend(
         Raises RESOURCE_EXHAUSTED if the host lacks memory, and FAILED_PRECONDITION with field
         ``firmware`` if the host lacks the firmware.
         """
-        ...
 
     async def shutdown(self, uuid: str) -> None:
         """Press the power button, which the guest may ignore, and return. Do nothing if off.
 
         A paused guest cannot react to the button, so it is resumed first.
         """
-        ...
 
     async def destroy(self, uuid: str) -> None:
         """Force the guest off. Do nothing if it is off."""
-        ...
 
     async def pause(self, uuid: str) -> None:
         """Pause the guest, keeping its memory. Do nothing if it is off or paused."""
-        ...
 
     async def resume(self, uuid: str) -> None:
         """Resume a paused guest. Do nothing if it is off or running."""
-        ...
 
     async def reset(self, uuid: str) -> None:
         """Press the reset button. Do nothing if the guest is off.
@@ -289,7 +275,6 @@ class Backend(
         The guest reboots in the same process and keeps its live definition. A paused guest is
         resumed and boots.
         """
-        ...
 
     async def grow_disk(self, uuid: str, size_bytes: int) -> None:
         """Grow the root disk to `size_bytes`, a multiple of 512, unless it is already as large.
@@ -297,22 +282,18 @@ class Backend(
         A running guest sees the new size immediately. A crash leaves the old size or the new size.
         Raises RESOURCE_EXHAUSTED if the disk is full.
         """
-        ...
 
     async def undefine(self, uuid: str, directory: str) -> None:
         """Force the guest off, then remove the definition and directory if they exist.
 
         Raises FAILED_PRECONDITION if the definition names another directory.
         """
-        ...
 
     async def observe(self, uuid: str) -> Observation | None:
         """Return the domain's current state; None if this backend manages no such domain."""
-        ...
 
     async def observe_all(self) -> tuple[Observation, ...]:
         """Return the state of all domains that this backend manages, sorted by uuid."""
-        ...
 
     async def console(self, uuid: str, *, force: bool = False) -> ConsoleStream:
         """Open the serial console of an active domain. Earlier output is not replayed.
@@ -320,7 +301,6 @@ class Backend(
         ``force`` closes another client's stream. Raises FAILED_PRECONDITION if the domain is off,
         or if the console is already open and ``force`` is not set.
         """
-        ...
 
     async def copy_disk(self, domain: Domain, source: str, on_progress: ProgressCallback) -> bool:
         """Copy the root disk of `source` to `domain`, which is not defined yet.
@@ -336,7 +316,6 @@ class Backend(
         a larger disk; CONFLICT if the source disk changed during the copy; RESOURCE_EXHAUSTED if
         the disk is full.
         """
-        ...
 
     async def clone_disks(
         self, domain: Domain, clone_source: CloneSource, on_progress: ProgressCallback
@@ -351,7 +330,6 @@ class Backend(
         Raises like copy_disk, except that an active source is allowed. Also raises
         FAILED_PRECONDITION for a missing snapshot, and a retryable CONFLICT if the guest stopped.
         """
-        ...
 
     async def export_disk(
         self, uuid: str, fd: int, on_progress: ProgressCallback
@@ -365,14 +343,12 @@ class Backend(
         Raises FAILED_PRECONDITION if the domain is missing, active or saved, and RESOURCE_EXHAUSTED
         if the disk is full.
         """
-        ...
 
     async def rename(self, uuid: str, name: str) -> None:
         """Rename a stopped domain. Do nothing if the domain is active or already has the name.
 
         Raises ALREADY_EXISTS if another domain has the name.
         """
-        ...
 
     async def set_dns_names(self, names: Mapping[str, str]) -> None:
         """Replace Blixard's DNS records on the ``nat`` network with `names`, keyed by IPv4 address.
@@ -380,8 +356,6 @@ class Backend(
         Does nothing while the network does not exist. The network is created when the first guest
         needs it, so the caller repeats the call once a guest runs.
         """
-        ...
 
     def events(self) -> AsyncIterator[Event]:
         """Yield change events from open() until close(). Supports only one consumer."""
-        ...

@@ -39,11 +39,9 @@ class Signal(Protocol):
 
     def is_set(self) -> bool:
         """Return whether the event is set."""
-        ...
 
     async def wait(self) -> bool:
         """Wait until the event is set."""
-        ...
 
 
 class DiskReader(Protocol):
@@ -52,7 +50,6 @@ class DiskReader(Protocol):
     @property
     def size_bytes(self) -> int:
         """The disk's virtual size."""
-        ...
 
     @property
     def incremental(self) -> bool:
@@ -61,19 +58,16 @@ class DiskReader(Protocol):
         If False, `extents` covers everything that may differ from the base image (for a root disk)
         or from zeros (for a volume), and the consumer must discard its earlier data for this disk.
         """
-        ...
 
     @property
     def extents(self) -> Sequence[Extent]:
         """The extents to read, sorted and non-overlapping."""
-        ...
 
     async def read(self, offset: int, length: int) -> bytes:
         """Read up to READ_BYTES_MAX from any part of the disk. Calls may run concurrently.
 
         Raises CONFLICT once the session has ended, because it was preempted or the guest stopped.
         """
-        ...
 
 
 class CheckpointExport(Protocol):
@@ -82,12 +76,10 @@ class CheckpointExport(Protocol):
     @property
     def checkpoint(self) -> str:
         """The checkpoint's name, which is unique across all hosts."""
-        ...
 
     @property
     def quiesced(self) -> bool:
         """True if the guest was off, and also if its file systems were frozen meanwhile."""
-        ...
 
     @property
     def freeze_problem(self) -> str:
@@ -95,27 +87,22 @@ class CheckpointExport(Protocol):
 
         A freeze is skipped for a while after an earlier freeze was slow or failed.
         """
-        ...
 
     @property
     def root(self) -> DiskReader:
         """The root disk, including its base image."""
-        ...
 
     @property
     def volumes(self) -> Mapping[str, DiskReader]:
         """The volumes attached at this checkpoint, by file path."""
-        ...
 
     @property
     def boot_state(self) -> BootState:
         """The domain's firmware variables and TPM state."""
-        ...
 
     @property
     def stop_requested(self) -> Signal:
         """Set when the session should end. The backend ends it by force soon afterwards."""
-        ...
 
 
 class DiskWriter(Protocol):
@@ -123,11 +110,9 @@ class DiskWriter(Protocol):
 
     async def write(self, offset: int, data: bytes | memoryview) -> None:
         """Write up to READ_BYTES_MAX. Calls may run concurrently."""
-        ...
 
     async def zero(self, offset: int, length: int) -> None:
         """Make this range read as zeros, regardless of the base image's content."""
-        ...
 
 
 class StoredDisk(Protocol):
@@ -139,15 +124,12 @@ class StoredDisk(Protocol):
     @property
     def size_bytes(self) -> int:
         """The disk's virtual size."""
-        ...
 
     async def allocated_extents(self, offset: int, length: int) -> Sequence[Extent]:
         """Return the blocks in this range that are in the file itself, not in its base image."""
-        ...
 
     async def read(self, offset: int, length: int) -> bytes:
         """Read up to READ_BYTES_MAX. Calls may run concurrently."""
-        ...
 
 
 class CheckpointBackend(Protocol):
@@ -175,15 +157,12 @@ class CheckpointBackend(Protocol):
         disk. Raises RESOURCE_EXHAUSTED if the host's storage is full, and CONFLICT for retryable
         failures.
         """
-        ...
 
     async def chains(self, uuid: str) -> frozenset[str]:
         """Return the chains for which the domain has checkpoints."""
-        ...
 
     async def delete_chain(self, uuid: str, chain: str) -> None:
         """Delete the chain's checkpoints, if there are any."""
-        ...
 
     async def create_volume_from_image(self, overlay: Overlay) -> None:
         """Create the file of a volume at `overlay.path`, with a copy of the base image's data.
@@ -193,7 +172,6 @@ class CheckpointBackend(Protocol):
 
         Raises RESOURCE_EXHAUSTED when the disk is full.
         """
-        ...
 
     def write_disk(
         self, path: str, size_bytes: int, *, base: Overlay | None = None
@@ -206,11 +184,9 @@ class CheckpointBackend(Protocol):
 
         Raises RESOURCE_EXHAUSTED if the disk is full.
         """
-        ...
 
     def read_disk(self, path: str) -> AbstractAsyncContextManager[StoredDisk]:
         """Open the file of a volume or root disk that is not attached to a domain."""
-        ...
 
     async def check_disk(self, path: str, *, uuid: str = "", base_path: str = "") -> str:
         """Check the structure of a disk's file without changing it.
@@ -222,4 +198,3 @@ class CheckpointBackend(Protocol):
             check. If its guest is running, only the header is checked.
         :param base_path: the image that the file must be built on; '' accepts any.
         """
-        ...

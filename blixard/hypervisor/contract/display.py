@@ -17,18 +17,15 @@ class DisplayStream(Protocol):
 
         A slow reader delays the display but not the guest.
         """
-        ...
 
     async def write(self, data: bytes) -> None:
         """Send bytes. Return when the stream can accept more.
 
         Raises FAILED_PRECONDITION if the connection has ended.
         """
-        ...
 
     async def close(self) -> None:
         """Disconnect, and end :meth:`read`. Idempotent."""
-        ...
 
 
 class DisplayBackend(Protocol):
@@ -39,4 +36,3 @@ class DisplayBackend(Protocol):
 
         Raises FAILED_PRECONDITION if the domain is off or was started without a display.
         """
-        ...

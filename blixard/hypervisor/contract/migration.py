@@ -122,7 +122,6 @@ class MigrationBackend(Protocol):
         :param volume_bytes: the virtual size of each volume, by name.
         :param live: False for an offline migration, which copies the disk files unchanged.
         """
-        ...
 
     async def send(
         self,
@@ -144,15 +143,12 @@ class MigrationBackend(Protocol):
         :raises BlixardError: FAILED_PRECONDITION if the guest cannot be live-migrated, UNAVAILABLE
             for retryable failures.
         """
-        ...
 
     async def set_migration_limits(self, uuid: str, limits: MigrationLimits) -> None:
         """Change the limits of an outgoing migration, if one is running."""
-        ...
 
     async def abort_migration(self, uuid: str) -> bool:
         """Abort an outgoing migration. Return False if it is too late or none is running."""
-        ...
 
     async def reclaim_guest(self, uuid: str) -> bool:
         """Return whether the guest is still here after a `send` that failed or was interrupted.
@@ -165,7 +161,6 @@ class MigrationBackend(Protocol):
         guest whose process hangs, because the hypervisor may still be about to complete the
         migration and remove the guest from this host.
         """
-        ...
 
     async def has_arrived(self, uuid: str, *, persist: bool = True) -> bool:
         """Return whether an incoming guest is complete and not yet running.
@@ -174,7 +169,6 @@ class MigrationBackend(Protocol):
             guest's memory. Writing them delays the resume, because libvirt recompiles the AppArmor
             profile.
         """
-        ...
 
     async def live_migration_blocker(self, uuid: str) -> str:
         """Return why an active guest cannot be live-migrated; '' if it can.
@@ -182,7 +176,6 @@ class MigrationBackend(Protocol):
         Raises `unresponsive_error` if the guest's process hangs, because such a guest cannot be
         shut down for an offline migration either.
         """
-        ...
 
 
 def unresponsive_error(reason: str) -> BlixardError:

@@ -35,7 +35,6 @@ class SnapshotBackend(Protocol):
 
     async def snapshots(self, uuid: str) -> tuple[ObservedSnapshot, ...]:
         """Return the domain's complete snapshots, sorted by name."""
-        ...
 
     async def snapshot_create(self, uuid: str, name: str, description: str) -> None:
         """Take a snapshot unless it exists. The guest is paused while the snapshot is taken.
@@ -43,18 +42,15 @@ class SnapshotBackend(Protocol):
         Raises RESOURCE_EXHAUSTED if the disk is full, in which case the guest resumes without a
         snapshot. Raises FAILED_PRECONDITION if snapshots are unsupported, as with some firmware.
         """
-        ...
 
     async def snapshot_delete(self, uuid: str, name: str) -> None:
         """Delete a snapshot if it exists. The domain may be in any state."""
-        ...
 
     async def record_revert(self, uuid: str, request_number: int) -> None:
         """Store the number of a revert request in the definition.
 
         Observation.reverting reports the number until the next snapshot_revert() or define().
         """
-        ...
 
     async def snapshot_revert(self, uuid: str, name: str, *, run: bool | None = None) -> None:
         """Revert the domain's disks, definition and any saved memory to a snapshot.
@@ -64,7 +60,6 @@ class SnapshotBackend(Protocol):
 
         Raises NOT_FOUND for an unknown snapshot, without changing anything.
         """
-        ...
 
 
 def check_snapshot_name(name: str) -> str:

@@ -16,11 +16,9 @@ class Tunnel(Protocol):
 
     async def wait_ended(self) -> str:
         """Wait until the tunnel has ended and return the reason. Callable any number of times."""
-        ...
 
     async def close(self) -> None:
         """Close the tunnel. Idempotent."""
-        ...
 
 
 class Tunnels(Protocol):
@@ -31,7 +29,6 @@ class Tunnels(Protocol):
 
         :raises BlixardError: UNAVAILABLE if tunnels are not available.
         """
-        ...
 
     async def admit(self, peer: str, operation: str, sockets: MigrationSockets) -> TunnelOffer:
         """On the target: allow a node to open one tunnel for an operation.
@@ -46,7 +43,6 @@ class Tunnels(Protocol):
         :raises BlixardError: UNAVAILABLE if tunnels are not available. The message names the
             setting to change.
         """
-        ...
 
     async def open(self, offer: TunnelOffer, sockets: MigrationSockets) -> Tunnel:
         """On the source: connect to the target and listen on the sockets.
@@ -56,4 +52,3 @@ class Tunnels(Protocol):
         :raises BlixardError: UNAVAILABLE, naming the port and the setting, if the target is
             unreachable or refuses the connection.
         """
-        ...

@@ -18,14 +18,12 @@ class VolumeBackend(Protocol):
         The file appears atomically and is durable on return. Raises RESOURCE_EXHAUSTED if the disk
         is full.
         """
-        ...
 
     async def volume_bytes(self, path: str) -> int | None:
         """Return a volume's virtual size; None if the file does not exist.
 
         Raises FAILED_PRECONDITION if the file is damaged or is not a volume.
         """
-        ...
 
     async def grow_volume(self, path: str, size_bytes: int, uuid: str = "") -> None:
         """Grow a volume to `size_bytes`, a multiple of 512, unless it is already as large.
@@ -36,8 +34,6 @@ class VolumeBackend(Protocol):
         Raises RESOURCE_EXHAUSTED if the disk is full, and FAILED_PRECONDITION if the file is
         missing or damaged.
         """
-        ...
 
     async def remove_volume(self, path: str) -> None:
         """Durably remove a volume, if it exists."""
-        ...

@@ -40,7 +40,6 @@ class AgentSession(Protocol):
     @property
     def name(self) -> str:
         """The VM's name, for messages."""
-        ...
 
     async def execute(self, command: str, arguments: Mapping[str, Any], reply_type: type[T]) -> T:
         """Send a command and return the reply, validated as type `reply_type`.
@@ -49,7 +48,6 @@ class AgentSession(Protocol):
         unreachable or the reply is malformed, and UNAVAILABLE on a timeout. After one timeout, all
         further commands in the session fail immediately in the same way.
         """
-        ...
 
 
 class AgentRefusedError(BlixardError):

@@ -30,18 +30,15 @@ class DeltaSource(Protocol):
 
     def part_numbers(self) -> Sequence[int]:
         """Return the numbers of the parts that contain data."""
-        ...
 
     def read(self, number: int) -> bytes:
         """Return the bytes of a part.
 
         :raises OSError: on a disk error.
         """
-        ...
 
     def is_intact(self, number: int) -> bool:
         """Return whether a part is known to be unchanged since the image was stored."""
-        ...
 
 
 class ChunkSource:

@@ -45,7 +45,6 @@ class ScheduleAuthorizer(Protocol):
 
     async def check_backup(self, schedule: ScheduleRecord, vm: VmRecord) -> None:
         """Raise PERMISSION_DENIED unless the schedule may back up the VM."""
-        ...
 
     async def deletable(
         self, schedule: ScheduleRecord, vm: VmRecord, backups: Sequence[VmBackup]
@@ -54,4 +53,3 @@ class ScheduleAuthorizer(Protocol):
 
         :raises BlixardError: PERMISSION_DENIED if the schedule may delete no backup of the VM.
         """
-        ...

@@ -52,15 +52,12 @@ class Dispatcher(Protocol):
 
     async def unary(self, call: Call) -> Value:
         """Run a UNARY or UPLOAD call and return its reply."""
-        ...
 
     def stream(self, call: Call) -> AsyncIterator[Value]:
         """Run a SERVER_STREAM or BIDIRECTIONAL call; closing the iterator cancels it."""
-        ...
 
     def unix_principal(self, uid: int | None) -> Principal:
         """Return the principal of a Unix socket peer. `uid` is None if the transport lacks it."""
-        ...
 
     def authenticate(self, bearer: str, *, rate_limited: bool = True) -> Principal:
         """Return the principal of an API token. Call this once per call.
@@ -69,7 +66,6 @@ class Dispatcher(Protocol):
         :raises BlixardError: UNAUTHENTICATED if the token is unknown, expired or revoked;
             RESOURCE_EXHAUSTED if the caller exceeds its rate limit.
         """
-        ...
 
     def authenticate_certificate(
         self, certificate: bytes, *, rate_limited: bool = True
@@ -78,7 +74,6 @@ class Dispatcher(Protocol):
 
         :raises BlixardError: the same errors as `authenticate`.
         """
-        ...
 
     def issue_ticket(self, principal: Principal, method_key: str, name: str) -> str:
         """Issue a ticket, a short-lived substitute for the caller's token.
@@ -87,23 +82,18 @@ class Dispatcher(Protocol):
 
         :raises BlixardError: FAILED_PRECONDITION for a caller without a token.
         """
-        ...
 
     def redeem_ticket(self, ticket: str, method_key: str, name: str) -> Principal:
         """Return the principal of a ticket presented for this call. Fails like `authenticate`."""
-        ...
 
     def observe(self, transport: str, method_key: str, code: str) -> None:
         """Receive a finished call's result code, and audit a failed authentication."""
-        ...
 
     def readiness(self) -> str:
         """Return the reason why the daemon is not ready, or '' if it is ready."""
-        ...
 
     async def metrics_text(self, principal: Principal) -> bytes:
         """Return the metrics in Prometheus text format.
 
         :raises BlixardError: PERMISSION_DENIED if the principal may not read metrics.
         """
-        ...

@@ -34,7 +34,6 @@ class PeerCaller(Protocol):
 
         :raises BlixardError: the node's error; UNAVAILABLE if unreachable.
         """
-        ...
 
 
 @dataclass(frozen=True, kw_only=True)

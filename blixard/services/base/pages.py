@@ -29,12 +29,10 @@ class PagedRequest(Protocol):
     @property
     def page_size(self) -> int:
         """The maximum number of items; 0 means all."""
-        ...
 
     @property
     def page_token(self) -> str:
         """The token returned with the previous page; empty for the first page."""
-        ...
 
 
 def paginate(

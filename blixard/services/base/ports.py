@@ -27,11 +27,9 @@ class ClusterSwitch(Protocol):
 
     async def join(self, addresses: Sequence[str], token: str) -> NodeIdentity:
         """Join the cluster at these addresses with an enrolment token; return the new identity."""
-        ...
 
     async def leave(self) -> None:
         """Leave the cluster and start a new single-node cluster."""
-        ...
 
 
 class Certificates(Protocol):
@@ -40,14 +38,12 @@ class Certificates(Protocol):
     @property
     def current(self) -> NodeCredentials:
         """The credentials that the node currently presents."""
-        ...
 
     async def renew(self) -> NodeCredentials:
         """Obtain a new certificate and start using it.
 
         :raises BlixardError: if renewal fails.
         """
-        ...
 
 
 class ReachabilityCheck(Protocol):
@@ -55,7 +51,6 @@ class ReachabilityCheck(Protocol):
 
     async def __call__(self, address: str, sha256: str) -> str:
         """Return the reason why the host is unreachable, or '' if it is reachable."""
-        ...
 
 
 class PeerConnections(Protocol):
@@ -63,11 +58,9 @@ class PeerConnections(Protocol):
 
     def set_peer_address(self, member: int, address: str) -> None:
         """Use this address for the node with the given member ID from now on."""
-        ...
 
     def transport_status(self) -> TransportStatusReply:
         """Return the status of the transports that this node uses to call other nodes."""
-        ...
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -22,15 +22,12 @@ class Dialler(Protocol):
 
         :raises BlixardError: on failure.
         """
-        ...
 
     def lost(self, reason: str) -> BlixardError:
         """Return the error for a broken connection, given the reason that the client saw."""
-        ...
 
     async def close(self) -> None:
         """Release the underlying resources, such as an SSH session."""
-        ...
 
 
 class DiallingConnector(aiohttp.BaseConnector):

@@ -52,19 +52,15 @@ class StreamListener(Protocol):
 
     def on_stream_opened(self, stream: Stream, headers: Headers) -> None:
         """Handle a stream that the client has opened."""
-        ...
 
     def on_data(self, stream: Stream, data: bytes) -> None:
         """Handle data on a stream. `stream.ended` is true if this is the last data."""
-        ...
 
     def on_reset(self, stream: Stream) -> None:
         """Handle a stream that the client has reset, or has not read for too long."""
-        ...
 
     def on_drained(self, stream: Stream) -> None:
         """Handle a stream whose buffered output has been sent."""
-        ...
 
 
 class _Connection(H2Connection):
