@@ -5,10 +5,11 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from blixard.fileio.descriptors import closing_fd
-
 
 def sync_directory(directory: Path) -> None:
     """Make the creation, renaming and removal of files in ``directory`` durable."""
-    with closing_fd(os.open(directory, os.O_RDONLY | os.O_DIRECTORY)) as fd:
+    fd = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
         os.fsync(fd)
+    finally:
+        os.close(fd)

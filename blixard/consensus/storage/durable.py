@@ -15,7 +15,6 @@ from blixard.consensus.storage.files import (
     disk_full_error,
     is_disk_full,
 )
-from blixard.fileio.descriptors import closing_fd
 from blixard.fileio.sync import sync_directory
 from blixard.model.errors import BlixardError, Code
 
@@ -78,9 +77,12 @@ def atomic_write(path: Path) -> Iterator[int]:
     """
     temporary = path.with_name(path.name + TEMPORARY_SUFFIX)
     try:
-        with closing_fd(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, FILE_MODE)) as fd:
+        fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, FILE_MODE)
+        try:
             yield fd
             sync_file(fd, temporary)
+        finally:
+            os.close(fd)
         temporary.replace(path)
     except BaseException:
         temporary.unlink(missing_ok=True)

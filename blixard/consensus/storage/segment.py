@@ -24,7 +24,6 @@ from blixard.consensus.storage.record import (
     encode_segment_header,
     scan,
 )
-from blixard.fileio.descriptors import closing_fd
 from blixard.model.errors import BlixardError, Code
 
 RECOVERY_ADVICE = (
@@ -158,9 +157,12 @@ def _sync_and_drop_cache(path: Path) -> None:
     before anything depends on them. After a failed sync, the cache can also hold pages that are
     marked clean but never reached the disk.
     """
-    with closing_fd(os.open(path, os.O_RDWR)) as fd:
+    fd = os.open(path, os.O_RDWR)
+    try:
         os.fsync(fd)
         os.posix_fadvise(fd, 0, 0, os.POSIX_FADV_DONTNEED)
+    finally:
+        os.close(fd)
 
 
 def corruption_error(path: Path, offset: int, detail: str) -> BlixardError:
@@ -212,7 +214,10 @@ def truncate_tail(segment: Segment) -> None:
             last_index=segment.last_index,
             reason=segment.torn_detail,
         )
-    with closing_fd(os.open(segment.path, os.O_WRONLY)) as fd:
+    fd = os.open(segment.path, os.O_WRONLY)
+    try:
         os.ftruncate(fd, segment.size)
         sync_file(fd, segment.path)
+    finally:
+        os.close(fd)
     segment.torn_bytes = 0
