@@ -14,6 +14,7 @@ from queue import SimpleQueue
 from threading import Thread
 from typing import Any, Protocol, TypeVar
 
+from blixard.aiokit.wakeup import resolve_future
 from blixard.consensus.core.messages import Entry, HardState, Snapshot, SnapshotMeta
 from blixard.consensus.core.storage import LogStorage
 from blixard.consensus.storage.raft.identity import Identity
@@ -32,7 +33,6 @@ class Store(LogStorage, Protocol):
     @property
     def newest_snapshot(self) -> SnapshotFile | None:
         """The newest snapshot."""
-        ...
 
     def save(
         self,
@@ -43,27 +43,21 @@ class Store(LogStorage, Protocol):
         snapshot: Snapshot | None = None,
     ) -> None:
         """Persist the hard state, entries and snapshot of a `Ready`."""
-        ...
 
     def save_committed(self, hard_state: HardState, entries: Sequence[Entry]) -> None:
         """Store committed entries without an fsync."""
-        ...
 
     def compact(self, index: int) -> None:
         """Drop the entries up to ``index``, which a snapshot covers."""
-        ...
 
     def save_snapshot(self, meta: SnapshotMeta, chunks: Iterable[bytes]) -> SnapshotFile:
         """Make the applied state durable."""
-        ...
 
     def receive(self, offer: SnapshotOffer) -> SnapshotReceiver:
         """Start receiving a snapshot that a leader offers."""
-        ...
 
     def close(self) -> None:
         """Close the files."""
-        ...
 
 
 class Worker(Protocol):
@@ -74,11 +68,9 @@ class Worker(Protocol):
 
         After `close`, the call is not run and the future raises UNAVAILABLE.
         """
-        ...
 
     def close(self) -> None:
         """Stop after the calls submitted so far have finished."""
-        ...
 
 
 class WorkerThread:
@@ -120,19 +112,8 @@ def _run_call(
     try:
         result = call()
     except BaseException as error:
-        settle = partial(_resolve_future, future, None, error)
+        settle = partial(resolve_future, future, None, error)
     else:
-        settle = partial(_resolve_future, future, result, None)
+        settle = partial(resolve_future, future, result, None)
     with suppress(RuntimeError):  # the loop is closed, so the result has no receiver
         loop.call_soon_threadsafe(settle)
-
-
-def _resolve_future(
-    future: asyncio.Future[Any], result: object, error: BaseException | None
-) -> None:
-    if future.done():  # the caller was cancelled
-        return
-    if error is None:
-        future.set_result(result)
-    else:
-        future.set_exception(error)

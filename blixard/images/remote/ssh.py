@@ -13,6 +13,7 @@ import os
 import socket
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
+from dataclasses import KW_ONLY, dataclass
 from ipaddress import ip_address
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -24,7 +25,7 @@ from blixard.aiokit.blocking import in_thread
 from blixard.aiokit.dedicated_thread import DedicatedThread
 from blixard.images.remote.addresses import Network
 from blixard.images.remote.known_hosts import SSH_PORT, KnownKeys, known_keys
-from blixard.images.remote.replies import Body, Position, Retry
+from blixard.images.remote.replies import Body, Position, Retry, download_error
 from blixard.images.remote.resolving import DownloadInterruptedError, Resolver, permitted_addresses
 from blixard.images.remote.urls import sftp_path
 from blixard.model.errors import BlixardError, Code
@@ -47,23 +48,16 @@ class SftpCredentials(msgspec.Struct, frozen=True, kw_only=True):
     key_file: Path | None = None
 
 
+@dataclass(frozen=True)
 class SftpClient:
     """Opens files on SFTP servers. See `blixard.images.remote.connect.Connector` for parameters."""
 
-    def __init__(
-        self,
-        credentials: SftpCredentials,
-        *,
-        allowed: tuple[Network, ...],
-        resolve: Resolver,
-        connect_seconds: float,
-        idle_seconds: float,
-    ) -> None:
-        self._credentials = credentials
-        self._allowed = allowed
-        self._resolve = resolve
-        self._connect_seconds = connect_seconds
-        self._idle_seconds = idle_seconds
+    credentials: SftpCredentials
+    _: KW_ONLY
+    allowed: tuple[Network, ...]
+    resolve: Resolver
+    connect_seconds: float
+    idle_seconds: float
 
     @asynccontextmanager
     async def read(
@@ -83,11 +77,11 @@ class SftpClient:
         addresses = await permitted_addresses(
             host,
             port,
-            allowed=self._allowed,
-            resolve=self._resolve,
-            timeout_seconds=self._connect_seconds,
+            allowed=self.allowed,
+            resolve=self.resolve,
+            timeout_seconds=self.connect_seconds,
         )
-        sock = await _connect(addresses, port, self._connect_seconds)
+        sock = await _connect(addresses, port, self.connect_seconds)
         thread = DedicatedThread("sftp", lambda: _shut_down(sock))
         try:
             file = await thread.run(
@@ -96,8 +90,8 @@ class SftpClient:
                     url,
                     known=known,
                     key=key,
-                    connect_seconds=self._connect_seconds,
-                    idle_seconds=self._idle_seconds,
+                    connect_seconds=self.connect_seconds,
+                    idle_seconds=self.idle_seconds,
                 )
             )
             try:
@@ -118,16 +112,16 @@ class SftpClient:
         self, host: str, port: int
     ) -> tuple[Callable[..., SftpFile], Key, KnownKeys]:
         """Load the SSH code, the private key and the host's known keys, before any network use."""
-        known_file, key_file = self._credentials.known_hosts_file, self._credentials.key_file
+        known_file, key_file = self.credentials.known_hosts_file, self.credentials.key_file
         if known_file is None or key_file is None:
-            raise _credentials_error(
+            raise download_error(
                 "sftp needs the settings images.sftp_known_hosts_file and images.sftp_key_file"
             )
         try:
             # paramiko is an optional dependency that HTTP imports do not need.
             from blixard.images.remote import ssh_session  # noqa: PLC0415
         except ImportError as error:
-            raise _credentials_error(
+            raise download_error(
                 f"sftp needs the Python package paramiko ({error}): pip install paramiko"
             ) from error
         text = await in_thread(lambda: _read_known_hosts(known_file))
@@ -190,16 +184,12 @@ def _shut_down(sock: socket.socket) -> None:
 def _read_known_hosts(path: Path) -> str:
     try:
         if not path.is_file():
-            raise _credentials_error(
+            raise download_error(
                 f"images.sftp_known_hosts_file {path} does not exist or is not a file"
             )
         with path.open("rb") as file:
             return file.read(KNOWN_HOSTS_BYTES_MAX).decode("utf-8", "replace")
     except OSError as error:
-        raise _credentials_error(
+        raise download_error(
             f"images.sftp_known_hosts_file {path} cannot be read: {error.strerror}"
         ) from error
-
-
-def _credentials_error(message: str) -> BlixardError:
-    return BlixardError(Code.FAILED_PRECONDITION, message, field="url")

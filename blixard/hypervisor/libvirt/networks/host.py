@@ -14,7 +14,11 @@ from typing import Any
 
 import libvirt
 
-from blixard.hypervisor.libvirt.connection.errors import is_no_network, is_wrong_state
+from blixard.hypervisor.libvirt.connection.errors import (
+    is_no_network,
+    is_wrong_state,
+    suppress_errors,
+)
 from blixard.hypervisor.libvirt.networks.dhcp import create_hosts_file, update_reservations
 from blixard.hypervisor.libvirt.xml.network import nat_xml, read_network
 from blixard.hypervisor.libvirt.xml.nics import BRIDGE, NETWORK, NicDefinition
@@ -50,12 +54,9 @@ def list_leases(connect: Any, /, *, name: str) -> dict[str, tuple[str, ...]]:
     if network is None:
         return {}
     leases: dict[str, set[str]] = {}
-    try:
+    with suppress_errors(is_wrong_state, is_no_network):
         for lease in network.DHCPLeases():
             leases.setdefault(lease["mac"], set()).add(lease["ipaddr"])
-    except libvirt.libvirtError as error:
-        if not (is_wrong_state(error) or is_no_network(error)):
-            raise
     return {mac: tuple(sorted(addresses)) for mac, addresses in leases.items()}
 
 
@@ -140,8 +141,7 @@ def _check_managed(network: Any, table: NetworkTable, owner: str) -> None:
             problem = "is not active"
         raise _nat_error(
             f"the libvirt network {table.nat_name!r} {problem}, so it was left unchanged: remove "
-            "it "
-            f"(virsh net-destroy {table.nat_name}; virsh net-undefine {table.nat_name}), or set "
+            f"it (virsh net-destroy {table.nat_name}; virsh net-undefine {table.nat_name}), or set "
             "vm.nat_network to another name"
         )
 
@@ -155,9 +155,6 @@ def _nat_error(problem: str) -> BlixardError:
 
 
 def _find(connect: Any, name: str) -> Any:
-    try:
+    with suppress_errors(is_no_network):
         return connect.networkLookupByName(name)
-    except libvirt.libvirtError as error:
-        if is_no_network(error):
-            return None
-        raise
+    return None
