@@ -148,6 +148,15 @@ class Iroh(msgspec.Struct, frozen=True, kw_only=True):
             "token. false: connect only to the relays in these settings."
         ),
     ] = True
+    relay_discovery_port: Annotated[
+        int,
+        _meta(
+            "UDP port at which this node asks its relays for its public address, for hole "
+            "punching. 0: do not ask.",
+            ge=0,
+            le=65535,
+        ),
+    ] = 7842
     relay_token_file: Annotated[
         str,
         _meta(

@@ -8,7 +8,8 @@ node that copies the log without being a Raft member).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import AbstractAsyncContextManager, nullcontext
 from functools import partial
 from pathlib import Path
 
@@ -19,6 +20,7 @@ from blixard.daemon.node import Node
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRole
 from blixard.security.node_identity import NodeIdentity
+from blixard.security.peer_id import reserve_current_key
 from blixard.services.cluster.join import join_blocker
 
 RETRY_SECONDS = 1.0
@@ -38,6 +40,8 @@ class ClusterSwitcher:
         self._target_cluster = ""
         self._agent: bool | None = None
         self.staged = asyncio.Event()
+        self.leave_relays: Callable[[], AbstractAsyncContextManager[None]] = nullcontext
+        """Disconnects the node from its relays, which accept one connection per peer ID."""
 
     async def join(self, addresses: Sequence[str], token: str) -> NodeIdentity:
         """Request admission to the cluster at `addresses`, and stage the new member's files."""
@@ -51,9 +55,9 @@ class ClusterSwitcher:
         )
         self._node.not_ready_reason = "joining another cluster"
         try:
-            identity = await Joiner(self._settings, old_cluster_id=old_cluster_id).stage(
-                addresses, token
-            )
+            async with self.leave_relays():
+                joiner = Joiner(self._settings, old_cluster_id=old_cluster_id)
+                identity = await joiner.stage(addresses, token)
         except BaseException:
             self._node.not_ready_reason = previous_reason
             raise
@@ -64,6 +68,8 @@ class ClusterSwitcher:
     async def leave(self) -> None:
         """Stage a switch to a new single-node cluster."""
         try:
+            if self._settings.transport.iroh.relays:  # a relay may admit only this peer ID
+                await in_thread(partial(reserve_current_key, self._data_dir))
             await in_thread(
                 partial(
                     staging.stage_single_node,

@@ -23,6 +23,7 @@ from blixard.transport.proxies import TrustedProxies
 
 if TYPE_CHECKING:
     from blixard.daemon.peers.quic import QuicListener
+    from blixard.transport.paths.udp_port import SharedUdpPort
 
 _log = structlog.get_logger(__name__)
 
@@ -63,7 +64,11 @@ class Listeners:
             self.addresses["grpc_unix"] = grpc.unix_socket
 
     async def open(
-        self, credentials: NodeCredentials, admission: Admission, serve_stream: ServeStream
+        self,
+        credentials: NodeCredentials,
+        admission: Admission,
+        serve_stream: ServeStream,
+        udp: SharedUdpPort | None = None,
     ) -> None:
         """Listen for other hosts.
 
@@ -81,20 +86,24 @@ class Listeners:
                 name, port, certificate=credentials.chain_pem, key=credentials.key_pem
             )
             self.addresses["grpc"] = _format_address(name, port)
-        if self._settings.transport.serves_quic:
-            # Importing QUIC only when it is enabled saves 10% of the startup time.
-            from blixard.daemon.peers.quic import QuicListener  # noqa: PLC0415
+        if udp is not None and self._settings.transport.serves_quic:
+            self._quic = self.new_quic_listener(admission, serve_stream)
+            self.addresses["quic"] = self._quic.open(credentials, udp)
 
-            self._quic = QuicListener(
-                self._settings,
-                self._dispatcher,
-                admission,
-                serve_stream,
-                observer=self._observer,
-                limits=self._rpc_limits,
-                on_refusal=lambda reason: self._metrics.peers_refused.labels(reason).inc(),
-            )
-            self.addresses["quic"] = await self._quic.open(credentials)
+    def new_quic_listener(self, admission: Admission, serve_stream: ServeStream) -> QuicListener:
+        """Return a QUIC listener for this node's API, which the caller opens and closes."""
+        # Importing QUIC only when it is needed saves 10% of the startup time.
+        from blixard.daemon.peers.quic import QuicListener  # noqa: PLC0415
+
+        return QuicListener(
+            self._settings,
+            self._dispatcher,
+            admission,
+            serve_stream,
+            observer=self._observer,
+            limits=self._rpc_limits,
+            on_refusal=lambda reason: self._metrics.peers_refused.labels(reason).inc(),
+        )
 
     @property
     def address(self) -> str:

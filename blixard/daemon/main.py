@@ -49,6 +49,8 @@ def main() -> None:
             sys.stdout.reconfigure(errors="backslashreplace")
         print("the configuration is valid", *loaded.warnings, sep="\n")  # noqa: T201 - CLI output
         return
+    if arguments.peer_id:
+        sys.exit(_print_peer_id(Path(loaded.settings.node.data_dir)))
     logging.configure(loaded.settings.log.level, loaded.settings.log.format)
     if arguments.recover or arguments.restore:
         from blixard.daemon.cluster.recovery_prompts import run_recovery  # noqa: PLC0415 - rarely needed
@@ -62,6 +64,19 @@ def main() -> None:
         # Restart with exec, which keeps the process ID, so that the service manager sees no exit.
         os.execv(sys.executable, sys.orig_argv)  # noqa: S606 - re-executes the same command
     sys.exit(code)
+
+
+def _print_peer_id(data_dir: Path) -> int:
+    """Print the node's peer ID, and return the exit code."""
+    from blixard.security.peer_id import host_peer_key, id_of  # noqa: PLC0415 - slow import
+
+    try:
+        data_dir.mkdir(mode=0o711, parents=True, exist_ok=True)
+        print(id_of(host_peer_key(data_dir)))  # noqa: T201 - CLI output
+    except (BlixardError, OSError) as error:
+        print(f"blixardd: {error}", file=sys.stderr)  # noqa: T201 - CLI output
+        return EXIT_FAILED
+    return 0
 
 
 def _event_loop_factory(name: str) -> Callable[[], asyncio.AbstractEventLoop] | None:
@@ -103,6 +118,11 @@ def build_parser() -> argparse.ArgumentParser:
     parser.add_argument("--data-dir", help="short for --set node.data_dir=...")
     parser.add_argument("--run-dir", help="short for --set node.run_dir=...")
     parser.add_argument("--check", action="store_true", help="validate the settings and exit")
+    parser.add_argument(
+        "--peer-id",
+        action="store_true",
+        help="print this node's peer ID for a relay's access list, and exit",
+    )
     recovery_options = parser.add_mutually_exclusive_group()
     recovery_options.add_argument(
         "--recover",

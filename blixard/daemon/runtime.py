@@ -211,6 +211,7 @@ class NodeRuntime:
             propose=node.propose,
             membership=membership,
             changed_addresses=peers.changed_addresses,
+            own_paths=peers.own_paths,
         )
         self.cluster_loops = LeaderLoops(
             member_ports,

@@ -33,6 +33,7 @@ from blixard.daemon.runtime import NodeRuntime, cancel_tasks, open_secrets
 from blixard.hypervisor.contract.backend import Backend
 from blixard.model.errors import BlixardError, Code
 from blixard.reconcile.ha.lease_loop import LeaseLoop
+from blixard.security.peer_id import ensure_peer_key
 from blixard.security.pki import NodeCredentials, ensure
 from blixard.security.secretbox import SecretBox
 from blixard.services.backup.restore_files import remove_leftovers_periodically
@@ -132,11 +133,15 @@ class Daemon:
     async def _open_network_listeners(self, credentials: NodeCredentials) -> PeerConnections:
         """Open the listener for other nodes, and then the listeners for remote clients."""
         first_members = await in_thread(partial(initial_members, self._data_dir))
-        peers = PeerConnections(self._node, credentials, first_members)
+        peer_key = await in_thread(partial(ensure_peer_key, self._data_dir / "pki"))
+        peers = PeerConnections(self._node, credentials, peer_key, first_members)
+        self.cluster_switch.leave_relays = peers.relay.disconnected
         self._stop_last.push_async_callback(peers.close)
-        await peers.open(self._network)
+        await peers.open(self._network, self._listeners.new_quic_listener)
         peers.on_removal.append(self._listeners.disconnect_member)
-        await self._listeners.open(credentials, peers.admission(), peers.grpc_network.serve_stream)
+        await self._listeners.open(
+            credentials, peers.admission(), peers.grpc_network.serve_stream, peers.relay.udp
+        )
         self._connected = True
         return peers
 
@@ -170,6 +175,7 @@ class Daemon:
         self._stop_first.callback(runtime.pipeline.shutdown.stop)
         peers.on_address_change.append(runtime.cluster_loops.members.set_address)
         peers.grpc_network.addresses.on_unregistered = runtime.cluster_loops.members.wake
+        peers.on_paths_change.append(runtime.cluster_loops.members.wake)
         await runtime.open()
         self._startup_gate.serve(peers.build_router(runtime.pipeline))
         renewer.start()

@@ -23,6 +23,7 @@ from blixard.observability.backup_store_metrics import BackupStoreMetrics
 from blixard.observability.fencing_metrics import FencingMetrics
 from blixard.observability.ha_metrics import HaMetrics
 from blixard.observability.lease_metrics import LeaseMetrics
+from blixard.observability.path_metrics import PathMetrics
 from blixard.observability.replication_metrics import ReplicationMetrics
 from blixard.observability.schedule_metrics import ScheduleMetrics
 
@@ -107,6 +108,7 @@ class Metrics:
         self.fencing = FencingMetrics(self.registry)
         self.lease = LeaseMetrics(self.registry)
         self.transports = TransportMetrics(self.registry)
+        self.paths = PathMetrics(self.registry)
         self._vm_states: set[str] = set()
         # Looking up a series by its labels costs more than updating it. Caching is safe because
         # these series are never removed.

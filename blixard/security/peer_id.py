@@ -24,6 +24,8 @@ from blixard.security import keyfiles
 from blixard.security.node_identity import NODE_HOST_SUFFIX, names_of
 
 KEY_FILE = "peer.key"
+RESERVED_KEY_FILE = "reserved-peer.key"
+"""The file in the data directory that holds the peer key until the node has a key directory."""
 PeerKey = Ed25519PrivateKey
 
 _ID = re.compile(r"[0-9a-f]{64}")
@@ -66,7 +68,42 @@ def ensure_peer_key(directory: Path) -> PeerKey:
     :raises BlixardError: FAILED_PRECONDITION if the key is damaged or readable by other users;
         UNAVAILABLE if the key cannot be read or written.
     """
-    path = directory / KEY_FILE
+    return _ensure_key_file(directory / KEY_FILE)
+
+
+def host_peer_key(data_dir: Path) -> PeerKey:
+    """Return the node's peer key, or reserve one if the node has never started. Blocking.
+
+    A relay's operator can therefore admit the peer ID before the host joins a cluster.
+
+    :raises BlixardError: as `ensure_peer_key` does.
+    """
+    if (data_dir / "pki").is_dir():
+        return ensure_peer_key(data_dir / "pki")
+    return _ensure_key_file(data_dir / RESERVED_KEY_FILE)
+
+
+def reserve_current_key(data_dir: Path) -> None:
+    """Keep the peer key for the node's next key directory. Blocking.
+
+    :raises OSError: if the key cannot be written.
+    """
+    keyfiles.write(data_dir / RESERVED_KEY_FILE, peer_key_pem(host_peer_key(data_dir)))
+
+
+def adopt_reserved_key(directory: Path) -> None:
+    """Move a reserved key into the key directory, unless that has a peer key already. Blocking.
+
+    :raises OSError: if a file operation fails.
+    """
+    reserved = directory.parent / RESERVED_KEY_FILE
+    if reserved.exists():
+        if not (directory / KEY_FILE).exists():
+            keyfiles.write(directory / KEY_FILE, keyfiles.read_private(reserved))
+        reserved.unlink()
+
+
+def _ensure_key_file(path: Path) -> PeerKey:
     try:
         if path.exists():
             return read_peer_key(keyfiles.read_private(path))

@@ -34,7 +34,7 @@ from blixard.security.certificates import (
     node_names,
 )
 from blixard.security.node_identity import NodeIdentity, names_of
-from blixard.security.peer_id import certified_id, ensure_peer_key, id_of
+from blixard.security.peer_id import adopt_reserved_key, certified_id, ensure_peer_key, id_of
 
 NODE_FILE = "node.pem"
 
@@ -109,6 +109,7 @@ def ensure(
             authority.create(directory, cluster_id=identity.cluster_id, now=now)
         keyfiles.remove_temporary_files(directory)
         ca = authority.load(directory, cluster_id=identity.cluster_id, now=now)
+        adopt_reserved_key(directory)
         current, peer_id = _load_node(directory / NODE_FILE), id_of(ensure_peer_key(directory))
         expected_names = node_names(identity, names, peer_id)
         reason = _renewal_reason(current, ca.certificate, expected_names, now) or (

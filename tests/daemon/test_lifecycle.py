@@ -237,6 +237,8 @@ def test_original_example_configuration_starts_the_daemon(daemons: Daemons, tmp_
     settings = {"p2p.image_cache_dir": str(tmp_path / "images"), **no_dns.SETTINGS}
     daemon = daemons(config=config, settings=settings, prelude=no_dns.PRELUDE)
     daemon.start()
+    assert daemon.wait_event("connecting to a relay")["relay"] == "https://relay.iroh.network"
+    assert "refused by the test" in daemon.wait_event("not connected to a relay")["why"]
     with Client(daemon.endpoint) as client:
         assert client.status().leader == daemon.name
 

@@ -21,13 +21,14 @@ WAIT_SECONDS = 300
 async def join(
     session: Session,
     addresses: Annotated[
-        list[str],
+        list[str] | None,
         typer.Argument(
             metavar="ADDRESS",
             help="HOST:PORT of nodes in the cluster, such as node1:8001. One reachable node is "
-            "enough.",
+            "enough. Not needed if the token names a relay and this host has a home relay.",
         ),
-    ],
+    ] = None,
+    *,
     enrolment: Annotated[
         str,
         typer.Option(
@@ -57,7 +58,7 @@ async def join(
         sudo blixard cluster join node1:8001 --token-file token
     """
     joined = await session.client.enter_cluster(
-        list(map(host_and_port, addresses)), enrolment.strip()
+        list(map(host_and_port, addresses or ())), enrolment.strip()
     )
     session.print_note(
         f"{joined.name} is joining cluster {joined.cluster_id}; its daemon is restarting"

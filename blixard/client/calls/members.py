@@ -71,7 +71,10 @@ class MemberCalls(Calls):
             uses=uses,
             ttl_seconds=ttl_seconds,
         )
-        return text, present((await self._unary(request, r.EnrolmentReply)).enrolment, "enrolment")
+        reply = await self._unary(request, r.EnrolmentReply)
+        if (member := reply.relay_member) is not None:
+            text = enrolment.with_relays(text, member.peer_id, member.relays)
+        return text, present(reply.enrolment, "enrolment")
 
     async def enrolments(self) -> tuple[Enrolment, ...]:
         """List the enrolment tokens, including used and revoked tokens."""

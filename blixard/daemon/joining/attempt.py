@@ -22,7 +22,7 @@ from blixard.model.syntax import request_id as ids
 from blixard.security import keyfiles
 from blixard.security.certificate_request import new_request
 from blixard.security.certificates import PrivateKey, key_pem, new_key
-from blixard.security.peer_id import new_peer_key, peer_key_pem
+from blixard.security.peer_id import PeerKey, new_peer_key, peer_key_pem
 
 DIRECTORY = "joining"
 _FILE = "attempt"
@@ -60,25 +60,35 @@ def load_or_create(
     names: Sequence[str],
     now_ms: int,
     witness: bool = False,
+    peer_key: PeerKey | None = None,
 ) -> JoinAttempt:
     """Return the stored attempt, or create and store a new attempt. Blocking.
 
     The stored attempt is used only if it has the same token, name, address and `witness`.
 
+    :param peer_key: the key that the host keeps. By default, the host gets a new peer ID.
     :raises OSError: if the attempt cannot be stored.
     """
     directory = data_dir / DIRECTORY
     if directory.exists():
         stored = _read(directory / _FILE)
-        if stored is not None and (
-            stored.token_id,
-            stored.request.name,
-            stored.request.address,
-            stored.request.witness,
-        ) == (token_id, name, address, witness):
+        has_peer_key = stored is not None and (
+            peer_key is None or stored.peer_key_pem == peer_key_pem(peer_key)
+        )
+        if (
+            stored is not None
+            and has_peer_key
+            and (
+                stored.token_id,
+                stored.request.name,
+                stored.request.address,
+                stored.request.witness,
+            )
+            == (token_id, name, address, witness)
+        ):
             return stored
         shutil.rmtree(directory)
-    key, peer_key = new_key(), new_peer_key()
+    key, peer_key = new_key(), peer_key or new_peer_key()
     signing_request = new_request(key, name=name, names=names, peer_key=peer_key)
     request = JoinClusterRequest(
         name=name,

@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+import asyncio
+from collections.abc import AsyncIterator, Callable, Sequence
+from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import structlog
 from msgspec.structs import replace
@@ -22,13 +25,27 @@ from blixard.daemon.joining import attempt, staging
 from blixard.daemon.joining.attempt import JoinAttempt
 from blixard.daemon.joining.connectivity import ensure_peer_listener, members_reachability_error
 from blixard.model.errors import BlixardError, Code, invalid
-from blixard.model.requests import JoinClusterReply
+from blixard.model.requests import JoinClusterReply, JoinClusterRequest
 from blixard.schema.methods import method
 from blixard.security import enrolment
 from blixard.security.enrolment import PresentedEnrolment
 from blixard.security.node_identity import NodeIdentity
+from blixard.security.peer_id import RESERVED_KEY_FILE, PeerKey, host_peer_key
+from blixard.transport.endpoint import Endpoint
+
+if TYPE_CHECKING:
+    from blixard.daemon.joining.relay import JoinRelays
 
 _JOIN_TIMEOUT_SECONDS = 60.0
+_DIRECT_SECONDS = 5.0
+"""How long connecting to an address may take if the relay is an alternative."""
+_RELAY = "relay"
+"""Stands for the token's relay in a list of addresses."""
+_HOME_RELAY = "transport.iroh.home_relay"
+_NO_RELAY = (
+    f"the token names a relay, but this host contacts no relay unless {_HOME_RELAY} is set: set "
+    "it, or give the address of a member that this host can connect to"
+)
 # After one of these errors, a retry of the same join request may still succeed. Any other error is
 # final.
 _INCONCLUSIVE_CODES = (
@@ -56,17 +73,46 @@ class Joiner:
         self._settings = settings
         self._data_dir = Path(settings.node.data_dir)
         self._old_cluster_id = old_cluster_id
+        self._peer_key: PeerKey | None = None
+        self._relays: JoinRelays | None = None
 
     async def stage(self, addresses: Sequence[str], token: str) -> NodeIdentity:
-        """Request admission from each of `addresses` in turn, and stage the new member's files.
+        """Request admission, and stage the new member's files.
+
+        Each of `addresses` is tried in turn, and then the relay that the token names.
 
         :raises BlixardError: if the join fails; UNAVAILABLE if a retry may help.
         """
         presented = enrolment.parse(token)
+        async with AsyncExitStack() as stack:
+            await self._connect_relays(presented, stack)
+            return await self._try_each(addresses, token, presented)
+
+    async def _connect_relays(self, presented: PresentedEnrolment, stack: AsyncExitStack) -> None:
+        """Choose the peer key, and start connecting to the relays if the settings name any."""
+        iroh = self._settings.transport.iroh
+        if iroh.relays or await in_thread((self._data_dir / RESERVED_KEY_FILE).exists):
+            self._peer_key = await in_thread(partial(host_peer_key, self._data_dir))
+        if self._peer_key is None or not iroh.relays:
+            return
+        from blixard.daemon.joining.relay import JoinRelays  # noqa: PLC0415 - slow import
+        from blixard.transport.paths.relays import read_access  # noqa: PLC0415
+
+        access = await in_thread(partial(read_access, iroh))
+        self._relays = JoinRelays(access, self._peer_key, presented)
+        stack.push_async_callback(self._relays.close)
+
+    async def _try_each(
+        self, addresses: Sequence[str], token: str, presented: PresentedEnrolment
+    ) -> NodeIdentity:
+        can_use_relay = self._relays is not None and bool(presented.relays)
+        if not addresses and not can_use_relay:
+            raise BlixardError(Code.FAILED_PRECONDITION, _NO_RELAY, field=_HOME_RELAY)
         failures = []
-        for address in addresses:
+        for address in (*addresses, *([_RELAY] if can_use_relay else [])):
             try:
-                return await self._join_via(address, token, presented)
+                async with self._connect(address, token, presented) as transport:
+                    return await self._join_via(transport, address, presented)
             except BlixardError as error:
                 if error.code not in (Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED):
                     raise
@@ -76,23 +122,53 @@ class Joiner:
                     Code.UNAVAILABLE,
                     f"cannot store the files for the new cluster in {self._data_dir}: {error}",
                 ) from error
+        if presented.relays and not can_use_relay:
+            failures.append(_NO_RELAY)
         raise BlixardError(
             Code.UNAVAILABLE, f"no node admitted this host: {'; '.join(failures)}", retry_after=2.0
         )
 
-    async def _join_via(
+    @asynccontextmanager
+    async def _connect(
         self, address: str, token: str, presented: PresentedEnrolment
+    ) -> AsyncIterator[Endpoint]:
+        if self._relays is not None and address == _RELAY:
+            async with self._relays.member_endpoint(token) as transport:
+                yield transport
+            return
+        opening = open_pinned(*parse_bind_address(address), pins=presented.pins, token=token)
+        if self._relays is None or not presented.relays:
+            yield await opening
+            return
+        # The address may be private to another site. It then leads nowhere, or to a different host.
+        try:
+            transport = await asyncio.wait_for(opening, _DIRECT_SECONDS)
+        except TimeoutError as error:
+            raise BlixardError(Code.UNAVAILABLE, "no answer") from error
+        except BlixardError as error:
+            raise BlixardError(Code.UNAVAILABLE, error.message) from error
+        yield transport
+
+    async def _join_via(
+        self, transport: Endpoint, address: str, presented: PresentedEnrolment
     ) -> NodeIdentity:
-        member_host, port = parse_bind_address(address)
-        transport = await open_pinned(member_host, port, pins=presented.pins, token=token)
+        member_hosts = () if address == _RELAY else parse_bind_address(address)[:1]
         caller = Caller(transport, RetryPolicy(attempts=3))
         try:
-            join_attempt = await in_thread(partial(self._begin_attempt, presented, member_host))
+            join_attempt = await in_thread(partial(self._begin_attempt, presented, *member_hosts))
             async with ensure_peer_listener(self._settings.cluster.bind_address) as fingerprint:
-                reply = await self._request_admission(caller, join_attempt, fingerprint)
+                request = replace(
+                    join_attempt.request,
+                    shows=fingerprint,
+                    relays=self._settings.transport.iroh.relays,
+                )
+                reply = await self._request_admission(caller, join_attempt.request_id, request)
         finally:
             await caller.close()
-        if problem := await members_reachability_error(reply.members, reply.ca_certificate):
+        # A member with a relay reaches a host with a public address or a relay on its own.
+        if not any(member.relays for member in reply.members) and (
+            problem := await members_reachability_error(reply.members, reply.ca_certificate)
+        ):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"the cluster admitted {join_attempt.request.name}, but this host cannot reach "
@@ -115,33 +191,49 @@ class Joiner:
         )
         return identity
 
+    @property
+    def _is_relay_connected(self) -> bool:
+        return self._relays is not None and self._relays.is_reachable
+
     async def _request_admission(
-        self, caller: Caller, join_attempt: JoinAttempt, certificate_sha256: str
+        self, caller: Caller, request_id: str, request: JoinClusterRequest
     ) -> JoinClusterReply:
+        relay_connected = bool(request.relays) and self._is_relay_connected
         try:
             reply = await caller.unary(
                 method("ClusterService", "JoinCluster"),
-                replace(join_attempt.request, now_ms=self._now_ms(), shows=certificate_sha256),
-                request_id=join_attempt.request_id,
+                replace(request, now_ms=self._now_ms(), relay_connected=relay_connected),
+                request_id=request_id,
                 timeout_seconds=_JOIN_TIMEOUT_SECONDS,
             )
         except BlixardError as error:
-            if (
-                error.code is Code.INVALID_ARGUMENT
-                and error.field == "shows"
-                and certificate_sha256
-            ):
-                # A member older than 0.6.0 rejects the `shows` field (the fingerprint of this
-                # host's certificate), so retry without it.
-                return await self._request_admission(caller, join_attempt, "")
+            if (retry := self._amended(request, error, relay_connected)) is not None:
+                return await self._request_admission(caller, request_id, retry)
             if error.code not in _INCONCLUSIVE_CODES:
                 await in_thread(partial(attempt.discard, self._data_dir))
             raise
         assert isinstance(reply, JoinClusterReply)
         return reply
 
-    def _begin_attempt(self, presented: PresentedEnrolment, peer_host: str) -> JoinAttempt:
-        address = member_address(self._settings.cluster, peer_host)
+    def _amended(
+        self, request: JoinClusterRequest, error: BlixardError, relay_was_connected: bool
+    ) -> JoinClusterRequest | None:
+        """Return a request that may succeed after `error`, or None if there is none."""
+        if error.code is Code.INVALID_ARGUMENT:
+            # An older member rejects the fields that it does not know: `shows` is from 0.6.0, and
+            # `relays` (which keeps `witness` from being omitted) from feature level 15.
+            if error.field in ("relays", "witness") and request.relays:
+                return replace(request, relays=())
+            return replace(request, shows="") if error.field == "shows" and request.shows else None
+        is_connected_now = bool(request.relays) and self._is_relay_connected
+        return (
+            request
+            if error.field == "address" and is_connected_now and not relay_was_connected
+            else None
+        )
+
+    def _begin_attempt(self, presented: PresentedEnrolment, *peer_host: str) -> JoinAttempt:
+        address = member_address(self._settings.cluster, *peer_host)
         if address.endswith(":0"):
             raise invalid(
                 "cluster.advertise_address",
@@ -155,4 +247,5 @@ class Joiner:
             names=(*host.host_names(), *self._settings.tls.extra_names),
             now_ms=self._now_ms(),
             witness=self._settings.node.witness,
+            peer_key=self._peer_key,
         )

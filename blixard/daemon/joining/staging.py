@@ -14,6 +14,7 @@ from pathlib import Path
 
 import msgspec
 from cryptography import x509
+from msgspec.structs import asdict
 
 from blixard.consensus.etcd.directory import create as create_on_etcd
 from blixard.consensus.storage.raft.bootstrap import create_for_join
@@ -85,7 +86,7 @@ def stage(
     else:
         member_ids = [member.id for member in reply.members] if reply.agent else ()
         create_for_join(staged / "raft", log_identity, member_ids)
-    keyfiles.write(staged / MEMBERS_FILE, msgspec.json.encode(reply.members))
+    keyfiles.write(staged / MEMBERS_FILE, _encode_members(reply.members))
     keyfiles.write(staged / _OLD_CLUSTER_FILE, old_cluster_id.encode())
     return identity
 
@@ -156,6 +157,13 @@ def initial_members(data_dir: Path) -> tuple[MemberAddress, ...]:
         )
     except FileNotFoundError:
         return ()
+
+
+def _encode_members(members: tuple[MemberAddress, ...]) -> bytes:
+    """Encode the members without empty fields, which an older version would refuse to read."""
+    return msgspec.json.encode(
+        [{name: value for name, value in asdict(member).items() if value} for member in members]
+    )
 
 
 def _pki_files(

@@ -14,6 +14,7 @@ from blixard.config.text_files import read_text
 from blixard.consensus.storage.raft.layout import DirectoryState, state_of
 from blixard.daemon.joining import staging
 from blixard.model.errors import BlixardError, Code
+from blixard.security import enrolment
 
 RETRY_SECONDS = 2.0
 
@@ -33,7 +34,9 @@ async def join_at_startup(settings: Settings, on_status: Callable[[str], None]) 
     try:
         if await in_thread(lambda: staging.complete(data_dir)):
             _log.info("installed the staged files for the new cluster")
-        if await in_thread(lambda: _is_first_start(data_dir)) and settings.cluster.join:
+        if await in_thread(lambda: _is_first_start(data_dir)) and await in_thread(
+            lambda: _should_join(settings)
+        ):
             token = await in_thread(lambda: _read_token(Path(settings.cluster.join_token_file)))
             await _join(settings, token, on_status)
             await in_thread(lambda: staging.commit(data_dir))
@@ -55,10 +58,24 @@ async def _join(settings: Settings, token: str, on_status: Callable[[str], None]
             if last_error != error.message:
                 _log.warning("failed to join the cluster, retrying", error=error.message)
             last_error = error.message
-            on_status(f"joining {', '.join(settings.cluster.join)}: {last_error}")
+            on_status(
+                f"joining {', '.join(settings.cluster.join) or 'through a relay'}: {last_error}"
+            )
             await asyncio.sleep(RETRY_SECONDS)
         else:
             return
+
+
+def _should_join(settings: Settings) -> bool:
+    """Return whether ``cluster.join`` is set, or a relay in the token can replace that setting."""
+    cluster = settings.cluster
+    if cluster.join or not (cluster.join_token_file and settings.transport.iroh.relays):
+        return bool(cluster.join)
+    try:
+        return bool(enrolment.parse(_read_token(Path(cluster.join_token_file))).relays)
+    except BlixardError as error:
+        _log.warning("bootstrapping a new cluster instead of joining", error=error.message)
+        return False
 
 
 def _is_first_start(data_dir: Path) -> bool:

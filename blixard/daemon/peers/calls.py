@@ -6,6 +6,7 @@ from collections.abc import Callable, Mapping
 from typing import TYPE_CHECKING
 
 from blixard.config.settings import Transport
+from blixard.daemon.peers.relay import RelayTransport
 from blixard.model.requests import TransportStatusReply
 from blixard.model.transfer import Carrier
 from blixard.model.transport import (
@@ -19,9 +20,10 @@ from blixard.observability.metrics import TransportMetrics
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
 from blixard.transport.grpc.peer import PeerNetwork
-from blixard.transport.peer_streams import PeerStreams
+from blixard.transport.peer_streams import IMAGE, PeerStreams
 from blixard.transport.strategy.peers import PeerRouter, PeerTransport
 from blixard.transport.strategy.raft import RaftStreams
+from blixard.transport.strategy.relayed import StreamsByMember
 from blixard.transport.strategy.rules import Rules, transports_for
 
 if TYPE_CHECKING:
@@ -35,6 +37,7 @@ class PeerCalls:
     messages.
 
     :param grpc: the gRPC peer transport, present in every mode because Raft needs it to start.
+    :param relay: the transport to the members for which a relay is involved.
     :param address: this node's peer address, ``HOST:PORT``.
     :param address_of: maps a member ID to ``HOST:PORT``, or to '' if unknown.
     :param name_of: maps a member ID to the member's name.
@@ -47,6 +50,7 @@ class PeerCalls:
         credentials: NodeCredentials,
         *,
         grpc: PeerNetwork,
+        relay: RelayTransport,
         incarnation: int,
         address: str,
         address_of: Callable[[int], str],
@@ -56,8 +60,7 @@ class PeerCalls:
         self._identity = identity
         self._metrics = metrics
         self._quic: QuicPeers | None = None
-        self._raft: RaftStreams | None = None
-        self.streams: PeerStreams = grpc.streams
+        self._relay = relay
         self._grpc_streams = grpc.streams
         rules = transport_rules(settings)
         transports: dict[TransportKind, PeerTransport] = {TransportKind.GRPC: grpc.forwarder}
@@ -71,18 +74,26 @@ class PeerCalls:
                 address=address,
                 find_address=address_of,
             )
-        self.peers = PeerRouter(rules, transports, name_of=name_of, metrics=metrics)
-        if self._quic is not None and rules.raft_transport is not RaftTransport.ALWAYS_GRPC:
-            streams_by_kind: dict[TransportKind, PeerStreams] = {
-                TransportKind.GRPC: grpc.streams,
-                TransportKind.IROH: self._quic,
-            }
-            self.streams = self._raft = RaftStreams(rules, streams_by_kind, self.peers.links_to)
+        self.peers = PeerRouter(rules, transports, name_of=name_of, metrics=metrics, relayed=relay)
+        streams_by_kind: dict[TransportKind, PeerStreams] = {
+            TransportKind.GRPC: grpc.streams,
+            TransportKind.IROH: StreamsByMember(relay.is_relayed, relay, self._quic or relay),
+        }
+        self._raft = RaftStreams(rules, streams_by_kind, self.peers.links_to)
+        self._raft_uses_quic = (
+            self._quic is not None and rules.raft_transport is not RaftTransport.ALWAYS_GRPC
+        )
+        self.streams: PeerStreams = (
+            self._raft
+            if self._raft_uses_quic
+            else StreamsByMember(relay.is_relayed, self._raft, grpc.streams)
+        )
 
     async def run_probes(self) -> None:
         """Probe the transports until cancelled. The results decide which transport Raft uses."""
-        if self._raft is not None:
-            await self._raft.measure()
+        if not self._raft_uses_quic:
+            await self._relay.started.wait()
+        await self._raft.measure()
 
     def status(self) -> TransportStatusReply:
         """Return the transport settings, link health and usage."""
@@ -95,6 +106,9 @@ class PeerCalls:
             fallback_to_grpc=rules.fallback_to_grpc,
             links=self.peers.links(),
             uses=transport_usage(self._metrics.samples()),
+            peer_id=self._relay.peer_id,
+            relays=self._relay.relay_status(),
+            paths=self._relay.path_status(),
         )
 
     def image_streams(self) -> tuple[tuple[Carrier, PeerStreams], ...]:
@@ -110,6 +124,20 @@ class PeerCalls:
         preferred = transports_for(self.peers.rules, ServiceGroup.VM_IMAGES, streams_by_kind)
         return tuple(streams_by_kind[kind] for kind in preferred)
 
+    def image_streams_to(self, member: int) -> tuple[tuple[Carrier, PeerStreams], ...]:
+        """Return `image_streams` for one member, with QUIC over the path layer if that applies."""
+        if not self._relay.is_relayed(member):
+            return self.image_streams()
+        streams_by_kind: dict[TransportKind, tuple[Carrier, PeerStreams]] = {
+            TransportKind.GRPC: (Carrier.GRPC, self._grpc_streams),
+            TransportKind.IROH: (Carrier.QUIC, self._relay),
+        }
+        if member in self._relay.tcp_unreachable:
+            return (streams_by_kind[TransportKind.IROH],)
+        links = self.peers.links_to(member)
+        preferred = links.healthy_first(links.preferred(ServiceGroup.VM_IMAGES), IMAGE)
+        return tuple(streams_by_kind[kind] for kind in preferred)
+
     def update_credentials(self, credentials: NodeCredentials) -> None:
         """Authenticate with this certificate from now on."""
         if self._quic is not None:
@@ -122,8 +150,7 @@ class PeerCalls:
 
     async def disconnect_member(self, member: int) -> None:
         """End this node's calls to a member that was removed."""
-        if self._raft is not None:
-            self._raft.forget(member)
+        self._raft.forget(member)
         await self.peers.forget(member)
         if self._quic is not None:
             self._quic.forget(member)

@@ -7,9 +7,10 @@ part in Raft).
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Coroutine, Mapping, Sequence
 from contextlib import suppress
-from typing import Any
+from functools import partial
+from typing import TYPE_CHECKING, Any
 
 import structlog
 from msgspec.structs import replace
@@ -26,12 +27,14 @@ from blixard.daemon.images.transport import refuse_image_request
 from blixard.daemon.migration.tunnels import MigrationTunnels
 from blixard.daemon.node import Node
 from blixard.daemon.peers.calls import PeerCalls
+from blixard.daemon.peers.relay import RelayTransport
+from blixard.daemon.peers.tcp_paths import watch_tcp_paths
 from blixard.daemon.replication.transport import TunnelReplicationTransport
 from blixard.hypervisor.contract.tunnels import Tunnels
 from blixard.images.ports import ImageMover
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.members import MemberRecord, MemberRole
+from blixard.model.replicated.members import MemberPaths, MemberRecord, MemberRole
 from blixard.model.requests import (
     MemberAddress,
     RenewCertificateReply,
@@ -41,12 +44,17 @@ from blixard.model.requests import (
 from blixard.reconcile.replication.ports import ReplicationTransport
 from blixard.schema.methods import METHODS, method
 from blixard.security.identity import local
+from blixard.security.peer_id import PeerKey
 from blixard.security.pki import NodeCredentials
 from blixard.services.base.call import Call
 from blixard.services.pipeline import Pipeline
 from blixard.services.routing import Router
 from blixard.transport.admission import Admission
 from blixard.transport.grpc.peer import PeerCallbacks, PeerNetwork
+from blixard.transport.peer_streams import ServeStream
+
+if TYPE_CHECKING:
+    from blixard.daemon.peers.quic import QuicListener
 
 _log = structlog.get_logger(__name__)
 
@@ -95,14 +103,19 @@ class PeerConnections:
     """Accepts and locates peers. Implements `blixard.daemon.peers.ports.PeerPorts`.
 
     The `on_removal` callbacks receive the ID of each removed member. The `on_address_change`
-    callbacks receive this node's new `address` when it changes.
+    callbacks receive this node's new `address` when it changes. The `on_paths_change` callbacks are
+    called when the result of `own_paths` changes.
 
     :param node: a node whose engine has started.
     :param initial_members: the members that a newly joined node contacts until it has the state.
     """
 
     def __init__(
-        self, node: Node, credentials: NodeCredentials, initial_members: Iterable[MemberAddress]
+        self,
+        node: Node,
+        credentials: NodeCredentials,
+        peer_key: PeerKey,
+        initial_members: Sequence[MemberAddress],
     ) -> None:
         self._node = node
         settings = self._settings = node.settings
@@ -114,6 +127,7 @@ class PeerConnections:
         self._tasks: list[asyncio.Task[None]] = []
         self.on_removal: list[Callable[[int], None]] = []
         self.on_address_change: list[Callable[[str], None]] = []
+        self.on_paths_change: list[Callable[[], None]] = []
         self.address = member_address(settings.cluster, *filter(None, [self._any_peer_host()]))
         self.grpc_network = PeerNetwork(
             self._identity,
@@ -125,11 +139,20 @@ class PeerConnections:
             address=self.address,
             on_failure=node.on_failure,
         )
+        self.relay = RelayTransport(
+            node,
+            credentials,
+            peer_key,
+            initial_members,
+            address=self.address,
+            address_of=self.grpc_network.addresses.find,
+        )
         self._calls = PeerCalls(
             settings.transport,
             self._identity,
             credentials,
             grpc=self.grpc_network,
+            relay=self.relay,
             incarnation=self._incarnation,
             address=self.address,
             address_of=self.grpc_network.addresses.find,
@@ -164,19 +187,28 @@ class PeerConnections:
             self._settings,
             self._identity,
             credentials,
-            lambda _: self._calls.image_streams(),
+            self._calls.image_streams_to,
             state=lambda: self._node.state,
             metrics=self._node.metrics.image_transfers,
             on_failure=self._node.on_failure,
         )
 
-    async def open(self, network: DeferredNetwork) -> None:
+    async def open(
+        self,
+        network: DeferredNetwork,
+        new_listener: Callable[[Admission, ServeStream], QuicListener],
+    ) -> None:
         """Start listening, and connect the engine's `network` to the peers.
 
+        :param new_listener: creates the listener for members that connect over the path layer.
         :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.
         """
         await self.grpc_network.listen(self._settings.cluster.bind_address, self._node.engine)
+        await self.relay.start(
+            partial(new_listener, self.admission(), self.grpc_network.serve_stream)
+        )
         network.delegate = self.grpc_network
+        self._spawn(self._watch_tcp_paths(), "TCP paths")
         self._spawn(self._watch_removals(), "removed members")
         self._spawn(self._watch_own_address(), "this host's address")
         if not self._node.engine.identity.agent:  # an agent contacts the members anyway
@@ -248,6 +280,10 @@ class PeerConnections:
         """Return the peer addresses that differ from the members table, by member ID."""
         return self.grpc_network.addresses.unregistered_addresses()
 
+    def own_paths(self) -> MemberPaths:
+        """Return what this node's member record should say about its paths."""
+        return self.relay.own_paths()
+
     def admission(self) -> Admission:
         """Return the membership check for peers that connect over QUIC."""
         return Admission(
@@ -275,6 +311,7 @@ class PeerConnections:
         """Use a new certificate on new connections."""
         self.grpc_network.present(credentials)
         self._calls.update_credentials(credentials)
+        self.relay.update_credentials(credentials)
         if self._images is not None:
             self._spawn(
                 self._images.update_credentials(credentials), "certificate of data channels"
@@ -291,6 +328,7 @@ class PeerConnections:
         if self._images is not None:
             await self._images.transfers.close()
         await self._calls.close()
+        await self.relay.close()
         await self.grpc_network.close()
 
     def _spawn(self, work: Coroutine[Any, Any, None], name: str) -> None:
@@ -364,8 +402,18 @@ class PeerConnections:
             self.address = address
             self.grpc_network.advertise(address)
             self._calls.set_address(address)
+            self.relay.advertise(address)
             for callback in self.on_address_change:
                 callback(address)
+
+    async def _watch_tcp_paths(self) -> None:
+        """Keep the list of members without a TCP path up to date."""
+        await self.relay.started.wait()
+        async for _ in watch_tcp_paths(
+            self.relay.tcp_unreachable, self.relay.members, self._calls.peers.links_to
+        ):
+            for callback in self.on_paths_change:
+                callback()
 
     async def _watch_removals(self) -> None:
         """End the calls of members that are removed."""
@@ -375,6 +423,7 @@ class PeerConnections:
             for member_id in set(after) - set(before):
                 await self.grpc_network.forget(member_id)
                 await self._calls.disconnect_member(member_id)
+                self.relay.disconnect_member(member_id)
                 if self._images is not None:
                     await self._images.disconnect_member(member_id)
                 await self._tunnels.disconnect_member(member_id)

@@ -8,6 +8,7 @@ from typing import Protocol
 from blixard.hypervisor.contract.tunnels import Tunnels
 from blixard.images.ports import ImageMover
 from blixard.model.base import Value
+from blixard.model.replicated.members import MemberPaths
 from blixard.reconcile.replication.ports import ReplicationTransport
 from blixard.services.base.ports import PeerConnections
 
@@ -22,6 +23,10 @@ class PeerPorts(PeerConnections, Protocol):
 
     async def call_peer(self, node: str, request: Value) -> Value:
         """Send a request to another node, as this node, and return the reply."""
+        ...
+
+    def own_paths(self) -> MemberPaths | None:
+        """Return what this node's member record should say about its paths, if anything."""
         ...
 
     def changed_addresses(self) -> Mapping[int, str]:

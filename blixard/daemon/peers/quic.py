@@ -3,32 +3,31 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING
 
 from blixard.config.formats import parse_bind_address
 from blixard.config.settings import Settings
-from blixard.model.errors import BlixardError, Code
 from blixard.security.pki import NodeCredentials
 from blixard.services.base.call import Dispatcher
 from blixard.transport.admission import Admission
 from blixard.transport.calls import Observer
 from blixard.transport.limits import Limits
+from blixard.transport.paths.udp_port import SharedUdpPort, format_address
 from blixard.transport.peer_streams import ServeStream
 from blixard.transport.quic import peer_streams
-from blixard.transport.quic.alpn_protocols import served_alpns
+from blixard.transport.quic.alpn_protocols import ALPNS, served_alpns
 from blixard.transport.quic.auth import QuicAuthenticator
 from blixard.transport.quic.call_server import CallServer
+from blixard.transport.quic.engine import QuicEngine
+from blixard.transport.quic.engine.port import OpenSocket
+from blixard.transport.quic.join_server import JoinServer
 from blixard.transport.quic.peer_streams import PeerStreamServer
 from blixard.transport.quic.ports import Connection, Reader, Stream
-
-if TYPE_CHECKING:
-    from blixard.transport.quic.engine import QuicEngine
 
 GRACE_SECONDS = 5.0
 
 
 class QuicListener:
-    """Serves a dispatcher on the UDP port with the same number as the TCP peer port.
+    """Serves a dispatcher on the node's UDP port (`open`) or over the path layer (`open_paths`).
 
     :param on_refusal: called with the reason for each peer that is refused before its first call.
     """
@@ -50,28 +49,39 @@ class QuicListener:
             dispatcher, self._authenticator.admit, observer=observer, limits=limits
         )
         self._stream_server = PeerStreamServer(self._authenticator, serve_stream)
-        self._on_refusal = on_refusal
+        self._join_server = JoinServer(dispatcher, observer)
+        self.on_refusal = on_refusal
         self._engine: QuicEngine | None = None
 
-    async def open(self, credentials: NodeCredentials) -> str:
-        """Listen and return the address.
+    def open(self, credentials: NodeCredentials, udp: SharedUdpPort) -> str:
+        """Serve on the node's UDP port, and return the address."""
+        alpns = served_alpns(self._settings.transport.iroh.alpn_protocols)
+        self._engine = QuicEngine(credentials, on_refusal=self.on_refusal)
+        port = self._engine.serve(
+            udp.open_listener, alpns=(*alpns, *peer_streams.ALPNS), accept=self._accept
+        )
+        return format_address((parse_bind_address(self._settings.cluster.bind_address)[0], port))
 
-        :raises BlixardError: FAILED_PRECONDITION on failure.
+    def open_paths(
+        self, engine: QuicEngine, paths: OpenSocket, on_admitted: Callable[[Connection], None]
+    ) -> None:
+        """Serve members and joining hosts over the path layer.
+
+        All protocols are served, because these members may have no other transport.
         """
-        from blixard.transport.quic.engine import QuicEngine  # noqa: PLC0415 - rarely needed
 
-        address = self._settings.cluster.bind_address
-        host, port = parse_bind_address(address)
-        alpns = (*served_alpns(self._settings.transport.iroh.alpn_protocols), *peer_streams.ALPNS)
-        self._engine = QuicEngine(credentials, on_refusal=self._on_refusal)
-        try:
-            port = await self._engine.listen(host, port, alpns=alpns, accept=self._accept)
-        except OSError as error:
-            raise BlixardError(
-                Code.FAILED_PRECONDITION,
-                f"cannot listen for QUIC on {address} (UDP): {error.strerror or error}",
-            ) from error
-        return f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
+        def accept(connection: Connection) -> Callable[[Stream], Reader]:
+            on_stream = self._accept(connection)
+            on_admitted(connection)
+            return on_stream
+
+        self._engine = engine
+        engine.serve(
+            paths,
+            alpns=(*ALPNS.values(), *peer_streams.ALPNS),
+            accept=accept,
+            accept_self_signed=self._join_server.accept,
+        )
 
     def _accept(self, connection: Connection) -> Callable[[Stream], Reader]:
         """Return the handler for a new connection's streams, chosen by its ALPN protocol."""

@@ -1,6 +1,6 @@
 """The membership loop: changes the Raft configuration to match the members table.
 
-The loop runs on every node and keeps the node's own address up to date. Only the leader changes the
+The loop runs on every node and keeps the node's own record up to date. Only the leader changes the
 configuration. The loop wakes when the table or the leader changes, and polls while a change has to
 wait.
 """
@@ -12,14 +12,15 @@ from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
 
 import structlog
+from msgspec import UNSET, UnsetType
 
 from blixard.aiokit.tasks import spawn
 from blixard.aiokit.watermark import Watch
 from blixard.consensus.core.messages import ConfChange
 from blixard.consensus.raft.membership import Membership
 from blixard.model.errors import BlixardError
-from blixard.model.replicated.commands import PLACEMENT_LEVEL, Body, ChangeMember
-from blixard.model.replicated.members import MemberRecord, MemberRole
+from blixard.model.replicated.commands import PLACEMENT_LEVEL, RELAY_LEVEL, Body, ChangeMember
+from blixard.model.replicated.members import MemberPaths, MemberRecord, MemberRole
 from blixard.model.replicated.records import Outcome
 from blixard.reconcile.cluster.members import (
     TransferLeadership,
@@ -41,7 +42,8 @@ class MemberPorts:
     """The dependencies of `MemberLoop`. `address` is where other nodes reach this node.
 
     `changed_addresses` maps member IDs to new addresses. A member is included if this node has seen
-    the member at an address that differs from the members table.
+    the member at an address that differs from the members table. `own_paths` returns this node's
+    peer ID, relays and missing TCP paths.
     """
 
     node: str
@@ -52,6 +54,7 @@ class MemberPorts:
     propose: Callable[[Body], Awaitable[Outcome]]
     membership: Membership
     changed_addresses: Callable[[], Mapping[int, str]] = dict
+    own_paths: Callable[[], MemberPaths | None] = lambda: None
 
 
 class MemberLoop:
@@ -91,7 +94,7 @@ class MemberLoop:
 
     def _watched(self) -> tuple[object, ...]:
         state = self._ports.state()
-        return state.members, state.nodes, state.cluster_id
+        return state.members, state.nodes, state.cluster_id, state.level
 
     async def _watch_leader(self) -> None:
         async for _ in self._ports.membership.watch_status():
@@ -118,6 +121,8 @@ class MemberLoop:
         own = ports.state().members.get(ports.node)
         if own is not None and own.address != self._address:
             await ports.propose(ChangeMember(name=ports.node, address=self._address))
+        if own is not None and (paths := self._own_paths()) is not UNSET and own.paths != paths:
+            await ports.propose(ChangeMember(name=ports.node, paths=paths))
         if ports.changed_addresses():
             await self._report_changed_addresses()
         while ports.membership.status().is_leader:
@@ -163,8 +168,16 @@ class MemberLoop:
 
     def _bootstrap_member(self, member_id: int) -> MemberRecord:
         return MemberRecord(
-            name=self._ports.node, id=member_id, role=MemberRole.VOTER, address=self._address
+            name=self._ports.node,
+            id=member_id,
+            role=MemberRole.VOTER,
+            address=self._address,
+            paths=self._own_paths(),
         )
+
+    def _own_paths(self) -> MemberPaths | UnsetType:
+        paths = self._ports.own_paths()
+        return UNSET if paths is None or self._ports.state().level < RELAY_LEVEL else paths
 
     async def _execute(self, step: ConfChange | TransferLeadership) -> None:
         if isinstance(step, TransferLeadership):

@@ -12,7 +12,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.members import EnrolmentRecord, MemberRole
 from blixard.services.base.context import CallContext, Decision
-from blixard.services.views.members import enrolment_view
+from blixard.services.views.members import address_view, enrolment_view
 from blixard.state.cluster import ClusterState
 
 TTL_SECONDS = 3600
@@ -59,4 +59,14 @@ async def revoke_enrolment(ctx: CallContext, request: r.RevokeEnrolmentRequest) 
 
 
 def _reply(ctx: CallContext, token_id: str) -> r.EnrolmentReply:
-    return r.EnrolmentReply(enrolment=enrolment_view(ctx.node_ctx.state.enrolments[token_id]))
+    state = ctx.node_ctx.state
+    # Prefer this node, which is known to be up, and then a voter.
+    relay_member = min(
+        (member for member in state.members_sorted() if member.relays),
+        key=lambda member: (member.name != ctx.node_ctx.node, not member.is_full_voter),
+        default=None,
+    )
+    return r.EnrolmentReply(
+        enrolment=enrolment_view(state.enrolments[token_id]),
+        relay_member=None if relay_member is None else address_view(relay_member),
+    )

@@ -5,13 +5,19 @@ from __future__ import annotations
 from datetime import UTC, datetime
 from functools import partial
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 
 from blixard.aiokit.blocking import in_thread
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason, invalid
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.members import MEMBER_ID_MAX, MemberRecord, MemberRole, WitnessRecord
+from blixard.model.replicated.members import (
+    MEMBER_ID_MAX,
+    MemberPaths,
+    MemberRecord,
+    MemberRole,
+    WitnessRecord,
+)
 from blixard.security import enrolment
 from blixard.security.certificate_request import read_request
 from blixard.security.issuing import IssuedCredentials
@@ -22,6 +28,7 @@ from blixard.services.base.node_context import NodeContext
 from blixard.services.base.ports import ClusterSwitch
 from blixard.services.replication.last_copies import check_before_leaving
 from blixard.services.validation.version_gate import check_levels
+from blixard.services.views.members import address_view
 from blixard.state.cluster import ClusterState
 from blixard.state.nodes import removal
 from blixard.state.results import FUTURE_SLACK_MS
@@ -42,7 +49,7 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
     """
     node_ctx = ctx.node_ctx
     try:
-        _validate_join(node_ctx, request)
+        peer_id = _validate_join(node_ctx, request)
         check_levels(node_ctx.state, request, 0)
         await in_thread(
             partial(node_ctx.cluster_ports.issuer.check, node_ctx.state.cluster_id, _now(node_ctx))
@@ -61,18 +68,21 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
             role=MemberRole.LEARNER if enrolment is None else enrolment.role,
             address=request.address,
             witness=witness if request.witness else UNSET,
+            paths=_member_paths(state, request, peer_id),
         )
         body = c.AdmitMember(member=member, level=request.level, enrolment=ctx.call.principal.name)
         return Decision(body=body, memo=str(member.id).encode())
 
-    if request.shows and ctx.stored_outcome() is None:
+    is_relayed = request.relay_connected and node_ctx.state.level >= c.RELAY_LEVEL
+    if request.shows and not is_relayed and ctx.stored_outcome() is None:
         ctx.dry_run(decide(node_ctx.state).body)
         if problem := await node_ctx.cluster_ports.check_reachable(request.address, request.shows):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"{node_ctx.node} cannot reach {request.name} at its advertised address: "
                 f"{problem}. Set cluster.advertise_address on {request.name} to an address that "
-                "the other nodes can connect to, open that port, and join again",
+                "the other nodes can connect to, open that port, and join again. A host behind "
+                "NAT needs a working transport.iroh.home_relay instead",
                 field="address",
             )
     outcome = await ctx.commit(decide)
@@ -93,7 +103,7 @@ async def join_cluster(ctx: CallContext, request: r.JoinClusterRequest) -> r.Joi
         ca_certificate=issued.ca_certificate.decode(),
         secrets=issued.secrets,
         members=tuple(
-            r.MemberAddress(id=peer.id, name=peer.name, address=peer.address)
+            address_view(peer)
             for peer in state.members_sorted()
             if peer.id != member_id and peer.role is not MemberRole.AGENT
         ),
@@ -206,8 +216,8 @@ async def _issue_certificate(
     )
 
 
-def _validate_join(node_ctx: NodeContext, request: r.JoinClusterRequest) -> None:
-    """Run the checks that need no state.
+def _validate_join(node_ctx: NodeContext, request: r.JoinClusterRequest) -> str:
+    """Run the checks that need no state, and return the host's verified peer ID, or ''.
 
     :raises BlixardError: for a bad name, key or clock.
     """
@@ -226,6 +236,28 @@ def _validate_join(node_ctx: NodeContext, request: r.JoinClusterRequest) -> None
             "first",
             field="now_ms",
         )
+    return csr.peer_id
+
+
+def _member_paths(
+    state: ClusterState, request: r.JoinClusterRequest, peer_id: str
+) -> MemberPaths | UnsetType:
+    """Return the paths for a new member's record.
+
+    :raises BlixardError: ALREADY_EXISTS if another member has the same peer ID.
+    """
+    if state.level < c.RELAY_LEVEL or not peer_id:
+        return UNSET
+    for member in state.members.values():
+        if member.peer_id == peer_id and member.name != request.name:
+            raise BlixardError(
+                Code.ALREADY_EXISTS,
+                f"{request.name} has the same peer ID as {member.name}, as a cloned host would: "
+                f"delete pki/peer.key in the data directory of {request.name}, restart its "
+                "daemon, and join again",
+                field="certificate_request",
+            )
+    return MemberPaths(peer_id, request.relays)
 
 
 def _generate_member_id(node_ctx: NodeContext, state: ClusterState) -> int:

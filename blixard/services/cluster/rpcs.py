@@ -70,6 +70,7 @@ RPCS = (
         r.EnterClusterRequest,
         join.enter_cluster,
         {"addresses": join_checks.ADDRESSES, "enrolment_token": join_checks.ENROLMENT_TOKEN},
+        check=join_checks.check_enter_cluster,
     ),
     Rpc(r.LeaveClusterRequest, join.leave_cluster),
     Rpc(r.ListMembersRequest, _members.list_members),

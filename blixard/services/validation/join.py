@@ -5,6 +5,7 @@ from __future__ import annotations
 from blixard.config.checks import RELAYS_MAX
 from blixard.config.formats import FORMATS, relay_origin
 from blixard.model.errors import BlixardError, invalid
+from blixard.model.requests import EnterClusterRequest
 from blixard.model.syntax import validate as v
 from blixard.model.syntax.rule import Rule
 from blixard.security import enrolment
@@ -26,7 +27,7 @@ def check_certificate_request(value: str, field: str = "certificate_request") ->
 
 
 def _check_addresses(value: tuple[str, ...], field: str) -> None:
-    if not 1 <= len(value) <= ADDRESSES_MAX:
+    if len(value) > ADDRESSES_MAX:
         raise invalid(field, f"give 1 to {ADDRESSES_MAX} node addresses as HOST:PORT")
     for member_address in value:
         check_address(member_address, field)
@@ -56,9 +57,15 @@ def _check_token(value: str, field: str) -> None:
         raise invalid(field, error.message) from error
 
 
+def check_enter_cluster(request: EnterClusterRequest) -> None:
+    """Require an address, unless the enrolment token names a relay."""
+    if not request.addresses and not enrolment.parse(request.enrolment_token).relays:
+        raise invalid("addresses", f"give 1 to {ADDRESSES_MAX} node addresses as HOST:PORT")
+
+
 NODE_NAME = Rule(_check_node_name, v.VM_NAME.keywords, required=True)
 ADDRESS = Rule(check_address, required=True)
-ADDRESSES = Rule(_check_addresses, {"minItems": 1, "maxItems": ADDRESSES_MAX}, required=True)
+ADDRESSES = Rule(_check_addresses, {"maxItems": ADDRESSES_MAX})
 CERTIFICATE_REQUEST = Rule(check_certificate_request, {"maxLength": CSR_LENGTH_MAX})
 RELAYS = Rule(_check_relays, {"maxItems": RELAYS_MAX})
 ENROLMENT_TOKEN = Rule(_check_token, required=True)

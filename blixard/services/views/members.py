@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from blixard.consensus.raft.membership import MemberProgress, RaftStatus
 from blixard.model.cluster import Enrolment, Member, MemberClock, MemberState
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
+from blixard.model.requests import MemberAddress
 from blixard.reconcile.cluster.clock_skew import Clocks
 from blixard.reconcile.cluster.members import CAUGHT_UP_ENTRIES
 from blixard.scheduler.placement.tcp_paths import nodes_without_path
@@ -90,4 +91,15 @@ def enrolment_view(record: EnrolmentRecord) -> Enrolment:
         created_at_ms=record.created_at_ms,
         expires_at_ms=record.expires_at_ms,
         revoked=record.revoked,
+    )
+
+
+def address_view(record: MemberRecord) -> MemberAddress:
+    """Return the ways in which a member can be reached."""
+    return MemberAddress(
+        id=record.id,
+        name=record.name,
+        address=record.address,
+        peer_id=record.peer_id,
+        relays=record.relays,
     )

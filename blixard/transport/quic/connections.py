@@ -17,14 +17,16 @@ class ConnectionPool:
     :param server_name: the name that the peer's certificate must contain.
     """
 
-    def __init__(self, engine: Engine, address: PeerAddress, *, server_name: str) -> None:
+    def __init__(
+        self, engine: Engine, address: PeerAddress, *, server_name: str, target: str = ""
+    ) -> None:
         self._engine = engine
         self._address = address
         self._server_name = server_name
         self._by_alpn: dict[str, Connection] = {}
         self._connecting: dict[str, asyncio.Task[None]] = {}
         host = f"[{address.host}]" if ":" in address.host else address.host
-        self.target = f"{host}:{address.port}"
+        self.target = target or f"{host}:{address.port}"
 
     def try_open(self, alpn: str, framed: FramedStream) -> bool:
         """Open a stream for `framed` on an existing connection. Return False if there is none."""

@@ -25,6 +25,8 @@ class QuicPeers:
 
     :param address: this node's advertised ``HOST:PORT``, sent when a peer stream opens.
     :param find_address: returns a node's ``HOST:PORT`` for its number, or '' if unknown.
+    :param engine: the engine to use instead of one with a UDP socket of its own.
+    :param describe: returns a node's name for error messages, or '' to show its address.
     """
 
     def __init__(
@@ -35,12 +37,15 @@ class QuicPeers:
         incarnation: int,
         address: str,
         find_address: Callable[[int], str],
+        engine: QuicEngine | None = None,
+        describe: Callable[[int], str] = lambda _: "",
     ) -> None:
         self._cluster_id = identity.cluster_id
         self._incarnation = incarnation
         self._address = address
         self._find_address = find_address
-        self._engine = QuicEngine(credentials)
+        self._engine = engine or QuicEngine(credentials)
+        self._describe = describe
         self._pools: dict[int, tuple[str, ConnectionPool]] = {}
 
     def endpoint(self, to: int, call: Call | None) -> QuicClient:
@@ -85,10 +90,14 @@ class QuicPeers:
         if connections is not None:
             connections.close()
 
-    async def close(self) -> None:
-        """End all calls."""
+    def disconnect(self) -> None:
+        """End all calls. The next call connects again."""
         for member in tuple(self._pools):
             self.forget(member)
+
+    async def close(self) -> None:
+        """End all calls, and close the engine."""
+        self.disconnect()
         await self._engine.close()
 
     def _pool_for(self, to: int) -> ConnectionPool:
@@ -105,7 +114,10 @@ class QuicPeers:
         # Verify the node's identity in the certificate, regardless of the address used.
         peer = NodeIdentity(cluster_id=self._cluster_id, name="", number=to)
         connections = ConnectionPool(
-            self._engine, PeerAddress(host.strip("[]"), int(port)), server_name=peer.host
+            self._engine,
+            PeerAddress(host.strip("[]"), int(port)),
+            server_name=peer.host,
+            target=self._describe(to),
         )
         self._pools[to] = address, connections
         return connections

@@ -140,6 +140,11 @@ class Link:
             self._set_circuit(start_probe(self.circuit, self._now()), "the node is not responding")
         return self.circuit.state is CircuitState.CLOSED
 
+    async def probe(self) -> bool:
+        """Probe the node now, regardless of any backoff. Return whether the node has replied."""
+        await asyncio.wait({self._ensure_probe()})
+        return self.connected
+
     async def close(self) -> None:
         """Cancel the probe."""
         await cancel_and_wait(self._probe)

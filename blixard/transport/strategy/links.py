@@ -31,17 +31,22 @@ class NodeLinks:
     ) -> None:
         self.node = node
         self.metrics = metrics
-        self._rules = rules
-        self._links = {
-            kind: Link(
-                node,
+        self.rules = rules
+        self._timeouts = timeouts or ProbeTimeouts()
+        self._links: dict[TransportKind, Link] = {}
+        for kind, endpoint in probe_endpoints.items():
+            self.add(kind, endpoint)
+
+    def add(self, kind: TransportKind, probe_endpoint: Callable[[], Endpoint]) -> None:
+        """Start tracking a transport, unless it is tracked already."""
+        if kind not in self._links:
+            self._links[kind] = Link(
+                self.node,
                 kind,
-                endpoint,
-                timeouts=timeouts or ProbeTimeouts(),
-                on_change=metrics.connection_callback(kind.value),
+                probe_endpoint,
+                timeouts=self._timeouts,
+                on_change=self.metrics.connection_callback(kind.value),
             )
-            for kind, endpoint in probe_endpoints.items()
-        }
 
     def __getitem__(self, kind: TransportKind) -> Link:
         return self._links[kind]
@@ -51,7 +56,7 @@ class NodeLinks:
 
     def preferred(self, group: ServiceGroup) -> TransportOrder:
         """Return the transports in the configured order of preference."""
-        return transports_for(self._rules, group, self._links)
+        return transports_for(self.rules, group, self._links)
 
     def healthy_first(self, preferred: TransportOrder, service: str) -> TransportOrder:
         """Return `preferred` with working transports first, and start any probes that are due."""

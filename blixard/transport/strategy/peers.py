@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncGenerator, Callable, Mapping
 from contextlib import aclosing
+from dataclasses import replace
 from typing import Protocol
 
 from blixard.model.base import Value
@@ -31,6 +32,14 @@ class PeerTransport(Protocol):
         ...
 
 
+class RelayedTransport(PeerTransport, Protocol):
+    """QUIC over the path layer, which replaces plain QUIC where a relay is involved."""
+
+    def is_relayed(self, member: int) -> bool:
+        """Return whether this node or the given node has a relay."""
+        ...
+
+
 class PeerRouter:
     """Implements `blixard.services.routing.Peers`.
 
@@ -46,7 +55,9 @@ class PeerRouter:
         name_of: Callable[[int], str],
         metrics: TransportMetrics,
         timeouts: ProbeTimeouts | None = None,
+        relayed: RelayedTransport | None = None,
     ) -> None:
+        self._relayed = relayed
         self.rules = rules
         self._transports = transports
         self._name_of = name_of
@@ -88,22 +99,30 @@ class PeerRouter:
             links = self._links[member] = NodeLinks(
                 self._name_of(member),
                 self.rules,
-                {
-                    kind: self._probe_endpoint(transport, member)
-                    for kind, transport in self._transports.items()
-                },
+                {kind: self._probe_endpoint(kind, member) for kind in self._transports},
                 metrics=self._metrics,
                 timeouts=self._timeouts,
             )
+        if (relayed := self._is_relayed(member)) != links.rules.relayed:
+            links.rules = replace(self.rules, relayed=relayed)
+            links.add(TransportKind.IROH, self._probe_endpoint(TransportKind.IROH, member))
         return links
+
+    def _is_relayed(self, member: int) -> bool:
+        return self._relayed is not None and self._relayed.is_relayed(member)
+
+    def _transport(self, kind: TransportKind, to: int) -> PeerTransport:
+        if self._relayed is None or kind is TransportKind.GRPC:
+            return self._transports[kind]
+        return self._relayed if self._is_relayed(to) else self._transports.get(kind, self._relayed)
 
     def _endpoint(self, to: int, call: Call) -> FallbackEndpoint:
         return FallbackEndpoint(
-            self.links_to(to), lambda kind: self._transports[kind].endpoint(to, call)
+            self.links_to(to), lambda kind: self._transport(kind, to).endpoint(to, call)
         )
 
-    def _probe_endpoint(self, transport: PeerTransport, to: int) -> Callable[[], Endpoint]:
-        return lambda: transport.endpoint(to, None)
+    def _probe_endpoint(self, kind: TransportKind, to: int) -> Callable[[], Endpoint]:
+        return lambda: self._transport(kind, to).endpoint(to, None)
 
     def _link_statuses(self, member: int) -> tuple[TransportLink, ...]:
         return tuple(link.status(self._name_of(member)) for link in self._links[member])

@@ -12,6 +12,7 @@ from blixard.transport.peer_streams import PeerStream, PeerStreams
 from blixard.transport.strategy.adaptive import Choice, update_choice
 from blixard.transport.strategy.link import Link
 from blixard.transport.strategy.links import NodeLinks
+from blixard.transport.strategy.relayed import VerifiedStream, first_verified
 from blixard.transport.strategy.rules import Rules, TransportOrder, raft_transports
 from blixard.transport.unreachable import Unreachable, unavailable
 
@@ -49,12 +50,20 @@ class RaftStreams:
     ) -> PeerStream:
         """Open a peer stream to a node. `on_end` is called when either side ends it."""
         links, preferred = self._links(member), self._preferred(member)
-        kind = _best_transport(links, preferred)
-        stream = self._streams[kind].open(member, purpose, on_end=on_end)
-        links.count_selection(kind, preferred, ServiceGroup.RAFT)
-        return _TrackedStream(
-            stream, links[kind], lambda: _best_transport(links, self._preferred(member)) is kind
-        )
+
+        def open_on(kind: TransportKind) -> PeerStream:
+            stream = self._streams[kind].open(member, purpose, on_end=on_end)
+            links.count_selection(kind, preferred, ServiceGroup.RAFT)
+            return _TrackedStream(stream, links[kind], lambda: is_best(kind))
+
+        def is_best(kind: TransportKind) -> bool:
+            if links.rules.relayed:
+                return first_verified(links, self._preferred(member)) in (kind, None)
+            return _best_transport(links, self._preferred(member)) is kind
+
+        if links.rules.relayed:
+            return VerifiedStream(links, preferred, open_on)
+        return open_on(_best_transport(links, preferred))
 
     def reset_backoff(self, member: int, purpose: str) -> None:
         """Reset the backoff of a failed connection, so that the next use reconnects."""
@@ -89,7 +98,10 @@ class RaftStreams:
 
     def _preferred(self, member: int) -> TransportOrder:
         choice = self._choices.setdefault(member, Choice())
-        return raft_transports(self._rules, choice.transport, self._streams)
+        rules = self._links(member).rules
+        return raft_transports(
+            rules if rules.relayed else self._rules, choice.transport, self._streams
+        )
 
 
 def _best_transport(links: NodeLinks, preferred: TransportOrder) -> TransportKind:

@@ -25,12 +25,17 @@ _GRPC, _IROH = TransportKind.GRPC, TransportKind.IROH
 
 @dataclass(frozen=True, kw_only=True)
 class Rules:
-    """The operator's settings ``transport.mode`` and ``transport.strategy``."""
+    """The operator's settings ``transport.mode`` and ``transport.strategy``.
+
+    `relayed` is true in the rules for one other node if this node or that node has a relay. QUIC is
+    then available in every mode, because gRPC may be unable to reach the node.
+    """
 
     mode: TransportMode = TransportMode.GRPC
     prefer_iroh_for: frozenset[ServiceGroup] = frozenset()
     raft_transport: RaftTransport = RaftTransport.ALWAYS_GRPC
     fallback_to_grpc: bool = True
+    relayed: bool = False
 
 
 def enabled_transports(mode: TransportMode) -> TransportOrder:
@@ -46,6 +51,8 @@ def transports_for(
     A node without QUIC is called over gRPC regardless of `fallback_to_grpc`. That setting applies
     only when QUIC is offered but fails.
     """
+    if rules.relayed and rules.mode is TransportMode.GRPC:
+        return (_GRPC, _IROH)
     usable = _usable(rules, available)
     if len(usable) < len(TransportKind):
         return usable
@@ -64,7 +71,7 @@ def raft_transports(
     :param adaptive_choice: the choice of `blixard.transport.strategy.adaptive`.
     """
     if _IROH not in _usable(rules, available) or rules.raft_transport is RaftTransport.ALWAYS_GRPC:
-        return (_GRPC,)
+        return (_GRPC, _IROH) if rules.relayed else (_GRPC,)
     iroh_first = rules.raft_transport is RaftTransport.ALWAYS_IROH or adaptive_choice is _IROH
     return (_IROH, _GRPC) if iroh_first else (_GRPC, _IROH)
 

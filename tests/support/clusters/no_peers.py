@@ -30,6 +30,9 @@ class NoPeers:
     async def call_peer(self, node: str, request: Value) -> Value:
         return await self.answer(node, request)
 
+    def own_paths(self) -> None:
+        return None
+
     def changed_addresses(self) -> Mapping[int, str]:
         return {}
 

@@ -14,6 +14,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.transport.admission import Admission
 from blixard.transport.calls import null_observer
 from blixard.transport.limits import Limits
+from blixard.transport.paths.udp_port import SharedUdpPort
 from blixard.transport.peer_streams import ACCEPTED, MESSAGES, WriteFrame
 from blixard.transport.quic.auth import QuicAuthenticator
 from blixard.transport.quic.connections import ConnectionPool
@@ -135,9 +136,11 @@ async def test_shutdown_does_not_wait_for_peer_streams(
         limits=Limits(),
         on_refusal=lambda _: None,
     )
-    address = await listener.open(authority().issue(SERVER))
+    udp = await SharedUdpPort.bind(f"{HOST}:0")
+    address = listener.open(authority().issue(SERVER), udp)
     async with peer_stream_to(int(address.rpartition(":")[2])) as stream:
         await stream.wait_accepted()
         await listener.close()
         with pytest.raises(BlixardError):
             await stream.read()
+    udp.close()

@@ -41,7 +41,9 @@ class QuicAcceptor:
         *,
         identity: Callable[[], TlsIdentity],
         refusals: RefusalLog,
+        accept_self_signed: Accept | None = None,
     ) -> None:
+        self._accept_self_signed = accept_self_signed
         self._alpns = alpns
         self._accept = accept
         self._settings = settings
@@ -50,7 +52,7 @@ class QuicAcceptor:
         self._limiter = HandshakeLimiter()
         self._loop = asyncio.get_running_loop()
         self.port: DatagramPort
-        self.is_open = True
+        self.is_open = bool(alpns)
 
     def handle_unrouted(self, datagram: bytes, address: Address) -> Link | None:
         """Handle a datagram that belongs to no known connection.
@@ -117,6 +119,8 @@ class QuicAcceptor:
         self.port.send([(packet, address)])
 
     def _authenticate(self, link: Link, identity: TlsIdentity) -> Callable[[Stream], Reader]:
+        if self._accept_self_signed and link.certificate.issuer == link.certificate.subject:
+            return self._accept_self_signed(link)
         if reason := identity.certificate_error(link.certificate):
             link.refuse(close_codes.BAD_CERTIFICATE, reason)
             raise BlixardError(Code.UNAUTHENTICATED, reason)

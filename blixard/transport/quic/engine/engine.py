@@ -15,7 +15,7 @@ from blixard.transport.quic.engine.acceptor import QuicAcceptor
 from blixard.transport.quic.engine.core import CoreConnection
 from blixard.transport.quic.engine.identity import TlsIdentity
 from blixard.transport.quic.engine.link import Link
-from blixard.transport.quic.engine.port import Port
+from blixard.transport.quic.engine.port import OpenSocket, Port, udp_opener
 from blixard.transport.quic.engine.refusals import RefusalLog
 from blixard.transport.quic.engine.settings import Settings
 from blixard.transport.quic.engine.udp import Address
@@ -92,15 +92,30 @@ class QuicEngine:
 
     async def listen(self, host: str, port: int, *, alpns: Sequence[str], accept: Accept) -> int:
         """Accept connections for `alpns` on a UDP port, and return the port number."""
-        family, target = (await _resolve(PeerAddress(host, port)))[0]
+        return self.serve(udp_opener(await bind_udp(host, port)), alpns=alpns, accept=accept)
+
+    def serve(
+        self,
+        open_socket: OpenSocket,
+        *,
+        alpns: Sequence[str],
+        accept: Accept,
+        accept_self_signed: Accept | None = None,
+    ) -> int:
+        """Accept connections for `alpns` on a given socket, and return its port number.
+
+        :param accept_self_signed: receives the clients that present a self-signed certificate, and
+            must authenticate them by other means. By default they are refused.
+        """
         acceptor = QuicAcceptor(
             tuple(alpns),
             accept,
             self._settings,
             identity=lambda: self._identity,
             refusals=self._refusals,
+            accept_self_signed=accept_self_signed,
         )
-        listening = Port(_bind_socket(family, target), acceptor.handle_unrouted)
+        listening = Port(open_socket, acceptor.handle_unrouted)
         acceptor.port = listening
         self._acceptors.append(acceptor)
         self._ports.append(listening)
@@ -131,9 +146,17 @@ class QuicEngine:
             if port.family == family and ipaddress.ip_address(port.address[0]).is_unspecified:
                 return port
         anywhere = ("::", 0) if family == socket.AF_INET6 else ("0.0.0.0", 0)  # noqa: S104 - client port: accepts no connections
-        port = Port(_bind_socket(family, anywhere))
+        port = Port(udp_opener(_bind_socket(family, anywhere)))
         self._ports.append(port)
         return port
+
+
+async def bind_udp(host: str, port: int) -> socket.socket:
+    """Return a UDP socket that is bound to the host's first address.
+
+    :raises OSError: if binding fails.
+    """
+    return _bind_socket(*(await _resolve(PeerAddress(host, port)))[0])
 
 
 async def _resolve(address: PeerAddress) -> list[tuple[int, Address]]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import socket
 from collections.abc import Callable, Sequence
+from typing import NamedTuple, Protocol
 
 from blixard.transport.quic.engine.link import Link
 from blixard.transport.quic.engine.udp import Address, UdpSocket
@@ -13,6 +14,44 @@ ID_BYTES = 8
 """The length of this node's connection IDs. A short header does not include the length."""
 
 LONG_HEADER = 0x80
+
+
+class Receiver(NamedTuple):
+    """The callbacks of a socket; see `blixard.transport.quic.engine.udp.UdpSocket`."""
+
+    on_datagrams: Callable[[Sequence[bytes], Address], None]
+    on_burst_end: Callable[[], None]
+    on_port_unreachable: Callable[[Address], None]
+
+
+class DatagramSocket(Protocol):
+    """A UDP socket, or a substitute such as the path layer (`blixard.transport.paths`)."""
+
+    @property
+    def address(self) -> Address:
+        """The bound address."""
+        ...
+
+    @property
+    def family(self) -> int:
+        """AF_INET or AF_INET6."""
+        ...
+
+    def send(self, datagrams: Sequence[tuple[bytes, Address]]) -> None:
+        """Send datagrams in order. Datagrams may be lost."""
+        ...
+
+    def close(self) -> None:
+        """Stop calling the receiver."""
+        ...
+
+
+OpenSocket = Callable[[Receiver], DatagramSocket]
+
+
+def udp_opener(sock: socket.socket) -> OpenSocket:
+    """Return the function that opens a bound UDP socket for a `Port`."""
+    return lambda receiver: UdpSocket(sock, **receiver._asdict())
 
 
 class Port:
@@ -24,7 +63,7 @@ class Port:
 
     def __init__(
         self,
-        sock: socket.socket,
+        open_socket: OpenSocket,
         on_unrouted: Callable[[bytes, Address], Link | None] = lambda _, __: None,
     ) -> None:
         self._routes: dict[bytes, Link] = {}
@@ -32,11 +71,8 @@ class Port:
         self._burst_links: dict[Link, None] = {}
         self._on_unrouted = on_unrouted
         self._loop = asyncio.get_running_loop()
-        self._socket = UdpSocket(
-            sock,
-            on_datagrams=self._on_datagrams,
-            on_burst_end=self._on_burst_end,
-            on_port_unreachable=self._on_port_unreachable,
+        self._socket = open_socket(
+            Receiver(self._on_datagrams, self._on_burst_end, self._on_port_unreachable)
         )
         self.send = self._socket.send
         self.family = self._socket.family
