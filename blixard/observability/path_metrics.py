@@ -6,7 +6,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 
 class PathMetrics:
-    """The metrics of the path layer. They have no samples unless a member has a relay."""
+    """The metrics of the path layer. Only nodes with a relay and their peers use that layer."""
 
     def __init__(self, registry: CollectorRegistry | None = None) -> None:
         self.bytes = Counter(
@@ -25,6 +25,11 @@ class PathMetrics:
             "blixard_path_peers",
             "Other nodes by their current path: direct, relay or none.",
             ("path",),
+            registry=registry,
+        )
+        self.tcp_unreachable = Gauge(
+            "blixard_path_tcp_unreachable_peers",
+            "Other nodes that answer this node over QUIC but not over TCP.",
             registry=registry,
         )
         self.relay_connected = Gauge(

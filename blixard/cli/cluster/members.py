@@ -18,6 +18,7 @@ from blixard.model.cluster import Member
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRole
 from blixard.model.syntax.sizes import format_bytes
+from blixard.security import enrolment
 
 Name = Annotated[
     str, typer.Argument(metavar="NAME", help="Name of the node, from 'blixard cluster status'.")
@@ -26,6 +27,7 @@ Name = Annotated[
 _JOIN_NOTE = """\
 note: this token is shown once; it admits {makes} until {until}. On the new host, run:
   sudo blixard cluster join {host}:8001 --token-file FILE"""
+_RELAY_NOTE = "A host with a home relay can omit the address, and then joins through the relay."
 _REMOVED_MESSAGE = "{name} is removed. To let it join again, run: blixard cluster token create"
 
 
@@ -247,6 +249,8 @@ async def create(
     session.print_note(
         _JOIN_NOTE.format(makes=admits, until=format_time(record.expires_at_ms), host=host)
     )
+    if enrolment.parse(text).relays:
+        session.print_note(_RELAY_NOTE)
 
 
 @command("cluster token list", watchable=True)

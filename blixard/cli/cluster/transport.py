@@ -11,7 +11,14 @@ from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.tables import pairs, table
 from blixard.model.requests import TransportStatusReply
-from blixard.model.transport import CircuitState, TransportLink, TransportUse
+from blixard.model.syntax.sizes import format_bytes
+from blixard.model.transport import (
+    CircuitState,
+    PeerPath,
+    RelayConnection,
+    TransportLink,
+    TransportUse,
+)
 
 Name = Annotated[
     str, typer.Argument(metavar="NAME", help="Name of the node. Default: the connected node.")
@@ -23,6 +30,7 @@ async def status(session: Session, name: Name = "") -> None:
     """Show the transports from a node to the other nodes.
 
     The output shows which transports work, and counts their calls since the node's daemon started.
+    If a node has a relay, the output also shows the path to each node: direct or through a relay.
     For the ports that they need, see docs/operations/firewall.md.
 
     Examples:
@@ -41,6 +49,10 @@ def _format_status(reply: TransportStatusReply) -> str:
         parts.append(_link_table(reply.links))
     else:
         parts.append("this node has not called another node yet\n")
+    if reply.relays:
+        parts.append(_relay_table(reply.relays))
+    if reply.paths:
+        parts.append(_path_table(reply.paths))
     if reply.uses:
         parts.append(_usage_table(reply.uses))
     return "\n".join(parts)
@@ -54,6 +66,7 @@ def _format_settings(reply: TransportStatusReply) -> str:
             ("iroh for", ", ".join(group.value for group in reply.prefer_iroh_for)),
             ("raft", reply.raft_transport.value),
             ("fallback to grpc", "yes" if reply.fallback_to_grpc else "no"),
+            *((("peer id", reply.peer_id),) if reply.relays or reply.paths else ()),
         )
     )
 
@@ -72,6 +85,44 @@ def _link_table(links: Iterable[TransportLink]) -> str:
             for link in links
         ),
     )
+
+
+def _relay_table(relays: Iterable[RelayConnection]) -> str:
+    return table(
+        ("RELAY", "NAMED BY", "STATE", "ROUND TRIP", "ERROR"),
+        (
+            (
+                relay.url,
+                "this node" if relay.configured else "another node",
+                "connected" if relay.connected else "not connected",
+                _format_ms(relay.round_trip_us),
+                relay.error,
+            )
+            for relay in relays
+        ),
+    )
+
+
+def _path_table(paths: Iterable[PeerPath]) -> str:
+    return table(
+        ("TO", "PATH", "VIA", "ROUND TRIP", "TCP", "DIRECT OUT / IN", "RELAYED OUT / IN"),
+        (
+            (
+                path.node,
+                path.path.value,
+                path.address,
+                _format_ms(path.round_trip_us),
+                "no" if path.tcp_unreachable else "",
+                _format_traffic(path.direct_sent_bytes, path.direct_received_bytes),
+                _format_traffic(path.relay_sent_bytes, path.relay_received_bytes),
+            )
+            for path in paths
+        ),
+    )
+
+
+def _format_traffic(sent: int, received: int) -> str:
+    return f"{format_bytes(sent)} / {format_bytes(received)}" if sent or received else ""
 
 
 def _usage_table(uses: Iterable[TransportUse]) -> str:

@@ -12,6 +12,7 @@ from blixard.cli.doctor.facts import Facts, Finding, Level, PathFacts
 from blixard.cli.doctor.guard import check_guard
 from blixard.cli.doctor.guest_logs import check_settings as check_log_settings
 from blixard.cli.doctor.networks import check_networks
+from blixard.cli.doctor.relays import check_paths, check_relays
 from blixard.cli.doctor.scratch_space import check_scratch_space
 from blixard.cli.doctor.split_brains import check_split_brains
 from blixard.cli.doctor.vm_damage import check_vm_damage
@@ -50,6 +51,8 @@ def run_checks(facts: Facts) -> tuple[Finding, ...]:
         check_certificate,
         check_time_sync,
         check_clock_skew,
+        check_relays,
+        check_paths,
         check_split_brains,
         check_hook,
         check_guard,
@@ -69,6 +72,8 @@ def run_checks(facts: Facts) -> tuple[Finding, ...]:
         check_certificate,
         check_time_sync,
         check_clock_skew,
+        check_relays,
+        check_paths,
     )
     selected = witness_checks if facts.requirements.witness else checks
     return tuple(finding for check in selected for finding in check(facts))

@@ -161,13 +161,16 @@ async def _query_daemon(session: Session, settings: Settings) -> Daemon:
     try:
         health = await client.health()
         members = await _list_members(client)
+        daemon = Daemon(endpoint=endpoint, version="?", members=members)
+        with suppress(BlixardError):
+            daemon = replace(daemon, transport=await client.transport_status())
         if not health.healthy:
-            return Daemon(endpoint=endpoint, version="?", message=health.message, members=members)
+            return replace(daemon, message=health.message)
         status = await client.status()
         accelerator = next(
             (n.accelerator for n in status.nodes if n.name == settings.node.name), ""
         )
-        daemon = Daemon(endpoint=endpoint, version=status.version, healthy=True, members=members)
+        daemon = replace(daemon, version=status.version, healthy=True)
         daemon = replace(daemon, split_brains=status.split_brains, accelerator=accelerator)
         with suppress(BlixardError):  # if listing the VMs fails, still check the host
             daemon = replace(daemon, vms=await client.list_vms())

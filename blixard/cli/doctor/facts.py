@@ -9,6 +9,7 @@ from enum import StrEnum
 
 from blixard.guard.messages import Status
 from blixard.model.cluster import Member
+from blixard.model.requests import TransportStatusReply
 from blixard.model.vm import Vm
 from blixard.model.vm_backup import VmBackupStore
 
@@ -97,6 +98,7 @@ class Daemon:
     split_brains: int = 0
     vms: tuple[Vm, ...] = ()
     accelerator: str = ""  # used by this host's node; '' if unknown
+    transport: TransportStatusReply = field(default_factory=TransportStatusReply)
 
 
 @dataclass(frozen=True, kw_only=True)

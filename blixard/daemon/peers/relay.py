@@ -76,6 +76,7 @@ class RelayTransport:
         self.tcp_unreachable = set(
             own.paths.tcp_unreachable if own is not None and own.paths is not UNSET else ()
         )
+        node.metrics.paths.tcp_unreachable.set_function(lambda: len(self.tcp_unreachable))
         self._table: object = None
         self._members: dict[int, MemberAddress] = {}
         self._layer: MemberPathLayer | None = None

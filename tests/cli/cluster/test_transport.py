@@ -7,6 +7,9 @@ import json
 from blixard.model import requests as r
 from blixard.model.transport import (
     CircuitState,
+    PathKind,
+    PeerPath,
+    RelayConnection,
     ServiceGroup,
     TransportKind,
     TransportLink,
@@ -64,3 +67,26 @@ async def test_status_as_json_and_for_an_unknown_node(run: Run, cluster: ApiNode
     cluster.restore("GetTransportStatus")
     unknown = await run("transport", "status", "demo9")
     assert (unknown.code, unknown.err.splitlines()[-1]) == (1, "hint: blixard cluster status")
+
+
+async def test_status_shows_relays_and_paths(run: Run, cluster: ApiNode) -> None:
+    url = "https://relay.example"
+    status = r.TransportStatusReply(
+        peer_id="ab" * 32,
+        relays=(RelayConnection(url=url, configured=True, error="cannot connect"),),
+        paths=(
+            PeerPath(
+                node="n2",
+                path=PathKind.RELAY,
+                address=url,
+                tcp_unreachable=True,
+                relay_sent_bytes=9,
+            ),
+            PeerPath(node="n3"),
+        ),
+    )
+    cluster.answer("GetTransportStatus", status)
+    lines = [" ".join(line.split()) for line in (await run("transport", "status")).out.splitlines()]
+    assert f"peer id {status.peer_id}" in lines
+    assert f"{url} this node not connected - cannot connect" in lines
+    assert lines[-2:] == [f"n2 relay {url} - no - 9 B / 0 B", "n3 none - - - - -"]

@@ -27,6 +27,8 @@ from blixard.cli.doctor.facts import (
     System,
 )
 from blixard.model.cluster import Member, MemberClock
+from blixard.model.requests import TransportStatusReply
+from blixard.model.transport import PathKind, PeerPath, RelayConnection
 from blixard.model.vm_backup import VmBackupStore
 
 SIX_HOURS_AHEAD = Member(name="b", clock=MemberClock(ahead_ms=21_600_000, wrong=True))
@@ -384,3 +386,19 @@ def test_low_scratch_space_is_a_warning(gib: int, level: Level) -> None:
 def test_port_that_opens_on_first_use_is_not_reported_as_a_fault() -> None:
     facts = replace(GOOD, ports=(Port(setting="p2p.bind_address", number=7003),))
     assert finding_of(facts, "port").message == "7003 (p2p.bind_address): free; opened on first use"
+
+
+def test_relay_and_path_problems_are_warnings() -> None:
+    status = TransportStatusReply(
+        relays=(
+            RelayConnection(url="https://a.example", configured=True, connected=True),
+            RelayConnection(url="https://b.example", error="access denied"),
+        ),
+        paths=(PeerPath(node="n2", path=PathKind.DIRECT), PeerPath(node="n3")),
+    )
+    findings = checks.run_checks(changed("daemon", transport=status))
+    assert [(f.level, f.message) for f in findings if f.check in ("relay", "paths")] == [
+        (Level.OK, "connected to https://a.example"),
+        (Level.WARN, "https://b.example: access denied"),
+        (Level.WARN, "no direct or relayed QUIC path to n3"),
+    ]

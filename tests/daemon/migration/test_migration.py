@@ -24,25 +24,27 @@ pytestmark = pytest.mark.slow
 MIB = 1 << 20
 
 
-def settings(root: Path, name: str, **cluster: object) -> s.Settings:
+def settings(root: Path, name: str, home_relay: str = "", **cluster: object) -> s.Settings:
     """Return settings for a node with its own image and migration ports."""
     (root / name / "data").mkdir(parents=True)
     base = node_settings(root / name, name, bind_address=free_address(), **cluster)
     p2p = replace(base.p2p, bind_address=ANY_PORT)
-    return replace(base, p2p=p2p, migration=s.Migration(bind_address=ANY_PORT))
+    transport = replace(base.transport, iroh=s.Iroh(home_relay=home_relay))
+    return replace(base, p2p=p2p, transport=transport, migration=s.Migration(bind_address=ANY_PORT))
 
 
-@pytest.fixture
-async def root() -> AsyncIterator[Path]:
+@pytest.fixture(params=["no relay", "unreachable relay"])
+async def root(request: pytest.FixtureRequest) -> AsyncIterator[Path]:
     """Run node1 and node2 in one process, because fake guests cannot leave their process."""
+    relay = "" if request.param == "no relay" else f"https://{free_address()}"
     with scratch_directory() as root:
-        first = SeedNode(root, settings=settings(root, "node1"))
+        first = SeedNode(root, settings=settings(root, "node1", relay))
         await first.start()
         token = root / "token"
         token.write_text(await first.token())
         token.chmod(0o600)
         joining = {"join": (first.address(),), "join_token_file": str(token)}
-        second = Daemon(settings(root, "node2", **joining))
+        second = Daemon(settings(root, "node2", relay, **joining))
         await second.start()
         yield root
         await second.stop()

@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from blixard.client.aio import AsyncClient
+from blixard.model.replicated.members import MemberRole
 from blixard.model.transport import PathKind
 from tests.support.network.nat import Nat, missing_prerequisite
 from tests.support.relay.nat_cluster import NatCluster, nat_cluster
@@ -55,7 +56,9 @@ async def test_cluster_works_through_the_relay_if_no_hole_can_be_punched() -> No
         await cluster.add("n1", Nat.SYMMETRIC, relay)
         await cluster.add("n2", Nat.UDP_BLOCKED, relay, by_address=True)
         await cluster.add("n3", Nat.SYMMETRIC, relay, {"transport.mode": "dual"})
-        await cluster.add("a1", Nat.SYMMETRIC, relay, {"transport.mode": "iroh"})
+        await cluster.add(
+            "a1", Nat.SYMMETRIC, relay, {"transport.mode": "iroh"}, role=MemberRole.AGENT
+        )
         await cluster.wait_voters("n1", 3)
         async with cluster.client("n2") as client:
             before = await client.member_certificate("a1")

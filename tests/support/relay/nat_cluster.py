@@ -40,7 +40,7 @@ def relay_settings(relay: RelayProcess) -> dict[str, str]:
 
 
 class NatCluster:
-    """See `nat_cluster`. Nodes whose names start with ``a`` join as agents."""
+    """See `nat_cluster`."""
 
     def __init__(self, root: Path, network: NatNetwork, stack: ExitStack) -> None:
         self.root = root
@@ -92,22 +92,22 @@ class NatCluster:
         settings: Mapping[str, str] | None = None,
         *,
         by_address: bool = False,
+        role: MemberRole = MemberRole.VOTER,
     ) -> None:
         """Start a node, which joins the first node through the token's relay or `by_address`."""
         founder = next(iter(self.daemons), None)
         daemon = self.create(name, host, relay, settings)
         if founder is not None:
             token_file = self.root / f"{name}.token"
-            token_file.write_text(await self.token(founder, agent=name.startswith("a")))
+            token_file.write_text(await self.token(founder, role))
             daemon.settings["cluster.join_token_file"] = str(token_file)
             if by_address:
                 daemon.settings["cluster.join"] = f"{self.hosts[founder].address}:7001"
         await asyncio.to_thread(daemon.start)
 
-    async def token(self, issuer: str, *, agent: bool = False) -> str:
+    async def token(self, issuer: str, role: MemberRole = MemberRole.VOTER) -> str:
         """Create an enrolment token."""
         async with self.client(issuer) as client:
-            role = MemberRole.AGENT if agent else MemberRole.VOTER
             return (await client.create_enrolment(role=role))[0]
 
     def client(self, name: str) -> AsyncClient:

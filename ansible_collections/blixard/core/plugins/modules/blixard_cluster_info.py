@@ -73,7 +73,7 @@ cluster:
       type: list
       elements: dict
     members:
-      description: The members, with their role and state.
+      description: The members, with their role, state, peer ID and relays.
       type: list
       elements: dict
     vms:
