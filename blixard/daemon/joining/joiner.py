@@ -91,7 +91,8 @@ class Joiner:
     async def _connect_relays(self, presented: PresentedEnrolment, stack: AsyncExitStack) -> None:
         """Choose the peer key, and start connecting to the relays if the settings name any."""
         iroh = self._settings.transport.iroh
-        if iroh.relays or await in_thread((self._data_dir / RESERVED_KEY_FILE).exists):
+        is_reserved = await in_thread((self._data_dir / RESERVED_KEY_FILE).exists)
+        if iroh.relays or is_reserved:
             self._peer_key = await in_thread(partial(host_peer_key, self._data_dir))
         if self._peer_key is None or not iroh.relays:
             return
@@ -165,8 +166,8 @@ class Joiner:
                 reply = await self._request_admission(caller, join_attempt.request_id, request)
         finally:
             await caller.close()
-        # A member with a relay reaches a host with a public address or a relay on its own.
-        if not any(member.relays for member in reply.members) and (
+        is_relayed = self._is_relay_connected and any(member.relays for member in reply.members)
+        if not is_relayed and (
             problem := await members_reachability_error(reply.members, reply.ca_certificate)
         ):
             raise BlixardError(

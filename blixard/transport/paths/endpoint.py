@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
+from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import groupby
@@ -21,6 +22,8 @@ from blixard.transport.quic.engine.port import DatagramSocket, Receiver
 from blixard.transport.quic.engine.udp import Address
 
 STRANGERS_MAX = 64
+NEW_STRANGERS_PER_SECOND = 100
+"""Limits the key agreements that unknown senders can cause, on each kind of path."""
 _OBSERVED_MAX = 4
 
 
@@ -62,6 +65,8 @@ class PathEndpoint:
         self._by_header: dict[bytes, Peer] = {}
         self._by_host: dict[str, Peer] = {}
         self._strangers: dict[str, None] = {}
+        self._second = 0
+        self._new_strangers: Counter[PathKind] = Counter()
         self._receiver: Receiver | None = None
         self._local: tuple[str, ...] = ()
         self._observed: dict[str, str] = {}
@@ -163,7 +168,9 @@ class PathEndpoint:
 
     def _receive_control(self, packet: bytes, route: Route) -> None:
         sender = packet[1 : 1 + packets.ID_BYTES].hex()
-        peer = self.peers.get(sender) or self._new_peer(sender)
+        peer = self.peers.get(sender)
+        if peer is None and self._admits_stranger(route.kind):
+            peer = self._new_peer(sender)
         if peer is None or (message := peer.codec.decode(packet)) is None:
             return
         if peer.is_stranger:
@@ -189,6 +196,12 @@ class PathEndpoint:
         """Return the relays on which the peer may be found. A peer with a relay may use ours."""
         urls = (*contact.relays, *self.relays.access.urls) if contact.relays else ()
         return (url for url in dict.fromkeys(urls) if url in self.relays.clients)
+
+    def _admits_stranger(self, kind: PathKind) -> bool:
+        if (second := int(asyncio.get_running_loop().time())) != self._second:
+            self._second, self._new_strangers = second, Counter()
+        self._new_strangers[kind] += 1
+        return self._new_strangers[kind] <= NEW_STRANGERS_PER_SECOND
 
     def _new_peer(self, peer_id: str) -> Peer | None:
         """Return a peer for an unknown ID, or None if the ID is invalid or its tag is in use."""

@@ -105,7 +105,9 @@ class StreamsByMember:
     def __init__(
         self, condition: Callable[[int], bool], if_true: PeerStreams, if_false: PeerStreams
     ) -> None:
-        self._select = lambda member: if_true if condition(member) else if_false
+        self._select: Callable[[int], PeerStreams] = lambda member: (
+            if_true if condition(member) else if_false
+        )
 
     def open(
         self, member: int, purpose: str, *, on_end: Callable[[], None] = lambda: None

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import signal
+from contextlib import AsyncExitStack
 
 import pytest
 
@@ -59,20 +60,21 @@ async def test_cluster_commits_while_another_client_overloads_the_relay() -> Non
             on_datagrams=lambda *_: None,
         )
 
+        junk = [bytes([kind]) * 1200 for kind in (1, 2, 64) * 50]
+
         async def flood() -> None:
             while True:
-                flooder.send_batch(target, [bytes([kind]) * 1200 for kind in (1, 2, 64) * 50])
+                flooder.send_batch(target, junk)
                 await asyncio.sleep(0.02)
 
         with cluster.network.add_host().entered():
             flooder.start()
-            flooding = asyncio.create_task(flood())
-            try:
+            async with AsyncExitStack() as stack, asyncio.TaskGroup() as tasks:
+                stack.push_async_callback(flooder.close)
+                flooding = tasks.create_task(flood())
                 while relay.metric("forwarded_bytes_total") < 10_000_000:
                     await cluster.commit("n2")
-            finally:
                 flooding.cancel()
-                await flooder.close()
         assert flooder.counters.dropped_frames
         assert "Traceback" not in cluster.daemons["n1"].log
 
