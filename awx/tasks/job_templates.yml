@@ -41,6 +41,9 @@
     - name: Activate a node
       description: Returns a drained node to service
       playbook: activate_node
+    - name: Check high availability
+      description: Fails if a VM with high availability would not survive the loss of a host
+      playbook: check_ha
     - name: Rolling migration
       description: Upgrades and reboots the hosts in sequence while their VMs keep running
       playbook: rolling_migration

@@ -254,6 +254,16 @@ awx_surveys:
       default: pinned
       choices: [pinned, all, none]
 
+  check_ha:
+    - variable: ha_without
+      question_name: Lost node
+      question_description: Simulate the loss of this node only. If empty, of each node in turn.
+      type: text
+      required: false
+      default: ""
+      min: 0
+      max: 255
+
   # A schedule starts this playbook, so no answer may be required.
   rolling_migration:
     - variable: blixard_at_once

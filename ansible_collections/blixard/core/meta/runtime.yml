@@ -7,10 +7,13 @@ action_groups:
     - blixard_backup
     - blixard_backup_info
     - blixard_backup_schedule
+    - blixard_bmc
     - blixard_cluster
     - blixard_cluster_backup
     - blixard_cluster_info
     - blixard_domain_info
+    - blixard_ha
+    - blixard_ha_info
     - blixard_image
     - blixard_image_export
     - blixard_image_info
@@ -52,6 +55,8 @@ plugin_routing:
       redirect: blixard.core.blixard_backup_info
     backup_schedule:
       redirect: blixard.core.blixard_backup_schedule
+    bmc:
+      redirect: blixard.core.blixard_bmc
     cluster:
       redirect: blixard.core.blixard_cluster
     cluster_backup:
@@ -60,6 +65,10 @@ plugin_routing:
       redirect: blixard.core.blixard_cluster_info
     domain_info:
       redirect: blixard.core.blixard_domain_info
+    ha:
+      redirect: blixard.core.blixard_ha
+    ha_info:
+      redirect: blixard.core.blixard_ha_info
     image:
       redirect: blixard.core.blixard_image
     image_export:
@@ -127,6 +136,8 @@ plugin_routing:
       redirect: blixard.core.blixard_backup_info
     backup_schedule:
       redirect: blixard.core.blixard_backup_schedule
+    bmc:
+      redirect: blixard.core.blixard_bmc
     cluster:
       redirect: blixard.core.blixard_cluster
     cluster_backup:
@@ -135,6 +146,10 @@ plugin_routing:
       redirect: blixard.core.blixard_cluster_info
     domain_info:
       redirect: blixard.core.blixard_domain_info
+    ha:
+      redirect: blixard.core.blixard_ha
+    ha_info:
+      redirect: blixard.core.blixard_ha_info
     image:
       redirect: blixard.core.blixard_image
     image_export:

@@ -137,6 +137,9 @@ VM = {
         },
         quiesce_replicas={"type": "str", "choices": ["auto", "never"]},
         quiesce_backups={"type": "str", "choices": ["auto", "never"]},
+        ha={"type": "str", "choices": ["none", "restart"]},
+        max_loss={"type": "str"},
+        on_crash={"type": "str", "choices": ["stop", "restart"]},
         force={"type": "bool", "default": False},
         stop_timeout={"type": "int"},
         wait={"type": "bool", "default": True},
@@ -487,6 +490,40 @@ VM_RECOVER = {
     ),
     "mutually_exclusive": [("name", "all")],
     "required_one_of": [("name", "all")],
+}
+
+HA = {
+    "argument_spec": _with_connection(
+        state={"type": "str", "required": True, "choices": ["armed", "disarmed"]},
+        **_WAIT_OPTIONS,
+    )
+}
+
+HA_INFO = {
+    "argument_spec": _with_connection(
+        without={"type": "str"},
+        wait={"type": "bool", "default": False},
+        wait_timeout={"type": "float", "default": 300.0},
+    )
+}
+
+BMC = {
+    "argument_spec": _with_connection(
+        name={"type": "str", "required": True},
+        state={"type": "str", "default": "present", "choices": ["present", "absent"]},
+        agent={"type": "str", "default": "redfish", "choices": ["redfish", "ipmilan"]},
+        address={"type": "str"},
+        port={"type": "int", "default": 0},
+        username={"type": "str"},
+        password={"type": "str", "no_log": True},
+        system_uri={"type": "str"},
+        ca_certificate={"type": "str"},
+        insecure={"type": "bool", "default": False},
+        cipher_suite={"type": "int", "default": 0},
+        power_off={"type": "bool", "default": False},
+        **_WAIT_OPTIONS,
+    ),
+    "required_if": [("state", "present", ("address", "username"))],
 }
 
 CLUSTER_INFO = {"argument_spec": _with_connection()}

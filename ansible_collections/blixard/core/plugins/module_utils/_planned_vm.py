@@ -30,6 +30,8 @@ def planned_vm(request: dict, fields: Iterable[str]) -> dict:
             "machine": "",
             "protection": None,
             "disk_damage": "",
+            "ha": None,
+            "crash_restarts": 0,
         },
         "node": home,
         "power": "running" if request["state"] in ("started", "restarted") else "stopped",

@@ -52,6 +52,9 @@ SPEC_FIELDS = {
     "protect": "protect",
     "quiesce_replicas": "quiesce_replicas",
     "quiesce_backups": "quiesce_backups",
+    "ha": "ha",
+    "max_loss": "max_loss_seconds",
+    "on_crash": "on_crash",
 }
 """Option of the module -> field of VmSpec."""
 
@@ -262,6 +265,8 @@ def _request(params, check_mode):
 def _value(option, value):
     if option in ("memory", "max_memory", "disk"):
         return mib(option, value)
+    if option == "max_loss":
+        return seconds(option, value)
     if option == "labels":
         return string_map(option, value)
     if option == "placement":

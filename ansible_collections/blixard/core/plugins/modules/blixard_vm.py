@@ -389,6 +389,31 @@ options:
     type: str
     choices: [auto, never]
     version_added: "0.11.0"
+  ha:
+    description:
+      - High availability. With V(restart), the VM starts from a replica on another node when its
+        host fails. The guest is frozen while its node has no quorum.
+      - V(restart) requires O(protect), three voters, and a watchdog or a BMC that may cut the
+        power. The task does not wait for the first replica; see M(blixard.core.blixard_ha_info).
+      - The default for a new VM is V(none).
+    type: str
+    choices: [none, restart]
+    version_added: "0.12.0"
+  max_loss:
+    description:
+      - Largest replication lag at which the VM fails over automatically, such as V(5m). An older
+        replica starts only through M(blixard.core.blixard_vm_recover).
+      - V(0), the default for a new VM, means two replication intervals plus 30 seconds.
+    type: str
+    version_added: "0.12.0"
+  on_crash:
+    description:
+      - What happens when QEMU dies or the guest panics. V(restart) starts the VM again on the same
+        node, with a delay that grows with each crash. A guest that shuts itself down stays off.
+      - The default for a new VM is V(stop).
+    type: str
+    choices: [stop, restart]
+    version_added: "0.12.0"
   force:
     description:
       - Power off without a graceful shutdown. Applies to O(state=stopped), O(state=restarted) and
@@ -667,6 +692,9 @@ vm:
       protect: {copies: 1, every_seconds: 60}
       quiesce_replicas: never
       quiesce_backups: auto
+      ha: restart
+      max_loss_seconds: 0
+      on_crash: restart
     status:
       state: running
       message: ""
@@ -683,6 +711,8 @@ vm:
         age_seconds: 12
         late: false
         message: ""
+      ha: {state: protected, armed: true, target: demo2, loss_seconds: 12, max_loss_seconds: 150, message: ""}
+      crash_restarts: 0
     node: demo1
     power: running
     image: "tiny-debian:1"

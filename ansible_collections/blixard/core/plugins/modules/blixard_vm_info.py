@@ -57,7 +57,11 @@ EXAMPLES = r"""
 
 RETURN = r"""
 vms:
-  description: The VMs, ordered by name.
+  description:
+    - The VMs, ordered by name.
+    - C(status.ha) is null for a VM without high availability, and otherwise has the keys of
+      RV(blixard.core.blixard_ha_info#module:status.vms). C(status.crash_restarts) counts the
+      restarts after a crash.
   returned: success
   type: list
   elements: dict

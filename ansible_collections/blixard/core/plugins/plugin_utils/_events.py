@@ -10,7 +10,12 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Any
 
-TYPES = ("change", "gap", "disk_failed", "vm_state", "node_state")
+TYPES = (
+    *("change", "gap", "disk_failed", "vm_state", "node_state"),
+    *("lease_expired", "failover", "crash_restart", "vm_unprotected", "vm_waiting"),
+)
+FROM_RECORDS = frozenset({"change", "gap", "disk_failed", "lease_expired", "failover", "crash_restart"})
+FROM_VMS = frozenset({"vm_state", "disk_failed", "vm_unprotected", "vm_waiting"})
 Json = dict[str, Any]
 
 _IO_ERROR = re.compile(r"(?:^|[;,] )\w+: I/O error")
@@ -28,6 +33,23 @@ def record_events(record: Json) -> Iterator[Json]:
         # Check the kind, because for a VM `fields` can hold text supplied by a tenant.
         if kind == "image" and "copy=damaged" in record["fields"]:
             yield dict(_disk_failed(record["node"], "image_damaged", record["resource"]), index=record["index"])
+        if details := _ha_details(record, name):
+            yield {**details, "index": record["index"], "at_ms": record["at_ms"]}
+
+
+def _ha_details(record: Json, name: str) -> Json | None:
+    """Return the type and the fields of a high availability event, or None for any other record."""
+    method = record["method"]
+    fields = dict(field.partition("=")[::2] for field in record["fields"])
+    if method == "expire_lease":
+        return {"type": "lease_expired", "node": name, "fenced_by": fields["fenced_by"]}
+    vm = {"name": name, "tenant": record["tenant"]}
+    if method in ("recover_vm", "VmService/RecoverVm"):
+        nodes = {"source": fields["from"], "target": fields["to"]}
+        return {"type": "failover", **vm, **nodes, "automatic": "lease_expired" in fields}
+    if method == "restart_crashed_vm":
+        return {"type": "crash_restart", **vm, "node": record["node"], "attempt": int(fields["attempt"])}
+    return None
 
 
 def vm_events(before: Mapping[str, Json] | None, now: Mapping[str, Json]) -> Iterator[Json]:
@@ -39,6 +61,9 @@ def vm_events(before: Mapping[str, Json] | None, now: Mapping[str, Json]) -> Ite
             yield _vm_state(vm, previous, vm["status"]["state"])
         if _has_io_error(vm) and not (old and _has_io_error(old)):
             yield _disk_failed(vm["node"], "io_error", f"vm/{vm['spec']['name']}")
+        if (ha_state := _ha_state(vm)) in ("unprotected", "waiting") and ha_state != _ha_state(old):
+            event = _vm_state(vm, _ha_state(old), ha_state)
+            yield dict(event, type=f"vm_{ha_state}", message=vm["status"]["ha"]["message"])
     for uuid, vm in (before or {}).items():
         if uuid not in now:
             yield _vm_state(vm, vm["status"]["state"], "absent")
@@ -69,6 +94,12 @@ def escape_templates(value: Any) -> Any:
     if isinstance(value, list):
         return [escape_templates(inner) for inner in value]
     return _TEMPLATE.sub(r"\g<0> ", value) if isinstance(value, str) else value
+
+
+def _ha_state(vm: Json | None) -> str:
+    """Return the state of a VM's high availability. Daemons before 0.12.0 return no such status."""
+    ha = vm and vm["status"].get("ha")
+    return ha["state"] if ha else "none"
 
 
 def _has_io_error(vm: Json) -> bool:

@@ -45,9 +45,9 @@ class Watcher:
         status = self._client.call("ClusterService/GetClusterStatus", {})
         newest = Position(status["cluster_id"], status["applied_index"])
         index = self._index(newest)
-        records = self._records(index) if self._types & {"change", "gap", "disk_failed"} else []
+        records = self._records(index) if self._types & _events.FROM_RECORDS else []
         events = [event for record in records for event in _events.record_events(record)]
-        if self._types & {"vm_state", "disk_failed"} and newest != self._newest:
+        if self._types & _events.FROM_VMS and newest != self._newest:
             vms = {vm["uuid"]: vm for vm in self._client.call("VmService/ListVms", {})["vms"]}
             events += _events.vm_events(self._vms, vms)
             self._vms = vms

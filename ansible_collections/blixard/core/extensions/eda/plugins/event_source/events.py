@@ -16,10 +16,11 @@ options:
   types:
     description:
       - The event types to receive. The default is all types.
-      - V(change), V(gap) and V(disk_failed) require the auditor or admin role.
+      - V(vm_state), V(node_state), V(vm_unprotected) and V(vm_waiting) require the viewer role. The
+        other types require the auditor or admin role.
     type: list
     elements: str
-    choices: [change, gap, disk_failed, vm_state, node_state]
+    choices: [change, gap, disk_failed, vm_state, node_state, lease_expired, failover, crash_restart, vm_unprotected, vm_waiting]
   after_index:
     description: >-
       Start after the event with this C(index). V(0) replays the entire audit log. By default, only
