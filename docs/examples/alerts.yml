@@ -78,6 +78,23 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "High availability is disarmed in the whole cluster"
+      - alert: BlixardWitnessUnreachable
+        expr: min by (job, member) (blixard_cluster_witness_reachable) == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The witness {{ $labels.member }} does not respond"
+      - alert: BlixardBmcNotVerified
+        expr: max by (job, member) (blixard_cluster_bmc_verified) == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "The BMC of {{ $labels.member }} is not verified, and is not used for fencing"
+      - alert: BlixardGuestsCrashRepeatedly
+        expr: increase(blixard_vm_crash_restarts_total[30m]) > 3
+        labels: {severity: warning}
+        annotations:
+          summary: "Guests on {{ $labels.instance }} keep crashing"
       - alert: BlixardVmDamaged
         expr: max by (job, part) (blixard_cluster_damaged_vms) > 0
         for: 1m

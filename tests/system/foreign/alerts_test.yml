@@ -218,3 +218,28 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: blixard}
             exp_annotations: {summary: "High availability is disarmed in the whole cluster"}
+
+  - interval: 1m
+    input_series:
+      - {series: 'blixard_cluster_witness_reachable{job="blixard", instance="n1", member="w"}', values: 1 1 0x60}
+      - {series: 'blixard_cluster_bmc_verified{job="blixard", instance="n1", member="n2"}', values: 1 1 0x60}
+      - {series: 'blixard_vm_crash_restarts_total{job="blixard", instance="n1"}', values: 0 1x20 2+1x40}
+    alert_rule_test:
+      - {alertname: BlixardWitnessUnreachable, eval_time: 5m}
+      - alertname: BlixardWitnessUnreachable
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: blixard, member: w}
+            exp_annotations: {summary: "The witness w does not respond"}
+      - {alertname: BlixardBmcNotVerified, eval_time: 20m}
+      - alertname: BlixardBmcNotVerified
+        eval_time: 40m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: blixard, member: n2}
+            exp_annotations: {summary: "The BMC of n2 is not verified, and is not used for fencing"}
+      - {alertname: BlixardGuestsCrashRepeatedly, eval_time: 20m}
+      - alertname: BlixardGuestsCrashRepeatedly
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: blixard, instance: n1}
+            exp_annotations: {summary: "Guests on n1 keep crashing"}
