@@ -67,7 +67,7 @@ class HttpConnection(web.RequestHandler):
         super().__init__(
             server,
             loop=asyncio.get_running_loop(),
-            access_log=None,
+            access_log=None,  # type: ignore[arg-type]  # aiohttp accepts None
             logger=_http_log,
             keepalive_timeout=0,
             lingering_time=0,
