@@ -48,6 +48,7 @@ BENCHMARKS: Mapping[str, str] = {
     "raft_log": "bench.consensus.log_storage",
     "raft_scale": "bench.consensus.scale",
     "regions": "bench.images.regions",
+    "relay": "bench.transport.relay",
     "released": "bench.services.cpu_regression",
     "rpc": "bench.transport.rpc",
     "start": "bench.images.time_to_boot",

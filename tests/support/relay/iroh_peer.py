@@ -44,6 +44,9 @@ class Endpoint:
     def addresses(self) -> list[str]:
         return self._endpoint.addr().direct_addresses()
 
+    def expect(self, peer_id: str) -> None:
+        """Do nothing, because an iroh endpoint needs no list of peers."""
+
     async def connect(self, peer_id: str) -> Stream:
         address = iroh.EndpointAddr(iroh.EndpointId.from_string(peer_id), self._url, [])
         self._connection = await self._endpoint.connect(address, ALPN)

@@ -33,6 +33,9 @@ class Endpoint(Protocol):
     def addresses(self) -> list[str]:
         """Return the UDP addresses that the endpoint offers to others, as ``IP:PORT``."""
 
+    def expect(self, peer_id: str) -> None:
+        """Learn the ID of a peer that will connect, as a node does from the member list."""
+
     async def connect(self, peer_id: str) -> Stream:
         """Open a stream to a peer, knowing only its ID and the relay."""
 
@@ -53,6 +56,8 @@ async def serve_commands(endpoint: Endpoint) -> None:
         match json.loads(line):
             case ["addresses"]:
                 result = endpoint.addresses()
+            case ["expect", peer_id]:
+                endpoint.expect(peer_id)
             case ["connect", peer_id]:
                 stream = await endpoint.connect(peer_id)
             case ["is_direct"]:

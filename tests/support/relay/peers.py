@@ -10,7 +10,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from datetime import UTC, datetime
 from importlib.util import find_spec
 from pathlib import Path
@@ -70,6 +70,11 @@ def run_peer(module: str, host: Host, relay: RelayProcess, *, path: str = "") ->
             yield Peer(process)
         finally:
             process.kill()
+
+
+def blixard_peer(host: Host, relay: RelayProcess) -> AbstractContextManager[Peer]:
+    """Run a node's path layer and QUIC engine, without the rest of the daemon."""
+    return run_peer("tests.support.relay.blixard_peer", host, relay)
 
 
 class Iroh:
