@@ -53,6 +53,7 @@ from blixard.state.machine import StateMachine
 from blixard.state.migration.drain import active_batch, vms_needing_step
 from tests.services.conftest import CONTENT
 from tests.services.test_requests import BODY, REQUESTS, perform, prepare
+from tests.state.ha_history import append_ha_commands
 from tests.state.test_recorded_history import code_of
 from tests.support.clusters.in_process_node import InProcessNode
 from tests.support.migration.operations import advance_migration, begin_migration, migration_record
@@ -675,11 +676,13 @@ async def main(target: Path) -> None:
     """Record a history, and print the kinds of command that it contains."""
     async with recording_node() as (node, entries):
         await run_scenarios(node)
-        history = format_history(entries.copy())
-        assert history.splitlines()[-1] == node.digest(), "replaying gives a different state"
-        target.write_text(history)
+        recorded, digest = entries.copy(), node.digest()
+    assert format_history(recorded).splitlines()[-1] == digest, "replaying gives a different state"
+    append_ha_commands(recorded)
+    history = format_history(recorded)
+    target.write_text(history)
     *lines, _ = history.splitlines()
-    kinds = {type(c.decode(entry).body).__name__ for entry in entries}
+    kinds = {type(c.decode(entry).body).__name__ for entry in recorded}
     print(f"{len(lines)} entries: {', '.join(sorted(kinds))}")
 
 

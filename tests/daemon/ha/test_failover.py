@@ -12,7 +12,7 @@ from blixard.client.aio import AsyncClient
 from blixard.model.ha import HaMode, HaState, LeaseState
 from blixard.model.requests import HaStatusReply
 from blixard.model.standby import Protect
-from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
+from blixard.model.vm import Power, VmSpec, WaitCondition
 from blixard.model.vm_recovery import OldDiskState
 from tests.daemon.cluster.test_cluster import until
 from tests.support.clusters.daemons import Cluster
@@ -82,8 +82,9 @@ async def test_vms_of_the_leader_fail_over_as_planned_and_get_new_replicas(
 
                 await cluster.kill(dead)
                 await until_status(client, lambda status: all(vm.node != dead for vm in status.vms))
-                app = await client.wait_vm("app", [WaitCondition.RUNNING])
-                db = await client.wait_vm("db", [WaitCondition.RUNNING])
+                for name in ("app", "db"):
+                    await client.wait_vm(name, [WaitCondition.RUNNING])
+                app, db = await client.vm("app"), await client.vm("db")
                 await client.wait_vm("off", [WaitCondition.STOPPED])
                 assert db.status.since_ms < app.status.since_ms
                 nodes = {vm.spec.name: vm.node for vm in await client.list_vms()}
@@ -124,6 +125,6 @@ async def test_vm_of_an_agent_node_fails_over_only_while_the_cluster_is_armed() 
             assert waiting is not None and "is disarmed" in waiting.message
             await client.set_ha_armed(True)
             await until_all(client, HaState.PROTECTED)
-            vm = await client.wait_vm("web", [WaitCondition.RUNNING])
-            assert (vm.node != "a1", vm.status.state) == (True, VmState.RUNNING)
+            await client.wait_vm("web", [WaitCondition.RUNNING])
+            assert (await client.vm("web")).node != "a1"
             assert "blixard_cluster_ha_expired_leases 1.0" in await client.metrics()
