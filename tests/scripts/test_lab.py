@@ -33,6 +33,8 @@ def run(script: str, *words: str) -> subprocess.CompletedProcess[str]:
         (["up", "--rate", "100"], "--rate 100: expected a rate such as 100mbit"),
         (["up", "node1"], "up does not accept the argument node1"),
         (["--name", "../x", "up"], "--name ../x: expected lower-case letters"),
+        (["up", "--nat", "node2,node3=cone"], "--nat node3=cone: expected a host such as node2"),
+        (["status", "--nat", "node2"], "--nat applies only to up"),
         (["kill"], "kill requires a host"),
         (["install"], "install requires a package"),
         (["heal", "--one-way"], "--one-way applies only to cut"),

@@ -68,5 +68,7 @@ socket_name() {
 write_hosts() {
     local host
     echo "127.0.0.1 localhost"
-    for host in $(hosts); do echo "$(address_of "$host") $host"; done
+    for host in $(hosts); do
+        if [ "$host" = "$1" ]; then echo "$(own_address_of "$host") $host"; else echo "$(address_of "$host") $host"; fi
+    done
 }

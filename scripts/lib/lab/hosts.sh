@@ -131,18 +131,20 @@ install_extra_packages() {
 
 # boot_host HOST: returns immediately. Use await_host to wait for the boot.
 boot_host() {
-    local directory=$STATE/hosts/$1 machine
+    local directory=$STATE/hosts/$1 machine network_wrapper
     machine=$(container_name_of "$1")
+    mapfile -t network_wrapper < <(network_wrapper_of "$1")
     cat >"$directory/disk/etc/systemd/network/10-host0.network" <<EOT
 [Match]
 Name=host0
 [Network]
-Address=$(address_of "$1")/24
+Address=$(own_address_of "$1")/24
+$(gateway_setting_of "$1")
 LinkLocalAddressing=no
 EOT
     mkdir -p "$STATE/shared"
     # Use a new session, so that Ctrl-C interrupts this script and not the host.
-    boot_container "$machine" "$directory/console.log" setsid nsenter --net="$STATE/net" unshare --mount --propagation slave \
+    boot_container "$machine" "$directory/console.log" setsid "${network_wrapper[@]}" unshare --mount --propagation slave \
         scripts/lib/lab/lay "$directory" scripts/lib/lab/run_host "$directory" "$machine" \
         "${NSPAWN[@]}" --machine="$machine" --hostname="$1" --directory="$directory/root" --network-bridge=lab \
         --bind="$STATE/shared:/mnt/shared"

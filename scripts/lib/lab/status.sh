@@ -13,6 +13,7 @@ do_status() {
                 "$(cat "$STATE/hosts/$host/release" 2>/dev/null || echo -)"                 "$(faults_of "$host" "$cuts")"
         done
     } | sed 's/ *$//'
+    describe_nat
     if [ "$(rate)" != none ]; then echo "bandwidth limit per host and direction: $(rate)"; fi
 }
 
