@@ -2,16 +2,15 @@
 # Form a cluster from hosts that have SSH and Python. Run the playbook again to apply changes or to
 # add hosts:
 #   ansible-playbook -i INVENTORY playbooks/bootstrap.yml
-# The playbook runs on the inventory group blixard. To list the variables:
-#   ansible-doc -t role blixard.core.node blixard.core.cluster
-- name: Form a cluster from the hosts
-  hosts: blixard
-  become: true
-  gather_subset: [min]
+# The playbook runs on the inventory group blixard, and on the optional group blixard_relay. To list
+# the variables:
+#   ansible-doc -t role blixard.core.node blixard.core.cluster blixard.core.relay
+- name: Build the wheel
+  hosts: "{{ ['blixard'] + groups.blixard_relay | default([]) }}"
+  gather_facts: false
   vars:
     dist: "{{ playbook_dir }}/../.cache/dist"
-    blixard_wheel: "{{ dist }}/{{ built.stdout | regex_search('filename=(\\S+)', '\\1') | first }}"
-  pre_tasks:
+  tasks:
     - name: Build Blixard from this checkout
       ansible.builtin.command:
         argv:
@@ -29,6 +28,11 @@
       register: built
       changed_when: false
       check_mode: false
-  roles:
-    - blixard.core.node
-    - blixard.core.cluster
+
+    - name: Use the wheel on all hosts
+      ansible.builtin.set_fact:
+        blixard_wheel: "{{ dist }}/{{ built.stdout | regex_search('filename=(\\S+)', '\\1') | first }}"
+      run_once: true
+
+- name: Set up the hosts
+  ansible.builtin.import_playbook: blixard.core.bootstrap

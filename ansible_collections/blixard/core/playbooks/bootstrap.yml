@@ -2,9 +2,16 @@
 # Form a cluster from hosts that have SSH and Python. Run the playbook again to apply changes or to
 # add hosts:
 #   ansible-playbook -i INVENTORY blixard.core.bootstrap -e blixard_wheel=blixard-VERSION-py3-none-any.whl
-# Nothing is built on the controller. The playbook runs on the inventory group blixard. To list the
-# variables:
-#   ansible-doc -t role blixard.core.node blixard.core.cluster
+# Nothing is built on the controller. The playbook runs on the inventory group blixard, and on the
+# optional group blixard_relay. To list the variables:
+#   ansible-doc -t role blixard.core.node blixard.core.cluster blixard.core.relay
+- name: Set up the relays for nodes behind NAT
+  hosts: "{{ groups.blixard_relay | default('!all', true) }}" # a missing group would cause a warning
+  become: true
+  gather_subset: [min]
+  roles:
+    - blixard.core.relay
+
 - name: Form a cluster from the hosts
   hosts: blixard
   become: true

@@ -18,8 +18,12 @@
     argv: "{{ ['blixard', 'cluster', 'join', '--quiet', '--token-file', '-'] + addresses }}"
     stdin: "{{ blixard_token.stdout }}"
   vars:
+    # Behind NAT, each unreachable address would delay the join through the relay by several seconds.
+    members: >-
+      {{ blixard_seed_status.members | selectattr('leads') if blixard_relay_urls | default([])
+         else blixard_seed_status.members }}
     addresses: >-
-      {{ blixard_seed_status.members | map(attribute='address')
+      {{ members | map(attribute='address')
          | map('regex_replace', '[0-9]+$', blixard_api_port | string) }}
     ansible_pipelining: true
   register: blixard_joined

@@ -8,6 +8,10 @@ blixard_witness: false
 blixard_guard: true
 blixard_watchdog_module: softdog
 blixard_fence_agents: false
+blixard_relay_hosts: "{{ groups.blixard_relay | default([]) }}"
+blixard_relay_urls: "{{ blixard_relay_host_urls }}"
+blixard_relay_token: ""
+blixard_relay_ca: ""
 blixard_firewall: auto
 blixard_nftables_chain: inet filter input
 blixard_ports: [7001, 7002, 7003, 7004, 8001]

@@ -82,6 +82,38 @@ argument_specs:
         type: bool
         default: false
         version_added: 0.12.0
+      blixard_relay_hosts:
+        description:
+          - The inventory hosts that run a relay, set up by the role C(blixard.core.relay). The first
+            host is this node's home relay, and up to three more are its fallback relays.
+          - The role copies the relays' CA certificates and a token from these hosts.
+          - The default is the group C(blixard_relay). Without that group, the node uses no relay.
+        type: list
+        elements: str
+        version_added: 0.12.0
+      blixard_relay_urls:
+        description:
+          - The URLs of this node's relays, starting with the home relay. With an empty list, the node
+            uses no relay.
+          - By default, each URL is built from the inventory variables C(blixard_relay_names) and
+            C(blixard_relay_port) of a host in O(blixard_relay_hosts).
+        type: list
+        elements: str
+        version_added: 0.12.0
+      blixard_relay_token:
+        description: >-
+          The access token for O(blixard_relay_urls), if O(blixard_relay_hosts) is empty. Keep it in
+          Ansible Vault.
+        type: str
+        default: ""
+        version_added: 0.12.0
+      blixard_relay_ca:
+        description: >-
+          The CA certificates for O(blixard_relay_urls) as PEM text, if O(blixard_relay_hosts) is
+          empty. A relay with a certificate from a public CA needs none.
+        type: str
+        default: ""
+        version_added: 0.12.0
       blixard_firewall:
         description:
           - The firewall in which to open the ports.

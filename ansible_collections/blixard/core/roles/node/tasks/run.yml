@@ -1,4 +1,8 @@
 ---
+- name: Install the files for the relays
+  ansible.builtin.include_tasks: relay.yml
+  when: blixard_relay_urls | length > 0
+
 - name: Validate and write the settings
   ansible.builtin.template:
     src: blixard.toml.j2
@@ -66,16 +70,17 @@
 # restart that an interrupted run missed.
 - name: Find files that changed since the daemon started
   ansible.builtin.command:
-    argv:
-      - find
+    argv: "{{ ['find'] + files + relay_files + ['-maxdepth', '0', '-newercm', blixard_socket] }}"
+  vars:
+    files:
       - /opt/blixard/current
       - /opt/blixard/current/installed.whl
       - /etc/blixard/blixard.toml
       - /etc/systemd/system/blixardd.service
-      - -maxdepth
-      - "0"
-      - -newercm
-      - /run/blixard/api.sock
+    # In check mode, these files may not exist yet.
+    relay_files: >-
+      {{ [] if ansible_check_mode or not blixard_relay_urls
+         else ['relay_token_file', 'relay_ca_file'] | map('extract', blixard_all_settings.transport.iroh) | select | list }}
   register: blixard_newer
   changed_when: false
   check_mode: false

@@ -21,8 +21,32 @@ blixard_host_packages: >-
 
 blixard_socket: /run/blixard/api.sock
 
-# With blixard_consensus: etcd, the role provides the etcd connection settings. All other settings
-# come from blixard_settings.
+# The URL of each relay host. Role defaults are not part of hostvars, so those of
+# blixard.core.relay are repeated here.
+blixard_relay_host_urls: >-
+  {%- set urls = [] -%}
+  {%- for host in blixard_relay_hosts -%}
+  {%- set name = hostvars[host].blixard_relay_names | default([hostvars[host].ansible_host | default(host)]) | first -%}
+  {%- set port = hostvars[host].blixard_relay_port | default(443) -%}
+  {%- set _ = urls.append('https://' ~ ('[' ~ name ~ ']' if ':' in name else name) ~ ':' ~ port) -%}
+  {%- endfor -%}
+  {{ urls }}
+blixard_copies_relay_files: "{{ blixard_relay_hosts | length > 0 }}"
+blixard_relay_token_path: /etc/blixard/relay/token
+blixard_relay_ca_path: /etc/blixard/relay/ca.pem
+blixard_with_relay:
+  transport:
+    iroh:
+      home_relay: "{{ blixard_relay_urls | first }}"
+      fallback_relays: "{{ blixard_relay_urls[1:4] }}"
+      relay_token_file: "{{ blixard_relay_token_path if blixard_copies_relay_files or blixard_relay_token else '' }}"
+      relay_ca_file: "{{ blixard_relay_ca_path if blixard_copies_relay_files or blixard_relay_ca else '' }}"
+      relay_discovery_port: >-
+        {{ blixard_relay_hosts | map('extract', hostvars) | map(attribute='blixard_relay_discovery_port', default=7842)
+           | first | default(7842) | int }}
+
+# With blixard_consensus: etcd, the role provides the etcd connection settings. blixard_settings
+# cannot override these, but can override the relay settings.
 blixard_on_etcd:
   consensus:
     engine: etcd
@@ -32,8 +56,9 @@ blixard_on_etcd:
       cert_file: /etc/blixard/etcd/client.pem
       key_file: /etc/blixard/etcd/client.key
 blixard_all_settings: >-
-  {{ blixard_settings | combine(blixard_on_etcd if blixard_consensus == 'etcd' else {},
-                                {'node': {'witness': true}} if blixard_witness | bool else {}, recursive=true) }}
+  {{ (blixard_with_relay if blixard_relay_urls else {})
+     | combine(blixard_settings, blixard_on_etcd if blixard_consensus == 'etcd' else {},
+               {'node': {'witness': true}} if blixard_witness | bool else {}, recursive=true) }}
 blixard_all_ports: "{{ blixard_ports + ([2379, 2380] if blixard_consensus == 'etcd' else []) }}"
 blixard_nat_bridge: "{{ blixard_settings.vm.nat_network | default('blixard-nat') }}"
 

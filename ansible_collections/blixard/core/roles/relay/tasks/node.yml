@@ -11,6 +11,7 @@
   delegate_to: "{{ item }}"
   loop: "{{ blixard_relay_hosts }}"
   register: blixard_relay_cas
+  ignore_unreachable: true
   ignore_errors: "{{ ansible_check_mode }}" # the relay may not be set up yet
 
 - name: Read the relays' tokens
@@ -21,9 +22,26 @@
   register: blixard_relay_token_files
   no_log: true
   ignore_errors: "{{ ansible_check_mode }}"
+  ignore_unreachable: true
+  when: blixard_relay_cas is reachable
+
+# A relay host that is down must not block changes to the nodes that already have their files.
+- name: Keep the node's files while a relay host is unreachable
+  ansible.builtin.stat:
+    path: "{{ blixard_relay_node_directory }}/token"
+    get_checksum: false
+  register: blixard_relay_kept
+  when: blixard_relay_unreachable
+
+- name: Require the relay hosts for a node that has no files yet
+  ansible.builtin.fail:
+    msg: >-
+      A relay host is unreachable, so its CA certificate and token cannot be copied. Start the host,
+      or leave it out of blixard_relay_hosts.
+  when: blixard_relay_unreachable and not blixard_relay_kept.stat.exists
 
 - name: Write the files
-  when: blixard_relay_cas is not failed and blixard_relay_token_files is not failed
+  when: not blixard_relay_unreachable and blixard_relay_cas is not failed and blixard_relay_token_files is not failed
   vars:
     blixard_relay_token_lists: >-
       {{ blixard_relay_token_files.results | map(attribute='content') | map('b64decode')

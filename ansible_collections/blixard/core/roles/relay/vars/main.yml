@@ -6,6 +6,8 @@ blixard_relay_home: /opt/blixard/{{ (blixard_wheel | basename).split('-')[1] }}
 
 blixard_relay_uses_tokens: "{{ blixard_relay_tokens | length > 0 or blixard_relay_peer_ids | length == 0 }}"
 
+blixard_relay_unreachable: "{{ blixard_relay_cas is unreachable or blixard_relay_token_files is unreachable }}"
+
 blixard_relay_own_settings:
   port: "{{ blixard_relay_port }}"
   discovery_port: "{{ blixard_relay_discovery_port }}"
