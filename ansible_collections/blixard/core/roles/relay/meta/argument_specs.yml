@@ -64,8 +64,9 @@ argument_specs:
     author: Blixard contributors (!UNKNOWN)
     description:
       - Writes C(/etc/blixard/relay/ca.pem) and C(/etc/blixard/relay/token), which the node's
-        settings C(relay_ca_file) and C(relay_token_file) can name. Run it after the relays are set
-        up, and before the role C(blixard.core.node).
+        settings C(relay_ca_file) and C(relay_token_file) can name. The role C(blixard.core.node) runs
+        this entry point.
+      - If a relay host is unreachable, a node keeps the files that it already has.
       - A node has one token for all relays. With several relays, give them the same
         C(blixard_relay_tokens).
     options:
