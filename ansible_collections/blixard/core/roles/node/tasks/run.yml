@@ -80,7 +80,8 @@
     # In check mode, these files may not exist yet.
     relay_files: >-
       {{ [] if ansible_check_mode or not blixard_relay_urls
-         else ['relay_token_file', 'relay_ca_file'] | map('extract', blixard_all_settings.transport.iroh) | select | list }}
+         else ['relay_token_file', 'relay_ca_file'] | map('extract', blixard_all_settings.transport.iroh)
+              | select | list }}
   register: blixard_newer
   changed_when: false
   check_mode: false

@@ -49,5 +49,10 @@
 # A running relay would ignore an invalid list, and fail at its next start.
 - name: Validate the tokens and the peer IDs
   ansible.builtin.command:
-    argv: ["{{ blixard_relay_home }}/bin/blixard", relay, run, --check, "--config={{ blixard_relay_directory }}/relay.toml"]
+    argv:
+      - "{{ blixard_relay_home }}/bin/blixard"
+      - relay
+      - run
+      - --check
+      - --config={{ blixard_relay_directory }}/relay.toml
   changed_when: false
