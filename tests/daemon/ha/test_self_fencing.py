@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 
+import aiohttp
 import pytest
 
 from blixard.client.aio import AsyncClient
@@ -15,6 +16,7 @@ from blixard.model.ha import HaMode
 from blixard.model.standby import Protect
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from blixard.model.vm_recovery import OldDiskState
+from blixard.reconcile.ha.renewal import RENEWALS_PER_LEASE
 from tests.support.clusters.daemons import Cluster
 from tests.support.programs.daemon import scratch_directory
 
@@ -63,6 +65,16 @@ def guard_files(cluster: Cluster, node: str) -> GuardFiles:
     return GuardFiles(cluster.daemons[node].run_dir, boot_id())
 
 
+async def forwarded_renewals(cluster: Cluster, node: str) -> float:
+    connector = aiohttp.UnixConnector(f"{cluster.daemons[node].run_dir}/api.sock")
+    async with (
+        aiohttp.ClientSession(connector=connector) as session,
+        session.get("http://daemon/metrics") as page,
+    ):
+        series = 'blixard_ha_lease_renewals_total{result="forwarded"} '
+        return float((await page.text()).partition(series)[2].split()[0])
+
+
 async def test_isolated_node_freezes_its_guest_and_keeps_the_disk_after_the_failover() -> None:
     with scratch_directory() as root:
         async with (
@@ -100,7 +112,6 @@ async def test_arming_survives_a_lost_link_a_restart_and_a_live_migration() -> N
         async with (
             Cluster(root, settings=SETTINGS | {"ha.lease_seconds": "15"}) as cluster,
             AsyncClient(cluster.endpoint("n1")) as client,
-            AsyncClient(cluster.endpoint("n3")) as third,
         ):
             await create_armed_vm(cluster, client, "n3")
             await client.transfer_leadership("n1")
@@ -108,9 +119,7 @@ async def test_arming_survives_a_lost_link_a_restart_and_a_live_migration() -> N
             cluster.network.cut("n3", "n1")
 
             async def has_outlasted_the_lease() -> bool:
-                prefix = 'blixard_ha_lease_renewals_total{result="forwarded"} '
-                lines = (await third.metrics()).splitlines()
-                return any(float(li.split()[1]) > 8 for li in lines if li.startswith(prefix))
+                return await forwarded_renewals(cluster, "n3") > RENEWALS_PER_LEASE
 
             await until(has_outlasted_the_lease)
             cluster.network.heal()
