@@ -60,6 +60,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "VMs whose host has failed and that cannot fail over: {{ $value }}"
+      - alert: BlixardHaGuestsFrozen
+        expr: blixard_ha_frozen_guests > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Guests that are frozen because {{ $labels.instance }} has no lease: {{ $value }}"
       - alert: BlixardHaVmUnprotected
         expr: max by (job) (blixard_cluster_ha_vms{state="unprotected"}) > 0
         for: 15m

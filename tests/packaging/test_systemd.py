@@ -18,6 +18,7 @@ from blixard.security.sandbox import IMAGE_USER
 
 PACKAGING = Path(__file__).parents[2] / "packaging"
 UNIT = PACKAGING / "systemd" / "blixardd.service"
+GUARD = "blixard.daemon.ha.guard_main"
 
 
 def needs(program: str) -> pytest.MarkDecorator:
@@ -37,13 +38,19 @@ def test_unit_exposure_score_is_below_the_threshold() -> None:
 
 
 @needs("systemd-analyze")
-def test_unit_is_well_formed(tmp_path: Path) -> None:
-    program = shutil.which("true")
-    text = UNIT.read_text().replace("/usr/bin/blixardd", str(program))
-    unit = tmp_path / UNIT.name
-    unit.write_text(text)
+@pytest.mark.parametrize("program", ["blixardd", "blixard-guard"])
+def test_unit_is_well_formed(tmp_path: Path, program: str) -> None:
+    unit = tmp_path / f"{program}.service"
+    text = UNIT.with_name(unit.name).read_text()
+    unit.write_text(text.replace(f"/usr/bin/{program}", str(shutil.which("true"))))
     output = run("systemd-analyze", "verify", "--man=no", unit)
-    assert [line for line in output.splitlines() if UNIT.name in line] == []
+    assert [line for line in output.splitlines() if unit.name in line] == []
+
+
+def test_guard_imports_no_third_party_package() -> None:
+    """The guard must start quickly, and whatever has happened to the daemon's dependencies."""
+    program = f"import sys; sys.path[:0] = [{str(PACKAGING.parent)!r}]; import {GUARD}; print('ok')"
+    assert run(sys.executable, "-I", "-S", "-c", program) == "ok\n"
 
 
 def test_unit_allows_the_kvm_probe() -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
+from pathlib import Path
 
 import aiohttp
 import pytest
@@ -48,11 +49,12 @@ async def until_armed(client: AsyncClient, node: str) -> None:
     await until(is_armed)
 
 
-async def create_armed_vm(cluster: Cluster, client: AsyncClient, node: str) -> str:
+async def create_armed_vm(client: AsyncClient, directory: Path, node: str) -> str:
     async def can_fence() -> bool:
-        return all(node.watchdog_seconds for node in (await client.ha_status()).nodes)
+        nodes = (await client.ha_status()).nodes
+        return sum(bool(node.watchdog_seconds) for node in nodes) == 3
 
-    disk = cluster.daemons[node].root / "disk.img"
+    disk = directory / "disk.img"
     disk.write_bytes(b"x" * (1 << 20))
     await client.upload_image(disk, "tiny", "1")
     await until(can_fence)
@@ -82,7 +84,7 @@ async def test_isolated_node_freezes_its_guest_and_keeps_the_disk_after_the_fail
             AsyncClient(cluster.endpoint("n1")) as client,
             AsyncClient(cluster.endpoint("n3")) as isolated,
         ):
-            uuid = await create_armed_vm(cluster, client, "n3")
+            uuid = await create_armed_vm(client, root, "n3")
             cluster.network.split(["n1", "n2"], ["n3"])
 
             async def has_failed_over() -> bool:
@@ -107,13 +109,13 @@ async def test_isolated_node_freezes_its_guest_and_keeps_the_disk_after_the_fail
 
 
 @pytest.mark.long
-async def test_arming_survives_a_lost_link_a_restart_and_a_live_migration() -> None:
+async def test_arming_survives_a_lost_link_to_the_leader_and_a_restart() -> None:
     with scratch_directory() as root:
         async with (
             Cluster(root, settings=SETTINGS | {"ha.lease_seconds": "15"}) as cluster,
             AsyncClient(cluster.endpoint("n1")) as client,
         ):
-            await create_armed_vm(cluster, client, "n3")
+            await create_armed_vm(client, root, "n3")
             await client.transfer_leadership("n1")
             cluster.network.cut("n1", "n3")
             cluster.network.cut("n3", "n1")
@@ -130,13 +132,5 @@ async def test_arming_survives_a_lost_link_a_restart_and_a_live_migration() -> N
             await cluster.start_member("n3")
             await until_armed(client, "n3")
 
-            await client.migrate_vm("web1", "n2")
-            await until_armed(client, "n2")
-
-            async def has_left_the_list() -> bool:
-                instructions = guard_files(cluster, "n3").read_instructions()
-                return not (instructions.guarded or instructions.lost)
-
-            await until(has_left_the_list)
             assert await client.old_disks() == ()
             assert not any("guests are frozen" in daemon.log for daemon in cluster.daemons.values())

@@ -142,6 +142,17 @@ tests:
           - exp_labels: {severity: warning, instance: n1, method: StopVm, code: internal}
             exp_annotations: {summary: "StopVm failed with an internal error on n1"}
       - {alertname: BlixardDefect, eval_time: 50m}
+  - name: frozen guests are reported at once, for their node
+    interval: 1m
+    input_series:
+      - {series: 'blixard_ha_frozen_guests{job="blixard", instance="n1"}', values: 0 0 2x5}
+    alert_rule_test:
+      - {alertname: BlixardHaGuestsFrozen, eval_time: 1m}
+      - alertname: BlixardHaGuestsFrozen
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: blixard, instance: n1}
+            exp_annotations: {summary: "Guests that are frozen because n1 has no lease: 2"}
   - name: a split brain is reported at once, and once for the cluster
     interval: 1m
     input_series:
