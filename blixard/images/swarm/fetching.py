@@ -42,9 +42,11 @@ time.
 """
 STALL_SECONDS = 15.0
 """A neighbour that leaves requests unanswered for this long is disconnected."""
+DISTANT_STALL_SECONDS = 180.0
+"""The same for another region. Many connections share that link, so a piece may take minutes."""
 MANIFEST_SECONDS = 5.0
 """How long to wait for a holder's manifest before asking the other fetching nodes."""
-_STALLED_MESSAGE = f"the peer sent nothing for {STALL_SECONDS:.0f} s"
+_STALLED_MESSAGE = "the peer sent nothing for {:g} s"
 GIVE_UP_SECONDS = 60.0
 """The fetch fails if no neighbour offers any missing piece for this long."""
 
@@ -159,7 +161,7 @@ class ImageFetch:
         if self._manifest_request is None or now - self._manifest_request[1] <= STALL_SECONDS:
             return None
         node, self._manifest_request = self._manifest_request[0], None
-        self._disconnect_reasons[node] = _STALLED_MESSAGE
+        self._disconnect_reasons[node] = _STALLED_MESSAGE.format(STALL_SECONDS)
         return self._links.get(node)
 
     def _check_sources(self, now: float) -> None:
@@ -427,9 +429,10 @@ class ImageFetch:
             ):
                 return
             stalled_since = planner.stalled_since(node)
-            is_stalled = stalled_since is not None and now - stalled_since > STALL_SECONDS
+            limit = DISTANT_STALL_SECONDS if node in self._distant else STALL_SECONDS
+            is_stalled = stalled_since is not None and now - stalled_since > limit
             if is_stalled:
-                self._disconnect_reasons[node] = _STALLED_MESSAGE
+                self._disconnect_reasons[node] = _STALLED_MESSAGE.format(limit)
             pieces = (
                 [] if is_stalled else planner.next_requests(node, now, retry_overdue=retry_overdue)
             )

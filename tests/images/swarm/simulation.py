@@ -17,6 +17,7 @@ from msgspec.structs import replace
 
 from blixard.images.ports import FetchOrder
 from blixard.images.swarm.contacts import Contacts
+from blixard.images.swarm.fetching import DISTANT_STALL_SECONDS, STALL_SECONDS
 from blixard.images.swarm.messages import Locality
 from blixard.images.swarm.offers import SuperSeeder
 from blixard.images.swarm.pieces import piece_set
@@ -27,7 +28,6 @@ from blixard.images.swarm.shared import READERS_MAX, SUPER_SEEDED
 DELAY_SECONDS = 0.001
 ANNOUNCE_SECONDS = 0.2
 TICK_SECONDS = 0.5
-STALL_SECONDS = 15.0
 INITIAL_PEERS = 50
 """The number of peers that a node knows initially. It learns of more when they connect."""
 MAX_IN_FLIGHT = 3
@@ -194,7 +194,8 @@ class World:
             self.at(self.now + DELAY_SECONDS, self._connect, node, self.nodes[name])
         for channel in list(node.sources.values()):
             since = node.planner.stalled_since(channel.server.name)
-            if since is not None and self.now - since > STALL_SECONDS:
+            limit = STALL_SECONDS if self.is_near(node, channel.server) else DISTANT_STALL_SECONDS
+            if since is not None and self.now - since > limit:
                 self._disconnect(channel, "it stalls")
             else:
                 self._request_more(channel, again=True)
@@ -278,7 +279,7 @@ class World:
                     self._schedule_announcement(other)
             if not reader.planner.missing:
                 reader.done_at = self.now
-                self.left -= 1
+                self.left -= reader.traits.can_finish
                 for other in list(reader.sources.values()):
                     self._disconnect(other, "")
                 return

@@ -176,7 +176,7 @@ def test_silent_source_does_not_block_the_fetch(lab: Lab, monkeypatch: pytest.Mo
         there.close()
     assert lab.has_image("b")
     problems = {source.node: source.problem for source in updates[-1].sources}
-    assert problems == {"good": "", "mute": "the peer sent nothing for 15 s"}
+    assert problems == {"good": "", "mute": "the peer sent nothing for 0.3 s"}
 
 
 def test_missing_manifest_is_computed_once_for_all_peers(

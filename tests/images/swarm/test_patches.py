@@ -61,13 +61,17 @@ class Versions:
         put(lab, "b", old)
         self.new = put(lab, "a", new)
 
-    def fetch(self, max_bytes_per_second: int | None = 1 << 30) -> Transfer:
+    def fetch(
+        self, max_bytes_per_second: int | None = 1 << 30, *, is_distant: bool = False
+    ) -> Transfer:
         """Fetch the new version to node b, and return the final state of the transfer."""
         updates: list[Transfer] = []
         order = FetchOrder(
             sha256=self.new.sha256,
             size_bytes=self.new.size_bytes,
             holders=("a",),
+            near=("absent",),
+            distant=("a",) if is_distant else (),
             max_bytes_per_second=max_bytes_per_second,
         )
         self.node.fetch(order, updates.append)
@@ -96,6 +100,13 @@ def compressed_versions(lab: Lab, qemu_img: QemuImg) -> Versions:
 
 def test_new_version_is_sent_as_patches_under_a_rate_limit(versions: Versions) -> None:
     assert versions.fetch().wire_bytes < versions.new.size_bytes / 20
+
+
+def test_another_region_always_gets_patches(
+    versions: Versions, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(BandwidthEstimator, "update", lambda estimator, stats: None)
+    assert versions.fetch(None, is_distant=True).wire_bytes < versions.new.size_bytes / 20
 
 
 def test_fast_link_gets_complete_chunks(

@@ -98,8 +98,8 @@ def test_older_version_can_read_the_new_fields() -> None:
     assert decode(m.encode(m.HavePieces((), claimed=(3,)))) == OlderHavePieces(())
 
 
-def two_regions(*, holders: int = 1, local: int = 3, far: int = 4) -> World:
-    world = World(PIECES)
+def two_regions(*, holders: int = 1, local: int = 3, far: int = 4, pieces: int = PIECES) -> World:
+    world = World(pieces)
     world.region_link_rate = LINK_RATE
     for number in range(holders):
         world.add(f"holder{number}", is_seed=True, up=RATE, down=RATE)
@@ -143,6 +143,15 @@ def test_failed_late_or_older_node_costs_little(node: str, trait: str, value: fl
     assert_crosses_about_once(world)
 
 
+@pytest.mark.slow
+def test_very_slow_link_does_not_make_the_sources_look_stalled() -> None:
+    world = two_regions(far=8, pieces=200)
+    world.region_link_rate = 0.5
+    world.run()
+    assert not any(node.planner.missing for node in world.nodes.values())
+    assert world.crossings / world.count < 1.5
+
+
 def test_older_holder_causes_some_pieces_to_cross_back() -> None:
     """That holder offers some pieces only to the far region, although a local node needs them."""
     world = two_regions(local=1)
@@ -152,6 +161,7 @@ def test_older_holder_causes_some_pieces_to_cross_back() -> None:
     assert world.crossings / PIECES < 1.5
 
 
+@pytest.mark.slow
 def test_real_stores_in_a_far_region_fetch_each_piece_from_afar_about_once(lab: Lab) -> None:
     lab.add_seed("origin")
     names = ("b", "c", "d")
