@@ -16,10 +16,10 @@ from blixard.model.errors import BlixardError
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import FULL
 from blixard.model.volume import MIB
-from blixard.scheduler.ha.coverage import is_poor_failover_target
 from blixard.scheduler.placement.filters import missing_labels_error
 from blixard.scheduler.placement.platform import start_blocker
 from blixard.scheduler.placement.tcp_paths import path_blocker
+from blixard.scheduler.replication.failover_fit import is_poor_failover_target
 from blixard.scheduler.vm.disks import check_image_available
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason, unreachable_since

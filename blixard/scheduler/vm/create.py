@@ -15,11 +15,10 @@ from blixard.model.tenant import stored
 from blixard.model.vm import DesiredState, NicSpec, Power, VmSpec
 from blixard.model.vm_fields import FIELDS
 from blixard.model.volume import MIB
-from blixard.scheduler.ha import coverage
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
 from blixard.scheduler.placement.tcp_paths import check_replication
-from blixard.scheduler.vm import addresses, hardware, nics, spec_checks
+from blixard.scheduler.vm import addresses, ha_checks, hardware, nics, spec_checks
 from blixard.scheduler.vm.disks import check_image_available, find_image, resolve_media
 from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
 from blixard.state.cluster import ClusterState
@@ -43,7 +42,7 @@ def draft_record(state: ClusterState, desired: DesiredVm) -> VmRecord:
     spec_checks.check_feature_level(state, spec)
     spec_checks.check_limits(spec, desired.given)
     hardware.check_devices(spec)
-    coverage.check_spec(spec)
+    ha_checks.check_spec(spec)
     power = Power.STOPPED
     if desired.state in {DesiredState.STARTED, DesiredState.RESTARTED}:
         power = Power.RUNNING
@@ -77,7 +76,7 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
     node = state.nodes[node_name]
     spec_checks.check_memory_fits(node, spec)
     if spec.ha is HaMode.RESTART and not desired.has_saved_spec:
-        coverage.check_cluster(state, node_name)
+        ha_checks.check_cluster(state, node_name)
     nics.check_nics(state, node, None, spec.nics)
     spec = replace(spec, nics=addresses.assign_addresses(state, node, None, spec.nics))
     platform_number, first_platform = platform.platform_for_new_vm(state, node)

@@ -24,11 +24,10 @@ from blixard.model.syntax import validate
 from blixard.model.vm import DesiredState, Power, PowerAction, VmSpec, VmState
 from blixard.model.vm_fields import BY_NAME, Change, change_of, differing
 from blixard.model.volume import MIB
-from blixard.scheduler.ha import coverage
 from blixard.scheduler.placement import filters as placement
 from blixard.scheduler.placement import platform
 from blixard.scheduler.placement.tcp_paths import check_replication
-from blixard.scheduler.vm import addresses, hardware, nics, spec_checks
+from blixard.scheduler.vm import addresses, ha_checks, hardware, nics, spec_checks
 from blixard.scheduler.vm.disks import check_image_unchanged, is_same_disc, resolve_media
 from blixard.scheduler.vm.tenant_transfer import TenantTransfer, describe_transfer
 from blixard.state.cluster import ClusterState
@@ -221,9 +220,9 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         spec_checks.check_feature_level(state, spec)
         spec_checks.check_limits(spec, desired.given)
         hardware.check_devices(spec)
-        coverage.check_spec(spec)
+        ha_checks.check_spec(spec)
     if spec.ha is HaMode.RESTART and record.spec.ha is HaMode.NONE:
-        coverage.check_cluster(state, record.node)
+        ha_checks.check_cluster(state, record.node)
     if spec.protect.copies > record.spec.protect.copies:
         check_replication(state, record.node)
     spec_checks.check_memory_fits(state.nodes[record.node], spec)

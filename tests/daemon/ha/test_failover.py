@@ -127,4 +127,5 @@ async def test_vm_of_an_agent_node_fails_over_only_while_the_cluster_is_armed() 
             await until_all(client, HaState.PROTECTED)
             await client.wait_vm("web", [WaitCondition.RUNNING])
             assert (await client.vm("web")).node != "a1"
-            assert "blixard_cluster_ha_expired_leases 1.0" in await client.metrics()
+            leases = {node.name: node.lease for node in (await client.ha_status()).nodes}
+            assert leases["a1"] is LeaseState.EXPIRED

@@ -20,7 +20,7 @@ from blixard.scheduler.ha.coverage import drain_warnings
 from blixard.scheduler.plan import plan_vm
 from blixard.scheduler.replication.targets import choose_replica_nodes
 from blixard.scheduler.vm.update import DesiredVm
-from blixard.services.views.ha import host_loss, host_losses
+from blixard.services.views.ha import host_loss, host_losses, node_ha
 from blixard.state.ha.reservation import reserved
 from blixard.state.scope import Scope
 from tests.support.clusters.ha_model import HaCluster
@@ -152,6 +152,10 @@ def test_replicas_follow_the_placement_groups() -> None:
 def test_plan_of_a_tenant_names_no_foreign_vm(overbooked: HaCluster) -> None:
     losses = host_losses(Scope(["acme"]).view(overbooked.state), overbooked.now_ms)
     assert [loss.vms for loss in losses] == [(), (), ()]
+    own = host_losses(Scope(["default"]).view(overbooked.state), overbooked.now_ms)[0]
+    assert [vm.target for vm in own.vms] == ["n2", ""]
+    assert "too much is in use" in own.vms[1].message
+    assert node_ha(Scope(["acme"]).view(overbooked.state), "n1").armed_vms == 0
 
 
 def test_metrics_count_the_hosts_whose_loss_is_not_survived(overbooked: HaCluster) -> None:

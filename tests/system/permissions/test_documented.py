@@ -179,6 +179,9 @@ PROMISES = {
     "::test_host_is_off_requires_an_admin_and_a_vm_to_replace",
     "Old disks are listed for": "state/replication/test_failover.py"
     "::test_old_disk_is_listed_until_its_node_has_removed_it",
+    "can arm or disarm": TABLE,
+    "Its status and its plan": "scheduler/ha/test_coverage.py"
+    "::test_plan_of_a_tenant_names_no_foreign_vm",
     "A drain is authorized as if": DRAINS,
     "is the node named in the request": DRAINS,
     "A clone also requires access": "services/access/test_policies.py"

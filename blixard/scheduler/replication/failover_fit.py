@@ -1,0 +1,58 @@
+"""Checks whether a replica node could run a VM with high availability after a failover. Pure."""
+
+from __future__ import annotations
+
+from blixard.model.ha import HaMode
+from blixard.model.replicated.records import VmRecord
+from blixard.state.cluster import ClusterState
+from blixard.state.failover import vms_left_on
+from blixard.state.ha import reservation
+from blixard.state.indexes import node_load
+from blixard.state.placement import affinity, capacity
+
+
+def is_poor_failover_target(state: ClusterState, vm: VmRecord, node: str) -> bool:
+    """Return whether a replica on `node` could not start when the VM's host fails.
+
+    Always False for a VM without high availability.
+    """
+    if vm.spec.ha is not HaMode.RESTART:
+        return False
+    return (
+        _lacks_capacity(state, vm, node)
+        or bool(affinity.affinity_blocker(state, vm, node, vms_left_on(state, vm.node)))
+        or _splits_group(state, vm, node)
+    )
+
+
+def _lacks_capacity(state: ClusterState, vm: VmRecord, node: str) -> bool:
+    """Return whether the VM does not fit beside the other VMs that its node would send there.
+
+    If the node is overbooked, only the VMs that sort last look for another node. Otherwise all
+    replicas would move at once, and overbook the next node.
+    """
+    if node in node_load.loads_of_vm(vm, state.operations):
+        return False
+    is_new = vm.standby_on(node) is None
+    others = (
+        other
+        for other in reservation.vms_reserved_on(state, node)
+        if other.node == vm.node and (is_new or other.uuid < vm.uuid)
+    )
+    needs = reservation.total_size((vm, *others))
+    load = state.loads.get(node, node_load.ZERO_LOAD)
+    limits = capacity.guest_limits(state.placement_rules, state.nodes[node])
+    return (
+        load.memory_mib + needs.memory_mib > limits.memory_mib
+        or load.vcpus + needs.vcpus > limits.vcpus > 0
+    )
+
+
+def _splits_group(state: ClusterState, vm: VmRecord, node: str) -> bool:
+    """Return whether the first VM of an affinity group would fail over to another node."""
+    for constraint in affinity.group_constraints(state, vm, "together"):
+        members = (state.vms[uuid] for uuid in sorted(constraint.others.get(vm.node, ())))
+        first = next((member for member in members if member.spec.ha is HaMode.RESTART), None)
+        if first and first.uuid < vm.uuid and first.standbys and not first.standby_on(node):
+            return True
+    return False

@@ -1,0 +1,40 @@
+"""Checks that a VM can have the high availability that its spec asks for. Pure."""
+
+from __future__ import annotations
+
+from blixard.model.errors import BlixardError, Code, Reason
+from blixard.model.ha import HaMode
+from blixard.model.vm import VmSpec
+from blixard.state.cluster import ClusterState
+from blixard.state.ha import requirements
+
+
+def check_spec(spec: VmSpec) -> None:
+    """Check that a spec with high availability has replicas that can be recent enough."""
+    if spec.ha is not HaMode.RESTART:
+        return
+    if not spec.protect.copies:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            "high availability starts the VM from a replica, and the VM has none: set "
+            "protect.copies to 1 or more (--copies 1), or set ha to none",
+            field="spec.ha",
+            reason=Reason.HA_NEEDS_REPLICA,
+        )
+    if spec.allowed_loss_seconds <= spec.protect.every_seconds:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"a replica that is updated every {spec.protect.every_seconds} s lags by more than "
+            f"{spec.max_loss_seconds} s at times: raise max_loss, or lower the interval",
+            field="spec.max_loss_seconds",
+        )
+
+
+def check_cluster(state: ClusterState, node: str) -> None:
+    """Check that a VM on `node` may turn high availability on."""
+    for blocker, reason in (
+        (requirements.quorum_blocker(state), Reason.HA_NEEDS_VOTERS),
+        (requirements.fencing_blocker(state, node), Reason.HA_NEEDS_FENCING),
+    ):
+        if blocker:
+            raise BlixardError(Code.FAILED_PRECONDITION, blocker, field="spec.ha", reason=reason)
