@@ -12,7 +12,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.syntax import validate
 from blixard.observability.redaction import redact_text
 from blixard.security import tokens
-from blixard.security.enrolment import mint, parse
+from blixard.security.enrolment import mint, parse, with_relays
 
 CA, OTHER_CA = (hashlib.sha256(text).hexdigest() for text in (b"ours", b"theirs"))
 
@@ -57,3 +57,17 @@ def test_enrolment_and_api_tokens_are_not_interchangeable() -> None:
         tokens.parse(mint(secrets.token_bytes, CA)[0])
     with pytest.raises(BlixardError):
         parse(tokens.mint(secrets.token_bytes)[0])
+
+
+def test_token_can_name_a_member_and_its_relays() -> None:
+    text, _ = mint(secrets.token_bytes, CA)
+    assert (parse(text).peer_id, parse(text).relays) == ("", ())
+    for port in (1, 10, 100):  # each length of base64 padding
+        relays = ("https://a.example", f"https://[2001:db8::1]:{port}")
+        extended = with_relays(text, "ab" * 32, relays)
+        presented = parse(extended)
+        assert (presented.peer_id, presented.relays) == ("ab" * 32, relays)
+        assert presented.secret == parse(text).secret and presented.pins(CA)
+        assert presented.secret not in redact_text(extended)
+    with pytest.raises(BlixardError, match="not an enrolment token"):
+        parse(f"{text}_{'A' * 45}")

@@ -133,7 +133,10 @@ class PeerConnections:
             self._identity,
             credentials,
             PeerCallbacks(
-                is_member=self._is_member, address=self._address_of, on_refusal=self._count_refusal
+                is_member=self._is_member,
+                address=self._address_of,
+                on_refusal=self._count_refusal,
+                is_relayed=self._is_relayed,
             ),
             incarnation=self._incarnation,
             address=self.address,
@@ -338,6 +341,9 @@ class PeerConnections:
         members = self._node.state.members
         return not members or (name in members and members[name].id == member_id)
 
+    def _is_relayed(self, member_id: int) -> bool:
+        return self.relay.is_relayed(member_id)
+
     def _count_refusal(self, reason: str) -> None:
         self._node.metrics.peers_refused.labels(reason).inc()
 
@@ -410,7 +416,10 @@ class PeerConnections:
         """Keep the list of members without a TCP path up to date."""
         await self.relay.started.wait()
         async for _ in watch_tcp_paths(
-            self.relay.tcp_unreachable, self.relay.members, self._calls.peers.links_to
+            self.relay.tcp_unreachable,
+            self.relay.members,
+            self._calls.peers.links_to,
+            self.grpc_network.close_failed,
         ):
             for callback in self.on_paths_change:
                 callback()

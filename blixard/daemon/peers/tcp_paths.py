@@ -21,10 +21,12 @@ async def watch_tcp_paths(
     unreachable: set[int],
     members: Callable[[], Collection[int]],
     links_to: Callable[[int], NodeLinks],
+    close_failed: Callable[[int], None],
 ) -> AsyncIterator[None]:
     """Keep `unreachable` up to date, and yield after each change.
 
     :param members: returns the members to check.
+    :param close_failed: stops gRPC's own attempts to reconnect to a member.
     """
     now = asyncio.get_running_loop().time
     failing_since: dict[int, float] = {}
@@ -54,6 +56,10 @@ async def watch_tcp_paths(
             *(check(member) for member in current if now() >= due_at.get(member, 0.0))
         )
         unreachable.intersection_update(members())
+        for member in members():
+            links_to(member).tcp_unreachable = member in unreachable
+        for member in unreachable:
+            close_failed(member)
         if unreachable != before:
             before = set(unreachable)
             yield

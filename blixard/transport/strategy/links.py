@@ -32,6 +32,8 @@ class NodeLinks:
         self.node = node
         self.metrics = metrics
         self.rules = rules
+        self.tcp_unreachable = False
+        """Whether the node is known to answer only over QUIC."""
         self._timeouts = timeouts or ProbeTimeouts()
         self._links: dict[TransportKind, Link] = {}
         for kind, endpoint in probe_endpoints.items():

@@ -83,7 +83,8 @@ class VerifiedStream:
 
     async def _probe(self) -> TransportKind:
         """Probe all transports at once, and return the first on which the node replies."""
-        links = [self._links[kind] for kind in self._preferred]
+        kinds = (TransportKind.IROH,) if self._links.tcp_unreachable else self._preferred
+        links = [self._links[kind] for kind in kinds]
         async with asyncio.TaskGroup() as tasks:
             probes = [tasks.create_task(link.probe()) for link in links]
             with suppress(TimeoutError):

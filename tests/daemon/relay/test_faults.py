@@ -82,7 +82,10 @@ async def test_cluster_commits_while_another_client_overloads_the_relay() -> Non
 async def test_nodes_with_different_relays_use_either_relay() -> None:
     async with nat_cluster() as cluster:
         first = await cluster.add_relay()
-        second = await cluster.add_relay(files={"tokens": first.token_file.read_bytes()})
+        second = await cluster.add_relay()
+        await asyncio.to_thread(second.stop)
+        second.token_file.write_bytes(first.token_file.read_bytes())
+        await asyncio.to_thread(second.start)
         ca_file = cluster.root / "relays.pem"
         ca_file.write_bytes(first.ca_pem + second.ca_pem)
         trust = {"transport.iroh.relay_ca_file": str(ca_file)}
@@ -119,12 +122,10 @@ async def test_flapping_direct_path_falls_back_to_the_relay_without_losing_conne
         hosts = cluster.hosts["n1"], cluster.hosts["n2"]
         await cluster.wait_path("n1", "n2", PathKind.DIRECT)
         connections = count_events(cluster, "n1", "connected to a member")
-        elections = count_events(cluster, "n2", "leader_changed")
         for _ in range(3):
             cluster.network.cut(*hosts)
             await cluster.commit("n2")
             await cluster.wait_path("n1", "n2", PathKind.RELAY)
             cluster.network.restore(*hosts)
             await cluster.wait_path("n1", "n2", PathKind.DIRECT)
-        print("ELECTIONS", count_events(cluster, "n2", "leader_changed") - elections)
         assert count_events(cluster, "n1", "connected to a member") == connections

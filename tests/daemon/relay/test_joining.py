@@ -57,6 +57,7 @@ async def test_running_host_with_the_same_private_address_joins_by_its_listed_pe
             members = (await client.members()).members
             assert {member.name: member.peer_id for member in members} == peer_ids
             assert (await client.transport_status("n2")).name == "n2"
+            assert "refused a peer" not in cluster.daemons["n1"].log, "n1 has dialled itself"
             await client.remove_member("n2")
         async with cluster.client("n2") as client:
             await client.leave_cluster(removed=True)

@@ -49,11 +49,9 @@ class NatCluster:
         self.daemons: dict[str, DaemonProcess] = {}
         self._stack = stack
 
-    async def add_relay(
-        self, settings: str = "", files: Mapping[str, bytes] | None = None
-    ) -> RelayProcess:
+    async def add_relay(self, settings: str = "") -> RelayProcess:
         """Start a relay on a public host of its own."""
-        relay = relay_process(self.network.add_host(), settings, files=files)
+        relay = relay_process(self.network.add_host(), settings)
         return await asyncio.to_thread(self._stack.enter_context, relay)
 
     def create(

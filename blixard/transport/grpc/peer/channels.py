@@ -87,6 +87,7 @@ class Channels:
         each time the cluster is recovered from lost quorum.
     :param address: this node's advertised ``HOST:PORT``, sent with each call.
     :param find_address: returns a node's address for its number, or '' if unknown.
+    :param is_relayed: returns whether a node may be behind another NAT than this node.
     """
 
     def __init__(
@@ -96,7 +97,9 @@ class Channels:
         incarnation: int,
         address: str,
         find_address: Callable[[int], str],
+        is_relayed: Callable[[int], bool] = lambda _: False,
     ) -> None:
+        self._is_relayed = is_relayed
         self.identity = identity
         self._incarnation = incarnation
         self.advertise(address)
@@ -115,12 +118,13 @@ class Channels:
 
     def advertise(self, address: str) -> None:
         """Advertise a new address for this node."""
+        self._address = address
         self.metadata = ((INCARNATION_KEY, str(self._incarnation)), (ADDRESS_KEY, address))
 
     def connection_to(self, member: int, traffic_class: TrafficClass) -> Connection:
         """Return the connection to a node.
 
-        :raises BlixardError: UNAVAILABLE if the node's address is not known.
+        :raises BlixardError: UNAVAILABLE if the node's address is not known, or leads to this node.
         """
         target = self._find_address(member)
         connection = self._connections.get((member, traffic_class))
@@ -133,6 +137,11 @@ class Channels:
                     Code.UNAVAILABLE,
                     f"the address of member {member} is not known",
                     retry_after=1.0,
+                )
+            if target == self._address and self._is_relayed(member):
+                raise BlixardError(
+                    Code.UNAVAILABLE,
+                    f"the node has the same private address as this node, {target}",
                 )
             connection = self._connections[member, traffic_class] = Connection(
                 self._new_channel(member, target), target
@@ -157,6 +166,11 @@ class Channels:
         failed = grpc.ChannelConnectivity.TRANSIENT_FAILURE
         if connection is not None and connection.channel.get_state() is failed:
             self.replace(member, traffic_class)
+
+    def close_failed(self, member: int) -> None:
+        """Close the failed connections to a node, which would otherwise reconnect every second."""
+        for traffic_class in TrafficClass:
+            self.reset_backoff(member, traffic_class)
 
     def replace_outdated(self, member: int, traffic_class: TrafficClass) -> None:
         """Replace a connection to an outdated address.

@@ -42,6 +42,7 @@ class PeerCallbacks:
     - `is_member`: whether (name, number) is a current member. Until this node has received the
       cluster state, every node counts as a member.
     - `address`: a node's ``HOST:PORT`` in the members table, or ''.
+    - `is_relayed`: whether this node or the given node has a relay.
     - `on_refusal`: called with the reason (see `blixard.transport.admission`) for each refused
       caller, for ``blixard_peers_refused_total``.
     """
@@ -49,6 +50,7 @@ class PeerCallbacks:
     is_member: Callable[[str, int], bool]
     address: Callable[[int], str]
     on_refusal: Callable[[str], None] = lambda reason: None
+    is_relayed: Callable[[int], bool] = lambda member: False
 
 
 def _log_failure(error: BaseException) -> None:
@@ -81,8 +83,13 @@ class PeerNetwork:
         self._on_failure = on_failure
         self.addresses = AddressBook(peers.address)
         self._channels = Channels(
-            identity, incarnation=incarnation, address=address, find_address=self.addresses.find
+            identity,
+            incarnation=incarnation,
+            address=address,
+            find_address=self.addresses.find,
+            is_relayed=peers.is_relayed,
         )
+        self.close_failed = self._channels.close_failed
         self._guard = MembershipGuard(
             identity,
             incarnation=incarnation,
