@@ -238,6 +238,8 @@ class Peer:
             return
         self._has_path.set()
         _log.info("selected a path to a node", to=self.name, path=route.kind, via=route.address)
+        if before is None:
+            self.announce_addresses()  # they may have changed since the probe was sent
         if held := tuple(self._held):
             self._held.clear()
             self.send(held)

@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from contextlib import aclosing
 
 import pytest
 
 from blixard.client.aio import AsyncClient
 from blixard.model.replicated.members import MemberRole
 from blixard.model.transport import PathKind
+from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.support.network.nat import Nat, missing_prerequisite
 from tests.support.relay.nat_cluster import NatCluster, nat_cluster
 
@@ -65,6 +67,14 @@ async def test_cluster_works_through_the_relay_if_no_hole_can_be_punched() -> No
             after = await client.renew_certificate("a1")
             assert after.certificate.serial != before.certificate.serial
             assert after.peer_id == before.peer_id
+            (disk := cluster.root / "disk.img").write_bytes(b"x" * 2**20)
+            await client.upload_image(disk, "tiny", "1")
+            for node in ("n1", "a1"):
+                spec = VmSpec(name=f"on-{node}", image="tiny:1", vcpus=1, memory_mib=128)
+                await client.create_vm(spec, power=Power.RUNNING, on_node=node)
+                await client.wait_vm(spec.name, [WaitCondition.RUNNING])
+                async with aclosing(client.console(spec.name, follow=True)) as output:
+                    assert await anext(output)
         await wait_tcp_unreachable(cluster, "n1", {"n2", "n3", "a1"})
 
         assert await asyncio.to_thread(cluster.daemons["n1"].stop) == 0

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from blixard.client.aio import AsyncClient
+from blixard.config.formats import relay_origin
 from blixard.model.cluster import MemberState
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.members import MemberRole
@@ -139,13 +140,13 @@ class NatCluster:
 
         return await self.until(name, check)
 
-    async def wait_path(self, name: str, peer: str, kind: PathKind, address: str = "") -> PeerPath:
-        """Wait until a node's path to `peer` is of this kind, and has `address` if one is given."""
+    async def wait_path(self, name: str, peer: str, kind: PathKind, url: str = "") -> PeerPath:
+        """Wait until a node's path to `peer` is of this kind, and uses the relay `url` if given."""
 
         async def check(client: AsyncClient) -> PeerPath | None:
             paths = (await client.transport_status()).paths
             path = next((p for p in paths if (p.node, p.path) == (peer, kind)), None)
-            return path if path is not None and address in ("", path.address) else None
+            return path if path is not None and relay_origin(url) in ("", path.address) else None
 
         return await self.until(name, check)
 
