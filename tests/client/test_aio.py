@@ -202,6 +202,7 @@ NODE_ONLY_METHODS = {
     "ClusterService/JoinCluster",
     "ClusterService/RenewCertificate",
     "MemberService/RenewLease",
+    "NodeService/GetHardwareIds",
     "OperationService/AdmitMigration",
     "OperationService/CheckVmDisks",
     "OperationService/MeasureVm",

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from contextlib import suppress
 
 import structlog
 
-from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.aiokit.tasks import cancel_and_wait_all, spawn
+from blixard.aiokit.wakeup import wait_for_event
 from blixard.bmc import controller
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.bmc import BmcRecord, BmcState, ReportBmcCheck
@@ -63,8 +63,7 @@ class BmcCheckLoop:
 
     async def close(self) -> None:
         """Stop the loop, and cancel the checks in progress."""
-        for task in self._tasks:
-            await cancel_and_wait(task)
+        await cancel_and_wait_all(self._tasks)
 
     async def _watch_state(self) -> None:
         state = self._ports.state
@@ -74,9 +73,7 @@ class BmcCheckLoop:
     async def _run(self) -> None:
         ports = self._ports
         while True:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(POLL_SECONDS):
-                    await self._wakeup.wait()
+            await wait_for_event(self._wakeup, POLL_SECONDS)
             self._wakeup.clear()  # Cleared before the work, so that no wake-up is lost.
             state, now_ms = ports.state(), ports.now_ms()
             async with asyncio.TaskGroup() as checks:

@@ -10,7 +10,7 @@ from collections.abc import Callable
 
 import structlog
 
-from blixard.aiokit.tasks import cancel_and_wait, spawn
+from blixard.aiokit.tasks import cancel_and_wait, cancel_and_wait_all, spawn
 from blixard.model.errors import BlixardError
 from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.reconcile.local_vms import LocalVms
@@ -51,8 +51,7 @@ class CrashRestartLoop:
     async def close(self) -> None:
         """Stop the loop. Restarts that are still waiting resume with the next daemon."""
         await cancel_and_wait(self._task)
-        for task in self._restarts.values():
-            await cancel_and_wait(task)
+        await cancel_and_wait_all(self._restarts.values())
 
     async def _run(self) -> None:
         ports = self._ports

@@ -276,6 +276,8 @@ async def test_a_drain_outlives_its_job_and_the_next_job_attaches(
 
     await asyncio.to_thread(jobs.run, "Blixard: Activate a node", node_name="node2")
     assert await running(client) == homes
+    checked = await asyncio.to_thread(jobs.run, "Blixard: Check high availability")
+    assert checked.stats["artifact_data"]["blixard_ha"]["survives"] is True
     assert jobs.records_with(token) == {"command"}
 
 
