@@ -16,9 +16,9 @@ from blixard.daemon.backup.stores import (
     start_scrubs,
     update_backup_store_gauges,
 )
-from blixard.daemon.cluster.fencing import make_bmc_ports, update_fencing_gauges
 from blixard.daemon.cluster.leader_loops import LeaderLoops
 from blixard.daemon.cluster.upgrade_secrets import encrypt_plaintext_user_data
+from blixard.daemon.ha.fencing import make_bmc_ports, update_fencing_gauges
 from blixard.daemon.ha.lease import close_lease_loop, make_lease_loop
 from blixard.daemon.host import facts as host
 from blixard.daemon.host.node_report import build_node_record

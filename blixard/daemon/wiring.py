@@ -103,7 +103,7 @@ class Daemon:
         credentials = await in_thread(self._load_credentials)
         peers = await self._open_network_listeners(credentials)
         await node.wait_for_state()
-        is_witness = await in_thread(partial(runs_as_witness, self.settings, node.state))
+        is_witness = await in_thread(self._runs_as_witness)
         runtime = await self._serve(peers, credentials, is_witness=is_witness)
         if not is_witness:
             backend = await self._open_backend(runtime.start_lease_loop())
@@ -181,6 +181,10 @@ class Daemon:
         renewer.start()
         runtime.start_cluster_loops()
         return runtime
+
+    def _runs_as_witness(self) -> bool:
+        has_joined = bool(initial_members(self._data_dir))
+        return runs_as_witness(self.settings, self._node.state, has_joined=has_joined)
 
     def _start_tasks(self, runtime: NodeRuntime) -> None:
         """Start the background tasks that run once the node is ready."""

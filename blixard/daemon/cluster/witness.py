@@ -8,7 +8,6 @@ import structlog
 
 from blixard import __version__
 from blixard.config.settings import Settings
-from blixard.daemon.joining.staging import WITNESS_FILE, initial_members
 from blixard.model.replicated.commands import FEATURE_LEVEL
 from blixard.model.replicated.records import NodeRecord
 from blixard.services.cluster.join import join_blocker
@@ -16,20 +15,23 @@ from blixard.state.cluster import ClusterState
 
 _log = structlog.get_logger(__name__)
 
+WITNESS_FILE = "witness"
+"""An empty file in ``pki`` that marks a host that has joined as a witness."""
+
 
 def joined_as_witness(data_dir: Path) -> bool:
     """Return whether the host has joined its cluster as a witness. Blocking."""
     return (data_dir / "pki" / WITNESS_FILE).exists()
 
 
-def runs_as_witness(settings: Settings, state: ClusterState) -> bool:
+def runs_as_witness(settings: Settings, state: ClusterState, *, has_joined: bool) -> bool:
     """Return whether to start without a hypervisor and without the cluster's keys. Blocking.
 
     A host keeps the kind that it joined with, so that an edit of ``node.witness`` cannot abandon
     running VMs. The setting decides only while the host is alone in an empty cluster.
     """
     data_dir, name = Path(settings.node.data_dir), settings.node.name
-    is_undecided = not initial_members(data_dir) and not join_blocker(state, name)
+    is_undecided = not has_joined and not join_blocker(state, name)
     is_witness = settings.node.witness if is_undecided else joined_as_witness(data_dir)
     if is_witness != settings.node.witness:
         _log.warning(

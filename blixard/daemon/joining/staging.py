@@ -19,6 +19,7 @@ from msgspec.structs import asdict
 from blixard.consensus.etcd.directory import create as create_on_etcd
 from blixard.consensus.storage.raft.bootstrap import create_for_join
 from blixard.consensus.storage.raft.identity import Identity
+from blixard.daemon.cluster.witness import WITNESS_FILE
 from blixard.daemon.joining import attempt
 from blixard.daemon.joining.attempt import JoinAttempt
 from blixard.fileio.sync import sync_directory
@@ -44,8 +45,6 @@ MEMBERS_FILE = "members.json"
 
 The node uses these addresses until it has received the cluster state.
 """
-WITNESS_FILE = "witness"
-"""An empty file in ``pki`` that marks a host that has joined as a witness."""
 
 _CLUSTER_PATHS = ("pki", "raft", "etcd", _AUDIT_DIR, MEMBERS_FILE)
 
