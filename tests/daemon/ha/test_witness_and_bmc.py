@@ -6,6 +6,7 @@ import time
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
+import aiohttp
 import pytest
 
 from blixard.client.aio import AsyncClient
@@ -19,6 +20,7 @@ from tests.support.programs.daemon import scratch_directory
 
 pytestmark = [pytest.mark.long, pytest.mark.programs]
 
+FORWARDED = 'blixard_ha_lease_renewals_total{result="forwarded"}'
 SPEC = VmSpec(
     name="web",
     image="tiny:1",
@@ -27,6 +29,14 @@ SPEC = VmSpec(
     ha=HaMode.RESTART,
     max_loss_seconds=3600,
 )
+
+
+async def metric(cluster: Cluster, node: str, series: str) -> float:
+    """Return the value of a series, or 0 if the node does not report it."""
+    connector = aiohttp.UnixConnector(cluster.endpoint(node).removeprefix("unix://"))
+    async with aiohttp.ClientSession(connector=connector) as session:
+        text = await (await session.get("http://localhost/metrics")).text()
+    return sum(float(line.split()[1]) for line in text.splitlines() if line.startswith(series))
 
 
 @asynccontextmanager
@@ -77,15 +87,12 @@ async def test_witness_forwards_renewals_and_a_bmc_confirms_the_loss_of_the_lead
         await client.transfer_leadership("n2")
         cluster.network.cut("n1", "n2")
         cluster.network.cut("n2", "n1")
-        async with AsyncClient(cluster.endpoint("n1")) as on_n1:
 
-            async def has_forwarded_twice() -> bool:
-                prefix = 'blixard_ha_lease_renewals_total{result="forwarded"} '
-                lines = (await on_n1.metrics()).splitlines()
-                return any(float(line.split()[1]) >= 2 for line in lines if line.startswith(prefix))
+        async def has_forwarded_twice() -> bool:
+            return await metric(cluster, "n1", FORWARDED) >= 2
 
-            await until(has_forwarded_twice)
-        assert 'blixard_cluster_witness_reachable{member="n3"} 1.0' in await client.metrics()
+        await until(has_forwarded_twice)
+        assert await metric(cluster, "n2", 'blixard_cluster_witness_reachable{member="n3"}') == 1
         cluster.network.heal()
         await cluster.wait_converged()
 
@@ -98,7 +105,7 @@ async def test_witness_forwards_renewals_and_a_bmc_confirms_the_loss_of_the_lead
         assert await until_failed_over(client) == [("expire_lease", "fenced_by=bmc")]
         print(f"from the loss of the leader to the running VM: {time.monotonic() - began:.1f} s")
         assert bmcs.power_commands == []
-        assert 'blixard_bmc_queries_total{result="off"} 1.0' in await client.metrics()
+        assert await metric(cluster, "n2", 'blixard_bmc_queries_total{result="off"}') == 1
 
 
 async def test_isolated_host_without_a_watchdog_is_powered_off_before_the_failover() -> None:

@@ -8,21 +8,21 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
 
-from blixard.observability.path_metrics import PathMetrics
-from blixard.transport.paths.endpoint import Contact, PathEndpoint
-from blixard.transport.paths.engine import PathEngine, virtual_address
-from blixard.transport.paths.own_addresses import watch_own_addresses
-from blixard.transport.paths.relays import RelayAccess
-from blixard.transport.paths.udp_port import SharedUdpPort
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from blixard.model.transport import PathKind
 from blixard.observability import logging
+from blixard.observability.path_metrics import PathMetrics
 from blixard.security import certificates
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.peer_id import host_of, id_of, new_peer_key
 from blixard.security.pki import NodeCredentials
+from blixard.transport.paths.endpoint import Contact, PathEndpoint
+from blixard.transport.paths.engine import PathEngine, virtual_address
+from blixard.transport.paths.own_addresses import watch_own_addresses
+from blixard.transport.paths.relays import RelayAccess
+from blixard.transport.paths.udp_port import SharedUdpPort
 from blixard.transport.quic import ports
 from tests.support.relay.peer_commands import answer, serve_commands
 
