@@ -70,7 +70,7 @@ class Cluster:
         self._settings: dict[str, s.Settings] = {}
         self._daemons: dict[str, Daemon] = {}
 
-    async def start(self, role: MemberRole) -> None:
+    async def start(self, role: MemberRole, *, witness: str = "") -> None:
         """Start the daemons. All nodes except the first join with `role`."""
         first, *others = NAMES
         self._settings[first] = settings(self.root, first)
@@ -82,7 +82,8 @@ class Cluster:
             token.write_text(await founder.token(role=role))
             token.chmod(0o600)
             joining = {"join": (founder.address(),), "join_token_file": str(token)}
-            self._settings[name] = settings(self.root, name, **joining)
+            own = settings(self.root, name, **joining)
+            self._settings[name] = replace(own, node=replace(own.node, witness=name == witness))
             self._daemons[name] = Daemon(self._settings[name])
             await self._daemons[name].start()
         async with AsyncClient(self.endpoints[first]) as client, asyncio.timeout(TIMEOUT_S):
@@ -120,7 +121,10 @@ class Cluster:
 async def cluster(request: pytest.FixtureRequest) -> AsyncIterator[Cluster]:
     with scratch_directory() as root:
         created = Cluster(root)
-        await created.start(request.param)
+        if request.param == "witness":
+            await created.start(MemberRole.VOTER, witness=NAMES[-1])
+        else:
+            await created.start(request.param)
         yield created
         await created.stop()
 
@@ -226,3 +230,17 @@ async def test_two_agents_reboot_at_the_same_time(cluster: Cluster, hosts: Hosts
         assert max(order) == order[2], "both nodes are drained before either reboots"
         assert sorted(hosts.reboots) == ["node2", "node3"]
         assert await running(client) == at
+
+
+@pytest.mark.parametrize("cluster", ["witness"], indirect=True)
+@pytest.mark.long
+async def test_witness_counts_as_a_voter_and_reboots_without_a_drain(
+    cluster: Cluster, hosts: Hosts
+) -> None:
+    cluster.may_boot.set()
+    (hosts.root / "node3" / "guests").unlink()  # a witness has no hypervisor to ask
+    hosts.need_reboot(["node2", "node3"])
+    code, output = await asyncio.to_thread(hosts.run, blixard_at_once=2)
+    assert code == 0, output
+    assert hosts.reboots == ["node2", "node3"]
+    assert "node2 is drained" in output and "node3 is drained" not in output
