@@ -1,4 +1,4 @@
-"""Checks that the simulations find known bugs in Raft, in the node and in VM migration.
+"""Checks that the simulations find known bugs in Raft, the node, migration and high availability.
 
     python -m tests.system.sim.planted                # all bugs
     python -m tests.system.sim.planted figure_8_commit ...
@@ -6,7 +6,7 @@
 
 Each bug is planted by replacing a function. A bug in the Raft core must be found by a written
 scenario, or by simulation within a few seeds. A bug in the node must be found by the simulation of
-complete nodes, and a migration bug by the model checker. The exit code is 0 if all bugs are found,
+complete nodes, and the other bugs by a model check. The exit code is 0 if all bugs are found,
 otherwise 1.
 """
 
@@ -23,7 +23,9 @@ from tests.system.sim import core_run
 from tests.system.sim.nodes import run as node_run
 from tests.system.sim.nodes.planted_node import NODE_DEFECTS, NodeDefect
 from tests.system.sim.planted_core import DEFECTS, Defect
-from tests.system.sim.planted_migration import MIGRATION_DEFECTS, MigrationDefect
+from tests.system.sim.planted_ha import HA_DEFECTS
+from tests.system.sim.planted_migration import MIGRATION_DEFECTS
+from tests.system.sim.planted_model import ModelDefect
 
 # Simulation gets this many seeds to find a defect that no scenario shows.
 SEEDS = 30
@@ -48,7 +50,7 @@ class Verdict:
 def find_defect(defect: Defect, *, by_scenario: bool = True) -> Verdict:
     """Plant a defect and search for it, starting with its scenarios."""
     with defect.planted():
-        if isinstance(defect, MigrationDefect):
+        if isinstance(defect, ModelDefect):
             detail = defect.find()
             return Verdict(defect.name, "search" if detail else "", detail)
         for name in defect.scenarios if by_scenario else ():
@@ -78,7 +80,7 @@ def main(arguments: list[str] | None = None) -> int:
     names = options.names
     chosen = [
         defect
-        for defect in (*DEFECTS, *NODE_DEFECTS, *MIGRATION_DEFECTS)
+        for defect in (*DEFECTS, *NODE_DEFECTS, *MIGRATION_DEFECTS, *HA_DEFECTS)
         if not names or defect.name in names
     ]
     started, missed = time.monotonic(), 0

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import gc
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Any
@@ -25,29 +24,20 @@ from tests.system.sim.moves.cluster import States
 from tests.system.sim.moves.daemons import Daemons
 from tests.system.sim.moves.programs import Do, Program, StepContext, advance
 from tests.system.sim.moves.search import Search
-from tests.system.sim.moves.world import Budget, InvariantError, World
-from tests.system.sim.planted_core import Defect
+from tests.system.sim.moves.world import Budget, World
+from tests.system.sim.planted_model import ModelDefect
 
 _EVENTS = Budget(all=2, migrations=2, faults=1)
 
 
 @dataclass(frozen=True)
-class MigrationDefect(Defect):
+class MigrationDefect(ModelDefect):
     """A planted migration bug, and the event budget that exposes it."""
 
-    scenarios: tuple[str, ...] = ()
     budget: Budget = _EVENTS
 
-    def find(self) -> str:
-        """Return the violation that the search finds, or '' if there is none."""
-        gc.disable()
-        try:
-            Search(self.budget).run(depth=1000)
-        except InvariantError as error:
-            return str(error)
-        finally:
-            gc.enable()
-        return ""
+    def model_check(self) -> Search:
+        return Search(self.budget)
 
 
 def _replace_program(step: Step, program: Callable[[StepContext], Program]) -> Mapping[str, Any]:

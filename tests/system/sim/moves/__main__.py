@@ -16,14 +16,12 @@ trace is printed. Otherwise it is 0.
 from __future__ import annotations
 
 import argparse
-import gc
 import sys
 import time
 
+from tests.system.sim.model_check import DEPTH_MAX, InvariantError
 from tests.system.sim.moves.search import Search
-from tests.system.sim.moves.world import Budget, InvariantError
-
-DEPTH_MAX = 1000
+from tests.system.sim.moves.world import Budget
 
 
 def main(arguments: list[str] | None = None) -> int:
@@ -35,7 +33,6 @@ def main(arguments: list[str] | None = None) -> int:
     parser.add_argument("--recoveries", type=int, default=0, choices=(0, 1, 2))
     options = parser.parse_args(arguments)
     started = time.process_time()
-    gc.disable()  # nothing becomes garbage before the search ends
     try:
         found = Search(Budget.of(options.events, options.recoveries), options.hosts).run(
             options.depth
@@ -43,11 +40,8 @@ def main(arguments: list[str] | None = None) -> int:
     except InvariantError as error:
         print(f"FAIL {error}")
         return 1
-    finally:
-        gc.enable()
     seconds = time.process_time() - started
-    coverage = "exhaustive" if found.exhaustive else "not exhaustive"
-    print(f"{found.worlds:,} worlds, {found.depth} steps deep, {coverage}: held ({seconds:.0f} s)")
+    print(f"{found}: held ({seconds:.0f} s)")
     return 0
 
 

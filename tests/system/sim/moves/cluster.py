@@ -37,7 +37,7 @@ class ProposalResult(NamedTuple):
 class States:
     """All states, by number. State 0 means that a daemon has not read any state."""
 
-    def __init__(self, *, replicas: bool = False) -> None:
+    def __init__(self, first: ClusterState) -> None:
         self._all: list[ClusterState] = [ClusterState()]
         self._before = [0]
         self._numbers: dict[bytes, int] = {}
@@ -45,7 +45,7 @@ class States:
         self._first_with: dict[str, int] = {}
         self._request_results: dict[tuple[int, bytes], ProposalResult] = {}
         self.after = lru_cache(maxsize=None)(self._after)
-        self.first = self._number(_first(replicas), 0)
+        self.first = self.number(first, 0)
 
     def __getitem__(self, number: int) -> ClusterState:
         return self._all[number]
@@ -94,9 +94,10 @@ class States:
         )
         state, outcome = apply(self._all[number], command)
         accepted = outcome.code is None
-        return ProposalResult(self._number(state, number) if accepted else number, accepted)
+        return ProposalResult(self.number(state, number) if accepted else number, accepted)
 
-    def _number(self, state: ClusterState, before: int) -> int:
+    def number(self, state: ClusterState, before: int) -> int:
+        """Return the number of a state that follows the state `before`."""
         key = codec.encode(state)
         found = self._numbers.get(key)
         if found is None:
@@ -106,7 +107,7 @@ class States:
         return found
 
 
-def _first(replicas: bool) -> ClusterState:
+def first_state(*, replicas: bool) -> ClusterState:
     """Return the initial state: three nodes, and a guest that runs on the first node."""
     image = ImageRecord(
         name="tiny",

@@ -8,11 +8,12 @@ from typing import Any
 
 from blixard.model.operation import OperationState
 from blixard.reconcile.migration.plan import Step, abort_reason, next_step
+from tests.system.sim.model_check import InvariantError
 from tests.system.sim.moves import hypervisor
 from tests.system.sim.moves.cluster import NODES, States
 from tests.system.sim.moves.hypervisor import Transition
 from tests.system.sim.moves.programs import PROGRAMS, Propose, StepContext, has_work
-from tests.system.sim.moves.world import Disk, Guest, InvariantError, Job, Phase, Task, World, put
+from tests.system.sim.moves.world import Disk, Guest, Job, Phase, Task, World, put
 
 
 class Daemons:

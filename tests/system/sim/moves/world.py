@@ -10,10 +10,7 @@ from enum import IntEnum
 from typing import Any, NamedTuple
 
 from blixard.model.replicated.commands import Body
-
-
-class InvariantError(AssertionError):
-    """An invariant is violated."""
+from tests.system.sim.model_check import InvariantError
 
 
 class Guest(IntEnum):

@@ -1,0 +1,175 @@
+"""Bugs in high availability, each planted by removing one rule. The model check must find all."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass
+from typing import Any
+
+from msgspec.structs import replace
+
+from blixard.guard import decision
+from blixard.guard.messages import Instructions
+from blixard.model.ha import LeaseState
+from blixard.model.replicated.ha import LeaseRecord, RenewLease
+from blixard.reconcile.ha import guard_link, lease_loop
+from blixard.reconcile.ha.lease_loop import LeaseLoop
+from blixard.scheduler.ha import expiry
+from blixard.scheduler.ha.timings import HaTimings
+from blixard.state.ha import arming, failover, leases
+from tests.system.sim.ha.daemon import DaemonModel
+from tests.system.sim.ha.search import HaSearch
+from tests.system.sim.ha.world import Event
+from tests.system.sim.planted_model import ModelDefect
+
+
+@dataclass(frozen=True)
+class HaDefect(ModelDefect):
+    """A planted bug, and the events that expose it. A partition needs no event."""
+
+    events: tuple[Event, ...] = ()
+    has_watchdog: bool = True
+
+    def model_check(self) -> HaSearch:
+        return HaSearch(len(self.events), self.events, has_watchdog=self.has_watchdog)
+
+
+def _returning(value: object) -> Callable[..., object]:
+    return lambda *_arguments, **_options: value
+
+
+def _wait_without(part: str) -> Callable[[LeaseRecord, HaTimings], int]:
+    def wait_ms(lease: LeaseRecord, timings: HaTimings) -> int:
+        parts = {
+            "lease": lease.lease_ms,
+            "watchdog": lease.watchdog_ms,
+            "margin": timings.margin_ms,
+        }
+        return sum(parts.values()) - parts[part]
+
+    return wait_ms
+
+
+def _renew_but_stay_expired(lease: LeaseRecord) -> LeaseRecord:
+    is_expired = lease.state is LeaseState.EXPIRED
+    return replace(_renewed(lease), state=lease.state) if is_expired else _renewed(lease)
+
+
+async def _count_from_reply(self: LeaseLoop, renewal: RenewLease, deadline: float) -> None:
+    await _renew(self, renewal, self.guard.clock() + self._ports.lease_seconds)
+
+
+async def _regain_without_log(self: LeaseLoop, renewal: RenewLease, deadline: float) -> None:
+    await _renew(self, renewal, deadline)
+    instructions = self.guard.instructions
+    self._instruct(instructions._replace(deadline=max(deadline, instructions.deadline)))
+
+
+async def _unlist_first(self: LeaseLoop, uuids: frozenset[str]) -> None:
+    instructions = self.guard.instructions
+    self._instruct(instructions._replace(guarded=instructions.guarded - uuids))
+    await _disarm(self, uuids)
+
+
+def _only_lost(instructions: Instructions, now: float) -> frozenset[str]:
+    return instructions.lost
+
+
+def _keep_instructions(instructions: Instructions, *_arguments: Any) -> Instructions:
+    return instructions
+
+
+_renewed, _renew, _disarm = leases.renewed, LeaseLoop._renew, LeaseLoop._disarm
+_ALLOW = _returning(None)
+
+HA_DEFECTS = (
+    # The leader.
+    *(
+        HaDefect(
+            f"expiry_ignores_the_{part}",
+            ((expiry, "fencing_wait_ms", _wait_without(part)),),
+            events=(Event.GUARD_HANG,),
+        )
+        for part in ("lease", "watchdog", "margin")
+    ),
+    HaDefect(
+        "expiry_without_a_watchdog",
+        ((LeaseRecord, "fences_itself", property(lambda lease: lease.guard)),),
+        events=(Event.GUARD_HANG,),
+        has_watchdog=False,
+    ),
+    # The rules of the state.
+    HaDefect("renewal_keeps_the_expiry", ((leases, "renewed", _renew_but_stay_expired),)),
+    HaDefect(
+        "expiry_after_a_renewal", ((leases, "check_newest_renewal", _ALLOW),), events=(Event.DELAY,)
+    ),
+    HaDefect(
+        "failover_after_a_renewal", ((failover, "check_expired", _ALLOW),), events=(Event.DELAY,)
+    ),
+    HaDefect(
+        "failover_of_a_disarmed_vm",
+        ((failover, "check_armed", _ALLOW),),
+        events=(Event.DELAY, Event.GUARD_STOP),
+    ),
+    HaDefect(
+        "failover_in_a_disarmed_cluster",
+        ((failover, "check_enabled", _ALLOW),),
+        events=(Event.DELAY, Event.SWITCH),
+    ),
+    HaDefect(
+        "failover_to_an_old_replica",
+        ((failover, "check_max_loss", _ALLOW),),
+        events=(Event.DELAY, Event.REPLICA_LAG),
+    ),
+    HaDefect(
+        "arming_after_a_disarming",
+        ((arming, "check_turn", _ALLOW),),
+        events=(Event.DELAY, Event.REPLICA_LAG, Event.REPLICA_LAG),
+    ),
+    HaDefect(
+        "renewal_ends_a_shutdown",
+        ((leases, "check_not_from_before_shutdown", _ALLOW),),
+        events=(Event.DELAY, Event.SHUTDOWN),
+    ),
+    HaDefect(
+        "release_leaves_vms_armed",
+        ((arming, "_disarmed", lambda state, vms: state),),
+        events=(Event.DAEMON_STOP,),
+    ),
+    # The daemon.
+    HaDefect("lease_counted_from_the_reply", ((LeaseLoop, "_renew", _count_from_reply),)),
+    HaDefect("lease_regained_without_the_log", ((LeaseLoop, "_renew", _regain_without_log),)),
+    HaDefect("thaw_after_a_failover", ((lease_loop, "with_lost_guests", _keep_instructions),)),
+    HaDefect(
+        "arming_before_the_guard_knows",
+        ((guard_link, "is_acknowledged", _returning(value=True)),),
+        events=(Event.GUARD_HANG,),
+    ),
+    HaDefect(
+        "unlisting_before_the_disarming",
+        ((LeaseLoop, "_disarm", _unlist_first),),
+        events=(Event.GUARD_STOP,),
+    ),
+    HaDefect(
+        "start_without_a_lease",
+        ((LeaseLoop, "start_blocker", _returning("")),),
+        events=(Event.POWER_LOSS,),
+    ),
+    HaDefect(
+        "shutdown_outlasts_its_grace",
+        ((lease_loop, "SHUTDOWN_LEASES", 25),),
+        events=(Event.SHUTDOWN,),
+    ),
+    # The guard and libvirt's hook.
+    HaDefect("guard_does_not_freeze", ((decision, "forbidden_guests", _only_lost),)),
+    HaDefect(
+        "watchdog_fed_beside_a_guest",
+        ((decision, "may_feed", _returning(value=True)),),
+        events=(Event.FREEZE_FAILURE,),
+    ),
+    HaDefect(
+        "hook_ignores_the_lease",
+        ((DaemonModel, "hook_allows", _returning(value=True)),),
+        events=(Event.GUEST_EXIT,),
+    ),
+)

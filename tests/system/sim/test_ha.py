@@ -1,0 +1,44 @@
+"""Model checks high availability: no order of events lets a VM run on two hosts."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.system.sim.ha.__main__ import main
+from tests.system.sim.ha.search import HaSearch
+from tests.system.sim.ha.world import Event
+from tests.system.sim.planted import find_defect
+from tests.system.sim.planted_ha import HA_DEFECTS, HaDefect
+
+
+def test_invariants_hold_for_partitions_and_hung_daemons(
+    capsys: pytest.CaptureFixture[str],
+) -> None:
+    assert main(["--events", "0"]) == 0
+    assert capsys.readouterr().out.count("deep, exhaustive: held") == 2
+
+
+def test_invariants_hold_for_a_power_loss_or_a_hung_guard() -> None:
+    found = HaSearch(1, (Event.POWER_LOSS, Event.GUARD_HANG)).run()
+    assert found.exhaustive
+    assert found.worlds > 5000
+
+
+@pytest.mark.long
+@pytest.mark.slow
+@pytest.mark.timeout(3600)
+@pytest.mark.parametrize("has_watchdog", [True, False], ids=["watchdog", "bmc"])
+def test_invariants_hold_for_any_two_events(has_watchdog: bool) -> None:
+    assert HaSearch(2, has_watchdog=has_watchdog).run().exhaustive
+
+
+@pytest.mark.parametrize(
+    "defect",
+    [
+        pytest.param(defect, marks=[pytest.mark.long, pytest.mark.slow] if defect.events else [])
+        for defect in HA_DEFECTS
+    ],
+    ids=lambda defect: defect.name,
+)
+def test_planted_bug_violates_safety(defect: HaDefect) -> None:
+    assert find_defect(defect).detail.startswith(("the guest runs on n1 and", "the VM fails over"))
