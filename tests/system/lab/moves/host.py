@@ -26,7 +26,9 @@ class Host:
         self.name = name
         number = (lab.directory / "number").read_text().strip()
         self.address = f"10.213.{number}.{10 + int(name.removeprefix('node'))}"
-        self._group = f"/lab{number}-{name}/"
+        self.group = f"lab{number}-{name}"
+        """The name of the host's cgroups."""
+        self._group = f"/{self.group}/"
         self._init = 0
         self._suspensions = Counter[tuple[str, ...]]()
 

@@ -63,6 +63,10 @@ class PacketFilter:
         """Drop what the source receives on its connection from `port`."""
         self._drop(f"ip daddr {source.address} tcp sport {PORT} tcp dport {port}")
 
+    def drop_data_channels(self, source: Host, target: Host) -> None:
+        """Drop the migration and replication traffic from the source to one host."""
+        self._drop(f"ip saddr {source.address} ip daddr {target.address} tcp dport {PORT}")
+
     def drop_cluster_traffic(self, host: Host) -> None:
         """Drop all traffic between a host and the other hosts, except for migrations."""
         for end in ("saddr", "daddr"):
