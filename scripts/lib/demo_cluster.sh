@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # The multi-host demo. It forms a cluster in a lab, distributes an image, powers off the leader while the
-# playbook runs, live-migrates a VM between the remaining hosts, and reboots each host while its VMs keep
-# running elsewhere.
+# playbook runs, live-migrates a VM between the remaining hosts, reboots each host while its VMs keep running
+# elsewhere, and cuts the power of a host whose VM then fails over.
 
 readonly DEMO_LAB=(scripts/lab --name demo)
 readonly CLUSTER_ACCESS=.demo/access # an API token of the cluster, and its CA
@@ -14,22 +14,23 @@ readonly ROLLING=playbooks/rolling_migration.yml
 set_up_cluster() {
     local names endpoints leader line
     mapfile -t names < <(seq -f 'node%g' "$1")
-    step "[1/9]" "system packages" "$LOGS/1-packages.log" install_tools
-    step "[2/9]" "python environment" "$LOGS/2-python.log" make_environment
-    step "[3/9]" "guest image" "$LOGS/3-image.log" build_guest_image
-    step "[4/9]" "lab" "$LOGS/4-lab.log" bring_up_lab "${names[@]}"
-    step "[5/9]" "cluster" "$LOGS/5-cluster.log" make_cluster "${names[@]}"
+    step "[1/10]" "system packages" "$LOGS/1-packages.log" install_tools
+    step "[2/10]" "python environment" "$LOGS/2-python.log" make_environment
+    step "[3/10]" "guest image" "$LOGS/3-image.log" build_guest_image
+    step "[4/10]" "lab" "$LOGS/4-lab.log" bring_up_lab "${names[@]}"
+    step "[5/10]" "cluster" "$LOGS/5-cluster.log" make_cluster "${names[@]}"
     distribute_image "${names[@]}"
     leader=$(leader_as_seen_by "${names[0]}")
     # The first endpoint receives the image and the VM. The leader goes last, because it is about to be killed.
     endpoints=$(endpoints_of "$leader" "${names[@]}")
-    echo "[7/9] ansible-playbook $PLAYBOOK"
+    echo "[7/10] ansible-playbook $PLAYBOOK"
     run_playbook cluster_log with_access "$endpoints" | while IFS= read -r line; do
         echo "$line"
         if [[ $line == "TASK [Share the image]"* ]]; then kill_once "$leader"; fi
     done
     migrate_once "$endpoints" "${names[@]}"
     rolling_reboot_once "$endpoints" "${names[@]}"
+    fail_over_once "$endpoints" "$leader"
     echo
     "${DEMO_LAB[@]}" status
     echo
@@ -46,7 +47,7 @@ with_access() {
 # On a terminal, a diagram shows the transfers. A second run skips this step.
 distribute_image() {
     local blixard data=.demo/data.raw
-    echo "[6/9] distributing a $DATA_IMAGE_MB MB image to $# hosts, each limited to $LINK_RATE/s"
+    echo "[6/10] distributing a $DATA_IMAGE_MB MB image to $# hosts, each limited to $LINK_RATE/s"
     if [ -n "$(ledger_values spread)" ]; then return; fi
     blixard=(with_access "$(endpoints_of "$2" "$1")" .venv/bin/blixard)
     head -c "$((DATA_IMAGE_MB * 1000000))" /dev/urandom >$data
@@ -125,10 +126,10 @@ migrate_once() {
     local endpoints=$1 lost host up=()
     shift
     if [ -n "$(ledger_values moved)" ]; then
-        echo "[8/9] web1 was migrated in an earlier run"
+        echo "[8/10] web1 was migrated in an earlier run"
         return
     fi
-    echo "[8/9] live-migrating web1 while its guest prints a counter on the console"
+    echo "[8/10] live-migrating web1 while its guest prints a counter on the console"
     lost=$(ledger_values killed)
     for host in "$@"; do
         if [ "$host" != "$lost" ]; then up+=("$host"); fi
@@ -143,10 +144,10 @@ rolling_reboot_once() {
     local endpoints=$1 log=$LOGS/9-rolling.log
     shift
     if [ -n "$(ledger_values rolled)" ]; then
-        echo "[9/9] the hosts were rebooted in an earlier run"
+        echo "[9/10] the hosts were rebooted in an earlier run"
         return
     fi
-    echo "[9/9] ansible-playbook $ROLLING: rebooting each host while its VM keeps running on another host"
+    echo "[9/10] ansible-playbook $ROLLING: rebooting each host while its VM keeps running on another host"
     "${DEMO_LAB[@]}" up --hosts $# >"$log" 2>&1 # restarts the host that was powered off
     if ! BLIXARD_LAB=demo with_access "$endpoints" \
         .venv/bin/python scripts/lib/demo_rolling.py "$@" -- \
@@ -159,6 +160,19 @@ rolling_reboot_once() {
     fi
     sed -n '/Show the result/,$p' "$log"
     ledger_add rolled "$*"
+}
+
+# fail_over_once ENDPOINTS HOST: cuts the power of HOST while it runs a VM with high availability, and starts
+# HOST again after the failover. A second run skips this step.
+fail_over_once() {
+    if [ -n "$(ledger_values failed_over)" ]; then
+        echo "[10/10] db1 failed over in an earlier run"
+        return
+    fi
+    echo "[10/10] cutting the power of a host whose VM has high availability"
+    with_access "$1" .venv/bin/python scripts/lib/demo_failover.py "$2" "${DEMO_LAB[@]}" kill "$2"
+    ledger_add failed_over db1
+    "${DEMO_LAB[@]}" start "$2"
 }
 
 cluster_log() {

@@ -1,4 +1,4 @@
-"""The three-host demo: the leader dies during the playbook, and a guest migrates afterwards."""
+"""The three-host demo: the leader dies during the playbook, and guests migrate and fail over."""
 
 from __future__ import annotations
 
@@ -58,9 +58,13 @@ def test_demo_survives_the_leaders_death_and_migrates_a_guest() -> None:
         operations = migrations(lab, migrated[1])
         assert (migrated[1], "completed") in operations
         assert {state for _, state in operations} == {"completed"}
+        assert re.search(r"db1 runs on node[23] after \d+ s", output), output
+        notes = re.findall(r"/mnt/note (?:still )?says: (.*)", output)
+        assert notes == [notes[0]] * 2
         second_output = demo("--hosts", "3")
         assert "changed=0 failed=0" in second_output
         assert "powered off the leader" not in second_output
+        assert "cut the power" not in second_output
         assert migrations(lab, migrated[1]) == operations, (
             "the second run must not migrate the VM again"
         )
