@@ -1,0 +1,5 @@
+---
+all:
+  hosts:
+    node3:
+      blixard_witness: true
