@@ -30,6 +30,7 @@ BENCHMARKS: Mapping[str, str] = {
     "daemon": "bench.services.startup",
     "delta": "bench.images.delta",
     "drain": "bench.migration.drain",
+    "failover": "bench.data_protection.failover",
     "fallback": "bench.transport.fallback",
     "fanout": "bench.images.fanout",
     "image_import": "bench.images.image_import",

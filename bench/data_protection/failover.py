@@ -1,0 +1,102 @@
+"""Automatic failover after a power loss, and an outage of the network, with default settings.
+
+- ``one``, ``bmc`` and ``many``: a lab host with 1 or 20 guests loses its power just after it has
+  renewed its lease, which is the worst moment. The time ends when the last guest has written its
+  first line on another host. The failed host leads in one round, and follows in the other.
+- ``outage``: all links between the hosts are cut for five minutes, and then return 40 s apart.
+
+A guest is a boot sector, so the times exclude the boot of an operating system. No other system is
+measured, because none runs in the lab's containers. Proxmox VE documents about 120 s.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from contextlib import nullcontext
+
+from bench.report import CannotMeasure, Progress, Report, Target
+from blixard.model.errors import BlixardError
+from tests.system.lab.ha.bmc import emulated_bmc
+from tests.system.lab.ha.cluster import HaCluster, ha_cluster
+from tests.system.lab.ha.no_failover import cut_all_links
+from tests.system.lab.moves.cluster import NAMES
+
+CASES = ("one", "bmc", "many", "outage")
+GUESTS = 20
+OUTAGE_SECONDS = 300
+SECONDS_MAX, BMC_SECONDS_MAX, MANY_EXTRA_SECONDS_MAX = 60, 35, 15
+VICTIM, FOLLOWER_ROUND_LEADER = NAMES[1:]
+
+
+def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Report:
+    """Run the benchmark. With `quick`, only the leader fails, and the outage lasts a minute."""
+    leaders = (VICTIM,) if quick else (VICTIM, FOLLOWER_ROUND_LEADER)
+    seconds: dict[str, list[float]] = {}
+    results: dict[str, object] = {}
+    targets: list[Target] = []
+    try:
+        with ha_cluster("bench-failover") as cluster:
+            versions = {"hypervisor": cluster.client.nodes().nodes[0].hypervisor}
+            for case in (case for case in CASES[:-1] if case in cases):
+                with emulated_bmc(cluster, VICTIM) if case == "bmc" else nullcontext():
+                    for leader in leaders:
+                        taken = _fail_over(cluster, GUESTS if case == "many" else 1, leader)
+                        seconds.setdefault(case, []).append(taken)
+                        progress(f"{case}, with {leader} as the leader: {taken:.1f} s")
+            if "outage" in cases:
+                progress("cutting all links")
+                targets += _outage(cluster, 60 if quick else OUTAGE_SECONDS)
+    except (AssertionError, OSError, BlixardError) as error:  # lab failures are AssertionErrors
+        raise CannotMeasure(str(error)) from error
+    results |= {f"{case}_seconds_all": found for case, found in seconds.items()}
+    return Report(
+        name="failover",
+        runs=len(leaders),
+        versions=versions,
+        results=results,
+        targets=(*_time_targets(seconds), *targets),
+    )
+
+
+def _fail_over(cluster: HaCluster, count: int, leader: str) -> float:
+    """Return the seconds from the power loss until all guests run on other hosts."""
+    cluster.reset()
+    cluster.make_leader(leader)
+    guests = cluster.start_guests([VICTIM] * count)
+    cluster.wait_renewal(VICTIM)
+    lost_at = time.time()
+    cluster.lab("kill", VICTIM)
+    firsts = cluster.wait_failover(guests)
+    cluster.check_record()
+    return max(first.seen_at for first in firsts) - lost_at
+
+
+def _outage(cluster: HaCluster, seconds: int) -> list[Target]:
+    cluster.reset()
+    guests = [*cluster.create_guests(NAMES, ha=False), *cluster.start_guests(NAMES)]
+    cut_all_links(cluster, seconds)
+    cluster.wait_counting(guests)
+    cluster.check_record()
+    boots = sum(line.uptime == 1 for guest in guests for line in cluster.lines(guest))
+    counts = {
+        "host resets": sum(map(len, cluster.resets().values())),
+        "guest reboots": boots - len(guests),
+    }
+    return [
+        Target(what=f"{what} in an outage of {seconds} s", value=count, op="<=", target=0)
+        for what, count in counts.items()
+    ]
+
+
+def _time_targets(seconds: dict[str, list[float]]) -> list[Target]:
+    """Each target applies to the slowest round."""
+    figures = []
+    if "one" in seconds:
+        figures.append(("seconds until the guest runs", max(seconds["one"]), SECONDS_MAX))
+    if "bmc" in seconds:
+        figures.append(("seconds with a BMC", max(seconds["bmc"]), BMC_SECONDS_MAX))
+    if "one" in seconds and "many" in seconds:
+        extra = max(many - one for one, many in zip(seconds["one"], seconds["many"], strict=True))
+        figures.append((f"additional seconds for {GUESTS} guests", extra, MANY_EXTRA_SECONDS_MAX))
+    return [Target(what=what, value=value, op="<=", target=most) for what, value, most in figures]
