@@ -415,18 +415,47 @@ options:
           - auto
           - never
         version_added: 0.11.0
-      force: &id037
+      ha: &id037
+        description:
+          - High availability. With V(restart), the VM starts from a replica on another node when its
+            host fails. The guest is frozen while its node has no quorum.
+          - V(restart) requires O(vms[].protect), three voters, and a watchdog or a BMC that may cut the
+            power. The task does not wait for the first replica; see M(blixard.core.blixard_ha_info).
+          - The default for a new VM is V(none).
+        type: str
+        choices:
+          - none
+          - restart
+        version_added: 0.12.0
+      max_loss: &id038
+        description:
+          - Largest replication lag at which the VM fails over automatically, such as V(5m). An older
+            replica starts only through M(blixard.core.blixard_vm_recover).
+          - V(0), the default for a new VM, means two replication intervals plus 30 seconds.
+        type: str
+        version_added: 0.12.0
+      on_crash: &id039
+        description:
+          - What happens when QEMU dies or the guest panics. V(restart) starts the VM again on the same
+            node, with a delay that grows with each crash. A guest that shuts itself down stays off.
+          - The default for a new VM is V(stop).
+        type: str
+        choices:
+          - stop
+          - restart
+        version_added: 0.12.0
+      force: &id040
         description:
           - Power off without a graceful shutdown. Applies to O(vms[].state=stopped), O(vms[].state=restarted)
             and O(vms[].state=absent).
           - The default is V(false).
         type: bool
-      stop_timeout: &id038
+      stop_timeout: &id041
         description:
           - Seconds to wait for a graceful shutdown before the guest is powered off. The default is set
             by the node.
         type: int
-      wait_for: &id039
+      wait_for: &id042
         description:
           - Conditions to wait for in addition to O(vms[].state). V(address) means that the VM has an
             IP address. V(console) requires O(vms[].wait_for_console). V(defined) means that the node
@@ -445,11 +474,11 @@ options:
           - paused
           - agent
           - detached
-      wait_for_console: &id040
+      wait_for_console: &id043
         description:
           - Literal text to wait for on the serial console since the VM's last start.
         type: str
-      node: &id041
+      node: &id044
         description:
           - The VM's home node. A new VM is created on this node, and an existing VM is migrated to it.
             The VM returns to its home node after a drain. The image is transferred to the node if necessary.
@@ -460,7 +489,7 @@ options:
             VM is placed automatically.
           - Clusters older than 0.8.0 reject the task if the VM exists on another node.
         type: str
-      clone_of: &id042
+      clone_of: &id045
         description:
           - Name of a VM to clone. If O(vms[].name) does not exist, it is created with the settings of
             the source VM, copies of its disks and a new identity. Other options override the source's
@@ -473,7 +502,7 @@ options:
           - Clusters older than 0.9.0 can clone only a stopped VM that has neither volumes nor snapshots.
           - This option is ignored if O(vms[].name) exists.
         type: str
-      from_snapshot: &id043
+      from_snapshot: &id046
         description:
           - Clone the disks from this snapshot of O(vms[].clone_of).
         type: str
@@ -515,11 +544,14 @@ options:
       protect: *id034
       quiesce_replicas: *id035
       quiesce_backups: *id036
-      force: *id037
-      stop_timeout: *id038
-      wait_for: *id039
-      wait_for_console: *id040
-      node: *id041
-      clone_of: *id042
-      from_snapshot: *id043
+      ha: *id037
+      max_loss: *id038
+      on_crash: *id039
+      force: *id040
+      stop_timeout: *id041
+      wait_for: *id042
+      wait_for_console: *id043
+      node: *id044
+      clone_of: *id045
+      from_snapshot: *id046
 """
