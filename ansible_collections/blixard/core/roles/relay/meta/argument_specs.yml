@@ -24,6 +24,7 @@ argument_specs:
           - The default is the address to which Ansible connects.
         type: list
         elements: str
+        default: ["{{ ansible_host | default(inventory_hostname) }}"]
       blixard_relay_port:
         description: The TCP port for HTTPS.
         type: int
@@ -74,3 +75,4 @@ argument_specs:
         description: The inventory names of the relay hosts. The default is the group C(blixard_relay).
         type: list
         elements: str
+        default: "{{ groups.blixard_relay | default([]) }}"
