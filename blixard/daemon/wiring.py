@@ -18,6 +18,7 @@ from blixard.config.settings import Settings
 from blixard.daemon.cluster.engines import EtcdClusterSwitch
 from blixard.daemon.cluster.witness import joined_as_witness, runs_as_witness, witness_description
 from blixard.daemon.cluster_switch import ClusterSwitcher
+from blixard.daemon.ha.lease import release_lease_early
 from blixard.daemon.host import facts as host
 from blixard.daemon.host.directories import create_directories
 from blixard.daemon.host.hypervisor import make_backend
@@ -106,7 +107,9 @@ class Daemon:
         is_witness = await in_thread(self._runs_as_witness)
         runtime = await self._serve(peers, credentials, is_witness=is_witness)
         if not is_witness:
-            backend = await self._open_backend(runtime.start_lease_loop())
+            lease_loop = runtime.start_lease_loop()
+            self._stop_first.push_async_callback(release_lease_early, lease_loop)
+            backend = await self._open_backend(lease_loop)
             await runtime.start_local_loops(backend, self._listeners.address)
         elif await in_thread(partial(joined_as_witness, self._data_dir)):
             await node.registration.register(witness_description(self.settings.node.name))

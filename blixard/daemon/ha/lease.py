@@ -47,8 +47,18 @@ def make_lease_loop(node: Node, peers: PeerPorts) -> LeaseLoop:
     return loop
 
 
+async def release_lease_early(loop: LeaseLoop) -> None:
+    """Stop the loop as the daemon's first step, unless the host is shutting down.
+
+    If all daemons are stopped together, each node still has a quorum at this point. A host that
+    shuts down keeps its lease until its guests have shut down and sent their last writes.
+    """
+    if loop.has_armed_guests and not await asyncio.to_thread(host.is_shutting_down):
+        await close_lease_loop(loop)
+
+
 async def close_lease_loop(loop: LeaseLoop) -> None:
-    """Stop the loop. Call this after the VM loops have stopped, and before the engine stops."""
+    """Stop the loop. Call this before the consensus engine stops."""
     await loop.close(is_host_shutting_down=partial(asyncio.to_thread, host.is_shutting_down))
 
 

@@ -61,6 +61,7 @@ class LeaseLoop:
         self._pass_done = asyncio.Event()
         # After a restart, the local state can be older than the one that the instructions reflect.
         self._is_caught_up = False
+        self._is_closed = False
         self._last_renewal: tuple[float, Ability | None] = (-math.inf, None)
         self._killed: dict[str, bool] = {}
         self._on_frozen: Callable[[frozenset[str]], None] = lambda uuids: None
@@ -78,19 +79,28 @@ class LeaseLoop:
         self._on_frozen = listener
         listener(self.frozen)
 
+    @property
+    def has_armed_guests(self) -> bool:
+        """Whether a stop of the daemon must release the lease."""
+        is_armed = any(vm.is_armed for vm in self._vms.vms.values())
+        return is_armed or bool(self.guard.instructions.guarded)
+
     async def close(
         self, *, is_host_shutting_down: Callable[[], Coroutine[Any, Any, bool]]
     ) -> None:
         """Stop the loop, and release the lease so that the stop causes no freeze and no failover.
 
-        Without quorum the guests stay armed, and the guard freezes them when the lease ends.
+        Without quorum the guests stay armed, and the guard freezes them when the lease ends. A
+        second call does nothing.
         """
+        if self._is_closed:
+            return
+        self._is_closed = True
         tasks = tuple(self._tasks)
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
-        instructions = self.guard.instructions
-        if not instructions.guarded and not any(vm.is_armed for vm in self._vms.vms.values()):
+        if not self.has_armed_guests:
             return
         shuts_down, sent_at = await is_host_shutting_down(), self.guard.clock()
         try:

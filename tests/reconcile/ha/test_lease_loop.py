@@ -224,6 +224,8 @@ async def test_node_without_the_log_does_not_regain_its_lease(node: Node) -> Non
 
 async def test_stopped_daemon_causes_no_freeze_and_no_failover(node: Node) -> None:
     await node.stop()
+    await node.stop(host_shuts_down=True)
+    assert node.cluster.state.leases["n1"].state is LeaseState.RELEASED
     await node.run(100)
     assert (node.cluster.vm().node, node.is_armed, node.was_frozen) == ("n1", False, False)
     node.start()
