@@ -13,6 +13,7 @@ from typing import NamedTuple
 from msgspec import UNSET
 
 from blixard.model.errors import BlixardError
+from blixard.model.ha import LeaseState
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import FULL
 from blixard.model.volume import MIB
@@ -162,6 +163,11 @@ def _replica_node_blocker(
     replica, since = vm.standby_on(node), unreachable_since(state, node)
     if since and (replica is None or now_ms - since >= REPLACE_UNREACHABLE_MS):
         return unreachable_reason(state, node)
+    # A lease can expire before its node is marked unreachable. A VM that has just failed over would
+    # then wait for a replica on the failed host.
+    lease = state.leases.get(node)
+    if lease and lease.state is LeaseState.EXPIRED and not (replica and replica.is_whole):
+        return f"the lease of node {node} has expired"
     if why := path_blocker(state, vm.node, node, "replication") or _start_blocker(state, vm, node):
         return why
     if replica is not None and not replica.error.startswith(FULL):

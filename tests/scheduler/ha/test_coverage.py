@@ -139,6 +139,17 @@ def test_only_the_replicas_that_do_not_fit_move(overbooked: HaCluster) -> None:
     assert [replica_nodes(overbooked, name) for name in "ab"] == [("n2",), ("n3", "n2")]
 
 
+def test_new_replica_avoids_a_fenced_node_that_is_not_yet_marked_unreachable() -> None:
+    cluster = HaCluster()
+    for name in "abcd":
+        cluster.add_vm(name)
+    cluster.fail("n1")
+    cluster.run(55)
+    for name in "abcd":
+        cluster.report(name, VmState.RUNNING)
+    assert {replica_nodes(cluster, name) for name in "abcd"} == {("n3",)}
+
+
 def test_replicas_follow_the_placement_groups() -> None:
     cluster = HaCluster()
     cluster.add_vm("rival", node="n2", replicas="n1", placement=PlacementSpec(apart=("x",)))
