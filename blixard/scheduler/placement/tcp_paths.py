@@ -53,8 +53,13 @@ def replication_blocker(state: ClusterState, node: str) -> str:
     return f"node {node} has no direct TCP path to any other node, which replication needs"
 
 
-def check_replication(state: ClusterState, node: str) -> None:
-    """Raise BlixardError (FAILED_PRECONDITION) if a VM on `node` cannot have replicas."""
+def check_replication(state: ClusterState, node: str, copies: int) -> tuple[str, ...]:
+    """Return a warning if missing paths leave a VM on `node` with fewer than `copies` replicas.
+
+    :raises BlixardError: FAILED_PRECONDITION if the VM wants replicas and can have none.
+    """
+    if not copies or not (blocked := nodes_without_path(state, node)):
+        return ()
     if why := replication_blocker(state, node):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -62,6 +67,10 @@ def check_replication(state: ClusterState, node: str) -> None:
             field="spec.protect.copies",
             reason=Reason.NO_DIRECT_PATH,
         )
+    if copies <= (possible := len(state.nodes) - 1 - len(blocked)):
+        return ()
+    why = path_blocker(state, node, blocked[0], "replication")
+    return (f"only {possible} of {copies} replicas can be created: {why}",)
 
 
 def one_way_warnings(state: ClusterState, source: str, target: str) -> Iterator[str]:

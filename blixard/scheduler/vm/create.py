@@ -67,8 +67,7 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
     :raises BlixardError: if the node cannot take it.
     """
     warnings = placement.check_new_vm(state, draft, node_name, clone=bool(desired.clone_of))
-    if draft.spec.protect.copies:
-        check_replication(state, node_name)
+    warnings += check_replication(state, node_name, draft.spec.protect.copies)
     image = state.images[draft.image]
     check_image_available(state, image, node_name, "spec.image")
     media = resolve_media(state, draft.spec, None, node=node_name, tenant=desired.tenant)

@@ -223,8 +223,9 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         ha_checks.check_spec(spec)
     if spec.ha is HaMode.RESTART and record.spec.ha is HaMode.NONE:
         ha_checks.check_cluster(state, record.node)
+    path_warnings: tuple[str, ...] = ()
     if spec.protect.copies > record.spec.protect.copies:
-        check_replication(state, record.node)
+        path_warnings = check_replication(state, record.node, spec.protect.copies)
     spec_checks.check_memory_fits(state.nodes[record.node], spec)
     nics.check_nics(state, state.nodes[record.node], record, spec.nics)
     power_change = _power_change(record, desired)
@@ -286,7 +287,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         ),
         actions=tuple(actions),
         reboot_required=on and not rebooted and (needs_reboot or record.reboot_required),
-        warnings=(*transfer.warnings, *_placement_warnings(state, record, spec)),
+        warnings=(*transfer.warnings, *_placement_warnings(state, record, spec), *path_warnings),
     )
 
 

@@ -128,6 +128,14 @@ def test_replication_cannot_be_enabled_without_a_path() -> None:
     assert refusal(lambda: plan_vm(state, desired)).reason == Reason.NO_DIRECT_PATH
 
 
+def test_more_replicas_than_nodes_with_a_path_cause_a_warning() -> None:
+    state = with_vms(sites(a="home", b="office", c=""), {"web1": "a"})
+    for copies, expected in ((1, []), (2, ["only 1 of 2 replicas can be created"])):
+        spec = VmSpec(name="web1", protect=Protect(copies=copies))
+        desired = DesiredVm(spec=spec, given=frozenset({"protect"}), state=DesiredState.PRESENT)
+        assert [text.partition(":")[0] for text in plan_vm(state, desired).warnings] == expected
+
+
 def test_migration_that_would_stop_replication_needs_force() -> None:
     state = with_vms(sites(a="home", b=""), {"web1": "a"}, protect=ONE_REPLICA)
     error = refusal(lambda: plan_migration(state, MigrationRequest(vm="web1")))
