@@ -1,6 +1,6 @@
 """Reproduces twelve public failures of high availability on lab hosts, with default timings.
 
-    python -m tests.system.lab.ha            # all cases, in about 40 minutes
+    python -m tests.system.lab.ha            # all cases, in about 50 minutes
     python -m tests.system.lab.ha 6 11       # some cases
     python -m tests.system.lab.ha --list
 

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from blixard.model.ha import HaState, LeaseState
+from blixard.model.placement import PlacementRules
 from blixard.model.standby import Protect
 from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
 from tests.system.lab.drains.nodes import capacity_for
@@ -56,7 +57,7 @@ def daemon_hangs(cluster: HaCluster, options: Options) -> str:
 
 def many_vms(cluster: HaCluster, options: Options) -> str:
     """A full host dies, and the links and disks are slow while its VMs get new replicas."""
-    with capacity_for(cluster.env, options.guests + 1):
+    with capacity_for(cluster.env, options.guests + 2), _unlimited_vcpus(cluster):
         others = cluster.start_guests([OBSERVER, THIRD], protect=Protect(copies=2))
         guests = cluster.start_guests([VICTIM] * options.guests)
         assert cluster.client.ha_plan(VICTIM).survives
@@ -202,6 +203,17 @@ def _root_disk(guest: Guest) -> str:
 
 def _sent_bytes(host: Host) -> int:
     return int(host.path("/sys/class/net/host0/statistics/tx_bytes").read_text())
+
+
+@contextmanager
+def _unlimited_vcpus(cluster: HaCluster) -> Iterator[None]:
+    """The hosts share this machine's few CPUs, so let only their memory limit the guests."""
+    before = cluster.client.placement_rules().rules
+    cluster.client.set_placement_rules(PlacementRules(cpus_per_mille=100_000), ["cpus_per_mille"])
+    try:
+        yield
+    finally:
+        cluster.client.set_placement_rules(before, ["cpus_per_mille"])
 
 
 @contextmanager
