@@ -51,7 +51,7 @@ class DrainCost:
 
 def run(*, quick: bool, progress: Progress) -> Report:
     """Run the benchmark."""
-    rounds = 2 if quick else 6
+    rounds = 3 if quick else 6
     sides: dict[str, list[DrainCost]] = {"ours": [], "virsh": []}
     try:
         with two_hosts(progress, IMAGE_MB) as hosts, ExitStack() as made:
