@@ -110,8 +110,8 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         ),
     ),
     "ClusterService/SetHaArmed": (
-        r.SetHaArmedRequest(armed=False),
-        r.SetHaArmedRequest(armed=True),
+        r.SetHaArmedRequest(disarm=True),
+        r.SetHaArmedRequest(disarm=False),
     ),
     "ClusterService/RaisePlatform": (
         r.RaisePlatformRequest(),

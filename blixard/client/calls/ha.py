@@ -26,5 +26,5 @@ class HaCalls(Calls):
         Disarming stops failovers immediately. A guest can still be frozen until `ha_status` shows
         that its node has disarmed the VM.
         """
-        request = r.SetHaArmedRequest(armed=armed, dry_run=dry_run)
+        request = r.SetHaArmedRequest(disarm=not armed, dry_run=dry_run)
         return await self._unary(request, r.HaStatusReply)

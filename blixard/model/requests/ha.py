@@ -11,9 +11,9 @@ class GetHaStatusRequest(Value, frozen=True):
 
 
 class SetHaArmedRequest(Value, frozen=True):
-    """Arms or disarms high availability in the whole cluster."""
+    """Arms or disarms high availability in the whole cluster. An empty request arms it."""
 
-    armed: bool = False
+    disarm: bool = False
     dry_run: bool = False
 
 

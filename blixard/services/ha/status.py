@@ -21,8 +21,8 @@ async def set_ha_armed(ctx: CallContext, request: r.SetHaArmedRequest) -> r.HaSt
     """Arm or disarm the cluster. The nodes then arm or disarm their VMs."""
 
     def decide(state: ClusterState) -> Decision:
-        is_done = state.ha_disarmed is not request.armed
-        return Decision(body=None if is_done else SetHaArmed(armed=request.armed))
+        is_done = state.ha_disarmed is request.disarm
+        return Decision(body=None if is_done else SetHaArmed(armed=not request.disarm))
 
     if request.dry_run:
         body = decide(ctx.node_ctx.state).body

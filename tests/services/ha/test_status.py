@@ -13,7 +13,7 @@ from tests.support.clusters.in_process_node import InProcessNode
 
 async def test_disarming_is_idempotent_and_a_dry_run_changes_nothing(node: InProcessNode) -> None:
     async def disarm(*, dry_run: bool = False) -> tuple[bool, bool, bool]:
-        request = r.SetHaArmedRequest(armed=False, dry_run=dry_run)
+        request = r.SetHaArmedRequest(disarm=True, dry_run=dry_run)
         reply = await node.call("ClusterService/SetHaArmed", request)
         return reply.armed, reply.changed, node.state.ha_disarmed
 

@@ -26,7 +26,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
     """
     state = params["state"]
     armed = state == "armed"
-    reply = client.call("ClusterService/SetHaArmed", {"armed": armed, "dry_run": check_mode})
+    reply = client.call("ClusterService/SetHaArmed", {"disarm": not armed, "dry_run": check_mode})
     changed = reply["changed"]
     verb = "is already" if not changed else "would be" if check_mode else "is"
     result = {
