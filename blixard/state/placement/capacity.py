@@ -212,7 +212,7 @@ def _shortages(
         if in_use + needs.memory_mib > limits.memory_mib:
             yield (
                 f"node {node} has a capacity of {limits.memory_mib} MiB: {in_use} are in use, VM "
-                f"{vm.name} needs {needs.memory_mib}{note}",
+                f"{vm.name} needs {needs.memory_mib}" + note,
                 "memory",
             )
         in_use = load.vcpus - own.vcpus + spare.vcpus
@@ -220,7 +220,7 @@ def _shortages(
             yield (
                 f"node {node} has a capacity of {limits.vcpus} virtual CPUs: {in_use} are in use, "
                 "VM "
-                f"{vm.name} needs {needs.vcpus}{note}",
+                f"{vm.name} needs {needs.vcpus}" + note,
                 "vcpus",
             )
     if reason := disk_space_blocker(state, node, vm):
