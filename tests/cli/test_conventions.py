@@ -112,12 +112,12 @@ def test_examples_parse(path: str, tmp_path: Path, monkeypatch: pytest.MonkeyPat
     monkeypatch.setenv("HOME", str(tmp_path))
     (tmp_path / ".ssh").mkdir()
     (tmp_path / ".ssh" / "id_ed25519.pub").write_text(PUBLIC_KEY)
-    for name in ("token", "night.cedar"):
+    for name in ("token", "password", "night.cedar"):
         (tmp_path / name).write_text("text")
     examples = help_page(path).examples
     assert examples
     for example in examples:
-        program, *words = shlex.split(example.removeprefix("sudo "))
+        program, *words = shlex.split(example.removeprefix("sudo ").replace("\\\n", ""))
         assert program == "blixard"
         assert parse(words).command in ([ALL[path]] if path else COMMANDS.values())
 

@@ -16,6 +16,8 @@ OptionGroups = Mapping[str, str]
 
 GENERAL = "General options"
 _EXAMPLES = "\nExamples:\n"
+_EXAMPLE = re.compile(r"\S(?:.*\\\n)*.*")
+"""One command line. As in a shell, a final backslash continues the command on the next line."""
 _OTHER = "Options"
 _COMMON_GROUPS: OptionGroups = {
     "Connection options": "--endpoint --token --ca-file",
@@ -72,7 +74,7 @@ def build_page(
         paragraphs=[" ".join(part.split()) for part in text.split("\n\n") if part.strip()],
         aliases=aliases,
         sections=sections,
-        examples=[line.strip() for line in examples.splitlines() if line.strip()],
+        examples=_EXAMPLE.findall(examples),
     )
 
 

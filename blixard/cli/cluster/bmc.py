@@ -18,7 +18,13 @@ from blixard.model.replicated.bmc import BmcSettings, BmcState, FenceAgent
 from blixard.model.requests import Bmc
 
 
-@command("node bmc set")
+@command(
+    "node bmc set",
+    option_groups={
+        "Redfish options": "--system-uri --bmc-ca-file --insecure",
+        "IPMI options": "--cipher-suite",
+    },
+)
 async def set_(
     session: Session,
     name: Name,
@@ -41,7 +47,7 @@ async def set_(
         int, typer.Option(metavar="NUMBER", help="Port. 0: 443 for Redfish, 623 for IPMI.")
     ] = 0,
     system_uri: Annotated[
-        str, typer.Option(metavar="PATH", help="Redfish: path of this host's system. Required.")
+        str, typer.Option(metavar="PATH", help="Path of this host's system. Required.")
     ] = "",
     ca_certificate: Annotated[
         str | None,
@@ -49,19 +55,19 @@ async def set_(
             "--bmc-ca-file",
             metavar="FILE",
             parser=text_file,
-            help="Redfish: certificate to trust instead of the system's CAs.",
+            help="Certificate to trust instead of the system's CAs.",
         ),
     ] = None,
     insecure: Annotated[
         bool,
         typer.Option(
             "--insecure",
-            help="Redfish: do not verify the BMC's certificate. An attacker on the network can "
+            help="Do not verify the BMC's certificate. An attacker on the network can "
             "then read the password, and cause a split brain with a false answer.",
         ),
     ] = False,
     cipher_suite: Annotated[
-        int, typer.Option(metavar="NUMBER", help="IPMI: cipher suite. 0: ipmitool's choice.")
+        int, typer.Option(metavar="NUMBER", help="Cipher suite. 0: ipmitool's choice.")
     ] = 0,
     power_off: Annotated[
         bool,
@@ -78,8 +84,9 @@ async def set_(
     settings are then kept, but the BMC is not used until it passes a check.
 
     Examples:
-        blixard node bmc set node1 --address bmc1.example.com --username blixard --password-file pw --system-uri /redfish/v1/Systems/1
-    """  # noqa: E501
+        blixard node bmc set node1 --address bmc1.example.com --username blixard \\
+        --password-file password --system-uri /redfish/v1/Systems/1
+    """
     session.member = name
     settings = BmcSettings(
         agent=agent,

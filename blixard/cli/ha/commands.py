@@ -70,7 +70,7 @@ async def arm(session: Session) -> None:
 
 @command("cluster ha disarm")
 async def disarm(session: Session, wait: Wait = True) -> None:
-    """Suspend automatic failover in the whole cluster.
+    """Turn off automatic failover in the whole cluster.
 
     No VM fails over and no guest is frozen until you run 'blixard cluster ha arm'. Use this before
     work on the network. The command waits until every node has disarmed its VMs.
