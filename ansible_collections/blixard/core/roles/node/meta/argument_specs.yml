@@ -90,6 +90,7 @@ argument_specs:
           - The default is the group C(blixard_relay). Without that group, the node uses no relay.
         type: list
         elements: str
+        default: "{{ groups.blixard_relay | default([]) }}"
         version_added: 0.12.0
       blixard_relay_urls:
         description:
@@ -99,6 +100,7 @@ argument_specs:
             C(blixard_relay_port) of a host in O(blixard_relay_hosts).
         type: list
         elements: str
+        default: "{{ blixard_relay_host_urls }}"
         version_added: 0.12.0
       blixard_relay_token:
         description: >-
