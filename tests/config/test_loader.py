@@ -170,8 +170,8 @@ bind_address = "x:1"
         f"{file}:10: vm.stop_timeout_seconds: expected an integer from 1 to 86400 (seconds), got 0",
         f"{file}:12: node.labels: expected a table of strings, each a printable string of at most "
         "63 characters, got {rack = 1}",
-        f"{file}:13: node.bind_address: unknown key; known: data_dir, event_loop, group, labels, "
-        "name, run_dir",
+        f"{file}:13: node.bind_address: unknown key; known: data_dir, event_loop, group, "
+        "hardware_id, labels, name, run_dir, witness",
         "environment BLIXARD_LOG_LEVEL: log.level: expected one of "
         '"debug", "error", "info", "warning", got "loud"',
         "command line: log.fromat: unknown key; did you mean format?",

@@ -32,7 +32,7 @@ NEWER_FIELDS_BY_REQUEST = {
     r.RestoreVmDiskRequest: set[str](),
     r.ListBackupSchedulesRequest: {"page_size", "page_token"},
     r.SetBackupScheduleRequest: set[str](),
-    r.JoinClusterRequest: {"shows"},
+    r.JoinClusterRequest: {"shows", "witness", "relays", "relay_connected"},
     r.RenewCertificateRequest: set[str](),
     r.ListAuditEventsRequest: {"until_ms", "principal", "tenant", "method", "result", "from_index"},
 }

@@ -49,6 +49,7 @@ VALID_VALUES: dict[str, Any] = {
     "addresses": ["host:1"],
     "enrolment_token": mint(bytes, SHA)[0],
     "update_mask": ["versions"],
+    "settings": {"address": "bmc1", "username": "u", "system_uri": "/redfish/v1/Systems/1"},
 }
 """A valid value for each required field."""
 EXTRA_FIELDS: dict[str, dict[str, Any]] = {
@@ -60,6 +61,7 @@ EXTRA_FIELDS: dict[str, dict[str, Any]] = {
     "PrefetchVmImageRequest": {"on": ["n1"]},
     "PinVmImageRequest": {"on": ["n1"]},
     "SetMemberRoleRequest": {"role": "voter"},
+    "EnterClusterRequest": {"addresses": ["host:1"]},
     "WaitVmRequest": {"console_text": "x"},
     "CopyToVmRequest": {"path": "/x"},
     "CopyFromVmRequest": {"path": "/x"},
