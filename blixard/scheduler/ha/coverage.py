@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from blixard.model.ha import HaMode
+from blixard.model.ha import HaMode, LeaseState
 from blixard.scheduler.placement.replica_warnings import format_vm_names, has_replica_on
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
@@ -13,9 +13,9 @@ from blixard.state.liveness import unreachable_since
 def keeps_quorum(state: ClusterState, *lost_nodes: str) -> bool:
     """Return whether the voters that are reachable now would have a quorum without these nodes."""
     voters = [member.name for member in state.voters()]
-    left = [
-        name for name in voters if name not in lost_nodes and not unreachable_since(state, name)
-    ]
+    fenced = [node for node, lease in state.leases.items() if lease.state is LeaseState.EXPIRED]
+    lost = {*lost_nodes, *fenced}
+    left = [name for name in voters if name not in lost and not unreachable_since(state, name)]
     return 2 * len(left) > len(voters)
 
 

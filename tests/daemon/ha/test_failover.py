@@ -21,7 +21,7 @@ from tests.support.programs.daemon import scratch_directory
 
 pytestmark = [pytest.mark.long, pytest.mark.programs]
 
-SETTINGS = {"ha.lease_seconds": "6", "ha.watchdog_timeout_seconds": "1"}
+SETTINGS = {"ha.lease_seconds": "12", "ha.watchdog_timeout_seconds": "1"}
 SPEC = VmSpec(
     image="tiny:1",
     memory_mib=32,
@@ -45,7 +45,10 @@ async def until_status(client: AsyncClient, condition: Callable[[HaStatusReply],
     async def holds() -> bool:
         return condition(await client.ha_status())
 
-    await until(holds)
+    try:
+        await until(holds)
+    except TimeoutError:
+        pytest.fail(f"timed out at {await client.ha_status()}")
 
 
 async def until_all(client: AsyncClient, state: HaState) -> None:

@@ -148,6 +148,7 @@ def test_new_replica_avoids_a_fenced_node_that_is_not_yet_marked_unreachable() -
     for name in "abcd":
         cluster.report(name, VmState.RUNNING)
     assert {replica_nodes(cluster, name) for name in "abcd"} == {("n3",)}
+    assert not host_loss(cluster.state, "n3", cluster.now_ms).keeps_quorum
 
 
 def test_replicas_follow_the_placement_groups() -> None:
