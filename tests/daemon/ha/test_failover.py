@@ -95,7 +95,7 @@ async def test_vms_of_the_leader_fail_over_as_planned_and_get_new_replicas(
                 await until_status(client, lambda status: all(vm.armed for vm in status.vms))
                 assert not (await client.ha_plan()).survives, "two of three voters are left"
 
-                await cluster.mend()
+                await cluster.start_member(dead)
                 await until_all(client, HaState.PROTECTED)
 
                 async def are_disks_kept() -> bool:
