@@ -85,7 +85,8 @@ releases:
       - modules, roles and playbooks - messages and task names use standard terms.
         Conditions should test ``error.code``, ``error.field`` or ``error.reason``
         instead of ``msg``.
-      release_summary: New info modules for policies, quotas and tokens, and machine-readable error reasons.
+      release_summary: New info modules for policies, quotas and tokens, and machine-readable
+        error reasons.
       security_fixes:
       - blixard inventory plugin - omit a VM that is named ``localhost``, or that
         has the name of a group or of a node from another source.
@@ -109,6 +110,46 @@ releases:
         name: answer
         namespace: null
     release_date: '2026-12-26'
+  0.12.0:
+    changes:
+      minor_changes:
+      - blixard_node_info - add the option ``include_witness``.
+      - blixard_vm, blixard_vms - add the options ``ha``, ``max_loss`` and ``on_crash``.
+      - blixard_vm_info - return ``status.ha`` and ``status.crash_restarts``.
+      - bootstrap playbook - set up a relay on each host of the optional inventory
+        group ``blixard_relay``, and connect the nodes to it.
+      - cluster and rolling_migration roles - join, remove, upgrade and reboot a witness.
+      - events event source - add the types ``lease_expired``, ``failover``, ``crash_restart``,
+        ``vm_unprotected`` and ``vm_waiting``, and the rulebook ``report_ha``.
+      - node role - add ``blixard_relay_hosts``, ``blixard_relay_urls``, ``blixard_relay_token``
+        and ``blixard_relay_ca`` for nodes behind NAT.
+      - node role - add ``blixard_witness`` for a host that only votes, and ``blixard_fence_agents``
+        for clusters with BMCs.
+      - relay role - new role that runs a relay for nodes behind NAT, and copies its
+        CA certificate and a token to the nodes.
+      release_summary: High availability, witnesses, BMCs, and nodes behind NAT.
+    fragments:
+    - 0.12.0.yml
+    - high-availability.yml
+    - nodes-behind-nat.yml
+    - relay-role.yml
+    modules:
+    - description: Manage the BMC of a Blixard node
+      name: blixard_bmc
+      namespace: ''
+    - description: Arm or disarm high availability in a Blixard cluster
+      name: blixard_ha
+      namespace: ''
+    - description: Show the high availability status and failover plan of a Blixard
+        cluster
+      name: blixard_ha_info
+      namespace: ''
+    objects:
+      role:
+      - description: Run a relay that connects nodes behind NAT
+        name: relay
+        namespace: null
+    release_date: '2026-12-27'
   0.2.0:
     changes:
       minor_changes:
