@@ -40,7 +40,8 @@
       ansible.builtin.systemd_service:
         name: blixard-guard.service
         enabled: true
-        state: "{{ 'restarted' if blixard_guard_copied is changed or blixard_guard_configured is changed else 'started' }}"
+        state: >-
+          {{ 'restarted' if blixard_guard_copied is changed or blixard_guard_configured is changed else 'started' }}
         daemon_reload: true
       when: not (ansible_check_mode and blixard_guard_copied is changed)
 
