@@ -5,7 +5,7 @@
         await cluster.kill("n1")                   # kill -9
         cluster.freeze("n2")                       # SIGSTOP
         cluster.network.split(["n1", "n2"], ["n3"])
-        await cluster.mend()                       # all members run and are connected again
+        await cluster.recover()                    # all members run and are connected again
 
 The first member bootstraps the cluster, and the others join with enrolment tokens, as in
 production. Each has its own data directory. All traffic between members goes through `network`.
