@@ -274,7 +274,7 @@ class InventoryModule(BaseInventoryPlugin, Constructable, Cacheable):
                 filters = {name: self.get_option(name) for name in API_FILTERS}
                 seen["vms"] = _vm.info(client, dict(filters, name=None))["vms"]
             if "nodes" in include:
-                seen["nodes"] = _nodes.info(client, {"name": None, "wait": False, "wait_timeout": 0})["nodes"]
+                seen["nodes"] = _nodes.info(client, {"name": None, "include_witness": False, "wait": False, "wait_timeout": 0})["nodes"]
         finally:
             client.close()  # otherwise every forked worker would inherit the connection
         return seen
