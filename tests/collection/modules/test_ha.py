@@ -20,10 +20,11 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(autouse=True)
-def hardware_ids(monkeypatch: pytest.MonkeyPatch) -> None:
+def hosts_without_watchdogs(monkeypatch: pytest.MonkeyPatch) -> None:
     def with_hardware_id(root: Path, name: str, **options: object) -> Settings:
         created = settings(root, name, **options)
-        return replace(created, node=replace(created.node, hardware_id=system_uuid(name)))
+        node = replace(created.node, hardware_id=system_uuid(name))
+        return replace(created, node=node, ha=replace(created.ha, watchdog=""))
 
     monkeypatch.setattr(live, "settings", with_hardware_id)
 
