@@ -1,7 +1,7 @@
 """A model checker that explores every order of events around a lease: no VM runs on two hosts.
 
-    python -m tests.system.sim.ha               # up to 1 event: takes seconds
-    python -m tests.system.sim.ha --events 2    # takes minutes
+    python -m tests.system.sim.ha               # up to 1 event: takes a minute
+    python -m tests.system.sim.ha --events 0    # takes seconds
 
 Network partitions, lost messages and a hung daemon are always included. An event is one of the
 other faults or requests in `world.Event`. The real rules, planners, lease loop and guard take the
