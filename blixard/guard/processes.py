@@ -1,6 +1,6 @@
 """Finds and signals the QEMU processes of guests, without libvirt. Source: proc(5).
 
-The processes are searched anew each time, which also finds a guest that was started by hand.
+The processes are searched again each time, which also finds a guest that was started by hand.
 """
 
 from __future__ import annotations
