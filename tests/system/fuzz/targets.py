@@ -178,10 +178,10 @@ def xml(rng: random.Random) -> bool:
     if found != own + ([expected.cdrom.path] if expected.cdrom else []):
         raise Finding(f"the paths became {found}")
     read = read_definition(text)
-    if read is None or (read.uuid, read.name, read.directory) != (
+    if read is None or (read.uuid, read.name, read.disk_path) != (
         expected.uuid,
         expected.name,
-        expected.directory,
+        expected.overlay.path,
     ):
         raise Finding(f"read back as {read}")
     return True
