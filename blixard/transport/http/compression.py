@@ -18,6 +18,8 @@ _LEVEL = 1
 async def compress(request: web.BaseRequest, reply: web.Response, body: bytes) -> None:
     """Replace the response body with its gzip form if the client accepts gzip."""
     reply.headers["Vary"] = "Accept-Encoding"
+    if "Content-Encoding" in reply.headers:
+        return
     if not accepts_gzip(request.headers.get("Accept-Encoding", "")):
         return
     if len(body) < _IN_THREAD_BYTES_MIN:

@@ -30,7 +30,7 @@ from blixard.transport.calls import (
     run_stream,
     run_unary,
 )
-from blixard.transport.http import duplicate_keys, openapi, tickets
+from blixard.transport.http import duplicate_keys, openapi, tickets, web_files
 from blixard.transport.http.body import read_request, read_upload
 from blixard.transport.http.codec import PREFIX, decode_request, encode_error
 from blixard.transport.http.replies import (
@@ -65,6 +65,7 @@ class Handler:
         self._observer = observer
         self._limits = limits
         self._proxies = proxies
+        self._web_files = web_files.WebFiles()
         self._pages = {
             "/health": self._health,
             "/ready": self._ready,
@@ -86,10 +87,14 @@ class Handler:
             return await send(request, error_response(error), self._limits)
 
     def _metric_key(self, request: web.BaseRequest) -> str:
+        if self._web_files.serves(request):
+            return web_files.PREFIX
         key = request.path.removeprefix(PREFIX)
         return key if key in BY_KEY or key in self._pages or key == tickets.PATH else UNKNOWN
 
     async def _serve(self, request: web.BaseRequest, outcome: Outcome) -> web.StreamResponse:
+        if self._web_files.serves(request):
+            return await send(request, await self._web_files.response(request), self._limits)
         if not request.path.startswith(PREFIX):
             return await send(request, await self._serve_page(request), self._limits)
         if request.method == "GET" and (ticket := tickets.ticket_in_handshake(request)):
