@@ -1,0 +1,59 @@
+// Equivalents of the calls for tokens, quotas and policies.
+
+import { command, duration, nonEmpty, size, task } from "./values.js";
+
+/** @typedef {import("./values.js").Mapping} Mapping */
+
+/** @type {Mapping} */
+function createToken(request) {
+  const { name, role, ttl_seconds, tenants, delegated } = request;
+  void [request.id, request.secret_sha256]; // the module and the CLI generate their own
+  const ttl = duration(ttl_seconds);
+  return {
+    task: task("Create the token", name, "token", { name, role, ...nonEmpty({ tenants, delegated, ttl }), dest: "api.token" }),
+    commands: [command("token create", [], { name, role, ...nonEmpty({ tenant: tenants, delegated, ttl }) })],
+  };
+}
+
+/** The request replaces all limits, whereas the task keeps those that it omits, so zeros are named too. @type {Mapping} */
+function setQuota({ tenant, limits, backup_limits }) {
+  const { vms = 0, vcpus = 0, memory_mib, disk_mib, images = 0 } = limits ?? {};
+  const shared = { vms, vcpus, memory: size(memory_mib), disk: size(disk_mib), images };
+  const backups = backup_limits ? (backup_limits.backups ?? 0) : undefined;
+  const backupSize = backup_limits ? size(backup_limits.backup_mib) : undefined;
+  return {
+    task: task("Set the quota of", tenant, "quota", { tenant, ...shared, backups, backup_size: backupSize }),
+    commands: [command("quota set", [tenant], { ...shared, backups, "backup-size": backupSize })],
+  };
+}
+
+/** @type {Record<string, Mapping>} */
+export const ACCESS_MAPPINGS = {
+  "TokenService/CreateToken": createToken,
+
+  // `context.token_name`: the module finds a token by its name.
+  "TokenService/RevokeToken": ({ id }, { token_name: name }) => {
+    if (!name) throw new Error("The equivalents need the token's name as context.");
+    return {
+      task: task("Revoke the token", name, "token", { name, state: "absent" }),
+      commands: [command("token revoke", [id], { yes: true })],
+    };
+  },
+
+  "QuotaService/SetTenantQuota": setQuota,
+
+  "QuotaService/RemoveTenantQuota": ({ tenant }) => ({
+    task: task("Remove the quota of", tenant, "quota", { tenant, state: "absent" }),
+    commands: [command("quota remove", [tenant])],
+  }),
+
+  "PolicyService/SetPolicy": ({ name, text }) => ({
+    task: task("Set the policy", name, "policy", { name, text }),
+    commands: [{ ...command("policy set", [name, "-"]), stdin: text }],
+  }),
+
+  "PolicyService/DeletePolicy": ({ name }) => ({
+    task: task("Delete the policy", name, "policy", { name, state: "absent" }),
+    commands: [command("policy delete", [name], { yes: true })],
+  }),
+};

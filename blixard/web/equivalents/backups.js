@@ -1,0 +1,119 @@
+// Equivalents of the calls for backups, backup stores and backup schedules.
+
+import { bulkCommand, command, duration, isEmpty, nonEmpty, pairs, task } from "./values.js";
+
+/** @typedef {import("./values.js").Mapping} Mapping */
+
+const KEEP_RULES = ["last", "daily", "weekly", "monthly"];
+
+/**
+ * Returns the fields of a schedule that a task must name. A request without a mask replaces the whole schedule,
+ * whereas a task keeps what it omits, so the task has to name the defaults too, unless the schedule is new.
+ * @param {any} spec
+ * @param {string[]} mask
+ * @param {boolean} isNew
+ * @returns {Record<string, any>}
+ */
+function scheduleFields(spec, mask, isNew) {
+  const { vms, labels, all_vms, store, every_seconds, at, weekdays, time_zone, keep, paused } = spec;
+  const set = nonEmpty({ vms, labels, all_vms, store, every_seconds, at, weekdays, time_zone, keep: nonEmpty(keep ?? {}), paused });
+  if (isNew) return set;
+  const defaults = { weekdays: every_seconds ? undefined : ["daily"], time_zone: "UTC", keep: {}, paused: false };
+  const fields = Object.entries({ ...set, ...defaults, ...set });
+  if (mask.some((field) => field.includes("."))) throw new Error("A single retention rule has no Ansible equivalent.");
+  return Object.fromEntries(fields.filter(([field]) => mask.length === 0 || mask.includes(field)));
+}
+
+/** `context.is_new`: no schedule has this name yet. @type {Mapping} */
+function setSchedule({ spec, update_mask = [], tenant }, { is_new = false }) {
+  const { name } = spec;
+  const { vms, labels, all_vms: all, store, every_seconds, at, weekdays, time_zone, keep, paused } = scheduleFields(spec, update_mask, is_new);
+  const every = every_seconds && duration(every_seconds);
+  const counts = keep ? KEEP_RULES.map((rule) => [`keep-${rule}`, keep[rule] ?? (is_new ? undefined : 0)]) : [];
+  const options = { name, vms, labels, all, store, every, at, weekdays, time_zone, keep, paused, ...nonEmpty({ tenant }) };
+  const flags = {
+    ...{ vm: vms?.join(","), label: pairs(labels), all, store, every, at: at?.join(","), weekdays: weekdays?.join(",") },
+    "time-zone": time_zone,
+    ...Object.fromEntries(counts),
+    ...{ pause: paused, resume: paused === false, ...nonEmpty({ tenant }) },
+  };
+  return {
+    task: task("Set the backup schedule", name, "backup_schedule", options),
+    commands: [command("vm backup schedule set", [name], flags)],
+  };
+}
+
+/** @type {Mapping} */
+function restore(request) {
+  const { name, backup, store, node, new_name, replace, keep_identity, without_user_data, networks, tenant } = request;
+  const { new_labels, drop_labels = [], host_is_off, from_node } = request;
+  const shared = { store, node, tenant, replace, start: request.power === "running" };
+  const dropsAll = drop_labels.includes("*");
+  return {
+    task: task("Restore", name, "backup", {
+      ...{ name, state: "restored" },
+      ...nonEmpty({ backup: backup && [backup], new_name, ...shared, keep_identity, without_user_data, networks }),
+      ...nonEmpty({ new_labels, drop_labels, host_is_off, from_node }),
+    }),
+    commands: [
+      command("vm backup restore", backup ? [name, backup] : [name], {
+        ...nonEmpty({ name: new_name, ...shared, "keep-identity": keep_identity, "without-user-data": without_user_data }),
+        ...nonEmpty({ network: networks, label: pairs(new_labels), "drop-label": !dropsAll && drop_labels }),
+        ...nonEmpty({ "no-labels": dropsAll, "host-is-off": host_is_off, from: from_node, yes: replace }),
+      }),
+    ],
+  };
+}
+
+/** @type {Record<string, Mapping>} */
+export const BACKUP_MAPPINGS = {
+  "VmService/BackupVm": ({ name, store, full }) => ({
+    task: task("Back up", name, "backup", { name, ...nonEmpty({ store, full }) }),
+    commands: [bulkCommand("vm backup create", name, nonEmpty({ store, full }))],
+  }),
+
+  "VmService/RestoreVm": restore,
+
+  "VmService/RestoreVmDisk": ({ name, backup, store, node, disk, volume, tenant }) => {
+    const shared = nonEmpty({ disk, store, node, tenant });
+    const options = { name, state: "disk_restored", ...nonEmpty({ backup: backup && [backup] }), new_volume: volume };
+    return {
+      task: task("Restore a disk of", name, "backup", { ...options, ...shared }),
+      commands: [command("vm backup restore-disk", backup ? [name, backup] : [name], { to: volume, ...shared })],
+    };
+  },
+
+  "VmService/VerifyVmBackups": ({ name, backups = [], store, node }) => {
+    if (!name && !isEmpty(backups)) throw new Error("The command needs the VM's name to verify single backups.");
+    const selection = nonEmpty({ name, all: !name, backup: backups });
+    return {
+      task: task("Verify backups of", name || "all VMs", "backup", { ...selection, state: "verified", ...nonEmpty({ store, node }) }),
+      commands: [command("vm backup verify", name ? [name, ...backups] : [], nonEmpty({ store, node }))],
+    };
+  },
+
+  "VmService/DeleteVmBackups": ({ name, backups, store, node }) => {
+    if (!name || isEmpty(backups)) throw new Error("The task and the command need the VM's name and the backups.");
+    return {
+      task: task("Delete backups of", name, "backup", { name, state: "absent", backup: backups, ...nonEmpty({ store, node }) }),
+      commands: [command("vm backup delete", [name, ...backups], nonEmpty({ store, node, yes: true }))],
+    };
+  },
+
+  "VmService/InitVmBackupStore": ({ store, node }) => ({
+    task: task("Initialize the backup store", store ?? "", "backup", { state: "initialized", ...nonEmpty({ store, node }) }),
+    commands: [command("vm backup init", store ? [store] : [], nonEmpty({ node }))],
+  }),
+
+  "BackupScheduleService/SetBackupSchedule": setSchedule,
+
+  "BackupScheduleService/DeleteBackupSchedule": ({ name }) => ({
+    task: task("Delete the backup schedule", name, "backup_schedule", { name, state: "absent" }),
+    commands: [command("vm backup schedule delete", [name], { yes: true })],
+  }),
+
+  "BackupScheduleService/PruneBackupSchedule": ({ name, node }) => ({
+    task: task("Prune the backups of the schedule", name, "backup_schedule", { name, state: "pruned", ...nonEmpty({ node }) }),
+    commands: [command("vm backup schedule prune", [name], nonEmpty({ node }))],
+  }),
+};

@@ -1,0 +1,73 @@
+// Equivalents of the calls for nodes, rebalancing, high availability, old disks and operations.
+
+import { bulkCommand, command, duration, nonEmpty, task } from "./values.js";
+
+/** @typedef {import("./values.js").Mapping} Mapping */
+
+/**
+ * The limits that a drain and a return have in common.
+ * @param {{ at_once?: number, deadline_seconds?: number }} request
+ */
+function limits({ at_once, deadline_seconds }) {
+  return {
+    options: nonEmpty({ at_once, deadline: deadline_seconds }),
+    flags: nonEmpty({ "at-once": at_once, deadline: duration(deadline_seconds) }),
+  };
+}
+
+/** @type {Record<string, Mapping>} */
+export const CLUSTER_MAPPINGS = {
+  "NodeService/CordonNode": ({ name, reason }) => ({
+    task: task("Cordon", name, "node", { name, state: "cordoned", ...nonEmpty({ reason }) }),
+    commands: [bulkCommand("node cordon", name, nonEmpty({ reason }))],
+  }),
+
+  "NodeService/UncordonNode": ({ name }) => ({
+    task: task("Uncordon", name, "node", { name, state: "active" }),
+    commands: [bulkCommand("node uncordon", name)],
+  }),
+
+  "NodeService/DrainNode": (request) => {
+    const { name, reason, unmovable, force, all_vms } = request;
+    const { options, flags } = limits(request);
+    const shared = nonEmpty({ reason, unmovable: unmovable !== "refuse" && unmovable, force });
+    return {
+      task: task("Drain", name, "node", { name, state: "drained", ...shared, ...nonEmpty({ all_vms }), ...options }),
+      commands: [command("node drain", [name], { ...shared, all: all_vms, ...flags })],
+    };
+  },
+
+  "NodeService/ReturnVms": (request) => {
+    const { name, which, uncordon } = request;
+    const { options, flags } = limits(request);
+    return {
+      task: task("Return VMs to", name, "node", { name, state: "active", return_vms: which || "pinned", ...options }),
+      commands: [command("node return", [name], { all: which === "all", uncordon, ...flags })],
+    };
+  },
+
+  "ClusterService/BalanceCluster": ({ moves }) => ({
+    task: task("Rebalance", "the cluster", "cluster", { balance: true, ...nonEmpty({ moves }) }),
+    commands: [command("cluster balance", [], { apply: true, ...nonEmpty({ moves }) })],
+  }),
+
+  "ClusterService/SetHaArmed": ({ disarm }) => ({
+    task: task(disarm ? "Disarm" : "Arm", "high availability", "ha", { state: disarm ? "disarmed" : "armed" }),
+    commands: [command(`cluster ha ${disarm ? "disarm" : "arm"}`, [])],
+  }),
+
+  "NodeService/DeleteOldDisk": ({ id }) => ({
+    task: task("Delete the old disk", id, "old_disk", { id, state: "absent" }),
+    commands: [bulkCommand("vm old-disk delete", id, { yes: true })],
+  }),
+
+  "OperationService/CancelOperation": ({ id }) => ({
+    task: task("Cancel the operation", id, "operation", { id, state: "cancelled" }),
+    commands: [command("operation cancel", [id])],
+  }),
+
+  "OperationService/ResolveOperation": ({ id, host_is_off }) => ({
+    task: task("Resolve the operation", id, "operation", { id, state: "resolved", ...nonEmpty({ host_is_off }) }),
+    commands: [command("operation resolve", [id], { "host-is-off": host_is_off, yes: true })],
+  }),
+};

@@ -1,0 +1,134 @@
+// Equivalents of the calls for images and volumes.
+
+import { bulkCommand, command, isEmpty, nonEmpty, pairs, size, task } from "./values.js";
+import { Expression } from "./yaml.js";
+
+/** @typedef {import("./values.js").Mapping} Mapping */
+/** @typedef {import("./values.js").Equivalent} Equivalent */
+
+/** The module and the CLI write "all" for the API's "*". @param {string[]} [selectors] */
+const nodeSelectors = (selectors = []) => selectors.map((selector) => (selector === "*" ? "all" : selector));
+
+/**
+ * @param {any} request
+ * @param {{ options: Record<string, unknown>, args?: string[], flags?: import("./shell.js").Flags }} source
+ * @returns {Equivalent}
+ */
+function importImage({ name, version, format, sha256, checksum, metadata, tenant }, { options, args = [], flags }) {
+  const shared = nonEmpty({ checksum: checksum || sha256, format, tenant });
+  return {
+    task: task("Import the image", `${name}:${version}`, "image", { name, version, ...options, ...shared, ...nonEmpty({ metadata }) }),
+    commands: [command("image import", args, { name, version, ...flags, ...shared, metadata: pairs(metadata) })],
+  };
+}
+
+/** `context.file`: the name of the chosen file. @type {Mapping} */
+function uploadImage(request, { file }) {
+  // Both tools measure the file and resume an upload by themselves.
+  void [request.size_bytes, request.resumable, request.offset_bytes, request.offset_sha256];
+  const path = `./${file}`;
+  return importImage(request, { options: { controller_path: path }, args: [path] });
+}
+
+/** @type {Mapping} */
+function fetchImage(request) {
+  const { url, username, password, headers } = request;
+  // The query string of a signed URL is a credential, as are the password and the headers.
+  const shownUrl = url.replace(/\?.*/s, "?QUERY").replace(/\/\/([^/@:]*):[^/]*@/, "//$1:PASSWORD@");
+  const options = nonEmpty({
+    url: shownUrl === url ? url : new Expression("image_url"),
+    url_username: username,
+    url_password: password && new Expression("image_password"),
+    url_headers: !isEmpty(headers) && new Expression("image_headers"),
+  });
+  const flags = nonEmpty({ user: username, header: !isEmpty(headers) && "@headers.txt" });
+  return importImage(request, { options, args: [shownUrl], flags });
+}
+
+/**
+ * The task gives complete lists of nodes, and the commands add and remove the difference.
+ * @param {{ name: string, version: string }} image
+ * @param {{ replicas?: number, pins?: string[], prefetch?: string[] }} wanted The fields that change.
+ * @param {{ pins?: string[], prefetch?: string[] } | undefined} current
+ * @returns {Equivalent}
+ */
+function distribute({ name, version }, { replicas, pins, prefetch }, current) {
+  if ((pins || prefetch) && !current) throw new Error("The equivalents need the image's current `placing` as context.");
+  const reference = `${name}:${version}`;
+  const missing = (/** @type {string[]} */ from = [], /** @type {string[]} */ among = []) =>
+    nodeSelectors(from.filter((selector) => !among.includes(selector)));
+  const steps = [
+    { verb: "image unpin", nodes: pins && missing(current?.pins, pins) },
+    { verb: "image pin", nodes: pins && missing(pins, current?.pins) },
+    { verb: "image prefetch", nodes: prefetch && missing(current?.prefetch, prefetch), cancel: true },
+    { verb: "image prefetch", nodes: prefetch && missing(prefetch, current?.prefetch) },
+  ];
+  const lists = { pinned: pins && nodeSelectors(pins), prefetched: prefetch && nodeSelectors(prefetch) };
+  return {
+    task: task("Distribute the image", reference, "image", { name, version, replicas, ...lists }),
+    commands: [
+      ...(replicas === undefined ? [] : [command("image share", [reference], { replicas })]),
+      ...steps.flatMap(({ verb, nodes, cancel }) => (nodes?.length ? [command(verb, [reference, ...nodes], { cancel })] : [])),
+    ],
+  };
+}
+
+/** @type {Mapping} */
+function deleteImage({ name, version }) {
+  return {
+    task: task("Delete the image", `${name}:${version}`, "image", { name, version, state: "absent" }),
+    commands: [bulkCommand("image delete", `${name}:${version}`, { yes: true })],
+  };
+}
+
+/** `context.placing`: the image's current placing. @type {Mapping} */
+function applyImage(request, context) {
+  void request.sha256; // identifies the existing content, which the module looks up by itself
+  /** @type {Record<string, unknown>} */
+  const defaults = { replicas: 0, pins: [], prefetch: [] };
+  /** @type {string[]} */
+  const mask = request.placing_mask ?? [];
+  const placing = request.placing ?? {};
+  const wanted = Object.fromEntries(mask.map((field) => [field, placing[field] ?? defaults[field]]));
+  return distribute(request, wanted, context.placing);
+}
+
+/**
+ * @param {string} verb
+ * @param {string} state The state of blixard_image_replica.
+ * @param {string} subcommand
+ * @param {import("./shell.js").Flags} [flags]
+ * @returns {Mapping}
+ */
+function onReplica(verb, state, subcommand, flags) {
+  return ({ name, version, node }) => ({
+    task: task(verb, `${name}:${version}`, "image_replica", { name, version, ...nonEmpty({ node }), state }),
+    commands: [command(subcommand, [`${name}:${version}`], { ...nonEmpty({ node }), ...flags })],
+  });
+}
+
+/** `context.is_new`: no volume has this name yet. @type {Mapping} */
+function applyVolume({ name, size_mib, tenant, absent }, { is_new }) {
+  if (absent) {
+    return {
+      task: task("Delete the volume", name, "volume", { name, state: "absent" }),
+      commands: [command("volume delete", [name], { yes: true })],
+    };
+  }
+  const shared = { size: size(size_mib), ...nonEmpty({ tenant: is_new && tenant }) };
+  return {
+    task: task(`${is_new ? "Create" : "Resize"} the volume`, name, "volume", { name, ...shared }),
+    commands: [command(`volume ${is_new ? "create" : "resize"}`, [name], shared)],
+  };
+}
+
+/** @type {Record<string, Mapping>} */
+export const STORAGE_MAPPINGS = {
+  "VmImageService/UploadVmImage": uploadImage,
+  "VmImageService/FetchVmImage": fetchImage,
+  "VmImageService/DeleteVmImage": deleteImage,
+  "VmImageService/ApplyVmImage": applyImage,
+  "VmImageService/DropVmImageCopy": onReplica("Remove a replica of", "absent", "image drop"),
+  "VmImageService/CancelImageTransfer": onReplica("Cancel the transfer of", "cancelled", "image transfers", { cancel: true }),
+  "VolumeService/ApplyVolume": applyVolume,
+};
