@@ -32,6 +32,7 @@ from blixard.client.calls.vm_copies import VmCopyCalls
 from blixard.client.calls.vm_recovery import VmRecoveryCalls
 from blixard.client.calls.vms import VmCalls
 from blixard.client.calls.volumes import VolumeCalls
+from blixard.client.calls.watch import WatchCalls
 from blixard.client.connect import check_searches, open_wire
 from blixard.client.failover import Failover
 from blixard.client.retry import RetryPolicy
@@ -56,6 +57,7 @@ class AsyncClient(
     ScheduleCalls,
     MemberCalls,
     ClusterCalls,
+    WatchCalls,
 ):
     """An asynchronous client for one cluster. Use it on one event loop, as a context manager.
 

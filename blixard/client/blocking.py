@@ -125,6 +125,7 @@ class Client:
     delete_vm_backups = _blocking(AsyncClient.delete_vm_backups)
     restore_vm = _blocking(AsyncClient.restore_vm)
     restore_vm_disk = _blocking(AsyncClient.restore_vm_disk)
+    backup_jobs = _blocking(AsyncClient.backup_jobs)
     vm_backup_stores = _blocking(AsyncClient.vm_backup_stores)
     init_vm_backup_store = _blocking(AsyncClient.init_vm_backup_store)
     delete_vm = _blocking(AsyncClient.delete_vm)
@@ -191,6 +192,8 @@ class Client:
     image_rules = _blocking(AsyncClient.image_rules)
     set_image_rules = _blocking(AsyncClient.set_image_rules)
 
+    whoami = _blocking(AsyncClient.whoami)
+    allowed_actions = _blocking(AsyncClient.allowed_actions)
     create_token = _blocking(AsyncClient.create_token)
     create_certificate = _blocking(AsyncClient.create_certificate)
     tokens = _blocking(AsyncClient.tokens)
@@ -226,9 +229,11 @@ class Client:
     locate_member = _blocking(AsyncClient.locate_member)
 
     audit_events = _blocking_stream(AsyncClient.audit_events)
+    vm_events = _blocking(AsyncClient.vm_events)
     verify_audit = _blocking(AsyncClient.verify_audit)
 
     status = _blocking(AsyncClient.status)
+    watch = _blocking_stream(AsyncClient.watch)
     health = _blocking(AsyncClient.health)
     nodes = _blocking(AsyncClient.nodes)
     platform = _blocking(AsyncClient.platform)

@@ -147,6 +147,7 @@ _OPERATION = _Service("OperationService", ServiceGroup.MIGRATION, ResourceKind.O
 _SCHEDULE = _Service("BackupScheduleService", resource=ResourceKind.SCHEDULE)
 _MEMBER = _Service("MemberService", ServiceGroup.RAFT)
 _AUDIT = _Service("AuditService", ServiceGroup.MONITORING)
+_WATCH = _Service("WatchService", ServiceGroup.MONITORING)
 _CLUSTER, _NODE = _Service("ClusterService"), _Service("NodeService")
 _TOKEN, _POLICY, _QUOTA = map(_Service, ("TokenService", "PolicyService", "QuotaService"))
 _REPLICATED, _LOCAL, _STREAM = Effect.REPLICATED, Effect.LOCAL, Kind.SERVER_STREAM
@@ -339,6 +340,11 @@ METHODS: tuple[Method, ...] = (
     _row(_NODE, r.ReturnVmsRequest, r.PlanReply, "node.write", _REPLICATED,
          resource=ResourceKind.NODE),
     _row(_CLUSTER, r.BalanceClusterRequest, r.PlanReply, "node.write", _REPLICATED),
+    _row(_WATCH, r.WatchRequest, r.WatchReply, kind=_STREAM, waits=True),
+    _row(_TOKEN, r.WhoAmIRequest, r.WhoAmIReply, needs_quorum=False),
+    _row(_VM, r.ListAllowedActionsRequest, r.ListAllowedActionsReply),
+    _row(_VM, r.ListVmEventsRequest, r.ListVmEventsReply),
+    _row(_VM, r.ListBackupJobsRequest, r.ListBackupJobsReply),
 )  # fmt: skip
 
 BY_KEY: dict[str, Method] = {method.key: method for method in METHODS}

@@ -1,8 +1,9 @@
 """Issues and verifies console tickets, which browsers use instead of a token. Does no I/O.
 
 A browser cannot set headers on a WebSocket. The browser therefore presents a ticket in place of its
-API token. A ticket is valid for 30 seconds, for one method and one VM. Tickets are signed with a
-key that all nodes share, so a ticket is valid on any node that a proxy selects.
+API token. A ticket is valid for 30 seconds, for one method and, in the case of a console, for one
+VM. Tickets are signed with a key that all nodes share, so a ticket is valid on any node that a
+proxy selects.
 """
 
 from __future__ import annotations
@@ -59,9 +60,8 @@ class Tickets:
                 f"the console ticket has expired: tickets are valid for {LIFETIME_SECONDS} s"
             )
         if (ticket.method, ticket.name) != (method, name):
-            raise _ticket_error(
-                f"the console ticket is valid only for {ticket.method} on VM {ticket.name}"
-            )
+            vm = f" on VM {ticket.name}" if ticket.name else ""
+            raise _ticket_error(f"the console ticket is valid only for {ticket.method}{vm}")
         if ticket.nonce in self._redeemed:
             raise _ticket_error(
                 "the console ticket has already been used: each connection needs a new ticket"

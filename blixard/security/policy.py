@@ -111,6 +111,17 @@ def roles_with(permission: Permission) -> tuple[Role, ...]:
     return tuple(sorted(roles, key=lambda role: len(_ROLE_PERMISSIONS[role])))
 
 
+def granted(principal: Principal) -> list[Permission]:
+    """Return the permissions that a principal's role grants, as limited by its tenants."""
+    return [
+        permission
+        for permission in BY_ROLE
+        if principal.role is not None
+        and has_permission(principal.role, permission)
+        and (not principal.tenants or _is_tenant_permission(principal, permission))
+    ]
+
+
 def check(principal: Principal, permission: Permission, resource: Resource = CLUSTER) -> None:
     """Check that the principal holds the permission on the resource.
 

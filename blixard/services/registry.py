@@ -32,6 +32,8 @@ from blixard.services.tenant_warnings import with_tenant_warnings
 from blixard.services.validation.version_gate import check_levels
 from blixard.services.vm import rpcs as vm
 from blixard.services.vm.service import VmService
+from blixard.services.watch import rpcs as watch
+from blixard.services.watch.service import WatchService
 from blixard.state.cluster import ClusterState
 
 
@@ -61,6 +63,7 @@ _SUBJECTS = (
     migration,
     replication,
     vm,
+    watch,
 )
 RPCS = index(rpc for subject in _SUBJECTS for rpc in subject.RPCS)
 REQUEST_RULES = {request: rpc.fields for request, rpc in RPCS.items() if rpc.fields}
@@ -78,6 +81,7 @@ def build_handlers(
         RestoreService: RestoreService(import_tracker),
         VolumeRestoreService: VolumeRestoreService(import_tracker),
         ClusterService: ClusterService(readiness),
+        WatchService: WatchService(),
     }
     handlers = {}
     for method in METHODS:

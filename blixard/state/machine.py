@@ -9,6 +9,7 @@ from blixard.model.replicated.records import Outcome
 from blixard.state import codec
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
+from blixard.state.history import StateHistory
 
 AppliedCallback = Callable[[int, ClusterState, Command, ClusterState, Outcome], None]
 """Callback per entry, with its index, the state before, command, state after and outcome."""
@@ -30,6 +31,7 @@ class StateMachine:
     ) -> None:
         self.state = ClusterState()
         self.applied_index = 0
+        self.history = StateHistory()
         self._on_applied = on_applied
         self._on_restored = on_restored
 
@@ -41,6 +43,7 @@ class StateMachine:
         before, command = self.state, decode(payload)
         self.state, outcome = apply(before, command)
         self.applied_index = index
+        self.history.add(index, self.state)
         self._on_applied(index, before, command, self.state, outcome)
         return outcome
 
@@ -59,4 +62,6 @@ class StateMachine:
         """Replace the state with a snapshot's."""
         self.state = state
         self.applied_index = index
+        self.history = StateHistory()
+        self.history.add(index, state)
         self._on_restored(index)

@@ -16,6 +16,14 @@ from blixard.security import tokens
 class AccessCalls(Calls):
     """AsyncClient's methods for tokens, policies and quotas."""
 
+    async def whoami(self) -> r.WhoAmIReply:
+        """Return the caller's identity, permissions and allowed methods."""
+        return await self._unary(r.WhoAmIRequest(), r.WhoAmIReply)
+
+    async def allowed_actions(self, name: str) -> r.ListAllowedActionsReply:
+        """List the methods that the caller may call on a VM, and why the others are denied."""
+        return await self._unary(r.ListAllowedActionsRequest(name=name), r.ListAllowedActionsReply)
+
     async def create_token(
         self,
         name: str,

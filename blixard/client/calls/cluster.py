@@ -68,12 +68,15 @@ class ClusterCalls(Calls):
         method: str = "",
         result: str = "",
         from_index: int = 0,
+        newest_first: bool = False,
+        limit: int = 0,
     ) -> AsyncGenerator[AuditEvent, None]:
         """Stream the cluster's audit records that match all filters, in time order.
 
         Times are Unix time in milliseconds. If a node did not respond, a record with the method
         ``unread`` names that node. The calls that the node denied are then missing from the stream.
-        With `from_index`, only changes are returned, starting at that Raft log index.
+        With `from_index`, only changes are returned, starting at that Raft log index. A `limit` of
+        0 means no limit, or 1000 records with `newest_first`.
         """
         request = r.ListAuditEventsRequest(
             since_ms=since_ms,
@@ -84,10 +87,22 @@ class ClusterCalls(Calls):
             method=method,
             result=result,
             from_index=from_index,
+            newest_first=newest_first,
+            limit=limit,
         )
         async with aclosing(self._stream_items(request, r.ListAuditEventsReply)) as items:
             async for item in items:
                 yield present(item.event, "event")
+
+    async def vm_events(
+        self, name: str, *, limit: int = 0, before_index: int = 0
+    ) -> tuple[AuditEvent, ...]:
+        """List a VM's changes, newest first. Every caller that sees the VM may do so.
+
+        A `limit` of 0 means 100. For the next page, pass the last `index` as `before_index`.
+        """
+        request = r.ListVmEventsRequest(name=name, limit=limit, before_index=before_index)
+        return (await self._unary(request, r.ListVmEventsReply)).events
 
     async def verify_audit(self) -> r.VerifyAuditReply:
         """Verify the audit log of the connected node, and report the first broken record."""

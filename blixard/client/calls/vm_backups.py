@@ -165,6 +165,11 @@ class VmBackupCalls(Calls):
                     progress(item.done_bytes, item.total_bytes)
         return present(last, "volume")
 
+    async def backup_jobs(self, name: str = "", *, node: str = "") -> r.ListBackupJobsReply:
+        """List the running backups and restores, optionally of one VM or on one node."""
+        request = r.ListBackupJobsRequest(name=name, node=node)
+        return await self._unary(request, r.ListBackupJobsReply)
+
     async def vm_backup_stores(self, *, node: str = "") -> r.ListVmBackupStoresReply:
         """List the backup stores that a node is configured with, and their status."""
         return await self._unary(r.ListVmBackupStoresRequest(node=node), r.ListVmBackupStoresReply)

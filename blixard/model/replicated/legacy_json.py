@@ -8,6 +8,7 @@ same request.
 from __future__ import annotations
 
 _EMPTY_REQUEST_SUFFIXES = (
+    b',"newest_first":false,"limit":0}',
     b',"relays":[],"relay_connected":false}',
     b',"witness":false}',
     b',"root_disk":""}',

@@ -30,3 +30,4 @@ from blixard.model.requests.vm_backup import *
 from blixard.model.requests.vm_copy import *
 from blixard.model.requests.vm_recovery import *
 from blixard.model.requests.volume import *
+from blixard.model.requests.watch import *

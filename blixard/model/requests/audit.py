@@ -15,6 +15,9 @@ class ListAuditEventsRequest(Value, frozen=True):
 
     With `from_index`, only changes are listed, in log order, starting at that Raft index. The node
     does not read older records, so `from_index` suits polling for new records.
+
+    `limit` is the maximum number of records. If it is 0, there is no limit, or with `newest_first`
+    a limit of 1000.
     """
 
     since_ms: int = 0
@@ -25,12 +28,28 @@ class ListAuditEventsRequest(Value, frozen=True):
     method: str = ""
     result: str = ""
     from_index: int = 0
+    newest_first: bool = False
+    limit: int = 0
 
 
 class ListAuditEventsReply(Value, frozen=True):
     """One item of the stream."""
 
     event: AuditEvent | None = None
+
+
+class ListVmEventsRequest(Value, frozen=True):
+    """Asks for a VM's newest changes below the log index `before_index`. `limit` 0 means 100."""
+
+    name: str = ""
+    limit: int = 0
+    before_index: int = 0
+
+
+class ListVmEventsReply(Value, frozen=True):
+    """The VM's changes, newest first, without addresses, request IDs and hash chain fields."""
+
+    events: tuple[AuditEvent, ...] = ()
 
 
 class VerifyAuditRequest(Value, frozen=True):

@@ -44,3 +44,31 @@ class TokenReply(Value, frozen=True):
     token: Token | None = None
     certificate: str = ""
     warnings: tuple[str, ...] = ()
+
+
+class WhoAmIRequest(Value, frozen=True):
+    pass
+
+
+class WhoAmIReply(Value, frozen=True):
+    """The caller's identity. `kind` is how the caller authenticated, such as ``token``.
+
+    Empty `tenants` mean all tenants, and `expires_at_ms` is 0 if the access does not expire.
+    `permissions` are granted by the role and the tenants. `allowed` also considers policies: it has
+    the methods, as ``Service/Method``, that the caller may call if the request names no resource.
+    `node` answered the call.
+    """
+
+    kind: str = ""
+    name: str = ""
+    role: Role | None = None
+    tenants: tuple[str, ...] = ()
+    delegated: bool = False
+    token_id: str = ""
+    expires_at_ms: int = 0
+    permissions: tuple[str, ...] = ()
+    allowed: tuple[str, ...] = ()
+    node: str = ""
+    cluster_id: str = ""
+    version: str = ""
+    now_ms: int = 0

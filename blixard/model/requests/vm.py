@@ -176,3 +176,17 @@ class WaitVmReply(Value, frozen=True):
     vm: Vm | None = None
     console_line: str = ""
     waited_ms: int = 0
+
+
+class ListAllowedActionsRequest(Value, frozen=True):
+    name: str = ""
+
+
+class ListAllowedActionsReply(Value, frozen=True):
+    """The methods, as ``Service/Method``, that the caller may call on the VM.
+
+    `denied` has the reason for each other method.
+    """
+
+    allowed: tuple[str, ...] = ()
+    denied: dict[str, str] = {}

@@ -7,6 +7,8 @@ reachable, and otherwise to the node that receives the request.
 
 from __future__ import annotations
 
+from enum import StrEnum
+
 from blixard.model.base import Value
 from blixard.model.vm import Power, Vm
 from blixard.model.vm_backup import VmBackup, VmBackupStore
@@ -201,3 +203,43 @@ class InitVmBackupStoreReply(Value, frozen=True):
 
     store: VmBackupStore | None = None
     changed: bool = False
+
+
+class BackupJobKind(StrEnum):
+    """What a backup job does."""
+
+    BACKUP = "backup"
+    RESTORE = "restore"
+
+
+class BackupJob(Value, frozen=True):
+    """A running backup, or a running restore of the VM `name` or of one of its disks.
+
+    `node` does the work. `backup` is the backup's ID, and `schedule` is the schedule that started
+    the backup, if any. `total_bytes` is 0 until the size is known.
+    """
+
+    kind: BackupJobKind = BackupJobKind.BACKUP
+    name: str = ""
+    tenant: str = ""
+    node: str = ""
+    store: str = ""
+    backup: str = ""
+    schedule: str = ""
+    started_at_ms: int = 0
+    done_bytes: int = 0
+    total_bytes: int = 0
+
+
+class ListBackupJobsRequest(Value, frozen=True):
+    """`name` selects the jobs of one VM, and `node` selects the jobs on one node."""
+
+    name: str = ""
+    node: str = ""
+
+
+class ListBackupJobsReply(Value, frozen=True):
+    """The jobs, oldest first. `unreachable_nodes` did not answer, or run an older version."""
+
+    jobs: tuple[BackupJob, ...] = ()
+    unreachable_nodes: tuple[str, ...] = ()

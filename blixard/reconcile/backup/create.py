@@ -39,6 +39,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.quiesce import Quiesce
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.stored_spec import stored_spec
+from blixard.model.requests import BackupJob
 from blixard.model.vm import VmState
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.ports import BackupPorts
@@ -87,14 +88,30 @@ async def take_backup(
     :param full: read all of the disks, and verify each chunk that is reused from the store.
     :raises BlixardError: `VmMigratedError`, among others.
     """
-    stores = ports.stores
-    store = stores.resolve_name(store)
+    store, vm = ports.stores.resolve_name(store), ports.state().vms.get(uuid)
+    listed = BackupJob(
+        name="" if vm is None else vm.name,
+        tenant="" if vm is None else vm.owner,
+        node=ports.node,
+        store=store,
+        backup=backup_id,
+        schedule=schedule,
+        started_at_ms=ports.now_ms(),
+    )
+    with ports.jobs.track(listed, progress) as on_progress:
+        return await _take_backup(ports, uuid, listed, on_progress, full=full)
+
+
+async def _take_backup(
+    ports: BackupPorts, uuid: str, listed: BackupJob, progress: ProgressListener, *, full: bool
+) -> BackupResult:
+    stores, store = ports.stores, listed.store
     lock = _backup_locks.setdefault((id(stores), store, uuid), asyncio.Lock())
 
     async def attempt(*, full: bool) -> BackupResult:
         async with stores.open_store(store) as handle:
-            job = _BackupJob(ports, uuid, handle, progress or (lambda done, total: None))
-            return await job.run(backup_id, schedule, full=full)
+            job = _BackupJob(ports, uuid, handle, progress)
+            return await job.run(listed.backup, listed.schedule, full=full)
 
     async with lock, stores.backup_slots[store]:
         try:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Protocol
 
 from blixard.aiokit.watermark import Watch
@@ -14,6 +14,7 @@ from blixard.model.replicated.commands import Body
 from blixard.model.replicated.records import Outcome, VmRecord
 from blixard.model.schedule import ScheduleRecord
 from blixard.model.vm_backup import VmBackup
+from blixard.reconcile.backup.jobs import BackupJobs
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.state.cluster import ClusterState
 
@@ -35,6 +36,7 @@ class BackupPorts:
     stores: BackupStores
     images: ImageReplicas
     hypervisor: Callable[[], CheckpointBackend]
+    jobs: BackupJobs = field(default_factory=BackupJobs)
 
 
 class ScheduleAuthorizer(Protocol):

@@ -10,7 +10,7 @@ denials are merged into one record.
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from heapq import merge
 from pathlib import Path
 
@@ -20,6 +20,7 @@ from blixard.fileio.sync import sync_directory
 from blixard.model.audit import CHANGES, DENIED, AuditChain, AuditEvent
 from blixard.security import keyfiles
 from blixard.security.audit import files
+from blixard.security.audit.backwards import read_backwards
 from blixard.security.audit.denied_reads import DeniedReadLimiter
 from blixard.security.audit.files import ROTATE_BYTES, ChainFiles
 
@@ -149,6 +150,15 @@ class AuditTrail:
         """
         chains = [files.read(self.directory, name) for name in CHAIN_NAMES]
         return merge(*chains, key=lambda event: event.at_ms)
+
+    def read_backwards(self, names: Sequence[str] = CHAIN_NAMES) -> Iterator[AuditEvent]:
+        """Return the records of the named chains, newest first. Blocking; raises as `read` does."""
+        chains = [read_backwards(self.directory, name) for name in names]
+        return merge(*chains, key=lambda event: event.at_ms, reverse=True)
+
+    def changes_backwards(self, select: Callable[[bytes], bool]) -> Iterator[AuditEvent]:
+        """Return the changes whose lines `select` accepts, newest first. See `read_backwards`."""
+        return read_backwards(self.directory, CHANGES, select)
 
     def changes_from(self, index: int) -> Iterator[AuditEvent]:
         """Return the changes from log index `index` on. Blocking; raises as `read` does."""

@@ -10,6 +10,7 @@ from blixard.model.syntax import validate as v
 from blixard.model.syntax.rule import Rule
 from blixard.model.syntax.validate import TOKEN_ID, VM_NAME, line
 from blixard.security.policy import DELEGABLE, has_permission
+from blixard.services.access import allowed
 from blixard.services.access.policies_quotas import PolicyService, QuotaService
 from blixard.services.access.tokens import TokenService
 from blixard.services.base.rpc import Rpc
@@ -89,6 +90,8 @@ RPCS = (
     ),
     Rpc(r.ListTokensRequest, _tokens.list_tokens),
     Rpc(r.RevokeTokenRequest, _tokens.revoke_token, {"id": TOKEN_ID}),
+    Rpc(r.WhoAmIRequest, allowed.who_am_i),
+    Rpc(r.ListAllowedActionsRequest, allowed.list_allowed_actions, NAME),
     Rpc(g.ListPoliciesRequest, _policies.list_policies),
     Rpc(g.SetPolicyRequest, _policies.set_policy, {"name": VM_NAME, **_POLICY_TEXT}),
     Rpc(g.DeletePolicyRequest, _policies.delete_policy, NAME),

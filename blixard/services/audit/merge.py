@@ -6,7 +6,7 @@ Every node records all changes, but a denied call is recorded only by the node t
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, aclosing
 from functools import partial
 from heapq import heapify, heappop, heappush
@@ -15,7 +15,7 @@ from blixard.model import requests as r
 from blixard.model.audit import DENIED, AuditEvent
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
-from blixard.services.audit.search import matches
+from blixard.services.audit.search import limit_of, matches
 
 UNREAD_METHOD = "unread"
 """The method name of the placeholder event for a node that did not respond."""
@@ -24,6 +24,8 @@ EVENT_TIMEOUT_SECONDS = 30.0
 """How long to wait for another node's next event. Finding it may require reading gigabytes."""
 
 ReplyStream = AsyncGenerator[Value, None]
+_Events = AsyncGenerator[AuditEvent, None]
+_Reader = Callable[[], Awaitable[AuditEvent | None]]
 
 
 async def merge_events(
@@ -33,7 +35,7 @@ async def merge_events(
     unreachable: Iterable[str],
     now_ms: int,
 ) -> ReplyStream:
-    """Yield local events and remote denials in time order, then a placeholder per failed node.
+    """Yield local events and remote denials in order, then a placeholder per failed node.
 
     :param unreachable: the nodes that are already known to be unreachable.
     """
@@ -62,19 +64,46 @@ async def merge_events(
     async with AsyncExitStack() as stack:
         for items in (local, *remote.values()):
             await stack.enter_async_context(aclosing(items))
-        readers: list[Callable[[], Awaitable[AuditEvent | None]]] = [partial(_next_event, local)]
+        readers: list[_Reader] = [partial(_next_event, local)]
         readers += [partial(next_remote_event, node, items) for node, items in remote.items()]
-        # Read the local log first, so that no remote read is left running if the local read fails.
-        first = [await readers[0](), *await asyncio.gather(*(read() for read in readers[1:]))]
-        heap = [(event.at_ms, source, event) for source, event in enumerate(first) if event]
-        heapify(heap)
-        while heap:
-            _, source, event = heappop(heap)
+        merge = _newest_first if request.newest_first else _oldest_first
+        events = await stack.enter_async_context(aclosing(merge(readers, limit_of(request))))
+        async for event in events:
             yield r.ListAuditEventsReply(event=event)
-            if (next_event := await readers[source]()) is not None:
-                heappush(heap, (next_event.at_ms, source, next_event))
     for event in unread:
         yield r.ListAuditEventsReply(event=event)
+
+
+async def _first_events(readers: Sequence[_Reader]) -> list[AuditEvent | None]:
+    # Read the local log first, so that no remote read is left running if the local read fails.
+    return [await readers[0](), *await asyncio.gather(*(read() for read in readers[1:]))]
+
+
+async def _oldest_first(readers: Sequence[_Reader], limit: int | None) -> _Events:
+    first, count = await _first_events(readers), 0
+    heap = [(event.at_ms, source, event) for source, event in enumerate(first) if event]
+    heapify(heap)
+    while heap and count != limit:
+        _, source, event = heappop(heap)
+        yield event
+        count += 1
+        if (next_event := await readers[source]()) is not None:
+            heappush(heap, (next_event.at_ms, source, next_event))
+
+
+async def _newest_first(readers: Sequence[_Reader], limit: int | None) -> _Events:
+    """Yield the newest events. A node of an older version sends all its events, oldest first."""
+    newest: list[tuple[int, int, int, AuditEvent]] = []
+    for source, first in enumerate(await _first_events(readers)):
+        event = first
+        while event is not None:
+            chain = 2 * source + (event.chain == DENIED)
+            heappush(newest, (event.at_ms, chain, event.sequence, event))
+            if limit is not None and len(newest) > limit:
+                heappop(newest)
+            event = await readers[source]()
+    for *_, newer in sorted(newest, reverse=True):
+        yield newer
 
 
 async def _next_event(items: ReplyStream) -> AuditEvent | None:

@@ -8,10 +8,10 @@ from blixard.model import requests as r
 from blixard.model.errors import invalid
 from blixard.model.syntax import validate as v
 from blixard.model.syntax.rule import Rule
-from blixard.services.audit import search
+from blixard.services.audit import search, vm_history
 from blixard.services.audit.service import AuditService
 from blixard.services.base.rpc import Rpc
-from blixard.services.validation.fields import IMAGE_OWNER, SIZE
+from blixard.services.validation.fields import IMAGE_OWNER, NAME, SIZE
 
 
 def _one_of(known: frozenset[str]) -> Rule:
@@ -32,6 +32,12 @@ def _one_of(known: frozenset[str]) -> Rule:
     return Rule(check, {"enum": ["", *sorted(known)]})
 
 
+def _check_limit(value: int, field: str) -> None:
+    if not 0 <= value <= search.LIMIT_MAX:
+        raise invalid(field, f"{value} is out of range: the limit is 0 to {search.LIMIT_MAX}")
+
+
+_LIMIT = Rule(_check_limit, {"minimum": 0, "maximum": search.LIMIT_MAX})
 _audit = AuditService()
 
 RPCS = (
@@ -43,7 +49,13 @@ RPCS = (
             "method": _one_of(search.KNOWN_METHODS),
             "result": _one_of(search.RESULTS),
             "from_index": SIZE,
+            "limit": _LIMIT,
         },
+    ),
+    Rpc(
+        r.ListVmEventsRequest,
+        vm_history.list_vm_events,
+        {**NAME, "limit": _LIMIT, "before_index": SIZE},
     ),
     Rpc(r.VerifyAuditRequest, _audit.verify_audit),
 )

@@ -29,6 +29,9 @@ Some events are caused by blixardd itself and not by an API call. The method of 
 name of the command that blixardd committed.
 """
 RESULTS = frozenset({"ok", REFUSED, "unknown", *(code.value for code in Code)})
+LIMIT_MAX = 10_000
+NEWEST_FIRST_LIMIT = 1000
+"""The default limit with `newest_first`, for which the result is collected in memory."""
 
 _VM_PREFIX = "vm/"
 _NAME_PREFIX = "name="
@@ -50,6 +53,11 @@ def matches(event: AuditEvent, request: r.ListAuditEventsRequest) -> bool:
             request.result in {"", event.code} or (request.result == REFUSED and event.code != "ok")
         )
     )
+
+
+def limit_of(request: r.ListAuditEventsRequest) -> int | None:
+    """Return the maximum number of events to list, or None if there is no limit."""
+    return request.limit or (NEWEST_FIRST_LIMIT if request.newest_first else None)
 
 
 def scope_event(event: AuditEvent, tenants: Collection[str]) -> AuditEvent | None:
@@ -91,7 +99,7 @@ def find_renames(events: Iterable[AuditEvent]) -> list[tuple[str, str]]:
     return [
         (event.resource.removeprefix(_VM_PREFIX), new)
         for event in events
-        if (new := _new_name(event))
+        if (new := new_vm_name(event))
     ]
 
 
@@ -113,12 +121,12 @@ class VmEventFilter:
         name = event.resource.removeprefix(_VM_PREFIX)
         if name == event.resource or name not in self._current_names:
             return False
-        if new := _new_name(event):
+        if new := new_vm_name(event):
             self._current_names = {new, self._requested_name, *(self._current_names - {name})}
         return True
 
 
-def _new_name(event: AuditEvent) -> str:
+def new_vm_name(event: AuditEvent) -> str:
     """Return the new name if the event renamed a VM, otherwise ''."""
     if event.code != "ok" or not event.resource.startswith(_VM_PREFIX):
         return ""

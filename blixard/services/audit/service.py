@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import re
-from collections.abc import AsyncIterator, Callable, Iterator
-from functools import partial
+from collections import deque
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from itertools import islice
 from typing import TypeVar
 
@@ -20,8 +20,14 @@ from blixard.model.tenant import SHARED
 from blixard.model.volume import VolumeRecord
 from blixard.schema.methods import BY_KEY, Effect, Routing
 from blixard.security.audit.chain import BrokenChain
-from blixard.security.audit.trail import AuditTrail
-from blixard.services.audit.search import VmEventFilter, find_renames, matches, scope_event
+from blixard.security.audit.trail import CHAIN_NAMES, AuditTrail
+from blixard.services.audit.search import (
+    VmEventFilter,
+    find_renames,
+    limit_of,
+    matches,
+    scope_event,
+)
 from blixard.services.base.call import Call
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
@@ -58,47 +64,71 @@ class AuditService:
     async def list_audit_events(
         self, ctx: CallContext, request: r.ListAuditEventsRequest
     ) -> AsyncIterator[r.ListAuditEventsReply]:
-        """Stream the audit events that match every filter, in time order.
+        """Stream the audit events that match every filter, in time order or newest first.
 
         If another node forwarded the call, send only this node's denials. The forwarding node
         already has the changes in its own log.
         """
         audit, tenants = ctx.node_ctx.audit, ctx.call.principal.tenants
-        await in_thread(lambda: _read_audit_log(audit.flush_all))
-        read_events = partial(_visible_events, audit, tenants, request.from_index)
-        vm_filter = None
-        if request.vm:
-            renames = await in_thread(lambda: _read_audit_log(lambda: find_renames(read_events())))
-            vm_filter = VmEventFilter(request.vm, renames)
-        events = read_events()
-        while batch := await in_thread(lambda: _read_audit_log(lambda: _next_batch(events))):
-            for event in batch:
-                if vm_filter is not None and not vm_filter.matches(event):
-                    continue
-                if matches(event, request) and (not ctx.call.entry_node or event.chain == DENIED):
-                    yield r.ListAuditEventsReply(event=event)
+        await in_thread(lambda: read_audit_log(audit.flush_all))
+        chains = (DENIED,) if ctx.call.entry_node else CHAIN_NAMES
+        events = _matching_events(audit, request, tenants, chains)
+        while batch := await in_thread(lambda: read_audit_log(lambda: _next_batch(events))):
+            for event in filter(None, batch):
+                yield r.ListAuditEventsReply(event=event)
 
     async def verify_audit(
         self, ctx: CallContext, request: r.VerifyAuditRequest
     ) -> r.VerifyAuditReply:
         """Verify both hash chains and report the first broken record of each."""
-        chains = await in_thread(lambda: _read_audit_log(ctx.node_ctx.audit.verify))
+        chains = await in_thread(lambda: read_audit_log(ctx.node_ctx.audit.verify))
         return r.VerifyAuditReply(whole=not any(chain.problem for chain in chains), chains=chains)
 
 
-def _visible_events(
-    audit: AuditTrail, tenants: tuple[str, ...], from_index: int
-) -> Iterator[AuditEvent]:
-    """Return the events that the caller may see. Blocking."""
-    events = audit.changes_from(from_index) if from_index else audit.read()
-    return (visible for event in events if (visible := scope_event(event, tenants)) is not None)
+def _matching_events(
+    audit: AuditTrail,
+    request: r.ListAuditEventsRequest,
+    tenants: tuple[str, ...],
+    chains: Sequence[str],
+) -> Iterator[AuditEvent | None]:
+    """Yield the events to list, and None for each skipped event. Blocking.
+
+    Skipped events fill a batch too, so that a cancelled call does not read the rest of the log.
+    """
+    # A VM's names can be followed only forwards, and an index is found only forwards.
+    reads_backwards = request.newest_first and not request.vm and not request.from_index
+    limit = limit_of(request)
+
+    def visible_events() -> Iterator[AuditEvent]:
+        if reads_backwards:
+            events = audit.read_backwards(chains)
+        else:
+            events = audit.changes_from(request.from_index) if request.from_index else audit.read()
+        return filter(None, (scope_event(event, tenants) for event in events))
+
+    vm_filter = VmEventFilter(request.vm, find_renames(visible_events())) if request.vm else None
+    newest: deque[AuditEvent] = deque(maxlen=limit)
+    count = 0
+    for event in visible_events():
+        is_of_vm = vm_filter is None or vm_filter.matches(event)
+        if not (is_of_vm and event.chain in chains and matches(event, request)):
+            yield None
+        elif request.newest_first and not reads_backwards:
+            newest.append(event)
+            yield None
+        else:
+            yield event
+            if (count := count + 1) == limit:
+                return
+    yield from reversed(newest)
 
 
-def _next_batch(events: Iterator[AuditEvent]) -> list[AuditEvent]:
+def _next_batch(events: Iterator[T]) -> list[T]:
     return list(islice(events, _BATCH_SIZE))
 
 
-def _read_audit_log(step: Callable[[], T]) -> T:
+def read_audit_log(step: Callable[[], T]) -> T:
+    """Run a step that reads the audit log, and translate its errors. Blocking."""
     try:
         return step()
     except BrokenChain as error:

@@ -28,6 +28,7 @@ from blixard.model.vm import VmSpec
 from blixard.model.vm_backup import VmBackup, relabelled
 from blixard.security import secretbox
 from blixard.services.backup.fencing import Fence, fence_for_restore
+from blixard.services.backup.jobs import track_restore
 from blixard.services.backup.restore_files import RestoreWriter, stage_restore
 from blixard.services.backup.restore_plan import RestorePlan
 from blixard.services.backup.selection import damaged_backup_error, read_manifest, select_backup
@@ -67,7 +68,13 @@ class RestoreService:
         )
         warnings += _label_warnings(ctx.node_ctx, request, backup, target)
         fence = await fence_for_restore(ctx, request)
-        restore = partial(self._restore, ctx, request, backup, fence, target)
+        name = request.new_name or request.name
+        tenant = target.owner if target else request.tenant or backup.tenant
+
+        async def restore(progress: ProgressListener) -> r.RestoreVmProgress:
+            with track_restore(ctx.node_ctx, backup, name, tenant, progress) as on_progress:
+                return await self._restore(ctx, request, backup, fence, target, on_progress)
+
         items = run_with_progress(restore, name=f"restore {backup.name}", total_bytes=0)
         try:
             async with aclosing(items):

@@ -24,6 +24,7 @@ from blixard.model.syntax import validate
 from blixard.model.vm_backup import VmBackup
 from blixard.model.volume import MIB, Volume, VolumeRecord
 from blixard.services.backup.access import check_may_act_for
+from blixard.services.backup.jobs import track_restore
 from blixard.services.backup.restore_files import RestoreWriter, stage_restore
 from blixard.services.backup.selection import damaged_backup_error, read_manifest, select_backup
 from blixard.services.base.context import CallContext, Decision
@@ -58,7 +59,13 @@ class VolumeRestoreService:
         ctx, backup, warnings = await select_backup(
             ctx, request.store, request.name, request.backup
         )
-        restore = partial(self._restore, _with_volume_tenant(ctx, request, backup), request, backup)
+        ctx = _with_volume_tenant(ctx, request, backup)
+
+        async def restore(progress: ProgressListener) -> Volume:
+            name, tenant = request.name, backup.tenant
+            with track_restore(ctx.node_ctx, backup, name, tenant, progress) as on_progress:
+                return await self._restore(ctx, request, backup, on_progress)
+
         items = run_with_progress(restore, name=f"restore a disk of {backup.name}", total_bytes=0)
         try:
             async with aclosing(items):

@@ -9,7 +9,7 @@ from blixard.model.syntax import validate as v
 from blixard.model.syntax.rule import optional
 from blixard.model.syntax.validate import NETWORKS, VM_NAME, line
 from blixard.model.vm_backup import BACKUP_ID, BACKUP_IDS, DROPPED_LABELS
-from blixard.services.backup import schedules, service
+from blixard.services.backup import jobs, schedules, service
 from blixard.services.backup.restore import RestoreService
 from blixard.services.backup.restore_volume import VolumeRestoreService
 from blixard.services.base.pages import PAGE_RULES
@@ -35,6 +35,7 @@ RPCS = (
         service.delete_vm_backups,
         {**_BACKUP_FILTER, "backups": BACKUP_IDS},
     ),
+    Rpc(r.ListBackupJobsRequest, jobs.list_backup_jobs, {"name": optional(VM_NAME), **NODE}),
     Rpc(r.ListVmBackupStoresRequest, service.list_vm_backup_stores, NODE),
     Rpc(r.InitVmBackupStoreRequest, service.init_vm_backup_store, {**_STORE, **NODE}),
     Rpc(

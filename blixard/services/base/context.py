@@ -14,12 +14,14 @@ from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from blixard.consensus.ports import OutcomeUnknown
+from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import Outcome
 from blixard.model.tenant import stored
 from blixard.model.vm import VmSpec
 from blixard.reconcile.outcomes import raise_if_refused
+from blixard.schema.methods import Method
 from blixard.security.policy import Resource
 from blixard.services.base.call import Call
 from blixard.services.base.generated_values import with_generated_values
@@ -55,6 +57,7 @@ class Decision(Struct, frozen=True, kw_only=True):
 class CallAuthorizer(Protocol):
     """The authorization checks that a handler can run; see `blixard.services.authorization`."""
 
+    def admit(self, node_ctx: NodeContext, call: Call) -> None: ...
     def reauthorize(self, node_ctx: NodeContext, call: Call) -> None: ...
     def authorize_command(self, node_ctx: NodeContext, call: Call, body: c.Body) -> None: ...
     def authorize_new_vm(self, node_ctx: NodeContext, call: Call, vm: Resource) -> None: ...
@@ -80,6 +83,18 @@ class CallContext(Struct, frozen=True, kw_only=True):
     def reauthorize(self) -> None:
         """Authorize the call again, because the state may have changed."""
         self.authorizer.reauthorize(self.node_ctx, self.call)
+
+    def denial(self, method: Method, request: Value) -> BlixardError | None:
+        """Return the error with which another call of this caller would be denied, or None.
+
+        The other call is not made, and a denial is not recorded in the audit log.
+        """
+        call = replace(self.call, method=method, request=request, backups=None)
+        try:
+            self.authorizer.admit(self.node_ctx, call)
+        except BlixardError as error:
+            return error
+        return None
 
     def is_forbidden(self, action: str, resource: Resource) -> bool:
         """Return whether a policy forbids the caller to use a method on a resource."""

@@ -31,7 +31,7 @@ class ClusterService:
         stores = () if ctx.call.principal.tenants else node_ctx.backups.health.values()
         return r.GetClusterStatusReply(
             cluster_id=state.cluster_id,
-            leader=_leader_name(node_ctx),
+            leader=leader_name(node_ctx),
             version=__version__,
             applied_index=node_ctx.consensus.applied_index,
             nodes=_node_views(state),
@@ -59,7 +59,7 @@ class ClusterService:
         return r.ListNodesReply(nodes=_node_views(ctx.node_ctx.state))
 
 
-def _leader_name(node_ctx: NodeContext) -> str:
+def leader_name(node_ctx: NodeContext) -> str:
     """Return the leader's name, or '' if there is no leader."""
     if node_ctx.cluster_ports.membership is None:
         return node_ctx.consensus.members()[0]

@@ -218,8 +218,11 @@ def _count_image_users(record: ImageRecord, state: ClusterState) -> int:
     return len(users)
 
 
-def image(record: ImageRecord, state: ClusterState) -> Image:
-    """Return the API view of an image, with the number of VMs that use it."""
+def image(record: ImageRecord, state: ClusterState, *, used_by: int | None = None) -> Image:
+    """Return the API view of an image, with the number of VMs that use it.
+
+    :param used_by: that number, if the caller knows it. Otherwise all VMs are scanned.
+    """
     replica_nodes = replica_nodes_of(state, record.sha256)
     damaged_on = replica_nodes - source_nodes_of(state, record.sha256)
     return Image(
@@ -232,7 +235,7 @@ def image(record: ImageRecord, state: ClusterState) -> Image:
         metadata=record.metadata,
         holders=tuple(sorted({*record.holders, *replica_nodes})),
         created_at_ms=record.created_at_ms,
-        used_by=_count_image_users(record, state),
+        used_by=_count_image_users(record, state) if used_by is None else used_by,
         damaged_on=tuple(sorted({*record.damaged_on, *damaged_on})),
         tenant=record.owner,
         placing=record.placed,
@@ -282,8 +285,11 @@ def volume_yaml(record: VolumeRecord | None) -> str:
     return "" if record is None else dump({"name": record.name, "size_mib": record.size_mib})
 
 
-def node(record: NodeRecord, state: ClusterState) -> Node:
-    """Return the API view of a node, with its VM count and cordon state."""
+def node(record: NodeRecord, state: ClusterState, *, vms: int | None = None) -> Node:
+    """Return the API view of a node, with its VM count and cordon state.
+
+    :param vms: the VM count, if the caller knows it. Otherwise the node's VMs are scanned.
+    """
     cordon = state.cordons.get(record.name)
     return Node(
         name=record.name,
@@ -294,7 +300,7 @@ def node(record: NodeRecord, state: ClusterState) -> Node:
         hypervisor=record.hypervisor,
         address=record.address,
         labels=record.labels,
-        vms=len(state.vms_on(record.name)),
+        vms=len(state.vms_on(record.name)) if vms is None else vms,
         networks=record.all_networks,
         state=node_state(state, record.name),
         reason="" if cordon is None else cordon.reason,

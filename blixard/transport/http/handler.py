@@ -101,8 +101,8 @@ class Handler:
             return await self._serve_with_ticket(request, ticket, outcome)
         principal = self._authenticate(request)
         method = self._route(request)
-        if method.kind is Kind.BIDIRECTIONAL:
-            return await self._serve_bidirectional(request, method, principal, outcome)
+        if request.method == "GET":
+            return await self._serve_websocket(request, method, principal, outcome)
         if method.kind is Kind.UPLOAD:
             message = _request_from_query(request, method)
             body = read_upload(request, self._limits, binary=_is_unverified_upload(method, message))
@@ -161,7 +161,11 @@ class Handler:
 
     def _route(self, request: web.BaseRequest) -> Method:
         method = find_method(request.path.removeprefix(PREFIX))
-        verb = "GET" if method.kind is Kind.BIDIRECTIONAL else "POST"  # RFC 6455 requires GET
+        is_websocket = method.kind is Kind.BIDIRECTIONAL or (
+            method.key in tickets.TICKET_METHODS
+            and request.headers.get("Upgrade", "").lower() == "websocket"
+        )
+        verb = "GET" if is_websocket else "POST"  # RFC 6455 requires GET
         if request.method != verb:
             raise MethodNotAllowedError(request.path, verb)
         if request.headers.get("Content-Encoding", "identity").lower() != "identity":
@@ -177,7 +181,6 @@ class Handler:
         principal: Principal,
         message: Value,
         body: AsyncGenerator[bytes, None] | None = None,
-        inputs: AsyncGenerator[Value, None] | None = None,
         on_accepted: Callable[[], None] | None = None,
     ) -> Call:
         address = request.remote or ""
@@ -194,7 +197,6 @@ class Handler:
             caller=request.headers.get("Blixard-Caller", ""),
             deadline=deadline_after(_parse_timeout(request.headers.get("Blixard-Timeout"))),
             body=body,
-            inputs=inputs,
             address=address,
             on_accepted=on_accepted,
         )
@@ -247,16 +249,20 @@ class Handler:
         method = BY_KEY[key]
         name = getattr(_request_from_query(request, method), "name", "")
         principal = self._dispatcher.redeem_ticket(ticket, key, name)
-        return await self._serve_bidirectional(request, method, principal, outcome)
+        return await self._serve_websocket(request, method, principal, outcome)
 
-    async def _serve_bidirectional(
+    async def _serve_websocket(
         self, request: web.BaseRequest, method: Method, principal: Principal, outcome: Outcome
     ) -> web.StreamResponse:
         websocket = WebSocketCall(request, self._limits)
         websocket.check_upgrade()
         message = _request_from_query(request, method)
         async with aclosing(websocket.inputs(method)) as inputs:
-            call = self._build_call(request, method, principal, message, inputs=inputs)
+            call = self._build_call(request, method, principal, message)
+            if method.kind is Kind.BIDIRECTIONAL:
+                call = msgspec.structs.replace(call, inputs=inputs)
+            else:
+                websocket.expect_no_input()
             async with websocket.open():
                 try:
                     async with aclosing(run_stream(self._dispatcher, call)) as items:

@@ -203,7 +203,7 @@ def _page_paths() -> Json:
     ticket = {
         **page(
             "ticket",
-            "Get a ticket for opening a console from a browser",
+            "Get a ticket for opening a WebSocket from a browser",
             _json_content(reference("TicketReply")),
             *(400, 412, CONTENT_TOO_LARGE, TOO_MANY_REQUESTS),
         ),
@@ -238,7 +238,7 @@ def _page_schemas() -> Json:
     )
     return {
         "PageStatus": object_schema(status={**text, "enum": ["alive", "ready"]}),
-        "TicketRequest": {**ticket_request, "additionalProperties": False},
+        "TicketRequest": {**ticket_request, "required": ["method"], "additionalProperties": False},
         "TicketReply": object_schema(
             ticket={
                 **text,

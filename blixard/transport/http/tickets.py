@@ -1,7 +1,7 @@
-"""Console tickets over HTTP: requested at ``/ticket``, presented as a WebSocket subprotocol.
+"""Tickets over HTTP: requested at ``/ticket``, presented as a WebSocket subprotocol.
 
-A ticket is a short-lived credential with which a browser opens a VM's console. It is not passed in
-the URL, because proxies log URLs.
+A ticket is a short-lived credential with which a browser opens a VM's console or a Watch stream. It
+is not passed in the URL, because proxies log URLs.
 """
 
 from __future__ import annotations
@@ -20,11 +20,21 @@ from blixard.services.base.call import Dispatcher
 PATH = "/ticket"
 SUBPROTOCOL = "blixard"
 """The subprotocol that the daemon selects. A browser disconnects if none is selected."""
-TICKET_METHODS = tuple(method.key for method in METHODS if method.kind is Kind.BIDIRECTIONAL)
+WATCH_METHOD = "WatchService/Watch"
+TICKET_METHODS = (
+    *(method.key for method in METHODS if method.kind is Kind.BIDIRECTIONAL),
+    "VmService/ReadVmConsole",
+    WATCH_METHOD,
+)
+"""The methods that are served as a WebSocket.
+
+The two server streams are included because a page keeps them open, and a browser opens only six
+HTTP/1.1 connections to a host.
+"""
 
 
 class TicketRequest(Value, frozen=True):
-    """The method and the VM for which a ticket is requested."""
+    """The method and the VM for which a ticket is requested. A ticket for Watch names no VM."""
 
     method: str = ""
     name: str = ""
@@ -47,7 +57,10 @@ def issue(dispatcher: Dispatcher, principal: Principal, data: bytes) -> bytes:
             "method",
             f"{shown(request.method)} does not accept tickets: only {', '.join(TICKET_METHODS)} do",
         )
-    VM_NAME.check(request.name, "name")
+    if request.method != WATCH_METHOD:
+        VM_NAME.check(request.name, "name")
+    elif request.name:
+        raise invalid("name", f"a ticket for {WATCH_METHOD} is not limited to a VM: omit the name")
     ticket = dispatcher.issue_ticket(principal, request.method, request.name)
     return msgspec.json.encode({"ticket": ticket, "seconds": console_tickets.LIFETIME_SECONDS})
 

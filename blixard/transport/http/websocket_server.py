@@ -1,4 +1,4 @@
-"""The server side of a bidirectional call: a WebSocket (RFC 6455) of JSON text messages.
+"""The server side of a call over a WebSocket (RFC 6455) of JSON text messages.
 
 The request is in the query string, as for an upload. Each message is one item. An empty message
 from the client ends its input, because WebSockets have no half-close. The daemon ends the call with
@@ -80,6 +80,10 @@ class WebSocketCall:
                 raise
         finally:
             await cancel_all(*background)
+
+    def expect_no_input(self) -> None:
+        """Discard the client's messages, for a call that has only one request."""
+        self._input_ended.set()
 
     async def inputs(self, method: Method) -> AsyncGenerator[Value, None]:
         """Yield the client's items until the client ends its input.

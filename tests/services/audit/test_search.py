@@ -2,20 +2,22 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
 from blixard.model import requests as r
-from blixard.model.audit import AuditEvent
+from blixard.model.audit import DENIED, AuditEvent
+from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError
 from blixard.model.governing import Amounts, QuotaRecord
 from blixard.model.replicated import commands as c
 from blixard.model.requests import policies as g
 from blixard.model.vm import DesiredState, DiskSpec, WaitCondition
+from blixard.services.audit.merge import merge_events
 from tests.services.audit.test_audit import events
 from tests.services.two_nodes import Pair, pair
 from tests.support.clusters.in_process_node import InProcessNode
@@ -199,3 +201,36 @@ async def test_unreachable_node_is_reported_in_the_results(both: Pair) -> None:
     await both.propose("n1", c.NoteSilence(node="n2", silent=True))
     *_, last = await events_via(both, 1, vm="web1")
     assert (last.method, last.resource, last.code) == ("unread", "node/n2", "unavailable")
+
+
+@pytest.mark.parametrize("filters", [{}, {"vm": "web1"}, {"from_index": 2}, {"result": "refused"}])
+async def test_order_and_limit_apply_to_the_records_of_all_nodes(
+    both: Pair, filters: dict[str, Any]
+) -> None:
+    for number, key in ((2, "Start"), (1, "Stop"), (2, "Delete")):
+        request = getattr(r, f"{key}VmRequest")(name="web1")
+        call = both.first._call(f"VmService/{key}Vm", request, role=Role.VIEWER)
+        both.first.clock_offset_ms += 5  # the order of records with the same time is not defined
+        with pytest.raises(BlixardError):
+            await both.routers[number].unary(call)
+    found = await events_via(both, 1, **filters)
+    assert len(found) > 2
+    assert await events_via(both, 1, limit=2, **filters) == found[:2]
+    assert await events_via(both, 1, newest_first=True, **filters) == found[::-1]
+    assert await events_via(both, 1, newest_first=True, limit=2, **filters) == found[:-3:-1]
+
+
+async def test_newest_first_orders_the_denials_of_an_older_node() -> None:
+    async def stream(*times: int) -> AsyncGenerator[Value, None]:
+        for at_ms in times:
+            yield r.ListAuditEventsReply(AuditEvent(chain=DENIED, sequence=at_ms, at_ms=at_ms))
+
+    request = r.ListAuditEventsRequest(newest_first=True, limit=3)
+    items: list[Any] = [
+        item
+        async for item in merge_events(request, stream(6, 4), {"old": stream(1, 5, 7)}, ["n3"], 9)
+    ]
+    assert [(item.event.at_ms, item.event.resource) for item in items] == [
+        *((at_ms, "") for at_ms in (7, 6, 5)),
+        (9, "node/n3"),
+    ]

@@ -197,7 +197,10 @@ async def test_a_forbid_applies_however_the_resource_is_named(
             code, *_ = await decision(InprocTransport(node.pipeline, caller), *case[1:3])
         except AssertionError:
             code = None
-        lists_nothing = not case.resource and case.method.name == "ListVmBackups"
+        lists_nothing = not case.resource and case.method.name in {
+            "ListVmBackups",
+            "ListBackupJobs",
+        }
         expected = Code.PERMISSION_DENIED if case.resource else Code.NOT_FOUND
         if code is not (None if lists_nothing else expected):
             mismatches.append((case.method.key, case.naming, code))

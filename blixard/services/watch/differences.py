@@ -1,0 +1,93 @@
+"""Finds what differs between two versions of the state. Does no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import Any, TypeAlias
+
+from rpds import HashTrieMap
+
+from blixard.model.replicated.records import VmRecord
+from blixard.state.cluster import ClusterState
+from blixard.state.liveness import unreachable_since
+from blixard.state.scope import ScopedState
+
+Table: TypeAlias = "HashTrieMap[str, Any]"
+
+
+def visible_vm(state: ClusterState, uuid: str) -> VmRecord | None:
+    """Return a VM, or None if the VM does not exist or belongs to a hidden tenant."""
+    vm = state.vms.get(uuid)
+    if vm is not None and isinstance(state, ScopedState) and vm.owner not in state.tenants:
+        return None
+    return vm
+
+
+def changed_keys(old: Table, new: Table) -> list[str]:
+    """Return the keys whose values were added, replaced or removed. Compares by identity."""
+    if old is new:
+        return []
+    remaining = dict(old.items())
+    changed = [key for key, value in new.items() if remaining.pop(key, None) is not value]
+    return [*changed, *remaining]
+
+
+def written_vms(old: ClusterState, new: ClusterState) -> set[str]:
+    """Return the UUIDs of the VMs of all tenants whose records may differ."""
+    uuids = new.vm_writes.changed_between(old.vms, new.vms)
+    return set(changed_keys(old.vms, new.vms) if uuids is None else uuids)
+
+
+def indirectly_changed_vms(old: ClusterState, new: ClusterState) -> set[str]:
+    """Return the UUIDs of the VMs whose node or old disks changed in a way that a row shows."""
+    uuids: set[str] = set()
+    for node in {*changed_keys(old.nodes, new.nodes), *changed_keys(old.cordons, new.cordons)}:
+        if _node_condition(old, node) != _node_condition(new, node):
+            uuids.update(new.vms_by_node.get(node, ()))
+    for key in changed_keys(old.old_disks, new.old_disks):
+        uuids.update(state.old_disks[key].vm for state in (old, new) if key in state.old_disks)
+    return uuids
+
+
+def affects_volatile_vms(old: ClusterState, new: ClusterState) -> bool:
+    """Return whether a change is likely to alter the replication or HA status of many VMs."""
+    return any(
+        _differs(select(old), select(new))
+        for select in (_TOPICS["ha"], _TOPICS["members"], _TOPICS["bmcs"], _TOPICS["rules"], _nodes)
+    )
+
+
+def changed_topics(old: ClusterState, new: ClusterState) -> tuple[str, ...]:
+    """Return the names for `WatchReply.changed`."""
+    return tuple(topic for topic, select in _TOPICS.items() if _differs(select(old), select(new)))
+
+
+def _differs(old: tuple[object, ...], new: tuple[object, ...]) -> bool:
+    return old != new  # a tuple compares its items by identity first, which skips unchanged tables
+
+
+def _node_condition(state: ClusterState, node: str) -> tuple[object, ...]:
+    return unreachable_since(state, node), state.cordons.get(node)
+
+
+def _nodes(state: ClusterState) -> tuple[object, ...]:
+    return state.nodes, state.cordons
+
+
+def _ha(state: ClusterState) -> tuple[object, ...]:
+    # Leave out the renewals, which happen every few seconds.
+    return state.ha_disarmed, {node: lease.state for node, lease in state.leases.items()}
+
+
+_TOPICS: Mapping[str, Callable[[ClusterState], tuple[object, ...]]] = {
+    "tokens": lambda state: (state.tokens,),
+    "enrolments": lambda state: (state.enrolments,),
+    "policies": lambda state: (state.policies,),
+    "quotas": lambda state: (state.quotas,),
+    "schedules": lambda state: (state.schedules, state.runs),
+    "old_disks": lambda state: (state.old_disks,),
+    "members": lambda state: (state.members,),
+    "bmcs": lambda state: (state.bmcs,),
+    "ha": _ha,
+    "rules": lambda state: (state.placement_rules, state.image_rules, state.platforms),
+}

@@ -1,0 +1,130 @@
+"""The handler of Watch: authorizes a stream, and sends the updates of the stream's feed."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable
+from contextlib import aclosing, asynccontextmanager
+
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError
+from blixard.model.requests import WatchKind
+from blixard.schema.methods import BY_KEY
+from blixard.services.authz.authorizer import HOUR_MS
+from blixard.services.base.context import CallContext
+from blixard.services.watch import cursor
+from blixard.services.watch.feed import Feed, applied_index
+from blixard.services.watch.snapshot import changes_between, listing, messages
+from blixard.state.cluster import ClusterState
+
+LIST_METHODS = {
+    WatchKind.CLUSTER: BY_KEY["ClusterService/GetClusterStatus"],
+    WatchKind.NODES: BY_KEY["NodeService/ListNodes"],
+    WatchKind.VMS: BY_KEY["VmService/ListVms"],
+    WatchKind.OPERATIONS: BY_KEY["OperationService/ListOperations"],
+    WatchKind.IMAGES: BY_KEY["VmImageService/ListVmImages"],
+    WatchKind.VOLUMES: BY_KEY["VolumeService/ListVolumes"],
+}
+"""Each kind is authorized as its list method, so that Watch cannot bypass a policy on a list."""
+
+_Kinds = tuple[WatchKind, ...]
+
+
+class WatchService:
+    """The Watch handler. A feed exists only while a stream uses it."""
+
+    def __init__(self) -> None:
+        self._feeds: dict[tuple[tuple[str, ...], _Kinds], Feed] = {}
+
+    async def watch(self, ctx: CallContext, request: r.WatchRequest) -> AsyncIterator[r.WatchReply]:
+        """Stream a listing, or the changes since the cursor, and then all further changes."""
+        kinds, tenants = _select_kinds(ctx, request.kinds), ctx.call.principal.tenants
+        authorized_under = _policy_inputs(ctx)
+        resume_from = cursor.state_at(
+            request.cursor, ctx.node_ctx.state_machine.history, tenants, kinds
+        )
+        async with (
+            self._subscribe(ctx, kinds) as feed,
+            aclosing(_stream(ctx, feed, request.cursor, resume_from)) as replies,
+        ):
+            async for reply in replies:
+                if (inputs := _policy_inputs(ctx)) != authorized_under:
+                    ctx.reauthorize()
+                    _select_kinds(ctx, kinds)
+                    authorized_under = inputs
+                yield reply
+
+    @asynccontextmanager
+    async def _subscribe(self, ctx: CallContext, kinds: _Kinds) -> AsyncIterator[Feed]:
+        key = (ctx.call.principal.tenants, kinds)
+        feed = self._feeds.get(key)
+        if feed is None or feed.error is not None:
+            feed = self._feeds[key] = Feed(ctx.node_ctx, *key)
+        feed.stream_count += 1
+        try:
+            yield feed
+        finally:
+            feed.stream_count -= 1
+            if not feed.stream_count:
+                if self._feeds.get(key) is feed:
+                    del self._feeds[key]
+                await feed.close()
+
+
+async def _stream(
+    ctx: CallContext, feed: Feed, given_cursor: str, resume_from: ClusterState | None
+) -> AsyncGenerator[r.WatchReply, None]:
+    """Yield the messages of one stream.
+
+    A feed can lag behind the state. The caller is synced only once the feed includes every change
+    that was acknowledged before the call.
+    """
+    now_ms, first_index = ctx.node_ctx.now_ms, applied_index(ctx.node_ctx)
+    snapshot, position, shared = await feed.update_after(0)
+    if resume_from is None:
+        changes = listing(snapshot)
+    else:
+        while not snapshot.complete or snapshot.index < first_index:
+            yield r.WatchReply(cursor=given_cursor, now_ms=now_ms(), kinds=tuple(snapshot.rows))
+            snapshot, position, shared = await feed.update_after(snapshot.sequence)
+        changes = cursor.changes_since(resume_from, snapshot)
+    position = position if snapshot.index >= first_index else ""
+    replies: Iterable[r.WatchReply] = messages(
+        snapshot, changes, cursor=position, now_ms=now_ms(), reset=resume_from is None
+    )
+    del resume_from, changes  # the stream may stay open for days
+    while True:
+        for reply in replies:
+            yield reply
+        sent = snapshot
+        snapshot, position, shared = await feed.update_after(sent.sequence)
+        if snapshot.sequence == sent.sequence + 1 and snapshot.index >= first_index:
+            replies = shared
+        else:
+            position = position if snapshot.index >= first_index else ""
+            replies = messages(
+                snapshot, changes_between(sent, snapshot), cursor=position, now_ms=now_ms()
+            )
+
+
+def _select_kinds(ctx: CallContext, requested: _Kinds) -> _Kinds:
+    """Return the requested kinds, or all allowed kinds if none is requested, in a fixed order.
+
+    :raises BlixardError: PERMISSION_DENIED if a requested kind is denied, or all kinds are.
+    """
+    allowed: list[WatchKind] = []
+    denials: list[BlixardError] = []
+    for kind, method in LIST_METHODS.items():
+        if requested and kind not in requested:
+            continue
+        if denial := ctx.denial(method, method.request()):
+            denials.append(denial)
+        else:
+            allowed.append(kind)
+    if denials and (requested or not allowed):
+        raise denials[0]
+    return tuple(allowed)
+
+
+def _policy_inputs(ctx: CallContext) -> tuple[object, int]:
+    """Return what can change an authorization decision: the policies, and the hour."""
+    return ctx.node_ctx.state_machine.state.policies, ctx.node_ctx.now_ms() // HOUR_MS

@@ -1,0 +1,70 @@
+"""Counts the VMs that refer to each node, image and volume.
+
+The rows of nodes, images and volumes show these references. Counting them incrementally avoids a
+scan of all VMs after each change.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+
+from blixard.model.replicated.records import ImageRecord, VmRecord
+from blixard.state.cluster import ClusterState
+from blixard.state.images.replicas import records_with_sha256
+
+
+class VmReferences:
+    """The references of the visible VMs.
+
+    `changed_contents` (by SHA-256) and `changed_volumes` collect what is affected by the calls of
+    `replace`, until the owner clears them.
+    """
+
+    def __init__(self) -> None:
+        self.vm_count = 0
+        self.vms_by_node: Counter[str] = Counter()
+        self.vm_by_volume: dict[str, VmRecord] = {}
+        self.changed_contents: set[str] = set()
+        self.changed_volumes: set[str] = set()
+        self._vms_by_images: Counter[tuple[tuple[str, str], ...]] = Counter()
+
+    def replace(self, old: VmRecord | None, new: VmRecord | None) -> None:
+        """Account for a change of one VM. None stands for an absent VM."""
+        old_images, new_images = (old.images if old else ()), (new.images if new else ())
+        if old_images != new_images:
+            self.changed_contents.update(sha256 for _, sha256 in (*old_images, *new_images))
+        if old is not None:
+            self._count(old, old_images, -1)
+            for name in _volumes(old):
+                # The volume may already be recorded for the VM to which it has moved.
+                if self.vm_by_volume.get(name) is old:
+                    del self.vm_by_volume[name]
+                self.changed_volumes.add(name)
+        if new is not None:
+            self._count(new, new_images, 1)
+            for name in _volumes(new):
+                self.vm_by_volume[name] = new
+                self.changed_volumes.add(name)
+
+    def image_users(self, image: ImageRecord, state: ClusterState) -> int:
+        """Return `Image.used_by`. If two images have the same content, only names count."""
+        by_name = len(records_with_sha256(state, image.sha256)) > 1
+        return sum(
+            count
+            for images, count in self._vms_by_images.items()
+            if any(
+                sha256 == image.sha256 and (key == image.key or not by_name)
+                for key, sha256 in images
+            )
+        )
+
+    def _count(self, vm: VmRecord, images: tuple[tuple[str, str], ...], step: int) -> None:
+        self.vm_count += step
+        self.vms_by_node[vm.node] += step
+        self._vms_by_images[images] += step
+        if not self._vms_by_images[images]:
+            del self._vms_by_images[images]
+
+
+def _volumes(vm: VmRecord) -> list[str]:
+    return [*(disk.volume for disk in vm.spec.disks), *(vm.detaching or ())]
