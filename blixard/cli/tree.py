@@ -306,7 +306,14 @@ ROOT = Group(
             _OPERATION,
             _RELAY,
         ),
-        "Access control": (_TOKEN, _CERT, _POLICY, _QUOTA, _AUDIT),
+        "Access control": (
+            Command("whoami", "access.whoami", "Show your identity, role and permissions."),
+            _TOKEN,
+            _CERT,
+            _POLICY,
+            _QUOTA,
+            _AUDIT,
+        ),
         "Troubleshooting": (
             Command("doctor", "doctor.command", "Check whether this host can run a node."),
             _TRANSPORT,

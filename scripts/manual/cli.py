@@ -47,7 +47,7 @@ CONVENTIONS = {
     "If a name does not exist, the power commands, 'vm delete', 'image delete', 'vm recover' and "
     "'vm backup create' still act on the others. 'vm migrate' and the other commands start "
     "nothing.",
-    "Watching": "With --watch, a list is polled and printed again whenever it changes. A terminal "
+    "Watching": "With --watch, a list is printed again whenever it changes. A terminal "
     "is redrawn. In a pipe, an empty line separates the tables, each JSON document is one line, "
     "and each YAML document begins with three hyphens. The watch continues while the daemon is "
     "temporarily unreachable.",

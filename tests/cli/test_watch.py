@@ -39,7 +39,7 @@ async def watch_results(
             session.print_note(note)
 
     with pytest.raises(BlixardError) as ended:
-        await watch.repeat(list_names, 0, Session(Settings(output=output)))
+        await watch.poll(list_names, 0, Session(Settings(output=output)))
     return ended.value
 
 

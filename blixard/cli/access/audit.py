@@ -25,8 +25,11 @@ FIELDS_WIDTH = 120
 
 @command(
     "audit list",
-    option_groups={"Filter options": "--since --until --vm --who --tenant --method --result"},
+    option_groups={
+        "Filter options": "--since --until --vm --who --tenant --method --result --last"
+    },
     watchable=True,
+    polled=True,
 )
 async def list_(
     session: Session,
@@ -60,6 +63,10 @@ async def list_(
             help="Filter by result: ok, refused, or an error code such as permission_denied.",
         ),
     ] = "",
+    last: Annotated[
+        int | None,
+        typer.Option(min=1, max=10_000, metavar="COUNT", help="List only the newest records."),
+    ] = None,
 ) -> None:
     """List changes and denied calls from all nodes.
 
@@ -78,8 +85,12 @@ async def list_(
         tenant=tenant,
         method=method,
         result=result,
+        newest_first=last is not None,
+        limit=last or 0,
     )
     events = [event async for event in stream]
+    if last is not None:
+        events.reverse()
     names = [f"{event.chain}/{event.sequence}" for event in events]
     session.show_list(events, names, lambda: event_table(events))
     if unread := [event.resource.removeprefix("node/") for event in events if not event.chain]:

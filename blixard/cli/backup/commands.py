@@ -95,7 +95,7 @@ async def create(
     raise_if_any_failed(failed, chosen)
 
 
-@command("vm backup list", watchable=True)
+@command("vm backup list", watchable=True, polled=True)
 async def list_(
     session: Session,
     name: OptionalName = "",

@@ -33,7 +33,7 @@ async def prune(session: Session, store: Store = "", node: StoreNode = "") -> No
     session.show_result(reply, freed_line(reply))
 
 
-@command("vm backup stores", watchable=True)
+@command("vm backup stores", watchable=True, polled=True)
 async def stores(session: Session, node: StoreNode = "") -> None:
     """List a node's backup stores and their state.
 

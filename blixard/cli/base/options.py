@@ -41,6 +41,7 @@ class _Definition(NamedTuple):
     validate: Callable[[Mapping[str, Any]], object] | None
     resolve_arguments: Callable[[Session, dict[str, Any]], Awaitable[None]] | None
     watchable: bool
+    polled: bool
     option_groups: OptionGroups
 
 
@@ -55,6 +56,7 @@ def command(
     validate: Callable[[Mapping[str, Any]], object] | None = None,
     resolve_arguments: Callable[[Session, dict[str, Any]], Awaitable[None]] | None = None,
     watchable: bool = False,
+    polled: bool = False,
     option_groups: OptionGroups | None = None,
 ) -> Callable[
     [Callable[Concatenate[Session, P], Awaitable[None]]],
@@ -70,6 +72,7 @@ def command(
     :param resolve_arguments: fills in the arguments that only the cluster knows, before the
         question.
     :param watchable: whether the command accepts --watch. The command must only read.
+    :param polled: whether --watch must poll, because the output is not part of the cluster state.
     :param option_groups: the headings under which the help lists the command's options.
     """
 
@@ -77,7 +80,14 @@ def command(
         body: Callable[Concatenate[Session, P], Awaitable[None]],
     ) -> Callable[Concatenate[Session, P], Awaitable[None]]:
         _definitions[path] = _Definition(
-            body, prompt, prompt_if, validate, resolve_arguments, watchable, option_groups or {}
+            body,
+            prompt,
+            prompt_if,
+            validate,
+            resolve_arguments,
+            watchable,
+            polled,
+            option_groups or {},
         )
         return body
 
@@ -110,7 +120,7 @@ def _run(definition: _Definition, settings: Settings, given: Mapping[str, Any]) 
     if definition.validate is not None:
         definition.validate(arguments)
     if definition.watchable and (interval := watch.take_interval(arguments)):
-        body = partial(watch.repeat, body, interval)
+        body = partial(watch.poll if definition.polled else watch.follow, body, interval)
     if definition.prompt:
         yes = arguments.pop("yes") or given.get("dry_run")
         yes = yes or not given.get(definition.prompt_if, True)

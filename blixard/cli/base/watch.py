@@ -1,4 +1,4 @@
-"""Implements ``--watch``: polls a list command, and prints its output whenever it changes."""
+"""Implements ``--watch``: repeats a list command, and prints its output whenever it changes."""
 
 from __future__ import annotations
 
@@ -6,18 +6,22 @@ import asyncio
 import json
 import sys
 from collections.abc import Awaitable, Callable
-from contextlib import redirect_stderr, redirect_stdout
+from contextlib import aclosing, redirect_stderr, redirect_stdout, suppress
+from functools import partial
 from io import BytesIO, TextIOWrapper
 from typing import Annotated, Any, TextIO
 
 import typer
 
+from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.cli.base.session import Session
 from blixard.cli.base.settings import Output
 from blixard.cli.base.values import seconds
 from blixard.model.errors import BlixardError, Code
 
 DEFAULT_INTERVAL_SECONDS = 2
+REFRESH_SECONDS = 30
+"""A list is also read again after this time, because ages and expiry depend on the clock."""
 _CLEAR_SCREEN = "\x1b[H\x1b[2J"
 _TRANSIENT = frozenset({Code.UNAVAILABLE, Code.DEADLINE_EXCEEDED})
 
@@ -36,7 +40,7 @@ Interval = Annotated[
         "--interval",
         parser=seconds,
         metavar="TIME",
-        help=f"Time between checks for --watch. Default: {DEFAULT_INTERVAL_SECONDS}s.",
+        help=f"Shortest time between two lists for --watch. Default: {DEFAULT_INTERVAL_SECONDS}s.",
     ),
 ]
 
@@ -53,10 +57,74 @@ def take_interval(arguments: dict[str, Any]) -> int:
     return int(interval)
 
 
-async def repeat(
+async def poll(
     body: Callable[..., Awaitable[None]], interval: float, session: Session, /, **arguments: Any
 ) -> None:
-    """Run a command every `interval` seconds until it is cancelled.
+    """Run a command every `interval` seconds until it is cancelled."""
+    await _repeat(partial(body, session, **arguments), session, partial(asyncio.sleep, interval))
+
+
+async def follow(
+    body: Callable[..., Awaitable[None]], interval: float, session: Session, /, **arguments: Any
+) -> None:
+    """Run a command after each change of the cluster state, at most every `interval` seconds."""
+    changes = _Changes(session, interval)
+    try:
+        await _repeat(partial(body, session, **arguments), session, changes.wait)
+    finally:
+        await changes.close()
+
+
+class _Changes:
+    """Waits for changes with a Watch stream.
+
+    While there is no stream, `wait` returns after the interval, so the command is polled. That is
+    the case during an outage, if a policy denies Watch, and with daemons before version 0.12.0.
+    """
+
+    def __init__(self, session: Session, interval: float) -> None:
+        self._session, self._interval = session, interval
+        self._changed = asyncio.Event()
+        self._stream: asyncio.Task[bool] | None = None
+
+    async def wait(self) -> None:
+        """Wait until the command should run again."""
+        if self._stream is None or (self._stream.done() and self._stream.result()):
+            # The next call raises an unexpected failure, with `result`.
+            self._stream = spawn(self._read_stream(), name="watch", on_failure=lambda _: None)
+        await asyncio.sleep(self._interval)
+        if not self._stream.done():
+            with suppress(TimeoutError):
+                async with asyncio.timeout(max(REFRESH_SECONDS - self._interval, 0)):
+                    await self._changed.wait()
+        self._changed.clear()
+
+    async def close(self) -> None:
+        """End the stream."""
+        await cancel_and_wait(self._stream)
+
+    async def _read_stream(self) -> bool:
+        """Signal each change, and the end of the stream. Return whether to open another stream."""
+        from blixard.model.requests import WatchKind  # noqa: PLC0415 - keeps --help fast
+
+        index = None
+        try:
+            async with aclosing(self._session.client.watch([WatchKind.CLUSTER])) as replies:
+                async for reply in replies:
+                    if reply.index != index:
+                        index = reply.index
+                        self._changed.set()
+        except BlixardError as error:
+            return error.code in _TRANSIENT
+        finally:
+            self._changed.set()
+        return True
+
+
+async def _repeat(
+    run: Callable[[], Awaitable[None]], session: Session, pause: Callable[[], Awaitable[None]]
+) -> None:
+    """Run a command until it is cancelled, and await `pause` between the runs.
 
     An outage after the first result causes only a warning, so that a watch survives a restart of
     the daemon or a leader election.
@@ -65,7 +133,7 @@ async def repeat(
     failing = False
     while True:
         try:
-            current = await _capture(body(session, **arguments))
+            current = await _capture(run())
         except BlixardError as error:
             if previous is None or error.code not in _TRANSIENT:
                 raise
@@ -80,7 +148,7 @@ async def repeat(
                 sys.stdout.flush()
                 sys.stderr.write(notes)
             previous, failing = current, False
-        await asyncio.sleep(interval)
+        await pause()
 
 
 async def _capture(run: Awaitable[None]) -> tuple[str, str]:

@@ -31,7 +31,7 @@ _RELAY_NOTE = "A host with a home relay can omit the address, and then joins thr
 _REMOVED_MESSAGE = "{name} is removed. To let it join again, run: blixard cluster token create"
 
 
-@command("cluster status", watchable=True)
+@command("cluster status", watchable=True, polled=True)
 async def status(session: Session) -> None:
     """Show the nodes' Raft roles, the leader and the quorum.
 

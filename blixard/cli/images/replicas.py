@@ -169,7 +169,7 @@ async def drop(session: Session, reference: VersionedReference, node: Node = "")
     session.show_result(reply, _format_replica_nodes(reply, reference))
 
 
-@command("image copies", watchable=True)
+@command("image copies", watchable=True, polled=True)
 async def copies(session: Session, node: Node = "") -> None:
     """List the image replicas on a node, and why each is kept.
 
