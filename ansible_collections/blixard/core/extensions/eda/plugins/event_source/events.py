@@ -10,7 +10,8 @@ DOCUMENTATION = r"""
 short_description: Receive the events of a Blixard cluster
 version_added: "0.9.0"
 description:
-  - Polls the cluster for events, and passes each event to the rules as C(event.blixard).
+  - Follows the cluster's stream of changes, and passes each event to the rules as C(event.blixard).
+  - The source polls instead if the cluster runs a version before 0.12.0.
   - The source retries while the cluster is unreachable, and exits if the cluster rejects a request.
 options:
   types:
@@ -30,7 +31,7 @@ options:
     description: File that stores the index across restarts. If the file exists, O(after_index) is ignored.
     type: str
   interval:
-    description: Polling interval in seconds.
+    description: Seconds between retries, and between polls of a cluster that has no stream of changes.
     type: float
     default: 5.0
   endpoint:
@@ -63,6 +64,7 @@ EXAMPLES = r"""
 import asyncio
 import logging
 import sys
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -78,12 +80,15 @@ try:
         expand_path,
     )
     from ansible_collections.blixard.core.plugins.plugin_utils._events import TYPES
+    from ansible_collections.blixard.core.plugins.plugin_utils._follower import Follower
     from ansible_collections.blixard.core.plugins.plugin_utils._position import Position, load, save
-    from ansible_collections.blixard.core.plugins.plugin_utils._watcher import Watcher
+    from ansible_collections.blixard.core.plugins.plugin_utils._watcher import View, Watcher
 finally:
     del sys.path[0]
 
 OPTIONS = ("types", "after_index", "index_file", "interval", "endpoint", "token", "ca_file", "caller", "timeout")
+WATCH_RETRY_SECONDS = 600
+"""How long to poll a cluster that refused Watch before trying again, since it may have been upgraded."""
 
 _log = logging.getLogger("blixard.core.events")
 
@@ -103,23 +108,57 @@ async def main(queue: asyncio.Queue, args: dict[str, Any]) -> None:
     saved = load(file) if file else None
     # Not `client_for`: two sources would share its connection from two threads.
     params = api_params(dict(args, timeout=_number(args, "timeout", float, least=0.1), retries=0))
-    watcher = Watcher(Client(params.pop("endpoint"), **params), _types(args), saved or after)
-    while True:
-        for event in await _poll(watcher, interval):
-            await queue.put({"blixard": event})
-        if file and watcher.position != saved:
-            saved = watcher.position
-            await asyncio.to_thread(save, file, saved)
-        if not watcher.has_backlog:
-            await asyncio.sleep(interval)
+    client = Client(params.pop("endpoint"), **params)
+    watcher = Watcher(client, _types(args), saved or after)
+    views = _Views(client, watcher.needs_vms, interval)
+    try:
+        wait = False
+        while True:
+            for event in await _next_events(watcher, views, interval, wait):
+                await queue.put({"blixard": event})
+            if file and watcher.position != saved:
+                saved = watcher.position
+                await asyncio.to_thread(save, file, saved)
+            wait = not watcher.has_backlog
+    finally:
+        views.close()
 
 
-async def _poll(watcher: Watcher, interval: float) -> list[dict[str, Any]]:
+class _Views:
+    """Supplies views of the cluster from a Watch stream, if the cluster offers one."""
+
+    def __init__(self, client: Client, with_vms: bool, interval: float) -> None:
+        self._client, self._with_vms, self._interval = client, with_vms, interval
+        self._follower: Follower | None = None
+        self._poll_until = time.monotonic()
+
+    async def next(self, wait: bool) -> View | None:
+        """Return the newest view, or None if the caller must poll. With `wait`, wait for a change or the interval."""
+        if time.monotonic() < self._poll_until:
+            await asyncio.sleep(self._interval if wait else 0)
+            return None
+        self._follower = self._follower or Follower(self._client.for_thread(), self._with_vms)
+        try:
+            return await self._follower.view(wait)
+        except ApiError as error:
+            self._follower = None
+            # An older daemon has no such method, and a policy may allow only the list methods.
+            if error.code not in ("not_found", "permission_denied"):
+                raise
+            self._poll_until = time.monotonic() + WATCH_RETRY_SECONDS
+            return None
+
+    def close(self) -> None:
+        if self._follower is not None:
+            self._follower.close()
+
+
+async def _next_events(watcher: Watcher, views: _Views, interval: float, wait: bool) -> list[dict[str, Any]]:
     """Return the new events, retrying while the cluster is unreachable."""
     warned = False
     while True:
         try:
-            events = await asyncio.to_thread(watcher.poll)
+            events = await asyncio.to_thread(watcher.poll, await views.next(wait and not warned))
         except ApiError as error:
             if error.code not in UNREACHABLE_CODES and not error.transient:
                 raise
