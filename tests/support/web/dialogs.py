@@ -1,0 +1,39 @@
+"""Steps through the UI's menus and change dialogs."""
+
+from __future__ import annotations
+
+from playwright.sync_api import Locator, Page, expect
+
+
+def press(page: Page, name: str) -> None:
+    """Press the first button whose name contains `name`."""
+    page.get_by_role("button", name=name).first.click()
+
+
+def choose(page: Page, menu: str, item: str) -> None:
+    """Open the menu with exactly this name, and select an item."""
+    page.get_by_role("button", name=menu, exact=True).click()
+    page.get_by_role("menuitem", name=item).click()
+
+
+def change(page: Page, kind: str) -> Locator:
+    """Return the open change dialog of a kind, such as ``host.drain``."""
+    return page.locator(f'dialog[data-change="{kind}"]')
+
+
+def fill(form: Locator | Page, **values: str) -> None:
+    """Type into the fields that have these names."""
+    for name, value in values.items():
+        form.locator(f'[name="{name}"]').fill(value)
+
+
+def confirm(dialog: Locator) -> None:
+    """Check that the dialog shows its Ansible task, confirm it, and wait until it has closed."""
+    expect(dialog.locator("[data-equivalent=ansible]")).to_contain_text("blixard.core.")
+    dialog.locator("[data-confirm]").click()
+    expect(dialog).to_have_count(0)
+
+
+def row(page: Page, table: str, text: str) -> Locator:
+    """Return the rows of a table that contain a text."""
+    return page.get_by_role("table", name=table).get_by_role("row").filter(has_text=text)
