@@ -149,13 +149,11 @@ WITHOUT_A_MODULE = {
     "the cluster role uses the CLI for it": "EnterCluster LeaveCluster CreateEnrolment",
     "called between daemons, or done automatically": (
         "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "
-        "DropVmImageCopy GetMemberCertificate RenewMemberCertificate CheckVmDisks RenewLease "
-        "GetHardwareIds"
+        "GetMemberCertificate RenewMemberCertificate CheckVmDisks RenewLease GetHardwareIds"
     ),
-    "an operator should inspect an old disk before deleting it": "ListOldDisks DeleteOldDisk",
     "meant for interactive use": (
         "ReadVmConsole OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "
-        "ListImageTransfers CancelImageTransfer ListEnrolments RevokeEnrolment"
+        "ListEnrolments RevokeEnrolment"
     ),
 }
 

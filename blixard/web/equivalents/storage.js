@@ -83,7 +83,7 @@ function deleteImage({ name, version }) {
 
 /** `context.placing`: the image's current placing. @type {Mapping} */
 function applyImage(request, context) {
-  void request.sha256; // identifies the existing content, which the module looks up by itself
+  if (request.absent) return deleteImage(request, context);
   /** @type {Record<string, unknown>} */
   const defaults = { replicas: 0, pins: [], prefetch: [] };
   /** @type {string[]} */

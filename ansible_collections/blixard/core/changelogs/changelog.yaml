@@ -112,7 +112,11 @@ releases:
     release_date: '2026-12-26'
   0.12.0:
     changes:
+      bugfixes:
+      - blixard_vm, blixard_vms - an empty ``drivers`` ejects the image, as documented.
       minor_changes:
+      - blixard_cluster - add the option ``moves``.
+      - blixard_node - add the option ``all_vms``.
       - blixard_node_info - add the option ``include_witness``.
       - blixard_vm, blixard_vms - add the options ``ha``, ``max_loss`` and ``on_crash``.
       - blixard_vm_info - return ``status.ha`` and ``status.crash_restarts``.
@@ -143,6 +147,12 @@ releases:
     - description: Show the high availability status and failover plan of a Blixard
         cluster
       name: blixard_ha_info
+      namespace: ''
+    - description: Remove an image from one Blixard node, or cancel its transfer
+      name: blixard_image_replica
+      namespace: ''
+    - description: Delete the disks that a failover left on a Blixard node
+      name: blixard_old_disk
       namespace: ''
     objects:
       role:

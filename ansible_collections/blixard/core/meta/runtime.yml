@@ -17,10 +17,12 @@ action_groups:
     - blixard_image
     - blixard_image_export
     - blixard_image_info
+    - blixard_image_replica
     - blixard_member
     - blixard_network_info
     - blixard_node
     - blixard_node_info
+    - blixard_old_disk
     - blixard_operation
     - blixard_operation_info
     - blixard_operation_wait
@@ -75,6 +77,8 @@ plugin_routing:
       redirect: blixard.core.blixard_image_export
     image_info:
       redirect: blixard.core.blixard_image_info
+    image_replica:
+      redirect: blixard.core.blixard_image_replica
     member:
       redirect: blixard.core.blixard_member
     network_info:
@@ -83,6 +87,8 @@ plugin_routing:
       redirect: blixard.core.blixard_node
     node_info:
       redirect: blixard.core.blixard_node_info
+    old_disk:
+      redirect: blixard.core.blixard_old_disk
     operation:
       redirect: blixard.core.blixard_operation
     operation_info:
@@ -156,6 +162,8 @@ plugin_routing:
       redirect: blixard.core.blixard_image_export
     image_info:
       redirect: blixard.core.blixard_image_info
+    image_replica:
+      redirect: blixard.core.blixard_image_replica
     member:
       redirect: blixard.core.blixard_member
     network_info:
@@ -164,6 +172,8 @@ plugin_routing:
       redirect: blixard.core.blixard_node
     node_info:
       redirect: blixard.core.blixard_node_info
+    old_disk:
+      redirect: blixard.core.blixard_old_disk
     operation:
       redirect: blixard.core.blixard_operation
     operation_info:

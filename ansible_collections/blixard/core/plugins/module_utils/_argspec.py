@@ -203,6 +203,15 @@ IMAGE = {
     "mutually_exclusive": [("path", "controller_path", "node_path", "url"), ("sha256", "checksum")],
 }
 
+IMAGE_REPLICA = {
+    "argument_spec": _with_connection(
+        name={"type": "str", "required": True},
+        version={"type": "str", "default": "1"},
+        node={"type": "str", "required": True},
+        state={"type": "str", "required": True, "choices": ["absent", "cancelled"]},
+    )
+}
+
 IMAGE_INFO = {
     "argument_spec": _with_connection(
         name={"type": "str"},
@@ -270,6 +279,7 @@ NODE = {
             "choices": ["refuse", "shut_down", "leave"],
             "default": "refuse",
         },
+        all_vms={"type": "bool", "default": False},
         return_vms={"type": "str", "choices": ["none", "pinned", "all"], "default": "none"},
         at_once={"type": "int", "default": 0},
         force={"type": "bool", "default": False},
@@ -392,6 +402,7 @@ CLUSTER = {
         },
         raise_platform={"type": "bool", "default": False},
         balance={"type": "bool", "default": False},
+        moves={"type": "int", "default": 0},
         wait={"type": "bool", "default": True},
         wait_timeout={"type": "float", "default": 3600.0},
     )
@@ -490,6 +501,13 @@ VM_RECOVER = {
     ),
     "mutually_exclusive": [("name", "all")],
     "required_one_of": [("name", "all")],
+}
+
+OLD_DISK = {
+    "argument_spec": _with_connection(
+        id={"type": "str", "required": True},
+        state={"type": "str", "required": True, "choices": ["absent"]},
+    )
 }
 
 HA = {

@@ -118,7 +118,7 @@ def _raise_platform(client: Client, check_mode: bool, result: dict) -> None:
 
 
 def _balance(client: Client, params: dict, check_mode: bool, result: dict) -> None:
-    reply = client.call("ClusterService/BalanceCluster", {"dry_run": check_mode})
+    reply = client.call("ClusterService/BalanceCluster", {"moves": params["moves"], "dry_run": check_mode})
     operation = reply["operation"]
     result["warnings"] += reply["warnings"]
     if reply["changed"]:

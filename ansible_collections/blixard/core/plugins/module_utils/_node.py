@@ -58,7 +58,7 @@ def _cordon(client, params, check_mode, node):
 
 def _drain(client, params, check_mode, node):
     name = params["name"]
-    if node["state"] == "drained":
+    if node["state"] == "drained" and not (params["all_vms"] and node["vms"]):
         return _result(node, "drained", False, "{0} is already drained".format(name))
     request = {
         "name": name,
@@ -66,6 +66,8 @@ def _drain(client, params, check_mode, node):
         "unmovable": params["unmovable"],
         "force": params["force"],
     }
+    if params["all_vms"]:  # older daemons lack this field
+        request["all_vms"] = True
     operation, changed, notes = _start_operation(client, DRAIN, request, params, check_mode)
     if check_mode:
         changed = node["state"] == "active" or any(step["way"] != "leave" for step in _steps(operation))

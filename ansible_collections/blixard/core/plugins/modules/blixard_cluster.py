@@ -68,6 +68,11 @@ options:
       it.
     type: bool
     default: false
+  moves:
+    description: Maximum number of migrations of O(balance). V(0) allows all that improve the balance.
+    type: int
+    default: 0
+    version_added: "0.12.0"
   wait:
     description: Wait for the migrations of O(balance), and fail if one of them fails.
     type: bool

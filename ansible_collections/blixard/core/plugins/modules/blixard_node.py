@@ -27,7 +27,7 @@ options:
       - V(cordoned) accepts no new VMs and starts no stopped VMs. Running VMs keep running and can
         be restarted.
       - V(drained) cordons the node and migrates its guests to other nodes. Stopped VMs stay on the
-        node.
+        node, unless O(all_vms) is set.
     type: str
     choices: [active, cordoned, drained]
     default: active
@@ -44,6 +44,11 @@ options:
     type: str
     choices: [refuse, shut_down, leave]
     default: refuse
+  all_vms:
+    description: With O(state=drained), also migrate the stopped VMs, for example before the node is removed.
+    type: bool
+    default: false
+    version_added: "0.12.0"
   return_vms:
     description:
       - Which VMs to migrate back with O(state=active).

@@ -14,7 +14,7 @@ description:
   - Fails a VM over to a node that has a replica, if the VM's host is powered off or has lost the
     VM's disk.
   - Writes made after the last replica update are not in the replica. Disks that remain on the old
-    host are kept until you delete them with C(blixard vm old-disk delete).
+    host are kept until you delete them with M(blixard.core.blixard_old_disk).
   - A VM that was stopped stays stopped.
 options:
   name:
