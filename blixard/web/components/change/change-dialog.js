@@ -1,0 +1,70 @@
+import { useState } from "preact/hooks";
+import { html } from "../../lib/html.js";
+import { Button } from "../buttons.js";
+import { Dialog } from "../dialog.js";
+import { FieldErrors, TextField } from "../fields.js";
+import { ChangePlan, callsOf, Equivalents } from "./preview.js";
+import { useChange } from "./use-change.js";
+
+/**
+ * @typedef {object} ChangeDialogProps
+ * @property {string} title
+ * @property {string} confirm the label of the button, a verb
+ * @property {string} [dismiss] the label of the other button, if "Cancel" would be ambiguous
+ * @property {boolean} [danger] marks a change that destroys data or interrupts a guest
+ * @property {string} [typeToConfirm] a text that the user must type first
+ * @property {() => void} onClose
+ * @property {Children} [children] the fields
+ */
+
+/**
+ * The dialog for every change. It shows the fields, the plan from a dry run, and the equivalent task and command.
+ * @param {ChangeDialogProps & import("./use-change.js").ChangeOptions} props
+ */
+export function ChangeDialog({
+  title,
+  confirm,
+  dismiss = "Cancel",
+  danger,
+  typeToConfirm = "",
+  onClose,
+  children,
+  ...options
+}) {
+  const [typed, setTyped] = useState("");
+  const change = useChange({
+    ...options,
+    onDone: (reply) => {
+      onClose();
+      options.onDone?.(reply);
+    },
+  });
+  const ready = change.ready && (!typeToConfirm || typed.trim() === typeToConfirm);
+  const footer = html`
+    <${Button} onClick=${onClose}>${change.busy && !options.run ? "Close" : dismiss}<//>
+    <${Button} type="submit" kind=${danger ? "danger" : "primary"} busy=${change.busy} disabled=${!ready} data-confirm="">
+      ${confirm}
+    <//>
+  `;
+  return html`
+    <${Dialog}
+      title=${title}
+      size="wide"
+      data-change=${options.kind}
+      footer=${footer}
+      onClose=${onClose}
+      onSubmit=${() => ready && change.submit()}
+    >
+      <div class="change-columns">
+        <div class="stack">
+          <${FieldErrors.Provider} value=${change.error}>
+            ${children && html`<fieldset class="stack" disabled=${change.busy}>${children}</fieldset>`}
+          <//>
+          <${ChangePlan} change=${change} />
+          ${typeToConfirm && html`<${TextField} label=${`Type ${typeToConfirm} to confirm`} name="confirmation" value=${typed} onChange=${setTyped} />`}
+        </div>
+        <${Equivalents} calls=${callsOf(change)} />
+      </div>
+    <//>
+  `;
+}

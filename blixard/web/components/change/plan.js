@@ -1,0 +1,88 @@
+// Shows the reply of a dry run.
+import { bytes, capitalize, duration, words } from "../../lib/format.js";
+import { html } from "../../lib/html.js";
+import { Diff } from "../code.js";
+import { Notice } from "../feedback.js";
+import { Icon } from "../icons.js";
+import { Facts } from "../layout.js";
+import { Table } from "../table.js";
+
+/** @typedef {Partial<Schema<"ApplyVmReply">> & {operation?: Schema<"Operation"> | null}} PlanReply */
+
+const VERDICTS = {
+  chosen: { icon: "ok", tone: "ok", text: "chosen" },
+  possible: { icon: "minus", tone: "neutral", text: "possible" },
+  refused: { icon: "cordon", tone: "warn", text: "refused" },
+};
+
+/** @type {Record<Schema<"PlannedWay">, string>} */
+export const STEP_NAMES = {
+  live: "Live migration",
+  offline: "Offline migration",
+  restart: "Migration with restart",
+  shut_down: "Shut down",
+  start: "Start",
+  leave: "Stays on its host",
+};
+
+/** @param {{items: {icon?: string, tone?: string, text: Children}[]}} props */
+export function PlanList({ items }) {
+  if (!items.length) return null;
+  const rows = items.map(
+    ({ icon = "arrow-right", tone = "neutral", text }) =>
+      html`<li class="tone-${tone}"><${Icon} name=${icon} /><span>${text}</span></li>`,
+  );
+  return html`<ul class="plan-list">${rows}</ul>`;
+}
+
+/** @param {{operation: Schema<"Operation">}} props */
+function OperationPlan({ operation }) {
+  const { source, target, progress, seconds_left, notes, steps } = operation;
+  const migration = operation.kind === "migrate_vm";
+  /** @type {Column<Schema<"OperationStep">>[]} */
+  const columns = [
+    { id: "name", label: "VM", cell: (step) => html`<strong class="nowrap">${step.name}</strong>` },
+    {
+      id: "way",
+      label: "Action",
+      cell: (step) =>
+        html`${STEP_NAMES[step.way]}${step.reason && html`<div class="muted small">${step.reason}</div>`}`,
+    },
+    { id: "target", label: "To", cell: (step) => step.target },
+  ];
+  const facts = [
+    migration && ["Method", STEP_NAMES[operation.way] ?? words(operation.way)],
+    migration && ["Route", `${source} → ${target}`],
+    progress.bytes_total > 0 && ["Data to copy", bytes(progress.bytes_total)],
+    seconds_left > 0 && ["Estimated time", duration(seconds_left)],
+  ];
+  return html`
+    ${facts.some(Boolean) && html`<${Facts} items=${facts} />`}
+    ${steps.length > 0 && html`<div class="plan-table"><${Table} label="Planned steps" columns=${columns} rows=${steps} /></div>`}
+    <${PlanList} items=${notes.map((text) => ({ icon: "info", text }))} />
+  `;
+}
+
+/**
+ * Shows the parts of a reply that the API's dry runs have in common.
+ * @param {{reply: PlanReply}} props
+ */
+export function Plan({ reply }) {
+  const { changed, actions = [], before = "", after = "", nodes = [], warnings = [], operation } = reply;
+  const verdicts = nodes.map(({ node, verdict, reason }) => ({
+    ...VERDICTS[verdict],
+    text: html`<strong>${node}</strong> <span class="muted">${reason || VERDICTS[verdict].text}</span>`,
+  }));
+  const unchanged = changed === false && !operation;
+  const detailed = unchanged || actions.length > 0 || operation || before !== after;
+  return html`
+    ${unchanged && html`<${PlanList} items=${[{ icon: "ok", text: "Nothing would change." }]} />`}
+    ${!detailed && html`<${PlanList} items=${[{ icon: "ok", tone: "ok", text: "The dry run succeeded." }]} />`}
+    <${PlanList} items=${actions.map((action) => ({ text: capitalize(action) }))} />
+    ${operation && html`<${OperationPlan} operation=${operation} />`}
+    ${verdicts.length > 0 && html`<div class="muted small">Placement</div><${PlanList} items=${verdicts} />`}
+    ${before && after && html`<${Diff} before=${before} after=${after} />`}
+    ${reply.reboot_required && html`<${Notice} tone="warn">The change takes effect after the VM is restarted.<//>`}
+    ${warnings.map((warning) => html`<${Notice} tone="warn">${warning}<//>`)}
+  `;
+}

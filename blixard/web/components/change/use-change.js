@@ -1,0 +1,153 @@
+import { useEffect, useRef, useState } from "preact/hooks";
+import { callToEnd } from "../../api/client.js";
+import { asApiError } from "../../api/errors.js";
+import { reloadAll } from "../../api/hooks.js";
+import { newRequestId } from "../../api/request-id.js";
+import { href } from "../../app/router.js";
+import { sleep } from "../../lib/timing.js";
+import { toast } from "../toast.js";
+
+/** @import { ApiError } from "../../api/errors.js" */
+
+/** @typedef {{method: Method, request: object, context?: Record<string, unknown>}} ApiCall */
+/** @typedef {{value?: number, max?: number, text?: string}} ProgressReport */
+// The type of a reply depends on the method that a dialog names in its markup, where the compiler cannot see it.
+/** @typedef {any} AnyReply */
+
+/**
+ * @typedef {object} ChangeOptions
+ * @property {string} kind a stable name such as "vm.stop". A test runs the Ansible task of each kind
+ * @property {Method} method
+ * @property {object | null} request null while the form is incomplete
+ * @property {boolean | ApiCall | null} [dryRun] true previews the request itself; otherwise the call that previews it
+ * @property {(reply: AnyReply) => Children} [plan] shows the reply of the dry run, instead of `Plan`
+ * @property {Children} [summary] says what will happen. It is shown above the plan
+ * @property {Record<string, unknown>} [context] facts for the Ansible task and command that the request lacks
+ * @property {(tools: {signal: AbortSignal, requestId: string, report: (progress: ProgressReport) => void}) => Promise<AnyReply>} [run]
+ *   makes the change, if a plain call is not enough
+ * @property {string | ((reply: AnyReply) => string)} [success] the text of the toast
+ * @property {(reply: AnyReply) => void} [onDone]
+ */
+
+export const TYPING_PAUSE_MS = 300;
+
+/**
+ * Returns the call that previews a change. It always has `dry_run`, so a preview can never change anything: a method
+ * without dry runs rejects the unknown field.
+ * @param {Pick<ChangeOptions, "method" | "request" | "dryRun">} options
+ * @returns {ApiCall | null}
+ */
+export function dryRunCall({ method, request, dryRun }) {
+  if (!request || !dryRun) return null;
+  const preview = dryRun === true ? { method, request } : dryRun;
+  return { method: preview.method, request: { ...preview.request, dry_run: true } };
+}
+
+/**
+ * Repeats a dry run whenever its request changes. The previous reply stays visible in the meantime.
+ * @param {ApiCall | null} preview
+ */
+function useDryRun(preview) {
+  const [attempt, setAttempt] = useState(0);
+  const [result, setResult] = useState(/** @type {{key?: string, reply?: AnyReply, error?: ApiError}} */ ({}));
+  const key = preview ? JSON.stringify([preview, attempt]) : undefined;
+  const first = useRef(true);
+
+  useEffect(() => {
+    const delay = first.current ? 0 : TYPING_PAUSE_MS;
+    first.current = false;
+    if (!preview) return;
+    const controller = new AbortController();
+    const { signal } = controller;
+    sleep(delay, signal)
+      .then(() => callToEnd(preview.method, preview.request, { signal }))
+      .then(
+        (reply) => signal.aborted || setResult({ key, reply }),
+        (error) => signal.aborted || setResult({ key, error: asApiError(error) }),
+      );
+    return () => controller.abort();
+  }, [key]);
+
+  const pending = Boolean(preview) && result.key !== key;
+  return {
+    pending,
+    reply: preview ? result.reply : undefined,
+    error: preview && !pending ? result.error : undefined,
+    retry: () => setAttempt(attempt + 1),
+  };
+}
+
+/**
+ * @param {ChangeOptions["success"]} success
+ * @param {AnyReply} reply
+ */
+function announce(success, reply) {
+  if (!success) return;
+  const operation = reply?.operation?.id;
+  toast({
+    title: typeof success === "function" ? success(reply) : success,
+    message: reply?.warnings?.join(" "),
+    tone: reply?.warnings?.length ? "warn" : "ok",
+    link: operation ? { label: "Follow the operation", href: href("operations", operation) } : undefined,
+  });
+}
+
+/**
+ * The state of one change: its dry run, its submission and its error. Show it with `ChangePreview`.
+ * @param {ChangeOptions} options
+ */
+export function useChange(options) {
+  const { method, request, run, success, onDone } = options;
+  const dryRun = useDryRun(dryRunCall(options));
+  const key = JSON.stringify([method, request]);
+  const [busy, setBusy] = useState(false);
+  const [progress, setProgress] = useState(/** @type {ProgressReport | null} */ (null));
+  const [failure, setFailure] = useState(
+    /** @type {{key: string, requestId: string, error: ApiError} | null} */ (null),
+  );
+  const running = useRef(/** @type {AbortController | null} */ (null));
+  useEffect(() => () => running.current?.abort(), []);
+
+  const failed = failure?.key === key ? failure : null;
+  const ready = Boolean(request) && !busy && !dryRun.pending && !dryRun.error;
+
+  const submit = async () => {
+    if (!ready || !request || running.current) return;
+    // After a transient error the change may have been applied. Reusing the ID makes the second attempt safe.
+    const requestId = failed?.error.transient ? failed.requestId : newRequestId();
+    running.current = new AbortController();
+    const { signal } = running.current;
+    setBusy(true);
+    setFailure(null);
+    let reply;
+    try {
+      reply = await (run ? run({ signal, requestId, report: setProgress }) : callToEnd(method, request, { requestId }));
+    } catch (thrown) {
+      const error = asApiError(thrown);
+      // A plain call goes on after its dialog has been closed, and its failure must not go unnoticed.
+      if (!signal.aborted) setFailure({ key, requestId, error });
+      else if (!run) toast({ tone: "danger", title: "The change failed", message: error.message });
+      return;
+    } finally {
+      running.current = null;
+      setBusy(false);
+      setProgress(null);
+    }
+    announce(success, reply);
+    if (!signal.aborted) onDone?.(reply);
+    reloadAll();
+  };
+
+  return {
+    options,
+    dryRun,
+    submit,
+    ready,
+    busy,
+    progress,
+    failure: failed?.error,
+    error: failed?.error ?? dryRun.error,
+  };
+}
+
+/** @typedef {ReturnType<typeof useChange>} Change */

@@ -1,0 +1,205 @@
+// Form fields. A field's `name` is the dotted path of its request field, so that the API's error appears below it.
+import { createContext } from "preact";
+import { useContext, useId } from "preact/hooks";
+import { classes, html } from "../lib/html.js";
+import { errorText } from "./feedback.js";
+import { Icon } from "./icons.js";
+
+/** @import { ApiError } from "../api/errors.js" */
+
+/**
+ * @template T
+ * @typedef {object} FieldProps
+ * @property {string} label
+ * @property {T} value
+ * @property {(value: T) => void} onChange
+ * @property {string} [name]
+ * @property {Children} [hint]
+ * @property {string} [error] an error found by the form itself
+ * @property {boolean} [hideLabel] shows the label only to screen readers
+ */
+/** @typedef {Record<string, unknown>} Attributes other properties become attributes of the control */
+/** @typedef {{currentTarget: HTMLInputElement}} InputEvent */
+/** @typedef {string | {value: string, label: string, disabled?: boolean}} Option */
+
+/** The error of the form's last call. ChangeDialog provides it. */
+export const FieldErrors = createContext(/** @type {ApiError | null | undefined} */ (undefined));
+
+/**
+ * The errors that a field has shown, which the form then need not repeat.
+ * @type {WeakSet<ApiError>}
+ */
+export const errorsShownAtFields = new WeakSet();
+
+/**
+ * Returns the attributes that connect a control to its hint or error, and the element with that text.
+ * @param {{name?: string, hint?: Children, error?: string}} props
+ */
+function useDescription({ name, hint, error }) {
+  const id = useId();
+  const apiError = useContext(FieldErrors);
+  const matches = apiError && name && [".", "["].some((next) => `${apiError.field}.`.startsWith(name + next));
+  if (matches) errorsShownAtFields.add(apiError);
+  const message = error || (matches && errorText(apiError));
+  const description = message
+    ? html`<p class="field-error" id="${id}-note" role="alert">${message}</p>`
+    : hint && html`<p class="field-hint" id="${id}-note">${hint}</p>`;
+  const control = {
+    id,
+    name,
+    "aria-invalid": message ? "true" : undefined,
+    "aria-describedby": description ? `${id}-note` : undefined,
+  };
+  return { control, description };
+}
+
+/**
+ * A label, a control, and a hint or error. The child is a function that receives the attributes for the control.
+ * @param {Omit<FieldProps<never>, "value" | "onChange"> & {children: (control: object) => Children}} props
+ */
+export function Field({ label, hideLabel, children, ...props }) {
+  const { control, description } = useDescription(props);
+  return html`
+    <div class="field">
+      <label class=${hideLabel ? "visually-hidden" : "field-label"} for=${control.id}>${label}</label>
+      ${children(control)}${description}
+    </div>
+  `;
+}
+
+/**
+ * Splits a field's properties into those of `Field` and those of the control.
+ * @template T
+ * @param {FieldProps<T> & Attributes} props
+ * @param {(attributes: Attributes) => Children} renderControl
+ */
+function labelled({ label, hideLabel, name, hint, error, onChange, ...attributes }, renderControl) {
+  const render = (/** @type {object} */ control) => renderControl({ ...control, ...attributes });
+  return html`<${Field} ...${{ label, hideLabel, name, hint, error }}>${render}<//>`;
+}
+
+/** Most values are names and paths, which must not be corrected or completed. */
+const VERBATIM = { autocomplete: "off", autocapitalize: "off", spellcheck: false };
+
+/** @param {FieldProps<string> & {mono?: boolean, suggestions?: string[]} & Attributes} props */
+export function TextField({ mono, suggestions, ...props }) {
+  const list = useId();
+  return labelled(
+    props,
+    (attributes) => html`
+      <input
+        type="text"
+        class=${classes("input", mono && "mono")}
+        list=${suggestions && list}
+        onInput=${(/** @type {InputEvent} */ event) => props.onChange(event.currentTarget.value)}
+        ...${VERBATIM}
+        ...${attributes}
+      />
+      ${suggestions && html`<datalist id=${list}>${suggestions.map((value) => html`<option value=${value} />`)}</datalist>`}
+    `,
+  );
+}
+
+/** @param {FieldProps<number | null> & {unit?: string} & Attributes} props an empty field has the value null */
+export function NumberField({ unit, ...props }) {
+  /** @param {InputEvent} event */
+  const onInput = ({ currentTarget }) =>
+    props.onChange(currentTarget.value === "" ? null : currentTarget.valueAsNumber);
+  return labelled(
+    props,
+    (attributes) => html`
+      <div class="with-unit">
+        <input type="number" class="input" onInput=${onInput} ...${attributes} value=${props.value ?? ""} />
+        ${unit && html`<span class="muted nowrap">${unit}</span>`}
+      </div>
+    `,
+  );
+}
+
+/** @param {FieldProps<string> & {mono?: boolean} & Attributes} props */
+export function TextArea({ mono, ...props }) {
+  const onInput = (/** @type {InputEvent} */ event) => props.onChange(event.currentTarget.value);
+  return labelled(
+    props,
+    (attributes) => html`
+      <textarea class=${classes("input", mono && "mono")} rows="4" onInput=${onInput} ...${VERBATIM} ...${attributes} />
+    `,
+  );
+}
+
+/** @param {Option[]} options */
+function normalized(options) {
+  return options.map((option) => (typeof option === "string" ? { value: option, label: option } : option));
+}
+
+/** @param {FieldProps<string> & {options: Option[]} & Attributes} props */
+export function SelectField({ options, ...props }) {
+  const onChange = (/** @type {InputEvent} */ event) => props.onChange(event.currentTarget.value);
+  return labelled(
+    props,
+    (attributes) => html`
+      <div class="select">
+        <select class="input" onChange=${onChange} ...${attributes}>
+          ${normalized(options).map(({ label, ...option }) => html`<option key=${option.value} ...${option}>${label}</option>`)}
+        </select>
+        <${Icon} name="chevron-down" />
+      </div>
+    `,
+  );
+}
+
+/** @param {FieldProps<boolean> & Attributes} props */
+export function Checkbox({ label, value, onChange, name, hint, error, ...attributes }) {
+  const { control, description } = useDescription({ name, hint, error });
+  const onToggle = (/** @type {InputEvent} */ event) => onChange(event.currentTarget.checked);
+  return html`
+    <div class="field">
+      <label class="checkbox">
+        <input type="checkbox" checked=${value} onChange=${onToggle} ...${control} ...${attributes} />${label}
+      </label>
+      ${description}
+    </div>
+  `;
+}
+
+/**
+ * A choice between a few options that are all visible.
+ * @param {FieldProps<string> & {options: Option[], disabled?: boolean}} props
+ */
+export function Segmented({ label, hideLabel, value, onChange, options, disabled, ...props }) {
+  const { control, description } = useDescription(props);
+  return html`
+    <fieldset class="field" disabled=${disabled} aria-describedby=${control["aria-describedby"]}>
+      <legend class=${hideLabel ? "visually-hidden" : "field-label"}>${label}</legend>
+      <div class="segmented">
+        ${normalized(options).map(
+          (option) => html`
+            <label key=${option.value}>
+              <input
+                type="radio"
+                name=${props.name ?? control.id}
+                value=${option.value}
+                checked=${option.value === value}
+                disabled=${option.disabled}
+                onChange=${() => onChange(option.value)}
+              />
+              ${option.label}
+            </label>
+          `,
+        )}
+      </div>
+      ${description}
+    </fieldset>
+  `;
+}
+
+/** @param {{label: string, value: string, onChange: (value: string) => void} & Attributes} props */
+export function SearchInput({ label, onChange, ...attributes }) {
+  const onInput = (/** @type {InputEvent} */ event) => onChange(event.currentTarget.value);
+  return html`
+    <div class="search-input">
+      <${Icon} name="search" />
+      <input type="search" class="input" aria-label=${label} placeholder=${label} onInput=${onInput} ...${VERBATIM} ...${attributes} />
+    </div>
+  `;
+}

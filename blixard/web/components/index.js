@@ -1,0 +1,26 @@
+export { Button, IconButton } from "./buttons.js";
+export { BulkChangeDialog } from "./change/bulk-change-dialog.js";
+export { ChangeDialog } from "./change/change-dialog.js";
+export { Plan, PlanList, STEP_NAMES } from "./change/plan.js";
+export { ChangePlan, ChangePreview, ChangeSection, Equivalents } from "./change/preview.js";
+export { useChange } from "./change/use-change.js";
+export { CopyBlock, CopyButton, Diff } from "./code.js";
+export { Dialog, openDialog } from "./dialog.js";
+export { Empty, ErrorState, errorText, Loaded, Loading, Notice } from "./feedback.js";
+export {
+  Checkbox,
+  Field,
+  FieldErrors,
+  NumberField,
+  SearchInput,
+  Segmented,
+  SelectField,
+  TextArea,
+  TextField,
+} from "./fields.js";
+export { Icon } from "./icons.js";
+export { Card, Facts, None, Page, Stat, Tabs } from "./layout.js";
+export { Menu } from "./menu.js";
+export { Badge, HostLink, Labels, Meter, Progress, State, Time, toneOf, VmLink } from "./status.js";
+export { Table } from "./table.js";
+export { toast } from "./toast.js";

@@ -1,0 +1,45 @@
+import { useState } from "preact/hooks";
+import { setQuery } from "../../app/router.js";
+import { Button, Card, Empty, Loading, Page, SearchInput, Segmented } from "../../components/index.js";
+import { html } from "../../lib/html.js";
+import { useOperations, useSynced } from "../../store/cluster.js";
+import { byRelevance, isRunning, titleOf } from "./describe.js";
+import { OperationTable } from "./operation-table.js";
+
+const PAGE_SIZE = 100;
+const FILTERS = [
+  { value: "", label: "All" },
+  { value: "running", label: "Running" },
+  { value: "failed", label: "Failed" },
+];
+
+/** @param {import("../../app/routes.js").ScreenProps} props */
+export default function OperationList({ query: { q = "", show = "" } }) {
+  const all = useOperations();
+  const synced = useSynced();
+  const [limit, setLimit] = useState(PAGE_SIZE);
+  const operations = byRelevance(all.values()).filter((operation) => {
+    const text = [titleOf(operation), operation.id, operation.source, operation.target, operation.principal].join(" ");
+    const shown = !show || (show === "running" ? isRunning(operation) : operation.state === show);
+    return shown && text.toLowerCase().includes(q.trim().toLowerCase());
+  });
+  const empty = all.size
+    ? html`<${Empty} icon="search" title="No operations match" />`
+    : html`
+        <${Empty} icon="operations" title="No operations yet">
+          An operation starts when you migrate a VM, drain a host or rebalance the cluster. It continues if you close this page.
+        <//>
+      `;
+  return html`
+    <${Page} title="Operations" subtitle="Migrations, drains and rebalances">
+      <div class="toolbar">
+        <${SearchInput} label="Filter by VM, host or user" value=${q} onChange=${(/** @type {string} */ q) => setQuery({ q })} />
+        <${Segmented} label="Show" hideLabel options=${FILTERS} value=${show} onChange=${(/** @type {string} */ show) => setQuery({ show })} />
+      </div>
+      <${Card} flush>
+        ${synced ? html`<${OperationTable} label="Operations" operations=${operations.slice(0, limit)} empty=${empty} />` : html`<${Loading} />`}
+      <//>
+      ${operations.length > limit && html`<div><${Button} onClick=${() => setLimit(limit + PAGE_SIZE)}>Show more<//></div>`}
+    <//>
+  `;
+}
