@@ -1,0 +1,153 @@
+// The table of the VM list. It draws only the rows in view, so that its speed does not depend on the number of VMs.
+import { useEffect, useMemo, useRef, useState } from "preact/hooks";
+import { Icon, Menu } from "../../components/index.js";
+import { HeaderCell } from "../../components/table.js";
+import { count } from "../../lib/format.js";
+import { classes, html } from "../../lib/html.js";
+import { useUsage } from "../../store/usage.js";
+import { vmActions } from "../vm/actions.js";
+
+/** @import { Group, Line } from "./arrange.js" */
+/** @import { VmColumn } from "./columns.js" */
+/** @import { Selection } from "./selection.js" */
+/** @typedef {Schema<"VmSummary">} Vm */
+
+/** styles/screens.css gives the rows the same height. */
+const ROW_HEIGHT = 40;
+/** Rows beyond the edges, which cover fast scrolling and give the Tab key a target. */
+const OVERSCAN = 8;
+/** Usage is requested for whole blocks of lines, so that most scrolling needs no new request. */
+const USAGE_BLOCK = 100;
+const SCROLL_PAUSE_MS = 200;
+
+/** @param {VmColumn} column */
+const visibility = ({ from }) => (from ? `from-${from}` : undefined);
+
+/** @param {{vms: Vm[], label: string, selection: Selection}} props */
+function SelectAll({ vms, label, selection }) {
+  const selected = useMemo(() => vms.filter((vm) => selection.uuids.has(vm.uuid)).length, [vms, selection.uuids]);
+  const all = selected === vms.length;
+  return html`
+    <input type="checkbox" aria-label=${label} checked=${all} indeterminate=${selected > 0 && !all} onChange=${() => selection.set(vms, !all)} />
+  `;
+}
+
+/** @param {{vm: Vm, index: number, columns: VmColumn[], usage?: Schema<"Usage">, selection: Selection | null}} props */
+function VmRow({ vm, index, columns, usage, selection }) {
+  const selected = selection?.uuids.has(vm.uuid) ?? false;
+  const toggle = (/** @type {MouseEvent} */ event) => selection?.toggle(vm, event.shiftKey);
+  // Preact skips a subtree whose virtual node is unchanged, so scrolling draws only the rows that enter the view.
+  const cells = useMemo(
+    () => html`
+      ${columns.map((column) => html`<td class=${visibility(column)}>${column.cell(vm, vm.state === "stopped" ? undefined : usage)}</td>`)}
+      <td class="menu-cell"><${Menu} label=${`Actions for ${vm.name}`} iconOnly small items=${vmActions(vm)} /></td>
+    `,
+    [vm, columns, usage],
+  );
+  return html`
+    <tr class=${classes(selected && "selected")} aria-rowindex=${index + 2} data-vm=${vm.name}>
+      ${selection && html`<td class="select-cell"><input type="checkbox" aria-label=${`Select ${vm.name}`} checked=${selected} onClick=${toggle} /></td>`}
+      ${cells}
+    </tr>
+  `;
+}
+
+/** @param {{group: Group, index: number, columns: VmColumn[], collapsed: boolean, onToggle: () => void, selection: Selection | null}} props */
+function GroupRow({ group, index, columns, collapsed, onToggle, selection }) {
+  const running = useMemo(() => group.vms.filter((vm) => vm.state === "running").length, [group]);
+  return html`
+    <tr class="group" aria-rowindex=${index + 2}>
+      ${selection && html`<td class="select-cell"><${SelectAll} vms=${group.vms} label=${`Select group ${group.label}`} selection=${selection} /></td>`}
+      <td colspan="2">
+        <button type="button" class="group-toggle" aria-expanded=${!collapsed} onClick=${onToggle}>
+          <${Icon} name=${collapsed ? "chevron-right" : "chevron-down"} />
+          <strong>${group.label}</strong>
+          <span class="muted">${count(group.vms.length, "VM")}, ${running} running</span>
+        </button>
+      </td>
+      ${columns.slice(2).map((column) => html`<td class=${visibility(column)} />`)}
+      <td />
+    </tr>
+  `;
+}
+
+/**
+ * Returns the usage of the VMs around the given lines, once scrolling has paused.
+ * @param {Line[]} lines
+ * @param {number} first
+ * @param {number} last
+ */
+function useUsageInView(lines, first, last) {
+  const start = first - (first % USAGE_BLOCK);
+  const end = Math.ceil(last / USAGE_BLOCK) * USAGE_BLOCK;
+  const wanted = useMemo(() => lines.slice(start, end).flatMap(({ vm }) => (vm ? [vm.name] : [])), [lines, start, end]);
+  const [names, setNames] = useState(wanted);
+  useEffect(() => {
+    const timer = setTimeout(() => setNames(wanted), SCROLL_PAUSE_MS);
+    return () => clearTimeout(timer);
+  }, [wanted.join()]);
+  return useUsage(names.length ? { vm_names: names.toSorted() } : null).vms;
+}
+
+/**
+ * @param {object} props
+ * @param {Vm[]} props.vms all VMs that match the filter
+ * @param {Line[]} props.lines
+ * @param {VmColumn[]} props.columns
+ * @param {string} props.view changes when the list should scroll back to the top
+ * @param {string} props.order
+ * @param {(order: string) => void} props.onSort
+ * @param {Set<string>} props.collapsed
+ * @param {(value: string) => void} props.onToggleGroup
+ * @param {Selection | null} props.selection null if the user may not change VMs
+ */
+export function VmTable({ vms, lines, columns, view, order, onSort, collapsed, onToggleGroup, selection }) {
+  const scroller = useRef(/** @type {HTMLElement | null} */ (null));
+  const [top, setTop] = useState(0);
+  const [inView, setInView] = useState(Math.ceil(innerHeight / ROW_HEIGHT));
+  useEffect(() => {
+    const onResize = () => setInView(Math.ceil(innerHeight / ROW_HEIGHT));
+    addEventListener("resize", onResize);
+    return () => removeEventListener("resize", onResize);
+  }, []);
+  useEffect(() => {
+    scroller.current?.scrollTo(0, 0);
+  }, [view]);
+
+  const first = Math.max(0, Math.min(top, lines.length - inView) - OVERSCAN);
+  const last = Math.min(lines.length, top + inView + OVERSCAN);
+  const usage = useUsageInView(lines, first, last);
+  const onScroll = () => setTop(Math.floor((scroller.current?.scrollTop ?? 0) / ROW_HEIGHT));
+
+  /** @type {(key: string, rows: number) => Children} */
+  const spacer = (key, rows) =>
+    rows > 0 &&
+    html`<tr key=${key} class="spacer" aria-hidden="true" style=${{ height: `${rows * ROW_HEIGHT}px` }}><td /></tr>`;
+  /** @type {(line: Line, offset: number) => Children} */
+  const row = ({ key, vm, group }, offset) => {
+    const shared = { index: first + offset, columns, selection };
+    if (!group) return html`<${VmRow} key=${key} vm=${vm} usage=${usage.get(vm.name)} ...${shared} />`;
+    const onToggle = () => onToggleGroup(group.value);
+    return html`<${GroupRow} key=${key} group=${group} collapsed=${collapsed.has(group.value)} onToggle=${onToggle} ...${shared} />`;
+  };
+  /** @param {VmColumn} column */
+  const header = (column) => html`
+    <${HeaderCell} column=${column} class=${visibility(column)} order=${order} descendingFirst=${column.descendingFirst} onSort=${onSort} />
+  `;
+  return html`
+    <div class="vm-scroll" ref=${scroller} onScroll=${onScroll}>
+      <table class="table vm-table" aria-label="Virtual machines" aria-rowcount=${lines.length + 1}>
+        <thead>
+          <tr aria-rowindex="1">
+            ${selection && html`<th class="select-cell" scope="col"><${SelectAll} vms=${vms} label="Select all VMs" selection=${selection} /></th>`}
+            ${columns.map(header)}
+            <th class="menu-cell" scope="col"><span class="visually-hidden">Actions</span></th>
+          </tr>
+        </thead>
+        <tbody>
+          ${spacer("above", first)}${lines.slice(first, last).map(row)}${spacer("below", lines.length - last)}
+        </tbody>
+      </table>
+    </div>
+  `;
+}
