@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 from pathlib import Path
 
@@ -10,12 +11,12 @@ import pytest
 from blixard.hypervisor.fake import FakeBackend, content
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
-from blixard.model.replicated.records import Outcome
-from blixard.model.standby import ReportStandbys
+from blixard.model.replicated.records import Outcome, VmRecord
+from blixard.model.standby import Protect, ReportStandbys
 from blixard.model.vm import DiskSpec, Power, VmState
 from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import MIB
-from blixard.reconcile.replication import old_disk_loop, source_loop
+from blixard.reconcile.replication import old_disk_loop, plan, source_loop
 from blixard.reconcile.vm import worker
 from blixard.scheduler.replication.failover import plan_failover
 from tests.replication.test_replication import VOLUME, Guest, guest
@@ -94,6 +95,41 @@ async def test_old_guest_is_stopped_and_its_disks_are_kept_until_deleted(
     hosts.commit(c.DeleteOldDisk(id=old.id))
     await guest.until(lambda: not hosts.state.old_disks)
     assert not list(hosts["n1"].root.rglob("old-*"))
+
+
+@pytest.mark.parametrize("start_hangs", [False, True])
+async def test_initial_transfer_waits_a_limited_time_for_a_failed_over_guest(
+    guest: Guest, monkeypatch: pytest.MonkeyPatch, start_hangs: bool
+) -> None:
+    deferred, may_start = asyncio.Event(), asyncio.Event()
+    start = FakeBackend.start
+
+    async def slow_start(backend: FakeBackend, uuid: str) -> None:
+        if uuid == guest.uuid:
+            await may_start.wait()
+        await start(backend, uuid)
+
+    def is_starting(vm: VmRecord, now_ms: int) -> bool:
+        if result := plan.is_starting_after_failover(vm, 0):  # the test's log starts at time 0
+            deferred.set()
+        return result
+
+    def has_new_replica() -> bool:
+        return any(replica.is_whole for replica in guest.hosts.state.vms[other.uuid].kept_standbys)
+
+    monkeypatch.setattr(FakeBackend, "start", slow_start)
+    monkeypatch.setattr(source_loop, "is_starting_after_failover", is_starting)
+    monkeypatch.setattr(source_loop, "FAILOVER_START_SECONDS", 0.05 if start_hangs else 3600)
+    await stop_source(guest, monkeypatch)
+    fail_over(guest)
+    other = await guest.hosts.vm("web2", node=guest.vm.node, protect=Protect(copies=1))
+    await deferred.wait()
+    assert not has_new_replica()
+    if not start_hangs:
+        may_start.set()
+    await guest.until(has_new_replica)
+    assert (guest.vm.state is VmState.RUNNING) is not start_hangs
+    may_start.set()
 
 
 @pytest.mark.parametrize("command", [c.FinishRecovery, c.ReportOldDisk, c.ReportSplitBrain])

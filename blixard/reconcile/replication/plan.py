@@ -17,6 +17,16 @@ from blixard.state.vm.permits import busy_message
 RETRY_SECONDS = (0.5, 2.0, 5.0, 15.0, 60.0)
 """The delay after the first failure, the second, and so on; at most one replication interval."""
 
+FAILOVER_START_SECONDS = 30
+"""How long after a failover a pending start delays the initial transfers of its node."""
+
+
+def is_starting_after_failover(vm: VmRecord, now_ms: int) -> bool:
+    """Return whether a VM has just failed over, and its node has not finished starting it."""
+    if vm.recovery is UNSET or vm.settled:
+        return False
+    return now_ms - vm.recovery.at_ms < FAILOVER_START_SECONDS * 1000
+
 
 def is_replication_paused(state: ClusterState, vm: VmRecord) -> bool:
     """Return whether replication pauses while the disks are created, replaced, moved or deleted."""

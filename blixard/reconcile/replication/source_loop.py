@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections import defaultdict
-from collections.abc import Callable, Mapping
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import asynccontextmanager, suppress
 from operator import is_not
 
 import structlog
@@ -15,7 +15,11 @@ from blixard.hypervisor.contract.backend import DomainState
 from blixard.model.errors import BlixardError
 from blixard.model.standby import StandbyRecord
 from blixard.reconcile.local_vms import LocalVms
-from blixard.reconcile.replication.plan import should_stop_before_host
+from blixard.reconcile.replication.plan import (
+    FAILOVER_START_SECONDS,
+    is_starting_after_failover,
+    should_stop_before_host,
+)
 from blixard.reconcile.replication.ports import ReplicationPorts
 from blixard.reconcile.replication.replicator import Replicator
 from blixard.reconcile.vm.disk_checks import check_suspects
@@ -146,8 +150,29 @@ class ReplicationSourceLoop:
         observed = await self._ports.vms.backend.observe(uuid)
         return observed is not None and not is_off(observed)
 
-    def _slot_for(self, replica: StandbyRecord) -> asyncio.Semaphore:
-        return self._slots[replica.node, replica.is_whole]
+    @asynccontextmanager
+    async def _slot_for(self, replica: StandbyRecord) -> AsyncIterator[None]:
+        async with self._slots[replica.node, replica.is_whole]:
+            if not replica.is_whole:
+                await self._wait_for_failover_starts()
+            yield
+
+    async def _wait_for_failover_starts(self) -> None:
+        """Let failed-over guests start first: an initial transfer competes for CPU and disks."""
+        ports = self._ports.vms
+
+        def is_start_pending() -> bool:
+            now_ms = self._ports.now_ms()
+            vms = ports.state().vms_on(ports.node)
+            return any(is_starting_after_failover(vm, now_ms) for vm in vms)
+
+        if not is_start_pending():
+            return
+        with suppress(TimeoutError):
+            async with asyncio.timeout(FAILOVER_START_SECONDS):
+                async for _ in ports.watch():
+                    if not is_start_pending():
+                        return
 
     async def _watch_state(self) -> None:
         ports = self._ports.vms
