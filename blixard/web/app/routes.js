@@ -15,6 +15,9 @@ import { matchPath } from "./router.js";
 export const ROUTES = [
   { path: "/", section: "overview", load: () => import("../screens/overview/overview.js") },
   { path: "/vms", section: "vms", load: () => import("../screens/vms/vm-list.js") },
+  { path: "/vms/:name/:tab?", section: "vms", load: () => import("../screens/vm/vm.js") },
+  { path: "/create-vm", section: "vms", load: () => import("../screens/vm/create.js") },
+  { path: "/edit-vm/:name", section: "vms", load: () => import("../screens/vm/edit.js") },
 
   { path: "/operations", section: "operations", load: () => import("../screens/operations/operation-list.js") },
   { path: "/operations/:id", section: "operations", load: () => import("../screens/operations/operation.js") },

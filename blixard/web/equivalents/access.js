@@ -10,7 +10,12 @@ function createToken(request) {
   void [request.id, request.secret_sha256]; // the module and the CLI generate their own
   const ttl = duration(ttl_seconds);
   return {
-    task: task("Create the token", name, "token", { name, role, ...nonEmpty({ tenants, delegated, ttl }), dest: "api.token" }),
+    task: task("Create the token", name, "token", {
+      name,
+      role,
+      ...nonEmpty({ tenants, delegated, ttl }),
+      dest: "api.token",
+    }),
     commands: [command("token create", [], { name, role, ...nonEmpty({ tenant: tenants, delegated, ttl }) })],
   };
 }

@@ -16,7 +16,18 @@ const KEEP_RULES = ["last", "daily", "weekly", "monthly"];
  */
 function scheduleFields(spec, mask, isNew) {
   const { vms, labels, all_vms, store, every_seconds, at, weekdays, time_zone, keep, paused } = spec;
-  const set = nonEmpty({ vms, labels, all_vms, store, every_seconds, at, weekdays, time_zone, keep: nonEmpty(keep ?? {}), paused });
+  const set = nonEmpty({
+    vms,
+    labels,
+    all_vms,
+    store,
+    every_seconds,
+    at,
+    weekdays,
+    time_zone,
+    keep: nonEmpty(keep ?? {}),
+    paused,
+  });
   if (isNew) return set;
   const defaults = { weekdays: every_seconds ? undefined : ["daily"], time_zone: "UTC", keep: {}, paused: false };
   const fields = Object.entries({ ...set, ...defaults, ...set });
@@ -27,12 +38,44 @@ function scheduleFields(spec, mask, isNew) {
 /** `context.is_new`: no schedule has this name yet. @type {Mapping} */
 function setSchedule({ spec, update_mask = [], tenant }, { is_new = false }) {
   const { name } = spec;
-  const { vms, labels, all_vms: all, store, every_seconds, at, weekdays, time_zone, keep, paused } = scheduleFields(spec, update_mask, is_new);
+  const {
+    vms,
+    labels,
+    all_vms: all,
+    store,
+    every_seconds,
+    at,
+    weekdays,
+    time_zone,
+    keep,
+    paused,
+  } = scheduleFields(spec, update_mask, is_new);
   const every = every_seconds && duration(every_seconds);
   const counts = keep ? KEEP_RULES.map((rule) => [`keep-${rule}`, keep[rule] ?? (is_new ? undefined : 0)]) : [];
-  const options = { name, vms, labels, all, store, every, at, weekdays, time_zone, keep, paused, ...nonEmpty({ tenant }) };
+  const options = {
+    name,
+    vms,
+    labels,
+    all,
+    store,
+    every,
+    at,
+    weekdays,
+    time_zone,
+    keep,
+    paused,
+    ...nonEmpty({ tenant }),
+  };
   const flags = {
-    ...{ vm: vms?.join(","), label: pairs(labels), all, store, every, at: at?.join(","), weekdays: weekdays?.join(",") },
+    ...{
+      vm: vms?.join(","),
+      label: pairs(labels),
+      all,
+      store,
+      every,
+      at: at?.join(","),
+      weekdays: weekdays?.join(","),
+    },
     "time-zone": time_zone,
     ...Object.fromEntries(counts),
     ...{ pause: paused, resume: paused === false, ...nonEmpty({ tenant }) },
@@ -57,7 +100,12 @@ function restore(request) {
     }),
     commands: [
       command("vm backup restore", backup ? [name, backup] : [name], {
-        ...nonEmpty({ name: new_name, ...shared, "keep-identity": keep_identity, "without-user-data": without_user_data }),
+        ...nonEmpty({
+          name: new_name,
+          ...shared,
+          "keep-identity": keep_identity,
+          "without-user-data": without_user_data,
+        }),
         ...nonEmpty({ network: networks, label: pairs(new_labels), "drop-label": !dropsAll && drop_labels }),
         ...nonEmpty({ "no-labels": dropsAll, "host-is-off": host_is_off, from: from_node, yes: replace }),
       }),
@@ -87,7 +135,11 @@ export const BACKUP_MAPPINGS = {
     if (!name && !isEmpty(backups)) throw new Error("The command needs the VM's name to verify single backups.");
     const selection = nonEmpty({ name, all: !name, backup: backups });
     return {
-      task: task("Verify backups of", name || "all VMs", "backup", { ...selection, state: "verified", ...nonEmpty({ store, node }) }),
+      task: task("Verify backups of", name || "all VMs", "backup", {
+        ...selection,
+        state: "verified",
+        ...nonEmpty({ store, node }),
+      }),
       commands: [command("vm backup verify", name ? [name, ...backups] : [], nonEmpty({ store, node }))],
     };
   },
@@ -95,13 +147,21 @@ export const BACKUP_MAPPINGS = {
   "VmService/DeleteVmBackups": ({ name, backups, store, node }) => {
     if (!name || isEmpty(backups)) throw new Error("The task and the command need the VM's name and the backups.");
     return {
-      task: task("Delete backups of", name, "backup", { name, state: "absent", backup: backups, ...nonEmpty({ store, node }) }),
+      task: task("Delete backups of", name, "backup", {
+        name,
+        state: "absent",
+        backup: backups,
+        ...nonEmpty({ store, node }),
+      }),
       commands: [command("vm backup delete", [name, ...backups], nonEmpty({ store, node, yes: true }))],
     };
   },
 
   "VmService/InitVmBackupStore": ({ store, node }) => ({
-    task: task("Initialize the backup store", store ?? "", "backup", { state: "initialized", ...nonEmpty({ store, node }) }),
+    task: task("Initialize the backup store", store ?? "", "backup", {
+      state: "initialized",
+      ...nonEmpty({ store, node }),
+    }),
     commands: [command("vm backup init", store ? [store] : [], nonEmpty({ node }))],
   }),
 
@@ -113,7 +173,11 @@ export const BACKUP_MAPPINGS = {
   }),
 
   "BackupScheduleService/PruneBackupSchedule": ({ name, node }) => ({
-    task: task("Prune the backups of the schedule", name, "backup_schedule", { name, state: "pruned", ...nonEmpty({ node }) }),
+    task: task("Prune the backups of the schedule", name, "backup_schedule", {
+      name,
+      state: "pruned",
+      ...nonEmpty({ node }),
+    }),
     commands: [command("vm backup schedule prune", [name], nonEmpty({ node }))],
   }),
 };

@@ -25,7 +25,12 @@ function mapCall({ method, request, context }) {
   if (!Object.hasOwn(MAPPINGS, method)) throw new Error(`${method} has no Ansible or CLI equivalent.`);
   /** @type {Set<string | symbol>} */
   const read = new Set(["dry_run"]);
-  const watched = new Proxy(request, { get: (target, field) => (read.add(field), Reflect.get(target, field)) });
+  const watched = new Proxy(request, {
+    get(target, field) {
+      read.add(field);
+      return Reflect.get(target, field);
+    },
+  });
   const equivalent = MAPPINGS[method](watched, context ?? {});
   const ignored = Object.entries(request).find(([field, value]) => !read.has(field) && !isEmpty(value));
   if (ignored) throw new Error(`The field ${ignored[0]} of ${method} has no Ansible or CLI equivalent.`);

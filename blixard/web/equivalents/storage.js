@@ -17,7 +17,13 @@ const nodeSelectors = (selectors = []) => selectors.map((selector) => (selector 
 function importImage({ name, version, format, sha256, checksum, metadata, tenant }, { options, args = [], flags }) {
   const shared = nonEmpty({ checksum: checksum || sha256, format, tenant });
   return {
-    task: task("Import the image", `${name}:${version}`, "image", { name, version, ...options, ...shared, ...nonEmpty({ metadata }) }),
+    task: task("Import the image", `${name}:${version}`, "image", {
+      name,
+      version,
+      ...options,
+      ...shared,
+      ...nonEmpty({ metadata }),
+    }),
     commands: [command("image import", args, { name, version, ...flags, ...shared, metadata: pairs(metadata) })],
   };
 }
@@ -68,7 +74,9 @@ function distribute({ name, version }, { replicas, pins, prefetch }, current) {
     task: task("Distribute the image", reference, "image", { name, version, replicas, ...lists }),
     commands: [
       ...(replicas === undefined ? [] : [command("image share", [reference], { replicas })]),
-      ...steps.flatMap(({ verb, nodes, cancel }) => (nodes?.length ? [command(verb, [reference, ...nodes], { cancel })] : [])),
+      ...steps.flatMap(({ verb, nodes, cancel }) =>
+        nodes?.length ? [command(verb, [reference, ...nodes], { cancel })] : [],
+      ),
     ],
   };
 }
@@ -129,6 +137,8 @@ export const STORAGE_MAPPINGS = {
   "VmImageService/DeleteVmImage": deleteImage,
   "VmImageService/ApplyVmImage": applyImage,
   "VmImageService/DropVmImageCopy": onReplica("Remove a replica of", "absent", "image drop"),
-  "VmImageService/CancelImageTransfer": onReplica("Cancel the transfer of", "cancelled", "image transfers", { cancel: true }),
+  "VmImageService/CancelImageTransfer": onReplica("Cancel the transfer of", "cancelled", "image transfers", {
+    cancel: true,
+  }),
   "VolumeService/ApplyVolume": applyVolume,
 };

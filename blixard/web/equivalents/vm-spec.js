@@ -73,14 +73,18 @@ const FIELDS = {
   max_memory_mib: simple("max_memory", size),
   disk_mib: simple("disk", size),
   disks: (/** @type {any[]} */ disks = []) => ({
-    options: { disks: disks.map(({ volume, size_mib, read_only }) => nonEmpty({ volume, size: size(size_mib), read_only })) },
+    options: {
+      disks: disks.map(({ volume, size_mib, read_only }) => nonEmpty({ volume, size: size(size_mib), read_only })),
+    },
     flags: { volume: disks.map(diskArgument), "no-volumes": isEmpty(disks) },
   }),
   cdrom: simple("cdrom"),
   drivers: simple("drivers"),
   nics: (/** @type {any[]} */ nics = []) => ({
     options: {
-      nics: nics.map((nic) => nonEmpty({ ...nic, network: nic.network || "user", forwards: nic.forwards?.map(nonEmpty) })),
+      nics: nics.map((nic) =>
+        nonEmpty({ ...nic, network: nic.network || "user", forwards: nic.forwards?.map(nonEmpty) }),
+      ),
     },
     flags: { nic: nics.map(nicArgument), "no-nics": isEmpty(nics) },
   }),

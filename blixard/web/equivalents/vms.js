@@ -42,7 +42,12 @@ function clone({ spec, update_mask, state, clone_of, from_snapshot }) {
   const source = nonEmpty({ clone_of, from_snapshot });
   const start = state === "started";
   return {
-    task: task("Clone", `${clone_of} as ${spec.name}`, "vm", { name: spec.name, state: state || "present", ...source, ...options }),
+    task: task("Clone", `${clone_of} as ${spec.name}`, "vm", {
+      name: spec.name,
+      state: state || "present",
+      ...source,
+      ...options,
+    }),
     commands: [command("vm clone", [clone_of, spec.name], { snapshot: from_snapshot || undefined, ...flags, start })],
   };
 }
@@ -110,7 +115,12 @@ export const VM_MAPPINGS = {
   }),
 
   "VmService/RevertVmSnapshot": ({ name, snapshot, power }) => ({
-    task: task("Revert", `${name} to ${snapshot}`, "vm_snapshot", { name, snapshot, state: "reverted", ...nonEmpty({ power }) }),
+    task: task("Revert", `${name} to ${snapshot}`, "vm_snapshot", {
+      name,
+      snapshot,
+      state: "reverted",
+      ...nonEmpty({ power }),
+    }),
     commands: [command("vm snapshot revert", [name, snapshot], nonEmpty({ power, yes: true }))],
   }),
 

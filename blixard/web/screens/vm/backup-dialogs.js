@@ -1,0 +1,189 @@
+// The dialogs that take, restore, verify and delete backups. The backups screen uses them too.
+
+import { useState } from "preact/hooks";
+import { callToEnd } from "../../api/client.js";
+import { ApiError } from "../../api/errors.js";
+import { useCall } from "../../api/hooks.js";
+import { ChangeDialog, Checkbox, Facts, Notice, Segmented, SelectField, TextField } from "../../components/index.js";
+import { bytes, count, dateTime, mib } from "../../lib/format.js";
+import { html } from "../../lib/html.js";
+import { useVm } from "../../store/cluster.js";
+import { useHostOptions } from "./dialogs.js";
+
+/** @typedef {{backup: Schema<"VmBackup">, onClose: () => void}} BackupDialogProps */
+/** @typedef {{done_bytes?: number, total_bytes?: number, problem?: string}} StreamItem */
+
+const KEEP_OPEN = "Keep this dialog open until the end. Closing it cancels the work.";
+
+/**
+ * Returns the `run` of a dialog whose method streams its progress. The node cancels the work if the stream is closed.
+ * @param {Method} method
+ * @param {object} request
+ * @param {(item: StreamItem) => void} [inspect] Can throw to fail the change.
+ * @returns {import("../../components/change/use-change.js").ChangeOptions["run"]}
+ */
+function withProgress(method, request, inspect) {
+  return async ({ signal, requestId, report }) => {
+    const warn = (/** @type {Event} */ event) => event.preventDefault();
+    /** @param {StreamItem} item */
+    const onItem = (item) => {
+      const { done_bytes = 0, total_bytes = 0 } = item;
+      report({
+        value: done_bytes,
+        max: total_bytes,
+        text: bytes(done_bytes) + (total_bytes ? ` of ${bytes(total_bytes)}` : ""),
+      });
+      inspect?.(item);
+    };
+    addEventListener("beforeunload", warn);
+    report({ text: "Starting" });
+    try {
+      return await callToEnd(method, request, { signal, requestId, onItem: (item) => onItem(Object(item)) });
+    } finally {
+      removeEventListener("beforeunload", warn);
+    }
+  };
+}
+
+/** @param {{name: string, stores: Schema<"VmBackupStore">[], store: string, onClose: () => void}} props */
+export function TakeBackupDialog({ name, stores, store: initialStore, onClose }) {
+  const [store, setStore] = useState(initialStore);
+  const [full, setFull] = useState(false);
+  const request = { name, store, full };
+  const free = stores.find((each) => each.name === store)?.free_bytes ?? 0;
+  const blocks = full ? "All blocks are read" : "Only the blocks that changed since the last backup are read";
+  return html`
+    <${ChangeDialog}
+      kind="backup.create"
+      title="Back up ${name}"
+      confirm="Back up"
+      method="VmService/BackupVm"
+      request=${request}
+      run=${withProgress("VmService/BackupVm", request)}
+      summary="${blocks}, and the guest is not interrupted. The store ${store} has ${bytes(free)} free. ${KEEP_OPEN}"
+      success="Backed up ${name}"
+      onClose=${onClose}
+    >
+      ${stores.length > 1 && html`<${SelectField} label="Store" name="store" options=${stores.map((each) => each.name)} value=${store} onChange=${setStore} />`}
+      <${Checkbox} label="Full backup" name="full" hint="Also verifies the stored data that is reused." value=${full} onChange=${setFull} />
+    <//>
+  `;
+}
+
+/** @param {Schema<"RestoreVmProgress">} reply */
+function restorePlan({ vm, warnings }) {
+  if (!vm) return null;
+  const { name, vcpus = 0, memory_mib = 0, disk_mib = 0, disks = [] } = vm.spec;
+  const facts = [
+    ["VM", `${name} on ${vm.node}`],
+    ["Hardware", `${count(vcpus, "vCPU")}, ${mib(memory_mib)} of memory, ${mib(disk_mib)} root disk`],
+    disks.length > 0 && ["Volumes", disks.map(({ volume }) => volume).join(", ")],
+  ];
+  return html`<${Facts} items=${facts} />${warnings.map((warning) => html`<${Notice} tone="warn">${warning}<//>`)}`;
+}
+
+/** @param {BackupDialogProps} props */
+export function RestoreDialog({ backup: { id, name, store, created_at_ms }, onClose }) {
+  const existing = useVm(name);
+  const [mode, setMode] = useState("new");
+  const [newName, setNewName] = useState(existing ? `${name}-restored` : name);
+  const [node, setNode] = useState("");
+  const [start, setStart] = useState(false);
+  const [keepIdentity, setKeepIdentity] = useState(false);
+  const [hostIsOff, setHostIsOff] = useState(false);
+  const hosts = useHostOptions("Automatic");
+  const replace = mode === "replace";
+  const lostHost = replace && existing?.state === "unknown" ? existing.node : "";
+  const target = replace
+    ? { replace, ...(lostHost && hostIsOff && { host_is_off: true, from_node: lostHost, node }) }
+    : { new_name: newName === name ? "" : newName, node, keep_identity: keepIdentity };
+  const request = { name, backup: id, store, ...target, power: start ? "running" : "stopped" };
+  const modes = [
+    { value: "new", label: "As a new VM" },
+    { value: "replace", label: `Over ${name}` },
+  ];
+  const effect = replace ? `The disks and settings of ${name} are replaced, and its current data is lost. ` : "";
+  return html`
+    <${ChangeDialog}
+      kind="backup.restore"
+      title="Restore ${name} as of ${dateTime(created_at_ms)}"
+      confirm="Restore"
+      danger=${replace}
+      typeToConfirm=${replace ? name : ""}
+      method="VmService/RestoreVm"
+      request=${replace || newName ? request : null}
+      dryRun
+      plan=${restorePlan}
+      run=${withProgress("VmService/RestoreVm", request)}
+      summary=${effect + KEEP_OPEN}
+      success="Restored ${replace ? name : newName}"
+      onClose=${onClose}
+    >
+      ${existing && html`<${Segmented} label="Restore" name="replace" options=${modes} value=${mode} onChange=${setMode} />`}
+      <div class="form-row">
+        ${!replace && html`<${TextField} label="Name" name="new_name" required value=${newName} onChange=${setNewName} />`}
+        ${(!replace || lostHost) && html`<${SelectField} label="Host" name="node" options=${hosts} value=${node} onChange=${setNode} />`}
+      </div>
+      ${!existing && html`<${Checkbox} label="Keep the original UUID and addresses" name="keep_identity" value=${keepIdentity} onChange=${setKeepIdentity} />`}
+      ${
+        lostHost &&
+        html`
+          <${Checkbox}
+            label="I have made sure that ${lostHost} is powered off"
+            name="host_is_off"
+            hint="If the host is still running, the VM runs twice (split brain)."
+            value=${hostIsOff}
+            onChange=${setHostIsOff}
+          />
+        `
+      }
+      <${Checkbox} label="Start the VM afterwards" name="power" value=${start} onChange=${setStart} />
+    <//>
+  `;
+}
+
+/** @param {StreamItem} item */
+function failIfDamaged({ problem }) {
+  if (problem) throw new ApiError({ code: "failed_precondition", message: `The backup is damaged: ${problem}` });
+}
+
+/** @param {BackupDialogProps} props */
+export function VerifyBackupDialog({ backup: { id, name, store, size_bytes, created_at_ms }, onClose }) {
+  const request = { name, backups: [id], store };
+  return html`
+    <${ChangeDialog}
+      kind="backup.verify"
+      title="Verify the backup of ${name} from ${dateTime(created_at_ms)}"
+      confirm="Verify"
+      method="VmService/VerifyVmBackups"
+      request=${request}
+      run=${withProgress("VmService/VerifyVmBackups", request, failIfDamaged)}
+      summary="Reads up to ${bytes(size_bytes)} from the store ${store}, and compares the data with its checksums. ${KEEP_OPEN}"
+      success="The backup is intact"
+      onClose=${onClose}
+    />
+  `;
+}
+
+/** @param {BackupDialogProps} props */
+export function DeleteBackupDialog({ backup: { id, name, store, created_at_ms }, onClose }) {
+  const others = useCall("VmService/ListVmBackups", { name, store }).data?.backups.filter((each) => each.id !== id);
+  const remaining =
+    others &&
+    (others.length > 0
+      ? `${name} keeps ${count(others.length, "other backup")} there.`
+      : `No other backup of ${name} remains there.`);
+  return html`
+    <${ChangeDialog}
+      kind="backup.delete"
+      title="Delete the backup of ${name} from ${dateTime(created_at_ms)}"
+      confirm="Delete"
+      danger
+      method="VmService/DeleteVmBackups"
+      request=${{ name, backups: [id], store }}
+      summary="The backup is permanently deleted from the store ${store}. ${remaining ?? ""}"
+      success=${(/** @type {ReplyOf<"VmService/DeleteVmBackups">} */ reply) => `Deleted the backup, which freed ${bytes(reply.freed_bytes)}`}
+      onClose=${onClose}
+    />
+  `;
+}

@@ -1,0 +1,150 @@
+// Explains why a VM is not running, and what else needs attention. Pure.
+
+import { capitalize, count, mib } from "../../lib/format.js";
+
+/**
+ * @typedef {object} Finding
+ * @property {Tone} tone
+ * @property {string} title
+ * @property {string} text
+ * @property {("start" | "resume" | "restart" | "failover" | "migrate" | "console")[]} [remedies] Names of actions.
+ */
+
+/**
+ * Joins a message of the API, which has no final full stop, and the sentences that follow it.
+ * @param {string} message
+ * @param {...(string | false)} sentences
+ */
+function paragraph(message, ...sentences) {
+  const quoted =
+    message && `${/^(the|a|no|its|waiting|migrating|cannot) /.test(message) ? capitalize(message) : message}.`;
+  return [quoted, ...sentences].filter(Boolean).join(" ");
+}
+
+/**
+ * @param {Schema<"Vm">} vm
+ * @returns {Finding}
+ */
+function unreachableHost({ node, status: { message, ha, protection } }) {
+  const title = `The host ${node} is unreachable`;
+  if (ha?.state === "failing_over") {
+    return {
+      tone: "warn",
+      title,
+      text: paragraph(message, "The VM fails over automatically as soon as the host is fenced."),
+    };
+  }
+  const advice = protection?.taken_at_ms
+    ? "If the host is powered off, you can fail the VM over to its replica."
+    : "The VM has no replica. Wait for the host to return, or restore a backup.";
+  return {
+    tone: "danger",
+    title,
+    text: paragraph(message, ha?.state === "waiting" && paragraph(ha.message), advice),
+    remedies: ["failover"],
+  };
+}
+
+/**
+ * @param {Schema<"Vm">} vm
+ * @param {Schema<"Node"> | undefined} host
+ * @returns {Finding}
+ */
+function stopped({ node, power, status: { message } }, host) {
+  if (host && host.state !== "active") {
+    const reason = host.reason && ` (${host.reason})`;
+    const text = paragraph(
+      message,
+      `The host ${node} is ${host.state}${reason}, and starts no VMs. Uncordon the host, or migrate the VM.`,
+    );
+    return { tone: "warn", title: "The VM is stopped, and its host is out of service", text, remedies: ["migrate"] };
+  }
+  const cause =
+    power === "stopped"
+      ? "The VM was stopped on request, or has never been started."
+      : "Nobody asked the cluster to stop the VM.";
+  return {
+    tone: "neutral",
+    title: "The VM is stopped",
+    text: paragraph(message, !message && cause),
+    remedies: ["start"],
+  };
+}
+
+/**
+ * @param {Schema<"Vm">} vm
+ * @param {Schema<"Node"> | undefined} host
+ * @returns {Finding | null}
+ */
+function explainState(vm, host) {
+  const { state, message } = vm.status;
+  const text = paragraph(message);
+  switch (state) {
+    case "unknown":
+      return unreachableHost(vm);
+    case "stopped":
+      return stopped(vm, host);
+    case "failed":
+      return { tone: "danger", title: "The VM has failed", text, remedies: ["start", "failover", "console"] };
+    case "paused":
+      return vm.power === "paused"
+        ? {
+            tone: "neutral",
+            title: "The VM is paused",
+            text: text || "The guest keeps its memory.",
+            remedies: ["resume"],
+          }
+        : { tone: "warn", title: "The guest was paused by its host", text, remedies: ["resume"] };
+    case "running":
+      return message ? { tone: "warn", title: "The VM is running, with a warning", text } : null;
+    default:
+      return { tone: "info", title: `The VM is ${state}`, text };
+  }
+}
+
+/**
+ * Lists the settings that the running guest does not have yet, as far as the status reports them.
+ * @param {Schema<"Vm">} vm
+ */
+function pendingChanges({ spec, status }) {
+  return [
+    status.vcpus > 0 &&
+      status.vcpus !== spec.vcpus &&
+      `The guest has ${count(status.vcpus, "vCPU")}, and will have ${spec.vcpus}.`,
+    status.memory_mib > 0 &&
+      status.memory_mib !== spec.memory_mib &&
+      `The guest has ${mib(status.memory_mib)} of memory, and will have ${mib(spec.memory_mib ?? 0)}.`,
+  ];
+}
+
+/**
+ * Returns the findings about a VM, the most important first.
+ * @param {Schema<"Vm">} vm
+ * @param {Schema<"Node"> | undefined} host Undefined for a user who cannot see hosts.
+ * @returns {Finding[]}
+ */
+export function diagnose(vm, host) {
+  const { disk_damage, reboot_required, protection, ha, state } = vm.status;
+  const reachable = state !== "unknown";
+  /** @type {(Finding | false | "" | null | undefined)[]} */
+  const findings = [
+    explainState(vm, host),
+    disk_damage && { tone: "danger", title: "A disk is damaged", text: paragraph(disk_damage), remedies: ["failover"] },
+    vm.reverting_to && { tone: "info", title: `The VM is being reverted to the snapshot ${vm.reverting_to}`, text: "" },
+    reboot_required && {
+      tone: "warn",
+      title: "Some changes need a restart",
+      text: paragraph("", ...pendingChanges(vm), "A reboot from inside the guest does not apply them."),
+      remedies: ["restart"],
+    },
+    reachable &&
+      protection?.late && { tone: "warn", title: "Replication is behind", text: paragraph(protection.message) },
+    reachable &&
+      ha?.state === "unprotected" && {
+        tone: "warn",
+        title: "The VM would not fail over automatically",
+        text: paragraph(ha.message),
+      },
+  ];
+  return findings.filter((finding) => !!finding);
+}

@@ -1,0 +1,113 @@
+// Builds the requests of the form that creates and edits a VM. Pure.
+
+/**
+ * The form's values, by field of VmSpec. In a new VM, an undefined field is left to the cluster's defaults.
+ * @typedef {Schema<"VmSpecInput">} Draft
+ */
+
+/**
+ * Returns JSON in which the order of keys does not matter.
+ * @param {unknown} value
+ */
+function canonical(value) {
+  return JSON.stringify(value, (_key, item) => {
+    if (typeof item !== "object" || item === null || Array.isArray(item)) return item;
+    return Object.fromEntries(Object.entries(item).sort(([a], [b]) => (a < b ? -1 : 1)));
+  });
+}
+
+/**
+ * Returns the ApplyVm request that sets only the changed fields, or null if nothing has changed. The mask keeps every
+ * other field as it is, including those that the form does not show and those that somebody else changes meanwhile.
+ * @param {string} name
+ * @param {Draft} before
+ * @param {Draft} draft
+ */
+export function updateRequest(name, before, draft) {
+  const changed = Object.entries(draft).filter(
+    ([field, value]) =>
+      value !== undefined && canonical(value) !== canonical(before[/** @type {keyof Draft} */ (field)]),
+  );
+  if (changed.length === 0) return null;
+  return { spec: { name, ...Object.fromEntries(changed) }, update_mask: changed.map(([field]) => field) };
+}
+
+/**
+ * Returns the ApplyVm request for a new VM, or null if the name or the image is missing.
+ * @param {Draft} draft
+ * @param {{tenant: string, node: string, start: boolean}} options
+ */
+export function createRequest({ name, ...draft }, { tenant, node, start }) {
+  const defaults = { description: "", labels: {}, disks: [], cdrom: "", user_data: "" };
+  const request = name && draft.image ? updateRequest(name, defaults, draft) : null;
+  return request && { ...request, state: start ? "started" : "stopped", tenant, on_node: node };
+}
+
+/**
+ * Splits a list that is separated by commas or white space.
+ * @param {string} text
+ */
+export function parseList(text) {
+  return text.split(/[\s,]+/).filter(Boolean);
+}
+
+/**
+ * Parses one KEY=VALUE pair per line. A value may contain any character.
+ * @param {string} text
+ */
+export function parsePairs(text) {
+  const lines = text.split("\n").filter((line) => line.trim());
+  return Object.fromEntries(lines.map((line) => [line.split("=")[0].trim(), line.split("=").slice(1).join("=")]));
+}
+
+/** @param {Record<string, string>} [pairs] */
+export function formatPairs(pairs = {}) {
+  return Object.entries(pairs)
+    .map((pair) => pair.join("="))
+    .join("\n");
+}
+
+/**
+ * Parses port forwards in the form [ADDRESS:]HOST_PORT:GUEST_PORT. Returns null if an item has another form.
+ * @param {string} text
+ * @returns {Schema<"Forward">[] | null}
+ */
+export function parseForwards(text) {
+  const forwards = [];
+  for (const item of parseList(text)) {
+    const match = /^(?:\[?(.+?)\]?:)?(\d+):(\d+)$/.exec(item);
+    if (!match) return null;
+    forwards.push({ host_address: match[1] ?? "", host_port: Number(match[2]), guest_port: Number(match[3]) });
+  }
+  return forwards;
+}
+
+/** @param {Schema<"Forward">[] | null} [forwards] */
+export function formatForwards(forwards) {
+  const items = (forwards ?? []).map(({ host_address = "", host_port, guest_port }) => {
+    const address = host_address.includes(":") ? `[${host_address}]` : host_address;
+    return [address, host_port, guest_port].filter(Boolean).join(":");
+  });
+  return items.join(", ");
+}
+
+/**
+ * Returns the public keys in a text, with single spaces between their parts, or null if a line is not a public key.
+ * @param {string} text
+ */
+export function parseSshKeys(text) {
+  const lines = text.split("\n").map((line) => line.trim().replace(/\s+/g, " "));
+  const keys = [...new Set(lines.filter((line) => line && !line.startsWith("#")))];
+  return keys.every((key) => /^(?:ssh|ecdsa|sk)-\S+ AAAA[\w+/=]+(?: \P{C}*)?$/u.test(key)) ? keys : null;
+}
+
+/**
+ * Returns the user-data that authorizes SSH keys. The bytes equal those of `blixard vm create --ssh-key` and of the
+ * option `ssh_keys` (blixard/cloud_init), so that the equivalent task reports no change for a VM from this form.
+ * @param {string[]} keys
+ */
+export function sshUserData(keys) {
+  const escaped = (/** @type {string} */ char) => `\\U${char.codePointAt(0)?.toString(16).padStart(8, "0")}`;
+  const lines = keys.map((key) => `  - "${key.replace(/["\\]/g, "\\$&").replace(/[^ -~]/gu, escaped)}"\n`);
+  return keys.length > 0 ? `#cloud-config\nssh_authorized_keys:\n${lines.join("")}` : "";
+}

@@ -1,0 +1,35 @@
+import { Button, Card, ChangePreview, FieldErrors } from "../../components/index.js";
+import { html } from "../../lib/html.js";
+import { loadStyles } from "../../lib/styles.js";
+
+await loadStyles(new URL("./vm.css", import.meta.url));
+
+/**
+ * The layout of the VM form: the fields, and next to them the plan, the equivalents and the buttons.
+ * @param {object} props
+ * @param {import("../../components/change/use-change.js").Change} props.change
+ * @param {string} props.confirm
+ * @param {string} props.cancel The address to return to.
+ * @param {Children} props.children
+ */
+export function VmForm({ change, confirm, cancel, children }) {
+  /** @param {Event} event */
+  const submit = (event) => {
+    event.preventDefault();
+    change.submit();
+  };
+  return html`
+    <form class="vm-form" onSubmit=${submit}>
+      <${FieldErrors.Provider} value=${change.error}>
+        <fieldset class="stack" disabled=${change.busy}>${children}</fieldset>
+      <//>
+      <${Card} class="vm-form-preview">
+        <${ChangePreview} change=${change} />
+        <div class="row end vm-form-buttons">
+          <${Button} href=${cancel}>Cancel<//>
+          <${Button} type="submit" kind="primary" busy=${change.busy} disabled=${!change.ready} data-confirm="">${confirm}<//>
+        </div>
+      <//>
+    </form>
+  `;
+}

@@ -1,0 +1,108 @@
+import { href } from "../../app/router.js";
+import { UsageCharts } from "../../charts/usage.js";
+import { Badge, Card, Facts, HostLink, Labels, State, Time } from "../../components/index.js";
+import { count, mib, words } from "../../lib/format.js";
+import { html } from "../../lib/html.js";
+import { CHOICES } from "./choices.js";
+
+/** @import { TabProps } from "./vm.js" */
+
+/** @param {Children[]} lines */
+function list(lines) {
+  return lines.length > 0 && html`<ul class="plain-list">${lines.map((line) => html`<li>${line}</li>`)}</ul>`;
+}
+
+/**
+ * A setting that can differ from the value of the running guest.
+ * @param {number} wanted
+ * @param {number} running 0 while the VM is off.
+ * @param {number} most The hot-plug limit, or 0.
+ * @param {(value: number) => string} format
+ */
+function amount(wanted, running, most, format) {
+  const pending = running > 0 && running !== wanted;
+  return html`
+    ${format(pending ? running : wanted)}
+    ${most > wanted && html`<span class="muted">${` (up to ${format(most)} without a restart)`}</span>`}
+    ${pending && html`${" "}<${Badge} tone="warn">${format(wanted)} after a restart<//>`}
+  `;
+}
+
+/** @param {Schema<"NicSpec">} nic */
+function describeNic({ network, mac, address, forwards }) {
+  const ports = (forwards ?? []).map(({ host_port, guest_port }) => `${host_port} → ${guest_port}`).join(", ");
+  return html`
+    ${network} <span class="muted mono">${[mac, address].filter(Boolean).join(" ")}</span>
+    ${ports && html`<div class="muted small">Forwarded ports: ${ports}</div>`}
+  `;
+}
+
+/** @param {Partial<Schema<"PlacementSpec">>} [placement] */
+function describePlacement({ apart, together, prefer_apart, prefer_together, node_labels = {} } = {}) {
+  /** @type {[string, string[] | undefined][]} */
+  const rules = [
+    ["Anti-affinity", apart],
+    ["Affinity", together],
+    ["Preferred anti-affinity", prefer_apart],
+    ["Preferred affinity", prefer_together],
+    ["Host labels", Object.entries(node_labels).map((pair) => pair.join("="))],
+  ];
+  return list(rules.flatMap(([rule, groups]) => (groups?.length ? [`${rule}: ${groups.join(", ")}`] : [])));
+}
+
+/** @param {TabProps} props */
+function Details({ vm }) {
+  const { spec, status, node, home } = vm;
+  const placement = describePlacement(spec.placement ?? undefined);
+  const items = [
+    ["State", html`<${State} value=${status.state} /> <span class="muted">(<${Time} ms=${status.since_ms} />)</span>`],
+    [
+      "Host",
+      html`<${HostLink} name=${node} />${home && home !== node && html` <span class="muted">(home: ${home})</span>`}`,
+    ],
+    ["Addresses", list(status.addresses.map((address) => html`<span class="mono">${address}</span>`))],
+    status.state === "running" && ["Guest agent", status.agent_connected ? "Connected" : "Not connected"],
+    ["Tenant", html`<a href=${href("vms", { q: `tenant:${vm.tenant}` })}>${vm.tenant}</a>`],
+    ["Labels", html`<${Labels} labels=${spec.labels} />`],
+    placement && ["Placement", placement],
+    status.ha && ["High availability", html`<${State} value=${status.ha.state} />`],
+    status.crash_restarts > 0 && ["Crashes", count(status.crash_restarts, "automatic restart")],
+    ["Created", html`<${Time} ms=${vm.created_at_ms} />`],
+    ["UUID", html`<span class="mono">${vm.uuid}</span>`],
+  ];
+  return html`<${Card} title="Details"><${Facts} items=${items} /><//>`;
+}
+
+/** @param {TabProps} props */
+function Hardware({ vm: { spec, status, image } }) {
+  const { vcpus = 0, max_vcpus = 0, memory_mib = 0, max_memory_mib = 0, disk_mib = 0, disks = [], nics = [] } = spec;
+  /** @param {keyof typeof CHOICES} field */
+  const choice = (field) =>
+    CHOICES[field].find(({ value }) => value === spec[field])?.label ?? words(spec[field] ?? "");
+  const features = [spec.secure_boot && "secure boot", spec.tpm && "TPM 2.0", spec.hyperv && "Hyper-V features"];
+  const volumes = disks.map(
+    ({ volume, size_mib, read_only }) =>
+      html`${volume} <span class="muted">${[size_mib && mib(size_mib), read_only && "read-only"].filter(Boolean).join(", ")}</span>`,
+  );
+  const items = [
+    ["vCPUs", amount(vcpus, status.vcpus, max_vcpus, String)],
+    ["Memory", amount(memory_mib, status.memory_mib, max_memory_mib, mib)],
+    ["Root disk", html`${mib(disk_mib)} <span class="muted">${`on ${choice("disk_bus")}, from ${image}`}</span>`],
+    disks.length > 0 && ["Volumes", list(volumes)],
+    (spec.cdrom || spec.drivers) && ["CD-ROM", list([spec.cdrom, spec.drivers].filter(Boolean))],
+    ["Network", list(nics.map(describeNic))],
+    ["Firmware", [choice("firmware"), ...features].filter(Boolean).join(", ")],
+    ["Display", choice("graphics")],
+    ["After a host boot", choice("autostart")],
+    ["After a crash", choice("on_crash")],
+  ];
+  return html`<${Card} title="Hardware"><${Facts} items=${items} /><//>`;
+}
+
+/** @param {TabProps} props */
+export function Overview(props) {
+  return html`
+    <div class="grid two vm-cards"><${Details} ...${props} /><${Hardware} ...${props} /></div>
+    <${UsageCharts} vm=${props.row.name} />
+  `;
+}

@@ -1,0 +1,160 @@
+import { useState } from "preact/hooks";
+import {
+  Button,
+  Card,
+  ChangeDialog,
+  Empty,
+  Menu,
+  openDialog,
+  SelectField,
+  State,
+  Table,
+  TextField,
+  Time,
+} from "../../components/index.js";
+import { dateTime } from "../../lib/format.js";
+import { html } from "../../lib/html.js";
+import { isOff } from "./actions.js";
+import { CloneDialog } from "./dialogs.js";
+
+/** @import { VmDialogProps } from "./power-dialogs.js" */
+/** @typedef {Schema<"VmSnapshot">} Snapshot */
+
+const POWER_AFTER_REVERT = [
+  { value: "", label: "As in the snapshot" },
+  { value: "running", label: "Running" },
+  { value: "stopped", label: "Stopped" },
+];
+
+/** @param {VmDialogProps} props */
+function TakeSnapshotDialog({ vm, onClose }) {
+  const [snapshot, setSnapshot] = useState(
+    () => `snapshot-${dateTime(Date.now()).slice(0, 16).replace(/[-:]/g, "").replace(" ", "-")}`,
+  );
+  const [description, setDescription] = useState("");
+  const content = isOff(vm)
+    ? "The snapshot contains the disks."
+    : "The snapshot contains the disks and the memory. The guest is paused while its memory is saved.";
+  return html`
+    <${ChangeDialog}
+      kind="snapshot.create"
+      title="Take a snapshot of ${vm.name}"
+      confirm="Take snapshot"
+      method="VmService/CreateVmSnapshot"
+      request=${snapshot ? { name: vm.name, snapshot, description } : null}
+      dryRun
+      summary="${content} A VM with snapshots cannot be live-migrated."
+      success="Taking the snapshot ${snapshot}"
+      onClose=${onClose}
+    >
+      <${TextField} label="Name" name="snapshot" required value=${snapshot} onChange=${setSnapshot} />
+      <${TextField} label="Description" name="description" value=${description} onChange=${setDescription} />
+    <//>
+  `;
+}
+
+/** @param {VmDialogProps & {snapshot: Snapshot}} props */
+function RevertDialog({ vm: { name }, snapshot, onClose }) {
+  const [power, setPower] = useState("");
+  return html`
+    <${ChangeDialog}
+      kind="snapshot.revert"
+      title="Revert ${name} to ${snapshot.name}"
+      confirm="Revert"
+      danger
+      method="VmService/RevertVmSnapshot"
+      request=${{ name, snapshot: snapshot.name, ...(power && { power }) }}
+      dryRun
+      summary="Everything that the guest has written since ${dateTime(snapshot.created_at_ms)} is lost. The VM's settings stay as they are."
+      success="Reverting ${name}"
+      onClose=${onClose}
+    >
+      <${SelectField} label="State afterwards" name="power" options=${POWER_AFTER_REVERT} value=${power} onChange=${setPower} />
+    <//>
+  `;
+}
+
+/** @param {VmDialogProps & {snapshot: Snapshot}} props */
+function DeleteSnapshotDialog({ vm: { name }, snapshot, onClose }) {
+  return html`
+    <${ChangeDialog}
+      kind="snapshot.delete"
+      title="Delete the snapshot ${snapshot.name}"
+      confirm="Delete"
+      danger
+      method="VmService/DeleteVmSnapshot"
+      request=${{ name, snapshot: snapshot.name }}
+      dryRun
+      summary="The current disks of ${name} are not changed."
+      success="Deleting the snapshot ${snapshot.name}"
+      onClose=${onClose}
+    />
+  `;
+}
+
+/** @param {import("./vm.js").TabProps} props */
+export function Snapshots({ vm, row, allows }) {
+  /** @param {Snapshot} snapshot */
+  const menu = (snapshot) => {
+    const disabled = snapshot.state !== "ready";
+    const props = { vm: row, snapshot };
+    const items = [
+      allows("VmService/RevertVmSnapshot") && {
+        label: "Revert",
+        icon: "restore",
+        disabled,
+        onSelect: () => openDialog(RevertDialog, props),
+      },
+      allows("VmService/CloneVm") && {
+        label: "Clone",
+        icon: "copy",
+        disabled,
+        onSelect: () => openDialog(CloneDialog, { vm: row, snapshot: snapshot.name }),
+      },
+      allows("VmService/DeleteVmSnapshot") && {
+        label: "Delete",
+        icon: "delete",
+        danger: true,
+        onSelect: () => openDialog(DeleteSnapshotDialog, props),
+      },
+    ];
+    return html`<${Menu} label="Actions for ${snapshot.name}" icon="more" iconOnly small kind="quiet" items=${items} />`;
+  };
+  /** @type {Column<Snapshot>[]} */
+  const columns = [
+    {
+      id: "name",
+      label: "Name",
+      sort: ({ name }) => name,
+      cell: ({ name, description, message }) => html`
+        <strong>${name}</strong>
+        ${description && html`<div class="muted small vm-text">${description}</div>`}
+        ${message && html`<div class="text-danger small vm-text">${message}</div>`}
+      `,
+    },
+    { id: "state", label: "State", cell: ({ state }) => html`<${State} value=${state} />` },
+    { id: "content", label: "Content", wide: true, cell: ({ memory }) => (memory ? "Disks and memory" : "Disks") },
+    {
+      id: "taken",
+      label: "Taken",
+      sort: (each) => each.created_at_ms,
+      cell: (each) => html`<${Time} ms=${each.created_at_ms} />`,
+    },
+    { id: "actions", label: "Actions", hideLabel: true, align: "end", cell: menu },
+  ];
+  const obstacle = vm.spec.tpm ? "a TPM" : vm.spec.firmware === "uefi" && "UEFI firmware";
+  const take =
+    !obstacle &&
+    allows("VmService/CreateVmSnapshot") &&
+    html`<${Button} icon="plus" onClick=${() => openDialog(TakeSnapshotDialog, { vm: row })}>Take snapshot<//>`;
+  const empty = html`
+    <${Empty} icon="snapshot" title="No snapshots">
+      ${obstacle ? `A VM with ${obstacle} cannot have snapshots. Use backups instead.` : "A snapshot lets you undo changes in the guest. It is stored in the VM's own disks, so it is not a backup."}
+    <//>
+  `;
+  return html`
+    <${Card} title="Snapshots" actions=${take} flush>
+      <${Table} label="Snapshots" columns=${columns} rows=${vm.snapshots} rowKey=${(/** @type {Snapshot} */ each) => each.name} initialSort="-taken" empty=${empty} />
+    <//>
+  `;
+}
