@@ -29,7 +29,7 @@ def browser() -> Iterator[Browser]:
 
 
 @pytest.fixture(scope="session")
-def cluster(forked_programs: None) -> Iterator[WebCluster]:
+def cluster() -> Iterator[WebCluster]:
     """The sample cluster. All tests share it, so a test must undo its changes to the samples."""
     with web_cluster() as started:
         yield started

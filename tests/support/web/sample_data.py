@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from blixard.client import Client
 from blixard.model.governing import Amounts
 from blixard.model.ha import HaMode, HaState
+from blixard.model.operation import OperationState
 from blixard.model.placement import PlacementSpec
 from blixard.model.schedule import BackupScheduleSpec, Retention
 from blixard.model.standby import Protect
@@ -95,7 +96,8 @@ def fill(client: Client, directory: Path) -> None:
     client.create_snapshot("web-1", "before-upgrade", description="Before the upgrade to 2.4")
     client.wait_snapshot("web-1", "before-upgrade")
     client.pause_vm("staging")
-    client.wait_operation(client.migrate_vm("ci-runner", "n1").id)
+    migration = client.wait_operation(client.migrate_vm("ci-runner", "n1").id)
+    assert migration.state is OperationState.COMPLETED, migration.message
     for name in ("db-1", "db-1", "acme-app"):
         client.backup_vm(name)
     nightly = BackupScheduleSpec(
