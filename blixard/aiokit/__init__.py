@@ -4,11 +4,12 @@ Start with `blixard.aiokit.tasks`, which runs background tasks and reports their
 `blixard.aiokit.wakeup`, `blixard.aiokit.watermark` and `blixard.aiokit.filewatch` wake tasks on a
 signal, on a counter increase and on a file change.
 
-Three helpers run blocking calls in a thread. They differ in how they handle cancellation:
+Four helpers run blocking calls in a thread. They differ in how they handle cancellation:
 
 - `blixard.aiokit.blocking` waits for the call to finish.
 - `blixard.aiokit.dedicated_thread` interrupts the call and then waits for it.
 - `blixard.aiokit.abandonable` returns immediately and leaves the call running.
+- `blixard.aiokit.call_threads` does the same with a fixed number of threads, for repeated calls.
 
 For example, `in_thread(open_file, undo=close_file)` runs `open_file` in the default executor and
 returns the file. If the caller is cancelled meanwhile, `in_thread` waits for `open_file`, passes

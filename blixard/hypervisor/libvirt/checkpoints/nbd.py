@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from blixard.hypervisor.libvirt.connection.threads import CallThreads
+from blixard.aiokit.call_threads import CallThreads
 from blixard.model.errors import BlixardError, Code
 
 ALLOCATION, DEPTH = "base:allocation", "qemu:allocation-depth"

@@ -1,1 +1,1 @@
-"""Connections to libvirtd, with their threads, timeouts and errors. Start with `main`."""
+"""Connections to libvirtd, with their timeouts and errors. Start with `main`."""

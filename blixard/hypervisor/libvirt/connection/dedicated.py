@@ -15,8 +15,8 @@ from typing import Any, TypeVar
 import libvirt
 import structlog
 
+from blixard.aiokit.call_threads import CallThreads
 from blixard.hypervisor.libvirt.connection.event_loop import ensure_event_loop
-from blixard.hypervisor.libvirt.connection.threads import CallThreads
 from blixard.hypervisor.libvirt.connection.timeouts import await_call, unavailable_error
 
 T = TypeVar("T")

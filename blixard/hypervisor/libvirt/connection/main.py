@@ -11,10 +11,10 @@ from typing import Any, TypeVar
 import libvirt
 import structlog
 
+from blixard.aiokit.call_threads import CallThreads
 from blixard.hypervisor.libvirt.connection.errors import translate
 from blixard.hypervisor.libvirt.connection.event_loop import ensure_event_loop
 from blixard.hypervisor.libvirt.connection.handle import ConnectionHandle
-from blixard.hypervisor.libvirt.connection.threads import CallThreads
 from blixard.hypervisor.libvirt.connection.timeouts import await_call, unavailable_error
 from blixard.model.errors import BlixardError
 

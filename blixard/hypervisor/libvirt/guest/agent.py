@@ -21,10 +21,10 @@ import libvirt
 import libvirt_qemu
 import structlog
 
+from blixard.aiokit.call_threads import CallThreads
 from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS, translate
 from blixard.hypervisor.libvirt.connection.event_loop import ensure_event_loop
 from blixard.hypervisor.libvirt.connection.main import KEEPALIVE_COUNT, KEEPALIVE_SECONDS
-from blixard.hypervisor.libvirt.connection.threads import CallThreads
 from blixard.hypervisor.libvirt.connection.timeouts import await_call
 from blixard.hypervisor.libvirt.definitions import is_qemu_busy
 from blixard.hypervisor.libvirt.domain.lookup import require_managed

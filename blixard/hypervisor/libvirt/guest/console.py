@@ -16,10 +16,10 @@ from typing import Any, TypeVar
 import libvirt
 import structlog
 
+from blixard.aiokit.call_threads import CallThreads
 from blixard.hypervisor.host.console import READ_BYTES, OutputBuffer
 from blixard.hypervisor.libvirt.connection.event_loop import ensure_event_loop
 from blixard.hypervisor.libvirt.connection.main import KEEPALIVE_COUNT, KEEPALIVE_SECONDS
-from blixard.hypervisor.libvirt.connection.threads import CallThreads
 from blixard.hypervisor.libvirt.connection.timeouts import await_call
 from blixard.hypervisor.libvirt.domain import lifecycle as domains
 from blixard.model.errors import BlixardError, Code

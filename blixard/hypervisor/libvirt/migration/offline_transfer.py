@@ -13,12 +13,12 @@ from typing import TypeVar
 
 import structlog
 
+from blixard.aiokit.call_threads import CallThreads
 from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.hypervisor.contract.migration import MigrationLimits, MigrationProgress, MigrationStage
 from blixard.hypervisor.disks import offline_stream
 from blixard.hypervisor.host.files import translate_os_error
 from blixard.hypervisor.host.keyed_queue import run_uninterrupted
-from blixard.hypervisor.libvirt.connection.threads import CallThreads
 from blixard.model.errors import BlixardError, Code
 
 T = TypeVar("T")

@@ -16,6 +16,7 @@ import libvirt
 import structlog
 from msgspec.structs import replace
 
+from blixard.aiokit.call_threads import CallThreads
 from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.contract.migration import MigrationLimits, MigrationProgress, MigrationStage
 from blixard.hypervisor.host.keyed_queue import run_uninterrupted
@@ -23,7 +24,6 @@ from blixard.hypervisor.libvirt.connection.dedicated import call_on_new_connecti
 from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS, translate
 from blixard.hypervisor.libvirt.connection.event_loop import ensure_event_loop
 from blixard.hypervisor.libvirt.connection.handle import ConnectionHandle
-from blixard.hypervisor.libvirt.connection.threads import CallThreads
 from blixard.hypervisor.libvirt.connection.timeouts import await_call
 from blixard.hypervisor.libvirt.migration import live
 from blixard.hypervisor.libvirt.migration.progress import (

@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from blixard.hypervisor.libvirt.connection.threads import CallThreads
+from blixard.aiokit.call_threads import CallThreads
 
-ROOT = Path(__file__).parents[4]
+ROOT = Path(__file__).parents[2]
 
 
 @pytest.fixture
@@ -71,7 +71,7 @@ def test_stop_lets_queued_calls_finish_and_ends_the_threads():
 def test_hung_call_does_not_prevent_process_exit():
     code = (
         "import threading\n"
-        "from blixard.hypervisor.libvirt.connection.threads import CallThreads\n"
+        "from blixard.aiokit.call_threads import CallThreads\n"
         "CallThreads('x', 1).submit(threading.Event().wait)\n"
     )
     subprocess.run((sys.executable, "-c", code), check=True, cwd=ROOT, timeout=60)

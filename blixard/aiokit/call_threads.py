@@ -1,7 +1,7 @@
 """Runs blocking calls in daemon threads, which can be abandoned if a call never returns.
 
-The standard executor joins its threads at interpreter exit, so one call into a hung libvirtd would
-keep blixardd from exiting.
+The standard executor joins its threads at interpreter exit, so one call into a hung libvirtd or
+a hung mount would keep blixardd from exiting.
 """
 
 from __future__ import annotations
