@@ -27,6 +27,7 @@ from blixard.client.calls.nodes import NodeCalls
 from blixard.client.calls.operations import OperationCalls
 from blixard.client.calls.schedules import ScheduleCalls
 from blixard.client.calls.snapshots import SnapshotCalls
+from blixard.client.calls.usage import UsageCalls
 from blixard.client.calls.vm_backups import VmBackupCalls
 from blixard.client.calls.vm_copies import VmCopyCalls
 from blixard.client.calls.vm_recovery import VmRecoveryCalls
@@ -48,6 +49,7 @@ class AsyncClient(
     VmRecoveryCalls,
     HaCalls,
     NodeCalls,
+    UsageCalls,
     BmcCalls,
     SnapshotCalls,
     ImageCalls,

@@ -33,6 +33,7 @@ from blixard.daemon.telemetry.gauges import (
     update_schedule_gauges,
     update_state_gauges,
 )
+from blixard.daemon.telemetry.usage import update_usage_metrics
 from blixard.daemon.vm.loops import VmLoops
 from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.host.layout import Layout
@@ -61,6 +62,7 @@ from blixard.services.cluster.witness import no_hypervisor_error
 from blixard.services.images.replicas import nodes_with_intact_replica
 from blixard.services.pipeline import Pipeline
 from blixard.state.cluster import ClusterState
+from blixard.usage.recorder import UsagePorts, UsageRecorder
 
 
 async def open_secrets(node: Node) -> SecretBox:
@@ -134,6 +136,13 @@ class NodeRuntime:
         image_replicas = ImageReplicas(replica_ports)
         backups = make_backup_stores(settings, lambda: node.state.cluster_id, on_failure)
         self._cleanup.push_async_callback(backups.close)
+        usage_ports = UsagePorts(
+            node=name,
+            data_dir=node.data_dir,
+            state=state,
+            read_index=node.consensus.read_index,
+            now_ms=node.clocks.now_ms,
+        )
         self.node_ctx = NodeContext(
             node=name,
             consensus=node.consensus,
@@ -148,6 +157,7 @@ class NodeRuntime:
             files=Layout(node.data_dir),
             images=images,
             backups=backups,
+            usage=UsageRecorder(usage_ports, on_failure=on_failure),
             stop_timeout_seconds=settings.vm.stop_timeout_seconds,
             cluster_ports=ClusterPorts(
                 membership=membership,
@@ -223,7 +233,9 @@ class NodeRuntime:
         )
 
     async def open(self) -> None:
-        """Open the image store, and remove the files that a crash has left in the store."""
+        """Start sampling usage, open the image store, and remove what a crash has left there."""
+        self._cleanup.push_async_callback(self.node_ctx.usage.close)
+        self.node_ctx.usage.start()
         await self.node_ctx.images.open()
         await self.pipeline.import_tracker.sweep()
 
@@ -263,6 +275,7 @@ class NodeRuntime:
         )
         self._cleanup.push_async_callback(self.vm_loops.close)
         self.vm_loops.start()
+        node_ctx.usage.sample_guests_of(backend)
         scrub = make_scrubber(
             node.settings, node_ctx.images, node.metrics, node_ctx.image_ports.health.report_all
         )
@@ -298,6 +311,7 @@ class NodeRuntime:
         await update_host_gauges(metrics, node_ctx.images, node_ctx.cluster_ports.certificates)
         await update_ha_gauges(metrics, node.state, node_ctx.now_ms())
         await update_schedule_gauges(metrics, node.state, node_ctx.now_ms())
+        await update_usage_metrics(metrics.usage, node_ctx.usage, node.state, node_ctx.node)
         self._update_gauges()
         update_backup_store_gauges(metrics, node_ctx.backups)
         update_replication_gauges(metrics, node.state, node_ctx.node, node_ctx.now_ms())

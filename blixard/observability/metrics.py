@@ -2,6 +2,7 @@
 
 Label values must come from small fixed sets (transports, RPC methods, error codes, VM states,
 nodes) and never from caller input, because each new combination creates a permanent time series.
+The exception is the usage of VMs, whose series end when the VM stops or leaves the node.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from blixard.observability.lease_metrics import LeaseMetrics
 from blixard.observability.path_metrics import PathMetrics
 from blixard.observability.replication_metrics import ReplicationMetrics
 from blixard.observability.schedule_metrics import ScheduleMetrics
+from blixard.observability.usage_metrics import UsageMetrics
 
 _REQUEST_SECONDS = (0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1, 2.5, 5, 10, 30)
 _MIGRATION_SECONDS = (1, 2.5, 5, 10, 20, 40, 60, 120, 300, 600, 1800, 3600, 7200)
@@ -109,6 +111,7 @@ class Metrics:
         self.lease = LeaseMetrics(self.registry)
         self.transports = TransportMetrics(self.registry)
         self.paths = PathMetrics(self.registry)
+        self.usage = UsageMetrics(self.registry, node)
         self._vm_states: set[str] = set()
         # Looking up a series by its labels costs more than updating it. Caching is safe because
         # these series are never removed.

@@ -148,6 +148,7 @@ _SCHEDULE = _Service("BackupScheduleService", resource=ResourceKind.SCHEDULE)
 _MEMBER = _Service("MemberService", ServiceGroup.RAFT)
 _AUDIT = _Service("AuditService", ServiceGroup.MONITORING)
 _WATCH = _Service("WatchService", ServiceGroup.MONITORING)
+_USAGE = _Service("UsageService", ServiceGroup.MONITORING, ResourceKind.VM)
 _CLUSTER, _NODE = _Service("ClusterService"), _Service("NodeService")
 _TOKEN, _POLICY, _QUOTA = map(_Service, ("TokenService", "PolicyService", "QuotaService"))
 _REPLICATED, _LOCAL, _STREAM = Effect.REPLICATED, Effect.LOCAL, Kind.SERVER_STREAM
@@ -345,6 +346,12 @@ METHODS: tuple[Method, ...] = (
     _row(_VM, r.ListAllowedActionsRequest, r.ListAllowedActionsReply),
     _row(_VM, r.ListVmEventsRequest, r.ListVmEventsReply),
     _row(_VM, r.ListBackupJobsRequest, r.ListBackupJobsReply),
+    _row(_USAGE, r.GetUsageRequest, r.GetUsageReply),
+    _row(_USAGE, r.ListUsageRequest, r.ListUsageReply),
+    _row(_USAGE, r.GetLocalUsageRequest, r.GetLocalUsageReply, "cluster.migrate",
+         needs_quorum=False, resource=ResourceKind.CLUSTER),
+    _row(_USAGE, r.ListLocalUsageRequest, r.ListLocalUsageReply, "cluster.migrate",
+         needs_quorum=False, resource=ResourceKind.CLUSTER),
 )  # fmt: skip
 
 BY_KEY: dict[str, Method] = {method.key: method for method in METHODS}

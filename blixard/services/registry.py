@@ -29,6 +29,8 @@ from blixard.services.importing import rpcs as importing
 from blixard.services.migration import rpcs as migration
 from blixard.services.replication import rpcs as replication
 from blixard.services.tenant_warnings import with_tenant_warnings
+from blixard.services.usage import rpcs as usage
+from blixard.services.usage.service import UsageService
 from blixard.services.validation.version_gate import check_levels
 from blixard.services.vm import rpcs as vm
 from blixard.services.vm.service import VmService
@@ -62,6 +64,7 @@ _SUBJECTS = (
     importing,
     migration,
     replication,
+    usage,
     vm,
     watch,
 )
@@ -82,6 +85,7 @@ def build_handlers(
         VolumeRestoreService: VolumeRestoreService(import_tracker),
         ClusterService: ClusterService(readiness),
         WatchService: WatchService(),
+        UsageService: UsageService(),
     }
     handlers = {}
     for method in METHODS:

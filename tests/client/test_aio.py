@@ -206,6 +206,8 @@ NODE_ONLY_METHODS = {
     "OperationService/AdmitMigration",
     "OperationService/CheckVmDisks",
     "OperationService/MeasureVm",
+    "UsageService/GetLocalUsage",
+    "UsageService/ListLocalUsage",
 }
 """Methods that only nodes and joining hosts call, with keys that no client has."""
 

@@ -29,6 +29,7 @@ from blixard.hypervisor.contract.domain import (
 )
 from blixard.hypervisor.contract.migration import MigrationBackend
 from blixard.hypervisor.contract.snapshots import SnapshotBackend
+from blixard.hypervisor.contract.usage import UsageBackend
 from blixard.hypervisor.contract.volumes import VolumeBackend
 from blixard.model.host_cpu import HostOffer
 from blixard.model.image import ImageFormat
@@ -193,6 +194,7 @@ class Backend(
     AdoptionBackend,
     MigrationBackend,
     CheckpointBackend,
+    UsageBackend,
     Protocol,
 ):
     """Runs guests on one host.

@@ -19,6 +19,7 @@ from blixard.hypervisor.contract.backend import (
 )
 from blixard.hypervisor.contract.events import EventQueue
 from blixard.hypervisor.contract.migration import MigrationLimits
+from blixard.hypervisor.contract.usage import UsageCounters
 from blixard.hypervisor.disks.reader_lock import ReaderLock
 from blixard.hypervisor.fake.agent import FakeAgents, check_agent
 from blixard.hypervisor.fake.console import FakeConsole
@@ -27,6 +28,7 @@ from blixard.hypervisor.fake.faults import Faults
 from blixard.hypervisor.fake.networks import guest_addresses, leases, mtus
 from blixard.hypervisor.fake.snapshot_files import SnapshotFiles
 from blixard.hypervisor.fake.store import DomainRecord, FakeStore
+from blixard.hypervisor.fake.usage import FakeUsage
 from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.host.fenced_guests import FencedGuests
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
@@ -88,6 +90,7 @@ class FakeDomains:
         self._incoming: dict[str, Domain] = {}  # incoming migrations
         self._migration_limits: dict[str, MigrationLimits] = {}  # the limits of outgoing migrations
         self._aborted_migrations: set[str] = set()  # outgoing migrations that were cancelled
+        self._usage = FakeUsage()
         self._opened = False
         self.dns_names: dict[str, str] = {}  # the DNS names on the nat network, by address
         # Simulated foreign domains (domains that Blixard does not manage), with raw disk files.
@@ -118,6 +121,9 @@ class FakeDomains:
             for uuid, record in sorted(self._records.items())
             if uuid not in self._fenced
         )
+
+    def read_usage_counters(self) -> dict[str, UsageCounters]:
+        return self._usage.read(list(self._records.values()))  # a copy, because this is a thread
 
     def set_fenced(self, uuids: frozenset[str]) -> None:
         for uuid in self._fenced.replace(uuids):

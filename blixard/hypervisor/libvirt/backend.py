@@ -151,6 +151,7 @@ class LibvirtBackend:
         self.observe = self._monitor.observe
         self.observe_all = self._monitor.observe_all
         self.events = self._monitor.events
+        self.read_usage_counters = self._monitor.processes.read_usage_counters
         self.define = domain.define
         self.update = domain.update
         self.rename = domain.rename

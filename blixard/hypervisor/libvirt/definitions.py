@@ -157,6 +157,11 @@ class DefinitionCache:
             _log.info("cannot read the definition of domain %s: %s", domain.name(), error)
         return self._read_cached(domain, live=live)
 
+    def tap_devices(self, uuid: str) -> tuple[str, ...]:
+        """Return the tap devices in the live definition that was read last."""
+        live = self._cache.get((uuid, True))
+        return () if live is None else live.tap_devices
+
     def forget(self, uuid: str) -> None:
         """Drop the cached definitions of a removed domain."""
         for live in (False, True):

@@ -26,6 +26,7 @@ from blixard.hypervisor.libvirt.domain import observe as observing
 from blixard.hypervisor.libvirt.guest.agent_watch import AgentWatch
 from blixard.hypervisor.libvirt.guest.agents import LibvirtAgents
 from blixard.hypervisor.libvirt.guest.time_sync import GuestClockSync
+from blixard.hypervisor.libvirt.guest.usage import GuestProcesses
 from blixard.hypervisor.libvirt.networks.address_watch import AddressWatch, Leases
 from blixard.hypervisor.libvirt.networks.host import list_leases
 from blixard.hypervisor.networks.table import NAT_NETWORK, NetworkTable
@@ -51,6 +52,7 @@ class DomainMonitor:
         self._client = client
         self._networks = networks
         self._definitions = DefinitionCache(accelerator)
+        self.processes = GuestProcesses()
         self._events = EventQueue()
         self._managed_uuids: set[str] = set()  # known managed domains, so their removal is reported
         self._agent_watch = AgentWatch(
@@ -91,9 +93,11 @@ class DomainMonitor:
         if observation is None:
             self._managed_uuids.discard(uuid)
             self._agent_watch.forget(uuid)
+            self.processes.forget(uuid)
             self._definitions.forget(uuid)
             return None
         self._managed_uuids.add(uuid)
+        self.processes.update(observation, self._definitions.tap_devices(uuid))
         return self._with_agent_state(observation)
 
     async def observe_all(self) -> tuple[Observation, ...]:

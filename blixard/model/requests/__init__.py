@@ -25,6 +25,7 @@ from blixard.model.requests.platform import *
 from blixard.model.requests.schedule import *
 from blixard.model.requests.snapshot import *
 from blixard.model.requests.token import *
+from blixard.model.requests.usage import *
 from blixard.model.requests.vm import *
 from blixard.model.requests.vm_backup import *
 from blixard.model.requests.vm_copy import *

@@ -44,6 +44,7 @@ T = TypeVar("T")
 _BATCH_SIZE = 256
 _SERVICE_RESOURCE_KINDS = {
     "VmService": "vm",
+    "UsageService": "vm",
     "VolumeService": "volume",
     "VmImageService": "image",
     "TokenService": "token",

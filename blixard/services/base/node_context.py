@@ -24,6 +24,7 @@ from blixard.services.base.ports import ClusterPorts, GuestPorts, ImagePorts
 from blixard.state.cluster import ClusterState
 from blixard.state.machine import StateMachine
 from blixard.state.scope import Scope
+from blixard.usage.recorder import UsageRecorder
 
 
 class PeerCaller(Protocol):
@@ -57,6 +58,7 @@ class NodeContext:
     files: Layout
     images: ImageStore
     backups: BackupStores
+    usage: UsageRecorder
     stop_timeout_seconds: int
     pending_placements: PendingPlacements = field(default_factory=PendingPlacements)
     """Placements that are proposed but not yet applied, which the scheduler must count."""

@@ -129,6 +129,9 @@ def vm_cases(env: Environment, operation: str) -> Iterator[Case]:
         for name in (NAME, OLD_NAME, *[""] * (field == "backups")):
             request = replace(request_for(method, name), **given)
             yield Case(f"backup ID and name {name!r}", method, request, resource)
+    for method in methods_of("UsageService", "vm_name"):
+        yield Case("name", method, request_for(method, NAME), resource)
+        yield Case("UUID", method, request_for(method, vm.uuid), "")
     for method in methods_of("OperationService", "id"):
         request = replace(request_for(method, ""), id=operation)
         yield Case("operation ID", method, request, "vm/guarded-too")

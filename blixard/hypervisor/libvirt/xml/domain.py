@@ -79,6 +79,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
         type). In a live definition, this is the number that the guest booted with.
     :param addresses: the DHCP reservations of the domain's NICs, by MAC address.
     :param accelerator: the accelerator that the domain type requires.
+    :param tap_devices: in a live definition, the host's network interfaces behind the NICs.
     """
 
     uuid: str
@@ -98,6 +99,7 @@ class Definition(msgspec.Struct, frozen=True, kw_only=True):
     platform: int = 0
     addresses: Mapping[str, str] = {}
     accelerator: Accelerator | None = None
+    tap_devices: tuple[str, ...] = ()
 
 
 def domain_xml(
@@ -182,6 +184,9 @@ def read_definition(xml: str) -> Definition | None:
         platform=mark.platform,
         addresses=mark.addresses,
         accelerator=_ACCELERATOR.get(root.get("type", "")),
+        tap_devices=tuple(
+            target.get("dev", "") for target in root.iterfind("devices/interface/target")
+        ),
     )
 
 

@@ -1,0 +1,140 @@
+"""Reads the usage of guests from the kernel's accounting of their QEMU processes.
+
+libvirt's statistics ask QEMU, and would wait for a hung guest; see
+docs/development/decisions/090-usage-history.md. Source for the files: proc(5).
+"""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import NamedTuple
+
+from blixard.hypervisor.contract.backend import Observation
+from blixard.hypervisor.contract.usage import UsageCounters
+from blixard.hypervisor.networks.traffic import Traffic, read_traffic
+from blixard.model.volume import MIB
+
+_TICKS_PER_SECOND = os.sysconf("SC_CLK_TCK")
+_PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
+# Positions in /proc/PID/stat, counted from the field after the program's name.
+_USER_TICKS, _SYSTEM_TICKS, _START_TICKS, _RESIDENT_PAGES = 11, 12, 19, 21
+_PR_GET_DUMPABLE, _PR_SET_DUMPABLE = 3, 4
+
+_libc = ctypes.CDLL(None)
+
+
+class _Process(NamedTuple):
+    """A guest's QEMU process. `start_ticks` tells it from a later process with the same pid."""
+
+    pid: int
+    start_ticks: int
+    vcpus: int
+    memory_mib: int
+    tap_devices: tuple[str, ...]
+
+
+class GuestProcesses:
+    """The QEMU processes of the managed domains, as they were last observed."""
+
+    def __init__(self) -> None:
+        self._processes: dict[str, _Process] = {}
+
+    def update(self, observation: Observation, tap_devices: tuple[str, ...]) -> None:
+        """Record the process of a domain that was just observed.
+
+        An inactive domain keeps its entry, because observations can finish out of order. The entry
+        is harmless, since `read_usage_counters` skips a process that has exited.
+        """
+        if observation.pid is None:
+            return
+        with suppress(OSError):  # the process has just exited
+            self._processes[observation.uuid] = _Process(
+                pid=observation.pid,
+                start_ticks=int(_read_stat(observation.pid)[_START_TICKS]),
+                vcpus=observation.vcpus or 0,
+                memory_mib=observation.memory_mib or 0,
+                tap_devices=tap_devices,
+            )
+
+    def forget(self, uuid: str) -> None:
+        """Drop the entry of a removed domain."""
+        self._processes.pop(uuid, None)
+
+    def read_usage_counters(self) -> dict[str, UsageCounters]:
+        """Implement `blixard.hypervisor.contract.usage.UsageBackend`."""
+        counters = {}
+        traffic = read_traffic()
+        for uuid, process in self._processes.copy().items():
+            with suppress(OSError):  # the process has exited
+                counters[uuid] = _read_counters(process, traffic)
+        return counters
+
+
+def _read_counters(process: _Process, traffic: dict[str, Traffic]) -> UsageCounters:
+    stat = _read_stat(process.pid)
+    if int(stat[_START_TICKS]) != process.start_ticks:
+        raise ProcessLookupError(process.pid)
+    read_bytes, written_bytes = _read_disk_bytes(process.pid)
+    taps = [traffic[device] for device in process.tap_devices if device in traffic]
+    return UsageCounters(
+        started_at=process.start_ticks / _TICKS_PER_SECOND,
+        read_at=time.clock_gettime(time.CLOCK_BOOTTIME),
+        cpus=process.vcpus,
+        cpu_seconds=(int(stat[_USER_TICKS]) + int(stat[_SYSTEM_TICKS])) / _TICKS_PER_SECOND,
+        memory_used_bytes=int(stat[_RESIDENT_PAGES]) * _PAGE_BYTES,
+        memory_total_bytes=process.memory_mib * MIB,
+        disk_read_bytes=read_bytes,
+        disk_written_bytes=written_bytes,
+        # The guest receives what the host transmits to the tap device.
+        network_received_bytes=sum(tap.transmitted for tap in taps),
+        network_transmitted_bytes=sum(tap.received for tap in taps),
+    )
+
+
+def _read_file(path: str) -> bytes:
+    with open(path, "rb", buffering=0) as file:  # noqa: PTH123 - pathlib would double the cost
+        return file.read(4096)
+
+
+def _read_stat(pid: int) -> list[bytes]:
+    # The program's name is in parentheses and may contain any character.
+    return _read_file(f"/proc/{pid}/stat").rpartition(b")")[2].split()
+
+
+def _read_disk_bytes(pid: int) -> tuple[int, int]:
+    """Return the bytes that a process has read from and written to storage; zeros if unknown."""
+    path = f"/proc/{pid}/io"
+    try:
+        try:
+            text = _read_file(path)
+        except PermissionError:
+            with _file_access_as(os.stat(path)):  # noqa: PTH116
+                text = _read_file(path)
+    except (PermissionError, FileNotFoundError):  # not root, or a kernel without I/O accounting
+        return 0, 0
+    words = text.split()
+    values = dict(zip(words[::2], words[1::2], strict=True))
+    return int(values[b"read_bytes:"]), int(values[b"write_bytes:"])
+
+
+@contextmanager
+def _file_access_as(owner: os.stat_result) -> Iterator[None]:
+    """Let the calling thread, and no other, access files as the user and group of `owner`.
+
+    Linux shows /proc/PID/io to the user of the process, and to holders of CAP_SYS_PTRACE. That
+    capability would open the memory of every process to the daemon, so the unit does not grant it.
+    """
+    was_dumpable = _libc.prctl(_PR_GET_DUMPABLE, 0, 0, 0, 0) == 1
+    group = _libc.setfsgid(owner.st_gid)
+    user = _libc.setfsuid(owner.st_uid)
+    try:
+        yield
+    finally:
+        _libc.setfsuid(user)
+        _libc.setfsgid(group)
+        if was_dumpable:  # the change of identity has turned off core dumps
+            _libc.prctl(_PR_SET_DUMPABLE, 1, 0, 0, 0)

@@ -1,0 +1,77 @@
+"""Defines the metrics for the usage of this node's host and of the VMs that run on the host."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+
+from prometheus_client import CollectorRegistry
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+from prometheus_client.registry import Collector
+
+Reading = Mapping[str, float]
+"""The fields of `blixard.hypervisor.contract.usage.UsageCounters`, by name."""
+
+# Each name is a field of a reading, followed by _total for a counter.
+_HOST = {
+    "cpus": "Online CPUs of this host.",
+    "cpu_seconds_total": "Time that this host's CPUs were busy, summed over the CPUs.",
+    "memory_used_bytes": "Memory of this host that is not available for new work.",
+    "memory_total_bytes": "Memory of this host.",
+    "disk_read_bytes_total": "Bytes read from this host's physical disks.",
+    "disk_written_bytes_total": "Bytes written to this host's physical disks.",
+    "network_received_bytes_total": "Bytes received on this host's physical interfaces.",
+    "network_transmitted_bytes_total": "Bytes transmitted on this host's physical interfaces.",
+    "storage_used_bytes": "Used space on the file system of the data directory.",
+    "storage_total_bytes": "Used and available space on the file system of the data directory.",
+}
+_VM = {
+    "cpus": "Virtual CPUs of a running VM.",
+    "cpu_seconds_total": "Host CPU time that a VM has used, including QEMU's own threads.",
+    "memory_used_bytes": "Host memory that a VM occupies, including QEMU's own memory.",
+    "memory_total_bytes": "Memory that a VM's guest currently has.",
+    "disk_read_bytes_total": "Bytes that a VM has read from the host's storage.",
+    "disk_written_bytes_total": "Bytes that a VM has written to the host's storage.",
+    "network_received_bytes_total": "Bytes that a VM has received, except on the user network.",
+    "network_transmitted_bytes_total": "Bytes that a VM has sent, except on the user network.",
+}
+
+
+class UsageMetrics:
+    """The usage metrics within `Metrics`. A VM has series only while it runs on this node."""
+
+    def __init__(self, registry: CollectorRegistry, node: str) -> None:
+        self._node = node
+        self._host = _ReadingCollector("blixard_host", _HOST, ("node",))
+        self._vms = _ReadingCollector("blixard_vm", _VM, ("node", "vm", "tenant"))
+        registry.register(self._host)
+        registry.register(self._vms)
+
+    def set(self, host: Reading | None, vms: Mapping[tuple[str, str], Reading]) -> None:
+        """Replace all readings.
+
+        :param vms: the readings of the VMs, by name and tenant.
+        """
+        self._host.readings = {} if host is None else {(self._node,): host}
+        self._vms.readings = {(self._node, *labels): reading for labels, reading in vms.items()}
+
+
+class _ReadingCollector(Collector):
+    """Exports `readings`, which are keyed by their label values."""
+
+    def __init__(self, prefix: str, metrics: Mapping[str, str], labels: tuple[str, ...]) -> None:
+        self._prefix = prefix
+        self._metrics = metrics
+        self._labelnames = labels  # named as in prometheus_client, for the metrics reference
+        self.readings: Mapping[tuple[str, ...], Reading] = {}
+
+    def describe(self) -> Iterator[Metric]:
+        return self.collect()
+
+    def collect(self) -> Iterator[Metric]:
+        for name, description in self._metrics.items():
+            field = name.removesuffix("_total")
+            kind = GaugeMetricFamily if field == name else CounterMetricFamily
+            family = kind(f"{self._prefix}_{name}", description, labels=self._labelnames)
+            for values, reading in self.readings.items():
+                family.add_metric(values, reading[field])
+            yield family

@@ -1,0 +1,1 @@
+"""RPCs for the usage of hosts and VMs. Start with `service`."""
