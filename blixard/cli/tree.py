@@ -301,6 +301,7 @@ ROOT = Group(
         ),
         "Cluster": (
             Command("status", "cluster.status", "Show an overview of the cluster's health."),
+            Command("top", "usage.top", "Show the CPU, memory, disk and network usage."),
             _NODE,
             _CLUSTER,
             _OPERATION,
