@@ -26,7 +26,7 @@ from ansible_collections.blixard.core.plugins.module_utils import (
 from blixard.model.image import ImageFormat, ImportPhase
 from blixard.model.operation import Unmovable
 from blixard.model.placement import PlacementSpec
-from blixard.model.requests import Returning
+from blixard.model.requests import Returning, UsageRange
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, VmSpec, WaitCondition
 from blixard.schema.methods import BY_KEY, Effect, Kind
 
@@ -59,6 +59,8 @@ def test_choices_are_those_of_the_api() -> None:
     node = _argspec.NODE["argument_spec"]
     assert set(node["unmovable"]["choices"]) == enum_values(Unmovable)
     assert set(node["return_vms"]["choices"]) == enum_values(Returning) | {"none"}
+    usage = _argspec.VM_INFO["argument_spec"]["usage"]
+    assert set(usage["choices"]) == enum_values(UsageRange) | {"now"}
 
 
 @pytest.mark.parametrize(
@@ -149,7 +151,8 @@ WITHOUT_A_MODULE = {
     "the cluster role uses the CLI for it": "EnterCluster LeaveCluster CreateEnrolment",
     "called between daemons, or done automatically": (
         "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "
-        "GetMemberCertificate RenewMemberCertificate CheckVmDisks RenewLease GetHardwareIds"
+        "GetMemberCertificate RenewMemberCertificate CheckVmDisks RenewLease GetHardwareIds "
+        "GetLocalUsage ListLocalUsage"
     ),
     "meant for interactive use": (
         "ReadVmConsole OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "

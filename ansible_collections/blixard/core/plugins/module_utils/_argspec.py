@@ -168,12 +168,15 @@ VM = {
     )
 }
 
+_USAGE = {"type": "str", "choices": ["now", "hour", "day", "week", "month", "year"]}
+
 VM_INFO = {
     "argument_spec": _with_connection(
         name={"type": "str"},
         node={"type": "str"},
         labels={"type": "dict"},
         tenant={"type": "str"},
+        usage=_USAGE,
     )
 }
 
@@ -293,6 +296,7 @@ NODE_INFO = {
     "argument_spec": _with_connection(
         name={"type": "str"},
         include_witness={"type": "bool", "default": False},
+        usage=_USAGE,
         wait={"type": "bool", "default": False},
         can_miss={"type": "int", "default": 0},
         wait_timeout={"type": "float", "default": 300.0},

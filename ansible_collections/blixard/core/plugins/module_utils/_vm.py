@@ -18,6 +18,7 @@ from ansible_collections.blixard.core.plugins.module_utils._text import (
     seconds,
     string_map,
 )
+from ansible_collections.blixard.core.plugins.module_utils._usage import with_vm_usage
 from ansible_collections.blixard.core.plugins.module_utils._vm_user_data import with_user_data
 
 SPEC_FIELDS = {
@@ -193,7 +194,7 @@ def info(client, params):
             request["tenant"] = tenant
         vms = client.call("VmService/ListVms", request)["vms"]
     count = "1 VM" if len(vms) == 1 else "{0} VMs".format(len(vms))
-    return {"changed": False, "vms": vms, "msg": count}
+    return with_vm_usage(client, {"changed": False, "vms": vms, "msg": count}, params.get("usage"))
 
 
 def find(client, name):

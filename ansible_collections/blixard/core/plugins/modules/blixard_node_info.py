@@ -23,6 +23,14 @@ options:
     type: bool
     default: false
     version_added: 0.12.0
+  usage:
+    description:
+      - Also return the CPU, memory, disk and network usage of each node's host.
+      - V(now) adds RV(nodes[].usage). A range also adds RV(nodes[].usage_history), which requires a
+        token without tenants.
+    type: str
+    choices: [now, hour, day, week, month, year]
+    version_added: 0.12.0
   wait:
     description:
       - Wait until the listed nodes are reachable and have caught up with the Raft log.
@@ -129,6 +137,19 @@ nodes:
         missing_entries: 0
         address: node1:7002
         version: 0.8.0
+    usage:
+      description:
+        - The host's newest sample, with the keys of RV(blixard.core.blixard_vm_info#module:vms[].usage).
+          The storage values describe the file system of the data directory.
+        - Null if the node does not answer, or if the token is restricted to tenants.
+      returned: with O(usage)
+      type: dict
+      version_added: 0.12.0
+    usage_history:
+      description: The host's history, with the keys of RV(blixard.core.blixard_vm_info#module:vms[].usage_history).
+      returned: if O(usage) is a range
+      type: dict
+      version_added: 0.12.0
 can_miss:
   description: Number of additional voters that can fail before the cluster loses quorum.
   returned: success

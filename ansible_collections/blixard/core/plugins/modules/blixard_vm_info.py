@@ -11,7 +11,7 @@ module: blixard_vm_info
 short_description: List virtual machines of a Blixard cluster
 version_added: "0.1.0"
 description:
-  - Returns the VMs that match all the filters given, in one call.
+  - Returns the VMs that match all the filters given.
 options:
   name:
     description: Only the VM with this name. The list is empty if there is none.
@@ -26,6 +26,14 @@ options:
     description: Only VMs of this tenant.
     type: str
     version_added: "0.11.0"
+  usage:
+    description:
+      - Also return the CPU, memory, disk and network usage of each VM.
+      - V(now) adds RV(vms[].usage). A range also adds RV(vms[].usage_history), with one more call
+        for each VM.
+    type: str
+    choices: [now, hour, day, week, month, year]
+    version_added: "0.12.0"
 attributes:
   check_mode:
     support: full
@@ -53,6 +61,16 @@ EXAMPLES = r"""
   ansible.builtin.debug:
     msg: "{{ item.spec.name }} on {{ item.node }}: {{ item.status.state }}"
   loop: "{{ web.vms }}"
+
+- name: Get the usage of web1 in the last week
+  blixard.core.blixard_vm_info:
+    name: web1
+    usage: week
+  register: web1
+
+- name: Show the CPU usage in the busiest half hour
+  ansible.builtin.debug:
+    msg: "{{ web1.vms[0].usage_history.points | map(attribute='cpu_percent') | max | default(0) }}%"
 """
 
 RETURN = r"""
@@ -65,6 +83,38 @@ vms:
   returned: success
   type: list
   elements: dict
+  contains:
+    usage:
+      description:
+        - The average usage during the newest sample of 10 seconds. Null if the VM is not running,
+          has just started, or its node does not answer.
+        - C(cpu_percent) is 100 if all C(cpus) were busy. C(memory_used_bytes) is the host memory
+          that the VM occupies. The storage values are 0.
+      returned: with O(usage)
+      type: dict
+      version_added: "0.12.0"
+      sample:
+        at_ms: 1790000000000
+        node: demo1
+        cpu_percent: 12.5
+        cpus: 2
+        memory_used_bytes: 803209216
+        memory_total_bytes: 1073741824
+        disk_read_bytes_per_second: 0
+        disk_write_bytes_per_second: 40960
+        network_receive_bytes_per_second: 1830
+        network_transmit_bytes_per_second: 96214
+        storage_used_bytes: 0
+        storage_total_bytes: 0
+    usage_history:
+      description:
+        - C(points) has the keys of RV(vms[].usage) for each step from C(start_ms) to C(end_ms) in
+          which the VM ran, on any node.
+        - C(missing_nodes) did not answer or run an older version, so their points are missing.
+      returned: if O(usage) is a range
+      type: dict
+      version_added: "0.12.0"
+      sample: {start_ms: 1789996410000, end_ms: 1790000000000, step_seconds: 10, points: [], missing_nodes: []}
   sample:
     -
       uuid: 0199f3f2-6f5c-7a31-9c54-0d6f1c0a4b11
