@@ -1,0 +1,147 @@
+// The usage and the limits of each tenant.
+import { useState } from "preact/hooks";
+import { useCall } from "../../api/hooks.js";
+import {
+  Badge,
+  Button,
+  Card,
+  ChangeDialog,
+  Diff,
+  Empty,
+  Loaded,
+  Menu,
+  Meter,
+  NumberField,
+  openDialog,
+  Table,
+  TextField,
+} from "../../components/index.js";
+import { mib, number } from "../../lib/format.js";
+import { html } from "../../lib/html.js";
+import { useChanges } from "../../store/cluster.js";
+
+/** @typedef {Schema<"TenantQuota">} Quota */
+
+const DEFAULT_QUOTA = "*";
+const SET = "QuotaService/SetTenantQuota";
+const NO_LIMITS = { vms: 0, vcpus: 0, memory_mib: 0, disk_mib: 0, images: 0 };
+/** @type {{key: keyof Schema<"Amounts">, label: string, isSize?: boolean}[]} */
+const RESOURCES = [
+  { key: "vms", label: "VMs" },
+  { key: "vcpus", label: "vCPUs" },
+  { key: "images", label: "Images" },
+  { key: "memory_mib", label: "Memory", isSize: true },
+  { key: "disk_mib", label: "Disk", isSize: true },
+];
+
+/** @param {string} tenant */
+function tenantName(tenant) {
+  return tenant === DEFAULT_QUOTA ? "tenants without a quota" : tenant;
+}
+
+/**
+ * @param {(typeof RESOURCES)[number]} resource
+ * @returns {Column<Quota>}
+ */
+function usageColumn({ key, label, isSize }) {
+  const format = isSize ? mib : number;
+  /** @param {Quota} quota */
+  const cell = (quota) => {
+    const [used, limit] = [quota.used[key], quota.limits[key]];
+    if (quota.tenant === DEFAULT_QUOTA)
+      return limit ? `At most ${format(limit)}` : html`<span class="muted">No limit</span>`;
+    if (!limit) return format(used);
+    return html`<${Meter} label=${`${label} of ${quota.tenant}`} value=${used} max=${limit} text=${`${format(used)} of ${format(limit)}`} />`;
+  };
+  return { id: key, label, wide: key !== "vms" && key !== "memory_mib", sort: (quota) => quota.used[key], cell };
+}
+
+/** @type {Column<Quota>[]} */
+const COLUMNS = [
+  {
+    id: "tenant",
+    label: "Tenant",
+    sort: (quota) => quota.tenant,
+    cell: (quota) => html`<span class="row">
+      <strong>${quota.tenant}</strong>${quota.tenant === DEFAULT_QUOTA && html`<${Badge}>Default quota<//>`}
+    </span>`,
+  },
+  ...RESOURCES.map(usageColumn),
+  {
+    id: "actions",
+    label: "Actions",
+    hideLabel: true,
+    align: "end",
+    cell: (quota) =>
+      html`<${Menu} iconOnly label=${`Actions for ${tenantName(quota.tenant)}`} items=${[
+        { label: "Set limits…", icon: "edit", needs: SET, onSelect: () => openDialog(SetDialog, { quota }) },
+        quota.own && {
+          label: "Remove quota…",
+          icon: "delete",
+          needs: "QuotaService/RemoveTenantQuota",
+          danger: true,
+          onSelect: () => openDialog(RemoveDialog, { quota }),
+        },
+      ]} />`,
+  },
+];
+
+export function Quotas() {
+  const result = useCall("QuotaService/ListTenantQuotas", {}, { every: 30_000, refresh: useChanges("quotas") });
+  const quotas = result.data?.quotas ?? [];
+  const add = html`<${Button} kind="primary" icon="plus" needs=${SET} onClick=${() => openDialog(SetDialog, { quotas })}>Set quota<//>`;
+  const empty = html`<${Empty} icon="key" title="No tenants">A tenant exists as soon as it has a quota or owns a resource.<//>`;
+  return html`<${Card} flush title="Tenant quotas" subtitle="Stopped VMs count too. An amount without a bar has no limit." actions=${add}>
+    <${Loaded} result=${result}>
+      ${() => html`<${Table} label="Tenant quotas" columns=${COLUMNS} rows=${quotas} empty=${empty} />`}
+    <//>
+  <//>`;
+}
+
+/** @param {Schema<"Amounts">} limits */
+function describeLimits(limits) {
+  return RESOURCES.map(({ key, label, isSize }) => {
+    const limit = limits[key] ? (isSize ? mib : number)(limits[key]) : "no limit";
+    return `${label}: ${limit}\n`;
+  }).join("");
+}
+
+/** @param {{quota?: Quota, quotas?: Quota[], onClose: () => void}} props Without `quota`, the user names the tenant. */
+function SetDialog({ quota, quotas = [], onClose }) {
+  const [tenant, setTenant] = useState(quota?.tenant ?? "");
+  const [limits, setLimits] = useState(quota?.limits ?? NO_LIMITS);
+  const before = (quota ?? quotas.find((other) => other.tenant === tenant))?.limits ?? NO_LIMITS;
+
+  /** @param {(typeof RESOURCES)[number]} resource */
+  const field = ({ key, label, isSize }) => {
+    const scale = isSize ? 1024 : 1;
+    /** @param {number | null} value */
+    const change = (value) => setLimits((current) => ({ ...current, [key]: Math.ceil((value || 0) * scale) }));
+    return html`<${NumberField} label=${label} name=${`limits.${key}`} unit=${isSize && "GiB"} min=${0} step=${isSize ? "any" : 1}
+      placeholder="No limit" value=${limits[key] / scale || null} onChange=${change} />`;
+  };
+  return html`<${ChangeDialog} kind="quota.set" title=${quota ? `Set the quota of ${tenantName(tenant)}` : "Set a quota"}
+    confirm="Save" method=${SET} request=${tenant ? { tenant, limits } : null}
+    summary=${html`<${Diff} before=${describeLimits(before)} after=${describeLimits(limits)} />`}
+    success=${`Set the quota of ${tenantName(tenant)}`} onClose=${onClose}>
+    ${
+      !quota &&
+      html`<${TextField} label="Tenant" name="tenant" required value=${tenant} onChange=${setTenant}
+        hint="* sets the quota of all tenants that have none of their own." />`
+    }
+    <div class="form-row">${RESOURCES.filter((resource) => !resource.isSize).map(field)}</div>
+    <div class="form-row">${RESOURCES.filter((resource) => resource.isSize).map(field)}</div>
+    <p class="small muted">A tenant that exceeds a new limit keeps its resources, but cannot add more.</p>
+  <//>`;
+}
+
+/** @param {{quota: Quota, onClose: () => void}} props */
+function RemoveDialog({ quota, onClose }) {
+  const summary =
+    quota.tenant === DEFAULT_QUOTA
+      ? "Tenants without a quota of their own will have no limits."
+      : `The default quota, if there is one, will apply to ${quota.tenant}. The tenant keeps its resources.`;
+  return html`<${ChangeDialog} kind="quota.remove" title=${`Remove the quota of ${tenantName(quota.tenant)}`} confirm="Remove"
+    danger method="QuotaService/RemoveTenantQuota" request=${{ tenant: quota.tenant }} summary=${summary}
+    success="Removed the quota" onClose=${onClose} />`;
+}

@@ -1,0 +1,56 @@
+// The simulated loss of each host.
+import { useCall } from "../../api/hooks.js";
+import { setQuery } from "../../app/router.js";
+import { Badge, Card, HostLink, Loaded, SelectField, Table, VmLink } from "../../components/index.js";
+import { duration } from "../../lib/format.js";
+import { html } from "../../lib/html.js";
+import { useChanges } from "../../store/cluster.js";
+
+/** @param {Schema<"HostLoss">} loss */
+function verdict(loss) {
+  if (!loss.keeps_quorum) return html`<${Badge} tone="danger">Quorum is lost<//>`;
+  return loss.survives ? html`<${Badge} tone="ok">Survives<//>` : html`<${Badge} tone="danger">VMs stay down<//>`;
+}
+
+/** @param {Schema<"VmHa">} vm */
+function outcome(vm) {
+  const link = html`<${VmLink} name=${vm.name} />`;
+  if (vm.state !== "protected" || !vm.target) {
+    return html`<div>${link}${" "}<span class="text-danger">stays down</span>: ${vm.message}</div>`;
+  }
+  return html`<div>
+    ${link} ${vm.starts ? "starts on" : "stays stopped, on"} ${vm.target}${" "}
+    <span class="muted">and loses up to ${duration(vm.loss_seconds)} of writes</span>
+  </div>`;
+}
+
+/** @type {Column<Schema<"HostLoss">>[]} */
+const COLUMNS = [
+  { id: "host", label: "Without", cell: (loss) => html`<${HostLink} name=${loss.node} />` },
+  { id: "verdict", label: "Result", cell: verdict },
+  {
+    id: "vms",
+    label: "Failovers",
+    cell: (loss) =>
+      loss.vms.length ? loss.vms.map(outcome) : html`<span class="muted">No VM with high availability</span>`,
+  },
+];
+
+/**
+ * @param {{without: string, hosts?: string[]}} props `without` is the host to simulate, or "" for each in turn.
+ *   With `hosts`, the user can choose among them.
+ */
+export function LossPlan({ without, hosts }) {
+  const plan = useCall("ClusterService/PlanHa", { without }, { every: 10_000, refresh: useChanges("ha") });
+  const chooser =
+    hosts &&
+    html`<${SelectField} label="Without host" hideLabel name="without" value=${without}
+      options=${[{ value: "", label: "Each host in turn" }, ...hosts.map((name) => ({ value: name, label: `Without ${name}` }))]}
+      onChange=${(/** @type {string} */ name) => setQuery({ without: name })} />`;
+  /** @param {Schema<"HaPlanReply">} reply */
+  const table = (reply) => html`<${Table} label="Failover plan" columns=${COLUMNS} rows=${reply.losses} />`;
+  return html`<${Card} flush title=${hosts ? "If a host failed now" : "If this host failed now"} actions=${chooser}
+    subtitle="A simulation with the rules of a real failover.">
+    <${Loaded} result=${plan}>${table}<//>
+  <//>`;
+}
