@@ -19,6 +19,16 @@ export const ROUTES = [
   { path: "/create-vm", section: "vms", load: () => import("../screens/vm/create.js") },
   { path: "/edit-vm/:name", section: "vms", load: () => import("../screens/vm/edit.js") },
 
+  { path: "/hosts", section: "hosts", load: () => import("../screens/hosts/hosts.js") },
+  { path: "/hosts/:name/:tab?", section: "hosts", load: () => import("../screens/hosts/host.js") },
+  { path: "/ha", section: "ha", load: () => import("../screens/ha/ha.js") },
+  { path: "/images", section: "images", load: () => import("../screens/images/images.js") },
+  { path: "/images/:name/:version", section: "images", load: () => import("../screens/images/image.js") },
+  { path: "/volumes", section: "volumes", load: () => import("../screens/volumes/volumes.js") },
+  { path: "/backups/:tab?", section: "backups", load: () => import("../screens/backups/backups.js") },
+  { path: "/access/:tab?", section: "access", load: () => import("../screens/access/access.js") },
+  { path: "/audit", section: "audit", load: () => import("../screens/audit/audit.js") },
+
   { path: "/operations", section: "operations", load: () => import("../screens/operations/operation-list.js") },
   { path: "/operations/:id", section: "operations", load: () => import("../screens/operations/operation.js") },
 ];
@@ -36,7 +46,11 @@ export const ROUTES = [
 export const SECTIONS = [
   { id: "overview", label: "Overview", icon: "overview", group: "" },
   { id: "vms", label: "Virtual machines", icon: "vm", group: "Compute", needs: "VmService/ListVms" },
-
+  { id: "hosts", label: "Hosts", icon: "host", group: "Compute", needs: "NodeService/ListNodes" },
+  { id: "ha", label: "High availability", icon: "shield", group: "Compute", needs: "ClusterService/GetHaStatus" },
+  { id: "images", label: "Images", icon: "image", group: "Storage", needs: "VmImageService/ListVmImages" },
+  { id: "volumes", label: "Volumes", icon: "volume", group: "Storage", needs: "VolumeService/ListVolumes" },
+  { id: "backups", label: "Backups", icon: "backup", group: "Storage", needs: "VmService/ListVmBackups" },
   {
     id: "operations",
     label: "Operations",
@@ -44,6 +58,14 @@ export const SECTIONS = [
     group: "Cluster",
     needs: "OperationService/ListOperations",
   },
+  {
+    id: "access",
+    label: "Access",
+    icon: "key",
+    group: "Cluster",
+    needs: ["TokenService/ListTokens", "QuotaService/ListTenantQuotas", "PolicyService/ListPolicies"],
+  },
+  { id: "audit", label: "Audit log", icon: "audit", group: "Cluster", needs: "AuditService/ListAuditEvents" },
 ];
 
 /** @param {string} path */
