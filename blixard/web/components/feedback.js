@@ -1,6 +1,7 @@
 // Messages, and the empty, loading and error states of a screen.
 import { capitalize } from "../lib/format.js";
 import { html } from "../lib/html.js";
+import { snapshot } from "../store/cluster.js";
 import { Button } from "./buttons.js";
 import { Icon } from "./icons.js";
 
@@ -54,7 +55,9 @@ export function ErrorState({ error, onRetry }) {
  * @param {{message: string}} error
  */
 export function errorText({ message }) {
-  return /^(a|an|the|this|that|there|no|not|only|node|cannot|you|your) /.test(message) ? capitalize(message) : message;
+  const word = /^[a-z]+(?=[ :,])/.exec(message)?.[0];
+  const { vms, nodes, volumes } = snapshot.value;
+  return word && ![vms, nodes, volumes].some((rows) => rows.has(word)) ? capitalize(message) : message;
 }
 
 /**

@@ -1,5 +1,4 @@
 import { Menu, Time } from "../../components/index.js";
-import { words } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useObservable } from "../../lib/observable.js";
 import { useIdentity } from "../../store/session.js";
@@ -28,7 +27,8 @@ export function UserMenu() {
   const header = html`
     <strong>${name}</strong>
     <div class="muted small">
-      <div>${words(role ?? "")}${tenants.length > 0 && ` of ${tenants.join(", ")}`}</div>
+      <div>Role: ${role}</div>
+      ${tenants.length > 0 && html`<div>Tenants: ${tenants.join(", ")}</div>`}
       ${expires_at_ms > 0 && html`<div>Session ends <${Time} ms=${expires_at_ms} /></div>`}
     </div>
   `;

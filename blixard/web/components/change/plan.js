@@ -2,7 +2,7 @@
 import { bytes, capitalize, duration, words } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { Diff } from "../code.js";
-import { Notice } from "../feedback.js";
+import { errorText, Notice } from "../feedback.js";
 import { Icon } from "../icons.js";
 import { Facts } from "../layout.js";
 import { Table } from "../table.js";
@@ -59,7 +59,7 @@ function OperationPlan({ operation }) {
   return html`
     ${facts.some(Boolean) && html`<${Facts} items=${facts} />`}
     ${steps.length > 0 && html`<div class="plan-table"><${Table} label="Planned steps" columns=${columns} rows=${steps} /></div>`}
-    <${PlanList} items=${notes.map((text) => ({ icon: "info", text }))} />
+    <${PlanList} items=${notes.map((text) => ({ icon: "info", text: errorText({ message: text }) }))} />
   `;
 }
 
@@ -83,6 +83,6 @@ export function Plan({ reply }) {
     ${verdicts.length > 0 && html`<div class="muted small">Placement</div><${PlanList} items=${verdicts} />`}
     ${before && after && html`<${Diff} before=${before} after=${after} />`}
     ${reply.reboot_required && html`<${Notice} tone="warn">The change takes effect after the VM is restarted.<//>`}
-    ${warnings.map((warning) => html`<${Notice} tone="warn">${warning}<//>`)}
+    ${warnings.map((warning) => html`<${Notice} tone="warn">${errorText({ message: warning })}<//>`)}
   `;
 }

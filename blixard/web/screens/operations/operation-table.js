@@ -1,5 +1,5 @@
 import { href } from "../../app/router.js";
-import { Button, openDialog, Progress, State, Table, Time } from "../../components/index.js";
+import { Button, errorText, openDialog, Progress, State, Table, Time } from "../../components/index.js";
 import { duration } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { elapsedText, isRunning, progressOf, scopeOf, stateOf, titleOf } from "./describe.js";
@@ -26,7 +26,7 @@ export function CancelButton({ operation, small }) {
 /** @param {Operation} operation */
 function result(operation) {
   if (isRunning(operation)) return html`<${Progress} label=${titleOf(operation)} ...${progressOf(operation)} />`;
-  if (operation.state !== "completed") return html`<span class="muted small">${operation.message}</span>`;
+  if (operation.state !== "completed") return html`<span class="muted small">${errorText(operation)}</span>`;
   const downtime = operation.progress.downtime_ms;
   return html`<span class="muted">${elapsedText(operation)}${downtime > 0 && `, downtime ${duration(downtime / 1000)}`}</span>`;
 }

@@ -81,7 +81,10 @@ function Details({ operation }) {
     ended && ["Duration", elapsedText(operation)],
     ended && progress.bytes_done > 0 && ["Data copied", bytes(progress.bytes_done)],
     progress.downtime_ms > 0 && [migration ? "Downtime" : "Longest downtime", duration(progress.downtime_ms / 1000)],
-    notes.length > 0 && ["Notes", html`<${PlanList} items=${notes.map((text) => ({ icon: "info", text }))} />`],
+    notes.length > 0 && [
+      "Notes",
+      html`<${PlanList} items=${notes.map((text) => ({ icon: "info", text: errorText({ message: text }) }))} />`,
+    ],
     ["ID", html`<span class="mono">${operation.id}</span>`],
   ];
   return html`<${Card} title="Details"><${Facts} items=${items} /><//>`;

@@ -32,14 +32,18 @@ function AuditFeed() {
   const vms = useVms();
   /** @param {Schema<"ListAuditEventsReply">[]} items */
   const render = (items) => {
-    const changes = items
-      .map(({ event }) => event)
-      .filter((event) => event.index > 0 && !event.principal.startsWith("node:"));
+    // Records of the daemons' own steps have no API method of the form "Service/Method".
+    const changes = items.map(({ event }) => event).filter((event) => event.index > 0 && event.method.includes("/"));
     const entries = changes.map(({ hash, method, resource, principal, at_ms }) => {
       const name = resource.replace(/^[\w-]+[:/]/, "");
       const subject =
         resource.startsWith("vm") && vms.has(name) ? html`<${VmLink} name=${name} />` : html`<strong>${name}</strong>`;
-      return { key: hash, text: html`${words(method.replace(/^.*\//, ""))} ${subject}`, who: principal, ms: at_ms };
+      return {
+        key: hash,
+        text: html`${words(method.replace(/^.*\//, ""))} ${subject}`,
+        who: principal.replace(/ (\(|from ).*/, ""),
+        ms: at_ms,
+      };
     });
     return html`<${Feed} entries=${entries} />`;
   };

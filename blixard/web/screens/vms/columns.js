@@ -53,7 +53,7 @@ export const COLUMNS = [
     id: "tenant",
     label: "Tenant",
     width: "6rem",
-    from: 1280,
+    from: 1380,
     cell: (vm) => vm.tenant || html`<${None} />`,
     sort: (vm) => vm.tenant,
   },
@@ -80,7 +80,7 @@ export const COLUMNS = [
     id: "size",
     label: "Size",
     width: "8.75rem",
-    from: 1080,
+    from: 1160,
     descendingFirst: true,
     cell: (vm) => html`<span class="muted">${vm.vcpus} vCPU · ${mib(vm.memory_mib)}</span>`,
     sort: (vm) => vm.memory_mib * 1024 + vm.vcpus,
@@ -88,7 +88,7 @@ export const COLUMNS = [
   {
     id: "address",
     label: "Address",
-    width: "8.5rem",
+    width: "8.75rem",
     from: 900,
     cell: ({ addresses }) =>
       addresses.length
@@ -96,5 +96,5 @@ export const COLUMNS = [
         : html`<${None} />`,
     sort: (vm) => naturalKey(vm.addresses[0] ?? "~"),
   },
-  { id: "labels", label: "Labels", width: "17%", from: 1080, cell: (vm) => html`<${Labels} labels=${vm.labels} />` },
+  { id: "labels", label: "Labels", width: "18%", from: 1000, cell: (vm) => html`<${Labels} labels=${vm.labels} />` },
 ];
