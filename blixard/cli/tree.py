@@ -238,7 +238,7 @@ _TOKEN = _group(
     For tokens that let a host join the cluster, use 'blixard cluster token'. See
     docs/operations/access-control.md.
     """,
-    *_commands("access.token", "create list revoke"),
+    *_commands("access.token", "create list sessions revoke"),
 )
 _CERT = _group(
     "cert",
@@ -308,6 +308,7 @@ ROOT = Group(
             _RELAY,
         ),
         "Access control": (
+            Command("ui", "access.ui", "Print a link that signs you in to the web UI."),
             Command("whoami", "access.whoami", "Show your identity, role and permissions."),
             _TOKEN,
             _CERT,

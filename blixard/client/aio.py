@@ -26,6 +26,7 @@ from blixard.client.calls.members import MemberCalls
 from blixard.client.calls.nodes import NodeCalls
 from blixard.client.calls.operations import OperationCalls
 from blixard.client.calls.schedules import ScheduleCalls
+from blixard.client.calls.sessions import SessionCalls
 from blixard.client.calls.snapshots import SnapshotCalls
 from blixard.client.calls.usage import UsageCalls
 from blixard.client.calls.vm_backups import VmBackupCalls
@@ -56,6 +57,7 @@ class AsyncClient(
     ImageCopyCalls,
     VolumeCalls,
     AccessCalls,
+    SessionCalls,
     ScheduleCalls,
     MemberCalls,
     ClusterCalls,

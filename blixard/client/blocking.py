@@ -201,6 +201,8 @@ class Client:
     create_certificate = _blocking(AsyncClient.create_certificate)
     tokens = _blocking(AsyncClient.tokens)
     revoke_token = _blocking(AsyncClient.revoke_token)
+    create_sign_in_link = _blocking(AsyncClient.create_sign_in_link)
+    sessions = _blocking(AsyncClient.sessions)
 
     policies = _blocking(AsyncClient.policies)
     set_policy = _blocking(AsyncClient.set_policy)

@@ -64,6 +64,8 @@ def find_conflicts(settings: Settings) -> Iterator[Conflict]:
         )
     yield from _relay_conflicts(settings)
     yield from _etcd_conflicts(settings)
+    yield from _unpaired("tls", settings.tls, "certificate_file", "key_file")
+    yield from _oidc_conflicts(settings)
     if grpc.unix_socket == http.unix_socket:
         yield Conflict(
             ("transport.http.unix_socket", "transport.grpc.unix_socket", "node.run_dir"),
@@ -95,13 +97,28 @@ def _etcd_conflicts(settings: Settings) -> Iterator[Conflict]:
             ("consensus.etcd.endpoints",),
             "must not be empty: give an etcd URL, or keep the default",
         )
-    for first, second in (("cert_file", "key_file"), ("user", "password_file")):
-        if bool(getattr(etcd, first)) != bool(getattr(etcd, second)):
-            present, missing = (first, second) if getattr(etcd, first) else (second, first)
+    yield from _unpaired("consensus.etcd", etcd, "cert_file", "key_file")
+    yield from _unpaired("consensus.etcd", etcd, "user", "password_file")
+
+
+def _oidc_conflicts(settings: Settings) -> Iterator[Conflict]:
+    oidc = settings.oidc
+    yield from _unpaired("oidc", oidc, "issuer", "client_id")
+    for name in ("groups", "label", "user_claim", "groups_claim"):
+        if oidc.issuer and not getattr(oidc, name):
             yield Conflict(
-                (f"consensus.etcd.{present}", f"consensus.etcd.{missing}"),
-                f"requires consensus.etcd.{missing}: set both, or neither",
+                (f"oidc.{name}", "oidc.issuer"), "must not be empty, because oidc.issuer is set"
             )
+
+
+def _unpaired(table: str, group: object, first: str, second: str) -> Iterator[Conflict]:
+    """Yield a conflict if only one of two settings that belong together is set."""
+    if bool(getattr(group, first)) != bool(getattr(group, second)):
+        present, missing = (first, second) if getattr(group, first) else (second, first)
+        yield Conflict(
+            (f"{table}.{present}", f"{table}.{missing}"),
+            f"requires {table}.{missing}: set both, or neither",
+        )
 
 
 def _is_same_listener(address: str, other: str) -> bool:

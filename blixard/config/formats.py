@@ -8,6 +8,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
+from blixard.model.syntax.group_grants import parse_grant
 from blixard.model.syntax.validate import NETWORK_NAME
 from blixard.model.vm import BUILT_IN_NETWORKS
 
@@ -130,8 +131,24 @@ def _is_etcd_url(text: str) -> bool:
         return False
     if not is_host(host) or port is None or text != f"{parts.scheme}://{parts.netloc}":
         return False
+    return is_secure_url(text, allow_loopback=True)
+
+
+def is_secure_url(text: str, *, allow_loopback: bool) -> bool:
+    """Return whether the text is an https URL without a user name.
+
+    :param allow_loopback: also accept an http URL of this host.
+    """
+    if not _is_web_url(text) or "@" in (parts := urlsplit(text)).netloc:
+        return False
+    host = parts.hostname or ""
     is_local = host == "localhost" or (is_ip(host) and ipaddress.ip_address(host).is_loopback)
-    return "@" not in text and parts.scheme in ({"http", "https"} if is_local else {"https"})
+    return parts.scheme == "https" or (allow_loopback and is_local)
+
+
+def _is_base_url(text: str, *, allow_loopback: bool) -> bool:
+    """Return whether the text is a secure URL to which a path can be appended."""
+    return is_secure_url(text, allow_loopback=allow_loopback) and not re.search(r"[?#\s]", text)
 
 
 def _is_alpn(text: str) -> bool:
@@ -201,6 +218,19 @@ FORMATS = {
         _is_etcd_url,
         "a URL like https://HOST:2379; http is allowed only for an etcd on this host, at "
         "127.0.0.1 or localhost",
+    ),
+    "grant": StringFormat(
+        lambda text: parse_grant(text) is not None,
+        "GROUP=ROLE or GROUP=ROLE:TENANT, where ROLE is admin, operator, viewer or auditor",
+    ),
+    "https?": _or_empty(
+        StringFormat(lambda text: _is_base_url(text, allow_loopback=False), "an https URL")
+    ),
+    "issuer?": _or_empty(
+        StringFormat(
+            lambda text: _is_base_url(text, allow_loopback=True),
+            "an https URL, or an http URL of a provider on this host",
+        )
     ),
     "group": StringFormat(
         lambda text: _GROUP.fullmatch(text) is not None, "the name of a Unix group"

@@ -627,13 +627,93 @@ class Audit(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Tls(msgspec.Struct, frozen=True, kw_only=True):
-    """The node's certificate."""
+    """The node's certificates."""
 
     extra_names: Annotated[
         tuple[str, ...],
         _meta(
             "Additional DNS names and IP addresses to include in the node's certificate.",
             form="host",
+        ),
+    ] = ()
+    certificate_file: Annotated[
+        str,
+        _meta(
+            "PEM certificate chain that browsers trust. The HTTPS listener presents it for its DNS "
+            "names, and reloads it when it changes. Empty: only the node's own certificate.",
+            form="path?",
+        ),
+    ] = ""
+    key_file: Annotated[str, _meta("Private key of certificate_file.", form="path?")] = ""
+    ask_browsers_for_certificate: Annotated[
+        bool,
+        _meta(
+            "Ask web browsers for a client certificate too, as other HTTPS clients are asked. A "
+            "browser then shows a dialog to each user who has any certificate."
+        ),
+    ] = False
+
+
+class Ui(msgspec.Struct, frozen=True, kw_only=True):
+    """The web UI."""
+
+    url: Annotated[
+        str,
+        _meta(
+            "URL at which browsers reach the web UI, for the links of blixard ui. Empty: this "
+            "node's address and HTTPS port.",
+            form="https?",
+        ),
+    ] = ""
+    session_seconds: Annotated[
+        int, _meta("Lifetime of a browser session.", unit="seconds", ge=60, le=604_800)
+    ] = 43200
+
+
+class Oidc(msgspec.Struct, frozen=True, kw_only=True):
+    """Single sign-on to the web UI with OpenID Connect. Should be the same on all nodes."""
+
+    issuer: Annotated[
+        str,
+        _meta("Issuer URL of the identity provider. Empty: no single sign-on.", form="issuer?"),
+    ] = ""
+    client_id: Annotated[str, _meta("Client ID of the cluster at the identity provider.")] = ""
+    client_secret_file: Annotated[
+        str,
+        _meta("File that contains the client secret. Empty: a public client.", form="path?"),
+    ] = ""
+    ca_file: Annotated[
+        str,
+        _meta(
+            "PEM file with CA certificates to trust for the identity provider, in addition to the "
+            "system's.",
+            form="path?",
+        ),
+    ] = ""
+    label: Annotated[
+        str, _meta("Name of the identity provider on the sign-in page.", form="label")
+    ] = "single sign-on"
+    scopes: Annotated[tuple[str, ...], _meta("Scopes to request in addition to openid.")] = (
+        "email",
+        "profile",
+    )
+    user_claim: Annotated[
+        str,
+        _meta(
+            "Claim that names the user in policies and in the audit log. Users must not be able "
+            "to choose its value."
+        ),
+    ] = "email"
+    groups_claim: Annotated[
+        str, _meta("Claim that lists the user's groups. Dots select a nested claim.")
+    ] = "groups"
+    groups: Annotated[
+        tuple[str, ...],
+        _meta(
+            "Access by group. The first entry that matches a group of the user determines the "
+            "role, and all matching entries with that role determine the tenants. A user without "
+            "a match cannot sign in.",
+            form="grant",
         ),
     ] = ()
 
@@ -676,6 +756,8 @@ class Settings(msgspec.Struct, frozen=True, kw_only=True):
     cluster: Cluster = Cluster()
     log: Log = Log()
     tls: Tls = Tls()
+    ui: Ui = Ui()
+    oidc: Oidc = Oidc()
     audit: Audit = Audit()
     limits: Limits = Limits()
 

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import asyncio
-import ssl
 from typing import TYPE_CHECKING
 
 import structlog
 
+from blixard.aiokit.tasks import cancel_all, spawn
 from blixard.config.settings import Settings
 from blixard.daemon.host import facts as host
+from blixard.daemon.https_contexts import HttpsContexts
 from blixard.observability.metrics import Metrics
-from blixard.security.pki import NodeCredentials, server_ssl_context
+from blixard.security.pki import NodeCredentials
+from blixard.services.access.sign_in import SignIn
 from blixard.services.base.call import Dispatcher
 from blixard.transport.admission import Admission
 from blixard.transport.calls import Observer
@@ -47,7 +49,8 @@ class Listeners:
         limits = self._rpc_limits = Limits(max_request_bytes=grpc.max_message_size)
         self._grpc = GrpcServer(dispatcher, observer=observer, limits=limits, proxies=proxies)
         self._quic: QuicListener | None = None
-        self._context: ssl.SSLContext | None = None
+        self._https_contexts: HttpsContexts | None = None
+        self._tasks: list[asyncio.Task[None]] = []
         self.addresses: dict[str, str] = {}
 
     async def open_local(self) -> None:
@@ -76,9 +79,15 @@ class Listeners:
         :param serve_stream: handles the Raft streams of members that call over QUIC.
         :raises BlixardError: FAILED_PRECONDITION naming the address.
         """
-        context = self._context = server_ssl_context(credentials)
+        contexts = self._https_contexts = HttpsContexts(self._settings.tls, credentials)
+        if self._settings.tls.certificate_file:
+            await contexts.reload()
+            work = contexts.reload_periodically()
+            self._tasks.append(
+                spawn(work, name="certificate reload", on_failure=_log_reload_failure)
+            )
         name, port = _split_address(self._settings.transport.http.bind_address)
-        port = await self._http.listen_tls(name, port, context)
+        port = await self._http.listen_tls(name, port, contexts.select)
         self.addresses["https"] = _format_address(name, port)
         if self._settings.transport.mode != "iroh":
             name, port = _split_address(self._settings.transport.grpc.bind_address)
@@ -89,6 +98,10 @@ class Listeners:
         if udp is not None and self._settings.transport.serves_quic:
             self._quic = self.new_quic_listener(admission, serve_stream)
             self.addresses["quic"] = self._quic.open(credentials, udp)
+
+    def serve_sign_in(self, service: SignIn) -> None:
+        """Start serving the calls with which browsers sign in."""
+        self._http.serve_sign_in(service)
 
     def new_quic_listener(self, admission: Admission, serve_stream: ServeStream) -> QuicListener:
         """Return a QUIC listener for this node's API, which the caller opens and closes."""
@@ -112,8 +125,8 @@ class Listeners:
 
     def update_credentials(self, credentials: NodeCredentials) -> None:
         """Present a new certificate on new connections. Open connections are not affected."""
-        if self._context is not None:
-            self._context.load_cert_chain(credentials.node_file)
+        if self._https_contexts is not None:
+            self._https_contexts.update_credentials(credentials)
         self._grpc.present(credentials.chain_pem, credentials.key_pem)
         if self._quic is not None:
             self._quic.update_credentials(credentials)
@@ -136,8 +149,13 @@ class Listeners:
 
     async def close(self) -> None:
         """Stop accepting and let running calls finish for a few seconds."""
+        await cancel_all(*self._tasks)
         listeners = (self._http, self._grpc, self._quic)
         await asyncio.gather(*(listener.close() for listener in listeners if listener is not None))
+
+
+def _log_reload_failure(error: BaseException) -> None:
+    _log.error("the certificate for browsers is no longer reloaded", exc_info=error)
 
 
 def _split_address(address: str) -> tuple[str, int]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+from collections.abc import Callable
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
@@ -57,6 +58,7 @@ from blixard.services.base.ports import (
     ClusterSwitch,
     GuestPorts,
     ImagePorts,
+    UiUrls,
 )
 from blixard.services.cluster.witness import no_hypervisor_error
 from blixard.services.images.replicas import nodes_with_intact_replica
@@ -112,6 +114,7 @@ class NodeRuntime:
         ca_sha256: str,
         cluster_switch: ClusterSwitch,
         is_witness: bool = False,
+        ui_urls: Callable[[], UiUrls] = UiUrls,
     ) -> None:
         self._is_witness = is_witness
         settings, name, on_failure = node.settings, node.settings.node.name, node.on_failure
@@ -168,6 +171,7 @@ class NodeRuntime:
                 cluster_switch=cluster_switch,
                 check_reachable=_check_reachable,
                 hardware_id=settings.node.hardware_id,
+                ui_urls=ui_urls,
             ),
             image_ports=ImagePorts(
                 import_dirs=tuple(Path(path) for path in settings.images.import_dirs),

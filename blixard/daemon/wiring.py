@@ -31,6 +31,7 @@ from blixard.daemon.peers.certificate import renew_via_voter
 from blixard.daemon.peers.certificate_renewal import CertificateRenewer
 from blixard.daemon.peers.connections import DeferredNetwork, PeerConnections
 from blixard.daemon.runtime import NodeRuntime, cancel_tasks, open_secrets
+from blixard.daemon.web_ui import make_sign_in, ui_urls
 from blixard.hypervisor.contract.backend import Backend
 from blixard.model.errors import BlixardError, Code
 from blixard.reconcile.ha.lease_loop import LeaseLoop
@@ -174,6 +175,7 @@ class Daemon:
             ca_sha256=credentials.ca_fingerprint,
             cluster_switch=self._cluster_switch_port,
             is_witness=is_witness,
+            ui_urls=lambda: ui_urls(self.settings, self.addresses["https"], peers.address),
         )
         self._stop_first.callback(runtime.pipeline.shutdown.stop)
         peers.on_address_change.append(runtime.cluster_loops.members.set_address)
@@ -181,6 +183,7 @@ class Daemon:
         peers.on_paths_change.append(runtime.cluster_loops.members.wake)
         await runtime.open()
         self._startup_gate.serve(peers.build_router(runtime.pipeline))
+        self._listeners.serve_sign_in(make_sign_in(self.settings, runtime.pipeline))
         renewer.start()
         runtime.start_cluster_loops()
         return runtime

@@ -11,6 +11,8 @@ CHANGES records committed changes, and is identical on all nodes. DENIED records
 node has denied.
 """
 
+UNAUTHENTICATED_PRINCIPAL = "unauthenticated"
+
 CALLER_MAX = 128
 """Maximum length in bytes of the name that a caller declares for itself."""
 

@@ -61,6 +61,12 @@ class Reason(StrEnum):
     GUEST_FENCED = "guest_fenced"  # the guest is armed, and its node has no valid lease or guard
     LEASE_BANNED = "lease_banned"  # the node may not renew its lease: its host is being powered off
     WITNESS = "witness"  # a witness cannot do this, or the rules for witnesses forbid it
+    SIGN_IN_LINK_INVALID = "sign_in_link_invalid"  # the link is unknown, expired or already used
+    SIGN_IN_RATE_LIMITED = "sign_in_rate_limited"  # too many attempts from the address have failed
+    OIDC_MISCONFIGURED = "oidc_misconfigured"  # the OIDC settings do not fit the identity provider
+    OIDC_PROVIDER_UNAVAILABLE = "oidc_provider_unavailable"
+    OIDC_RESPONSE_INVALID = "oidc_response_invalid"  # the response or the ID token failed a check
+    OIDC_USER_NOT_MAPPED = "oidc_user_not_mapped"  # no group of the user is mapped to a role
 
 
 class BlixardError(Exception):

@@ -150,6 +150,7 @@ _AUDIT = _Service("AuditService", ServiceGroup.MONITORING)
 _WATCH = _Service("WatchService", ServiceGroup.MONITORING)
 _USAGE = _Service("UsageService", ServiceGroup.MONITORING, ResourceKind.VM)
 _CLUSTER, _NODE = _Service("ClusterService"), _Service("NodeService")
+_SESSION = _Service("SessionService")
 _TOKEN, _POLICY, _QUOTA = map(_Service, ("TokenService", "PolicyService", "QuotaService"))
 _REPLICATED, _LOCAL, _STREAM = Effect.REPLICATED, Effect.LOCAL, Kind.SERVER_STREAM
 _POWER_METHODS = ("StartVm", "StopVm", "RestartVm", "PauseVm")
@@ -198,6 +199,10 @@ METHODS: tuple[Method, ...] = (
     _row(_TOKEN, r.CreateTokenRequest, r.TokenReply, "token.write", _REPLICATED),
     _row(_TOKEN, r.ListTokensRequest, r.ListTokensReply, "token.read"),
     _row(_TOKEN, r.RevokeTokenRequest, r.TokenReply, "token.write", _REPLICATED),
+    # Whoever can read can sign in, because a link never has more access than its creator.
+    _row(_SESSION, r.CreateSignInLinkRequest, r.CreateSignInLinkReply, "read", _REPLICATED,
+         where=Routing.HERE),
+    _row(_SESSION, r.ListSessionsRequest, r.ListSessionsReply, "token.read"),
     _row(_VM, r.PauseVmRequest, r.VmReply, "vm.write", _REPLICATED),
     _row(_VM, r.ResumeVmRequest, r.VmReply, "vm.write", _REPLICATED),
     _row(_VM, r.RestartVmRequest, r.VmReply, "vm.write", _REPLICATED),

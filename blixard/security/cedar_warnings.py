@@ -13,7 +13,9 @@ from typing import Any
 from blixard.model.cluster import Role
 from blixard.security.cedar_text import PolicyText
 
-_CALLER_KINDS = ("token", "certificate")
+_SESSION_KINDS = ("link", "oidc")
+"""The kinds of caller whose names are not known before they sign in."""
+_CALLER_KINDS = ("token", "certificate", *_SESSION_KINDS)
 """The kinds of caller to which policies apply."""
 _ATTRIBUTE_VALUES = {"role": tuple(role.value for role in Role), "kind": _CALLER_KINDS}
 """Caller attributes with a fixed set of values."""
@@ -58,13 +60,16 @@ def _entity_warnings(kind: str, name: str, callers: Collection[str]) -> Iterator
         return
     origin, colon, caller_name = name.partition(":")
     if colon and origin not in _CALLER_KINDS:
-        yield fragment, "is not subject to policies, which apply only to tokens and certificates"
+        yield (
+            fragment,
+            "is not subject to policies, which apply only to tokens, certificates and sessions",
+        )
     elif not colon:
         yield (
             fragment,
             f'matches no caller: write Caller::"token:{name}" or Caller::"certificate:{name}"',
         )
-    elif caller_name not in callers:
+    elif origin not in _SESSION_KINDS and caller_name not in callers:
         yield fragment, f"matches no existing caller: {_suggest_callers(caller_name, callers)}"
 
 

@@ -10,7 +10,7 @@ from typing import Literal
 from msgspec import UNSET
 
 from blixard.model.cluster import Role
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.replicated.members import EnrolmentRecord
 from blixard.model.replicated.records import TokenRecord
 from blixard.security.caller_certificate import PresentedCertificate
@@ -74,9 +74,38 @@ def _from_record(
     kind: Literal["token", "certificate"], record: TokenRecord, now_ms: int
 ) -> Principal:
     check_active(kind, record, now_ms)
+    return _principal(kind, record)
+
+
+def link_of(presented: PresentedToken, record: TokenRecord | None) -> TokenRecord:
+    """Return the record of a sign-in link if the code matches it. The link may already be used.
+
+    :param record: the record with the code's ID, or None if there is none.
+    :raises BlixardError: UNAUTHENTICATED.
+    """
+    if (
+        record is None
+        or record.session is UNSET
+        or not matches(record.session.code_sha256, presented.secret)
+    ):
+        raise BlixardError(
+            Code.UNAUTHENTICATED,
+            "the sign-in link has expired or belongs to another cluster: run blixard ui for a new "
+            "link",
+            reason=Reason.SIGN_IN_LINK_INVALID,
+        )
+    return record
+
+
+def of_session(record: TokenRecord) -> Principal:
+    """Return the principal of a browser session, without authenticating anyone."""
+    return _principal("token", record)
+
+
+def _principal(kind: Literal["token", "certificate"], record: TokenRecord) -> Principal:
     tenants = () if record.tenants is UNSET else record.tenants
     return Principal(
-        kind=kind,
+        kind=kind if record.session is UNSET else record.session.kind,
         name=record.name,
         role=record.role,
         tenants=tenants,
@@ -87,6 +116,8 @@ def _from_record(
 
 def check_active(kind: str, record: TokenRecord, now_ms: int) -> None:
     """Raise UNAUTHENTICATED (a `BlixardError`) if the token is revoked or has expired."""
+    if record.session is not UNSET:
+        kind = "the session of"
     if record.revoked:
         raise BlixardError(Code.UNAUTHENTICATED, f"{kind} {record.name} has been revoked")
     if record.expires_at_ms and now_ms >= record.expires_at_ms:

@@ -179,7 +179,14 @@ def node_file(key: PrivateKey, certificate: x509.Certificate, ca: x509.Certifica
 
 
 def server_ssl_context(credentials: NodeCredentials) -> ssl.SSLContext:
-    """Return a TLS server context that presents the node's certificate.
+    """Return a TLS server context that presents the node's certificate."""
+    context = client_verifying_context(credentials)
+    context.load_cert_chain(credentials.node_file)
+    return context
+
+
+def client_verifying_context(credentials: NodeCredentials) -> ssl.SSLContext:
+    """Return a TLS server context that has no certificate of its own yet.
 
     Only TLS 1.3 is allowed. Blixard's own clients and all current clients support it (Python with
     OpenSSL 1.1.1 suffices). Excluding TLS 1.2 removes renegotiation, CBC suites and RSA key
@@ -187,7 +194,6 @@ def server_ssl_context(credentials: NodeCredentials) -> ssl.SSLContext:
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version = ssl.TLSVersion.TLSv1_3
-    context.load_cert_chain(credentials.node_file)
     # A client certificate from the cluster CA is an optional alternative to a token.
     context.verify_mode = ssl.CERT_OPTIONAL
     context.load_verify_locations(cadata=credentials.ca_cert_pem.decode())

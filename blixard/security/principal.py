@@ -15,8 +15,10 @@ class Principal(Value, frozen=True, omit_defaults=True):
     """An authenticated caller.
 
     - ``kind``: the authentication method. ``unix``: by the kernel, on a Unix socket; ``token``: an
-      API token; ``certificate``: a client certificate that represents a token; ``enrolment``: an
-      enrolment token; ``node``: another node's certificate; ``local``: the daemon itself.
+      API token; ``certificate``: a client certificate that represents a token; ``link``: a browser
+      session from a sign-in link that was created on a Unix socket; ``oidc``: a browser session
+      from single sign-on; ``enrolment``: an enrolment token;
+      ``node``: another node's certificate; ``local``: the daemon itself.
     - ``name``: the name of the user, token or node, or the enrolment token's ID.
     - ``role``: None for a caller that may only join.
     - ``tenants``: the tenants for which the caller may act, sorted. Empty means all.
@@ -27,7 +29,7 @@ class Principal(Value, frozen=True, omit_defaults=True):
       records, as far as its role allows.
     """
 
-    kind: Literal["unix", "token", "certificate", "enrolment", "node", "local"]
+    kind: Literal["unix", "token", "certificate", "link", "oidc", "enrolment", "node", "local"]
     name: str
     role: Role | None
     tenant: str = ""

@@ -23,6 +23,12 @@ class RateLimiter:
         self._burst = float(max(burst, 1))
         self._buckets: OrderedDict[tuple[str, str], tuple[float, float]] = OrderedDict()
 
+    def refund(self, principal: Principal) -> None:
+        """Take back the charge for one call."""
+        key = (principal.kind, principal.name)
+        if (bucket := self._buckets.get(key)) is not None:
+            self._buckets[key] = (bucket[0] + 1, bucket[1])
+
     def charge(self, principal: Principal, now: float) -> None:
         """Charge one call to the principal.
 

@@ -16,7 +16,7 @@ The limit for changes is higher because concurrent changes are written to the co
 together, which raises throughput. Concurrent reads gain nothing and delay other callers.
 """
 
-_LIMITED_PRINCIPAL_KINDS = frozenset({"token", "certificate"})
+_LIMITED_PRINCIPAL_KINDS = frozenset({"token", "certificate", "link", "oidc"})
 
 
 class FairQueue:

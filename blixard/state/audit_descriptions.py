@@ -17,6 +17,7 @@ from blixard.model.operation import ENDED, OperationState, StepRecord, StepState
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups
 from blixard.model.replicated.records import ImageRecord, TokenRecord, VmRecord
+from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
 from blixard.model.schedule import DropSchedule, PutSchedule
 from blixard.model.vm_fields import differing
 from blixard.model.volume import VolumeRecord
@@ -156,6 +157,21 @@ def revoke_token_fields(
         return ()
     tenants = _token_tenant_fields(old) if command.level >= c.TEAMS_LEVEL else ()
     return ("revoked", f"name={old.name}", *tenants)
+
+
+def create_session_fields(
+    before: ClusterState, command: c.Command, body: CreateSession
+) -> tuple[str, ...]:
+    """Return the user, role, tenants and lifetime of a new session or sign-in link."""
+    return create_token_fields(before, command, c.CreateToken(token=body.token))
+
+
+def session_fields(
+    before: ClusterState, command: c.Command, body: RedeemSignInLink | EndSession
+) -> tuple[str, ...]:
+    """Return the session's tenants, whose delegated tokens may then read the record."""
+    session = before.tokens.get(body.id)
+    return () if session is None else _token_tenant_fields(session)
 
 
 def _token_tenant_fields(token: TokenRecord) -> tuple[str, ...]:

@@ -19,9 +19,10 @@ from blixard.model.replicated import bmc, ha
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
 from blixard.model.replicated.crashes import RestartCrashedVm
+from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
 from blixard.state import audit_descriptions, failover, feature_levels, liveness
-from blixard.state.access import policies, quotas, tokens
+from blixard.state.access import policies, quotas, sessions, tokens
 from blixard.state.backup import imports, restores, schedules
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import arming, bmcs, leases
@@ -88,6 +89,18 @@ COMMANDS: Mapping[type, CommandSpec] = {
     ),
     c.RevokeToken: CommandSpec(
         tokens.revoke, "token/{0.id}", audit_descriptions.revoke_token_fields
+    ),
+    CreateSession: CommandSpec(
+        sessions.create,
+        "session/{0.token.id}",
+        audit_descriptions.create_session_fields,
+        level=c.SESSIONS_LEVEL,
+    ),
+    RedeemSignInLink: CommandSpec(
+        sessions.redeem, "session/{0.id}", audit_descriptions.session_fields, level=c.SESSIONS_LEVEL
+    ),
+    EndSession: CommandSpec(
+        sessions.end, "session/{0.id}", audit_descriptions.session_fields, level=c.SESSIONS_LEVEL
     ),
     c.SealVm: CommandSpec(
         vms.encrypt_user_data, audit_descriptions.vm_resource, check_proposer=permits.check_proposer

@@ -17,6 +17,7 @@ from blixard.state.placement import capacity
 _LEVEL_DESCRIPTIONS = {
     c.TENANTS_LEVEL: "support tenants, quotas and policies",
     c.PLACING_LEVEL: "support image replicas",
+    c.SESSIONS_LEVEL: "support browser sessions",
 }
 """Message fragments that describe what each level adds."""
 

@@ -11,6 +11,10 @@ from collections.abc import Callable
 import structlog
 
 from blixard.aiokit.tasks import cancel_all, spawn
+from blixard.transport.client_hello import PEEK_BYTES
+
+TlsContext = ssl.SSLContext | Callable[[bytes], ssl.SSLContext]
+"""A listener's TLS context, or a function that selects it by a connection's first bytes."""
 
 PENDING_MAX = 4096
 """Maximum number of connections in setup per acceptor. Beyond that, the oldest is dropped."""
@@ -50,7 +54,7 @@ class Acceptor:
         self._queue = deque[asyncio.Event]()
         self._queue_not_empty = asyncio.Event()
 
-    def listen(self, listener: socket.socket, context: ssl.SSLContext | None = None) -> None:
+    def listen(self, listener: socket.socket, context: TlsContext | None = None) -> None:
         """Start accepting connections on a bound socket."""
         listener.setblocking(False)
         listener.listen(_BACKLOG)
@@ -68,7 +72,7 @@ class Acceptor:
         self._accept_tasks.clear()
         await cancel_all(*tasks)
 
-    async def _accept(self, listener: socket.socket, context: ssl.SSLContext | None) -> None:
+    async def _accept(self, listener: socket.socket, context: TlsContext | None) -> None:
         loop = asyncio.get_running_loop()
         with listener:
             while True:
@@ -91,10 +95,12 @@ class Acceptor:
                     next(iter(self._setup_tasks)).cancel()
                 await asyncio.sleep(0)
 
-    async def _set_up(self, sock: socket.socket, host: str, context: ssl.SSLContext | None) -> None:
+    async def _set_up(self, sock: socket.socket, host: str, context: TlsContext | None) -> None:
         if context is not None:
             try:
                 await self._wait_for_handshake_slot(sock)
+                if not isinstance(context, ssl.SSLContext):
+                    context = context(sock.recv(PEEK_BYTES, socket.MSG_PEEK))
             except BaseException:
                 sock.close()
                 raise

@@ -369,7 +369,9 @@ def test_every_method_has_a_handler_and_every_replicated_one_a_case() -> None:
     assert set(build_handlers(lambda: "", None)) == set(BY_KEY)  # type: ignore[arg-type]
     replicated = {method.key for method in METHODS if method.effect is Effect.REPLICATED}
     # JoinCluster needs an enrolment token: see tests/daemon/joining/test_join.py.
-    assert replicated == set(REQUESTS) | {"ClusterService/JoinCluster"}
+    # CreateSignInLink needs the caller's token: see tests/daemon/access/test_sign_in.py.
+    others = {"ClusterService/JoinCluster", "SessionService/CreateSignInLink"}
+    assert replicated == set(REQUESTS) | others
 
 
 @pytest.mark.parametrize("key", REQUESTS)

@@ -11,7 +11,7 @@ import typer
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import seconds
-from blixard.cli.views.records import format_time, token_state, token_table
+from blixard.cli.views.records import format_time, session_table, token_state, token_table
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 
@@ -93,6 +93,19 @@ async def list_(
     session.show_list(tokens, [token.id for token in tokens], lambda: token_table(tokens, now_ms))
 
 
+@command("token sessions")
+async def sessions(session: Session) -> None:
+    """List the web UI's sessions and unused sign-in links.
+
+    To end a session, pass its ID to 'blixard token revoke'.
+
+    Examples:
+        blixard token sessions
+    """
+    found = await session.client.sessions()
+    session.show_list(found, [entry.id for entry in found], lambda: session_table(found))
+
+
 @command("token revoke", prompt="Revoke token {which}")
 async def revoke(
     session: Session,
@@ -100,9 +113,9 @@ async def revoke(
         str, typer.Argument(metavar="TOKEN", help="ID or name from 'blixard token list'.")
     ],
 ) -> None:
-    """Revoke an API token or a client certificate.
+    """Revoke an API token, a client certificate or a session.
 
-    The revocation takes effect immediately.
+    The revocation takes effect immediately. Browser sessions that were opened with a token end too.
 
     Examples:
         blixard token revoke ci --yes

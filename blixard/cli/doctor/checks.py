@@ -16,6 +16,7 @@ from blixard.cli.doctor.relays import check_paths, check_relays
 from blixard.cli.doctor.scratch_space import check_scratch_space
 from blixard.cli.doctor.split_brains import check_split_brains
 from blixard.cli.doctor.vm_damage import check_vm_damage
+from blixard.cli.doctor.web_ui import check_web_ui
 
 PYTHON_MIN = (3, 11)
 FREE_BYTES_MIN = 1 << 30
@@ -60,6 +61,7 @@ def run_checks(facts: Facts) -> tuple[Finding, ...]:
         check_confinement,
         check_guest_logs,
         check_networks,
+        check_web_ui,
     )
     witness_checks = (
         check_python,
@@ -74,6 +76,7 @@ def run_checks(facts: Facts) -> tuple[Finding, ...]:
         check_clock_skew,
         check_relays,
         check_paths,
+        check_web_ui,
     )
     selected = witness_checks if facts.requirements.witness else checks
     return tuple(finding for check in selected for finding in check(facts))

@@ -16,7 +16,7 @@ import typer
 from blixard.cli.base.failures import FAILED
 from blixard.cli.base.options import command
 from blixard.cli.base.session import Session
-from blixard.cli.doctor import guard
+from blixard.cli.doctor import guard, web_ui
 from blixard.cli.doctor.checks import has_failure, run_checks
 from blixard.cli.doctor.facts import Daemon, Facts, Finding, Requirements
 from blixard.model.cluster import Member
@@ -119,6 +119,7 @@ async def gather_facts(session: Session, path: Path, *, probe: bool) -> Facts:
         networks=await asyncio.to_thread(network_facts, settings),
         scratch_free_bytes=await asyncio.to_thread(scratch_space.free_bytes),
         guard=await asyncio.to_thread(guard.gather, settings),
+        web_ui=await web_ui.gather(settings),
     )
 
 

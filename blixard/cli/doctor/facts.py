@@ -209,6 +209,20 @@ class GuardFacts:
 
 
 @dataclass(frozen=True, kw_only=True)
+class WebUiFacts:
+    """The web UI's libraries, the certificate for browsers, and the identity provider."""
+
+    has_libraries: bool
+    is_root: bool = True
+    certificate_names: tuple[str, ...] = ()
+    certificate_not_after: datetime | None = None
+    certificate_problem: str = ""
+    uncovered_url_host: str = ""  # the host of ui.url, if the certificate is not valid for it
+    issuer: str = ""
+    oidc_problem: str = ""
+
+
+@dataclass(frozen=True, kw_only=True)
 class Facts:
     """All inputs of the checks."""
 
@@ -227,3 +241,4 @@ class Facts:
     networks: NetworkFacts = NetworkFacts()
     scratch_free_bytes: int | None = None
     guard: GuardFacts | None = None
+    web_ui: WebUiFacts | None = None

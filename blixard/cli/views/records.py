@@ -13,7 +13,12 @@ from blixard.cli.views.clocks import format_skew
 from blixard.model.cluster import Member, MemberState, Node, Token
 from blixard.model.image import Image
 from blixard.model.placement import GROUPS, NodeState, PlacementSpec
-from blixard.model.requests import GetClusterStatusReply, HealthCheckReply, ImageTransfer
+from blixard.model.requests import (
+    BrowserSession,
+    GetClusterStatusReply,
+    HealthCheckReply,
+    ImageTransfer,
+)
 from blixard.model.syntax.sizes import format_bytes, format_mib
 from blixard.model.vm import Autostart, DiskSpec, Firmware, Graphics, NicSpec, Vm, VmSpec
 
@@ -221,6 +226,25 @@ def token_table(tokens: Iterable[Token], now_ms: int) -> str:
                 ", ".join(token.tenants) or "all",
             )
             for token in tokens
+        ),
+    )
+
+
+def session_table(sessions: Iterable[BrowserSession]) -> str:
+    """Format browser sessions as a table."""
+    return table(
+        ("ID", "USER", "ROLE", "STATE", "CREATED", "EXPIRES", "TENANTS"),
+        (
+            (
+                session.id,
+                f"{session.kind}:{session.name}",
+                session.role.value,
+                "unused link" if session.unused_link else "signed in",
+                format_time(session.created_at_ms),
+                format_time(session.expires_at_ms),
+                ", ".join(session.tenants) or "all",
+            )
+            for session in sessions
         ),
     )
 

@@ -24,7 +24,7 @@ from blixard.model.image import ImageRules, Placing
 from blixard.model.operation import OperationRecord, OperationState, Progress, StepRecord
 from blixard.model.placement import PlacementRules, RoomRecord
 from blixard.model.platform import Platform
-from blixard.model.replicated import bmc, crashes, ha
+from blixard.model.replicated import bmc, crashes, ha, sessions
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.members import EnrolmentRecord, MemberPaths, MemberRecord, MemberRole
 from blixard.model.replicated.records import (
@@ -49,7 +49,7 @@ from blixard.model.vm_recovery import (
 )
 from blixard.model.volume import VolumeRecord, VolumeReport
 
-FEATURE_LEVEL = 15
+FEATURE_LEVEL = 16
 """The newest feature level that this version supports. A level's rules never change."""
 RELAY_LEVEL = 15
 """Feature level from which a member's record has its peer ID and relays."""
@@ -138,6 +138,8 @@ REASONS_LEVEL = 14
 """Feature level from which a stored error has a `Reason`; see `blixard.state.legacy_messages`."""
 HA_LEVEL = 15
 """Feature level that adds high availability: leases, armed VMs and automatic failover."""
+SESSIONS_LEVEL = 16
+"""Feature level that adds the browser sessions and sign-in links of the web UI."""
 
 
 class Initialise(Value, frozen=True, tag="initialise"):
@@ -753,6 +755,9 @@ Body = (
     | bmc.DropBmc
     | bmc.RequestBmcCheck
     | bmc.ReportBmcCheck
+    | sessions.CreateSession
+    | sessions.RedeemSignInLink
+    | sessions.EndSession
 )
 
 

@@ -7,6 +7,8 @@ exclusive right of one node to run a VM (a fencing token).
 
 from __future__ import annotations
 
+from typing import Literal
+
 from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
@@ -434,6 +436,18 @@ class NodeRecord(Value, frozen=True):
         return BUILT_IN_NETWORKS + (() if self.networks is UNSET else self.networks)
 
 
+class SessionRecord(Value, frozen=True):
+    """Marks a token as a browser session of the web UI.
+
+    `kind` is the kind of the session's principal. `parent` is the ID of the token with which the
+    sign-in link was created, if any. `code_sha256` is the SHA-256 (hex) of the link's secret.
+    """
+
+    kind: Literal["token", "certificate", "link", "oidc"]
+    parent: str = ""
+    code_sha256: str = ""
+
+
 class TokenRecord(Value, frozen=True):
     """An API token. Stores the SHA-256 (hex) of the secret, never the secret.
 
@@ -441,6 +455,9 @@ class TokenRecord(Value, frozen=True):
     it is the time of revocation. `tenants` are the sorted tenants that the token may act for; UNSET
     for all. `delegated` is True if the role also applies to those tenants' tokens and audit
     records; otherwise UNSET.
+
+    `session` is set for a browser session. Its `name` is the user's name and need not be unique,
+    and its `secret_sha256` is empty until its sign-in link is redeemed.
     """
 
     id: str
@@ -452,6 +469,7 @@ class TokenRecord(Value, frozen=True):
     revoked: bool = False
     tenants: tuple[str, ...] | UnsetType = UNSET
     delegated: bool | UnsetType = UNSET
+    session: SessionRecord | UnsetType = UNSET
 
 
 class Outcome(Value, frozen=True):

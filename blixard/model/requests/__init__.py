@@ -23,6 +23,7 @@ from blixard.model.requests.operation import *
 from blixard.model.requests.placement import *
 from blixard.model.requests.platform import *
 from blixard.model.requests.schedule import *
+from blixard.model.requests.session import *
 from blixard.model.requests.snapshot import *
 from blixard.model.requests.token import *
 from blixard.model.requests.usage import *

@@ -23,7 +23,7 @@ from blixard.state.cluster import ClusterState
 DELEGATED_METHODS = frozenset(
     {
         *("TokenService/CreateToken", "TokenService/ListTokens", "TokenService/RevokeToken"),
-        "AuditService/ListAuditEvents",
+        *("SessionService/ListSessions", "AuditService/ListAuditEvents"),
     }
 )
 """The methods that delegation allows a token to call.
@@ -118,7 +118,7 @@ def name_conflict_outcome(
     visible_tokens = (
         token for token in state.tokens.values() if is_visible(token, creator.tenants)
     )
-    if any(token.name == new_token.name for token in visible_tokens):
+    if any(token.name == new_token.name and token.session is UNSET for token in visible_tokens):
         return refusal
     message = (
         f"the name {new_token.name} is already in use: token names are unique across the cluster, "
@@ -136,10 +136,10 @@ def _creator_expiry_ms(state: ClusterState, creator: Principal, now_ms: int) -> 
     """Return when the creator's own token expires, or 0 if it never does.
 
     Forwarded calls do not carry the token's ID, so the token is found by its name. The name is
-    unique among valid tokens.
+    unique among valid tokens, apart from the browser sessions that were opened with the token.
     """
     for token in state.tokens.values():
         valid = not token.revoked and (not token.expires_at_ms or now_ms < token.expires_at_ms)
-        if token.name == creator.name and valid:
+        if token.name == creator.name and valid and token.session is UNSET:
             return token.expires_at_ms
     raise BlixardError(Code.UNAUTHENTICATED, f"{creator.describe()} has expired or was revoked")

@@ -1,16 +1,17 @@
-"""Declares the RPCs for tokens, policies and quotas."""
+"""Declares the RPCs for tokens, sessions, policies and quotas."""
 
 from __future__ import annotations
 
 from blixard.model import requests as r
 from blixard.model.cluster import Role
 from blixard.model.errors import invalid
+from blixard.model.replicated.commands import SESSIONS_LEVEL
 from blixard.model.requests import policies as g
 from blixard.model.syntax import validate as v
 from blixard.model.syntax.rule import Rule
 from blixard.model.syntax.validate import TOKEN_ID, VM_NAME, line
 from blixard.security.policy import DELEGABLE, has_permission
-from blixard.services.access import allowed
+from blixard.services.access import allowed, sign_in_links
 from blixard.services.access.policies_quotas import PolicyService, QuotaService
 from blixard.services.access.tokens import TokenService
 from blixard.services.base.rpc import Rpc
@@ -37,6 +38,10 @@ def _check_tenants(value: tuple[str, ...], field: str) -> None:
         v.tenant(tenant, field)
 
 
+_TENANTS = Rule(
+    _check_tenants,
+    {"maxItems": TOKEN_TENANTS_MAX, "items": {"type": "string", **TENANT.keywords}},
+)
 _QUOTA = {
     "tenant": required(
         "the tenant that the quota applies to", policy_checks.tenant_or_default(ANY_TENANT)
@@ -81,10 +86,7 @@ RPCS = (
             ),
             "role": required("admin, operator, viewer, auditor or metrics"),
             "ttl_seconds": seconds(TOKEN_SECONDS_MAX),
-            "tenants": Rule(
-                _check_tenants,
-                {"maxItems": TOKEN_TENANTS_MAX, "items": {"type": "string", **TENANT.keywords}},
-            ),
+            "tenants": _TENANTS,
         },
         check=_check_create_token,
     ),
@@ -92,6 +94,13 @@ RPCS = (
     Rpc(r.RevokeTokenRequest, _tokens.revoke_token, {"id": TOKEN_ID}),
     Rpc(r.WhoAmIRequest, allowed.who_am_i),
     Rpc(r.ListAllowedActionsRequest, allowed.list_allowed_actions, NAME),
+    Rpc(
+        r.CreateSignInLinkRequest,
+        sign_in_links.create_sign_in_link,
+        {**SECRET, "tenants": _TENANTS, "valid_for_seconds": seconds(r.LINK_SECONDS_MAX)},
+        level=SESSIONS_LEVEL,
+    ),
+    Rpc(r.ListSessionsRequest, sign_in_links.list_sessions),
     Rpc(g.ListPoliciesRequest, _policies.list_policies),
     Rpc(g.SetPolicyRequest, _policies.set_policy, {"name": VM_NAME, **_POLICY_TEXT}),
     Rpc(g.DeletePolicyRequest, _policies.delete_policy, NAME),

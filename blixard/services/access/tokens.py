@@ -90,20 +90,20 @@ class TokenService:
     async def list_tokens(
         self, ctx: CallContext, request: r.ListTokensRequest
     ) -> r.ListTokensReply:
-        """List the tokens that the caller may see, oldest first."""
+        """List the tokens that the caller may see, oldest first, without browser sessions."""
         tenants = ctx.call.principal.tenants
         records = sorted(
             (
                 token
                 for token in ctx.node_ctx.state.tokens.values()
-                if delegation.is_visible(token, tenants)
+                if token.session is UNSET and delegation.is_visible(token, tenants)
             ),
             key=lambda t: (t.created_at_ms, t.id),
         )
         return r.ListTokensReply(tokens=tuple(views.token(record) for record in records))
 
     async def revoke_token(self, ctx: CallContext, request: r.RevokeTokenRequest) -> r.TokenReply:
-        """Revoke a token."""
+        """Revoke a token or a browser session."""
 
         def decide(state: ClusterState) -> Decision:
             record = state.tokens.get(request.id)
@@ -117,4 +117,7 @@ class TokenService:
 
 
 def _token_reply(ctx: CallContext, token_id: str) -> r.TokenReply:
-    return r.TokenReply(token=views.token(ctx.node_ctx.state.tokens[token_id]))
+    record = ctx.node_ctx.state.tokens.get(token_id)
+    if record is None:  # a revoked session is removed at the next sign-in
+        raise BlixardError(Code.NOT_FOUND, f"there is no token {token_id}", field="id")
+    return r.TokenReply(token=views.token(record))

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.model import requests as r
-from blixard.model.audit import DENIED, AuditEvent
+from blixard.model.audit import DENIED, UNAUTHENTICATED_PRINCIPAL, AuditEvent
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.syntax import validate
@@ -48,6 +48,7 @@ _SERVICE_RESOURCE_KINDS = {
     "VolumeService": "volume",
     "VmImageService": "image",
     "TokenService": "token",
+    "SessionService": "session",
     "ClusterService": "member",
     "MemberService": "member",
     "PolicyService": "policy",
@@ -56,7 +57,6 @@ _SERVICE_RESOURCE_KINDS = {
 }
 _RECORD_RESOURCE_KINDS = {VmRecord: "vm", VolumeRecord: "volume", ImageRecord: "image"}
 _SAFE_NAME = re.compile(r"[A-Za-z0-9._:-]{1,200}")
-UNAUTHENTICATED_PRINCIPAL = "unauthenticated"
 
 
 class AuditService:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
@@ -64,6 +64,14 @@ class PeerConnections(Protocol):
 
 
 @dataclass(frozen=True, kw_only=True)
+class UiUrls:
+    """Where browsers reach the web UI: at this node's own address, and at the setting ui.url."""
+
+    node: str = ""
+    public: str = ""
+
+
+@dataclass(frozen=True, kw_only=True)
 class ClusterPorts:
     """The dependencies of the handlers for membership, joining and certificates.
 
@@ -80,6 +88,7 @@ class ClusterPorts:
     cluster_switch: ClusterSwitch
     check_reachable: ReachabilityCheck
     hardware_id: str = ""
+    ui_urls: Callable[[], UiUrls] = UiUrls
 
 
 @dataclass(frozen=True, kw_only=True)

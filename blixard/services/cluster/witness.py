@@ -15,7 +15,7 @@ def check_runs_on_witness(state: ClusterState, node: str, method: Method) -> Non
     :raises BlixardError: UNAVAILABLE for a call that the next leader will run; otherwise
         FAILED_PRECONDITION.
     """
-    if method.effect is Effect.READ:
+    if method.effect is Effect.READ or method.service == "SessionService":
         return
     if method.effect is Effect.LOCAL and (
         method.resource not in _DATA_RESOURCES or method.where is Routing.VM_NODE

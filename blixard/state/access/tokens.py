@@ -4,11 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import TokenRecord
+from blixard.state.access.sessions import without_sessions_of
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
 
@@ -45,6 +47,7 @@ def check_name(tokens: Iterable[TokenRecord], name: str, now_ms: int) -> None:
     for other in tokens:
         if (
             other.name == name  # Tested first, because most names differ.
+            and other.session is UNSET
             and not other.revoked
             and (not other.expires_at_ms or now_ms < other.expires_at_ms)
         ):
@@ -77,11 +80,13 @@ def _prune_ended(state: ClusterState, existing: Iterable[TokenRecord], now_ms: i
 def revoke(
     state: ClusterState, command: c.Command, body: c.RevokeToken
 ) -> tuple[ClusterState, str]:
-    """Revoke a token. Idempotent."""
+    """Revoke a token, and remove the browser sessions that were opened with it. Idempotent."""
     token = state.tokens.get(body.id)
     if token is None:
         raise Refused(Code.NOT_FOUND, f"there is no token {body.id}", field="id")
     token = replace(token, revoked=True)
     if command.level >= c.FORGETTING_LEVEL:
         token = replace(token, expires_at_ms=command.at_ms)
+    if command.level >= c.SESSIONS_LEVEL:
+        state = without_sessions_of(state, token.id)
     return replace(state, tokens=state.tokens.insert(token.id, token)), token.id

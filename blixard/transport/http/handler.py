@@ -30,7 +30,7 @@ from blixard.transport.calls import (
     run_stream,
     run_unary,
 )
-from blixard.transport.http import duplicate_keys, openapi, tickets, web_files
+from blixard.transport.http import duplicate_keys, openapi, sign_in, tickets, web_files
 from blixard.transport.http.body import read_request, read_upload
 from blixard.transport.http.codec import PREFIX, decode_request, encode_error
 from blixard.transport.http.replies import (
@@ -65,6 +65,7 @@ class Handler:
         self._observer = observer
         self._limits = limits
         self._proxies = proxies
+        self.sign_in = sign_in.SignInPaths(limits)
         self._web_files = web_files.WebFiles()
         self._pages = {
             "/health": self._health,
@@ -89,6 +90,8 @@ class Handler:
     def _metric_key(self, request: web.BaseRequest) -> str:
         if self._web_files.serves(request):
             return web_files.PREFIX
+        if request.path in sign_in.ENDPOINTS:
+            return request.path
         key = request.path.removeprefix(PREFIX)
         return key if key in BY_KEY or key in self._pages or key == tickets.PATH else UNKNOWN
 
@@ -122,6 +125,11 @@ class Handler:
 
     async def _serve_page(self, request: web.BaseRequest) -> web.Response:
         """Return the response for a path that is not an API method."""
+        if request.path in sign_in.ENDPOINTS:
+            address = self._caller_address(request)
+            return await self.sign_in.response(
+                request, address, lambda: self._authenticate(request)
+            )
         principal = self._authenticate(request, rate_limited=request.path not in _RATE_LIMIT_EXEMPT)
         if request.path == tickets.PATH:
             return await self._issue_ticket(request, principal)
@@ -159,6 +167,12 @@ class Handler:
             return self._dispatcher.authenticate_certificate(certificate, rate_limited=rate_limited)
         return authenticate(self._dispatcher, authorization, rate_limited=rate_limited)
 
+    def _caller_address(self, request: web.BaseRequest) -> str:
+        address = request.remote or ""
+        if not address or not self._proxies:
+            return address
+        return self._proxies.caller_address(address, request.headers.getall(FORWARDED_FOR, ()))
+
     def _route(self, request: web.BaseRequest) -> Method:
         method = find_method(request.path.removeprefix(PREFIX))
         is_websocket = method.kind is Kind.BIDIRECTIONAL or (
@@ -183,11 +197,6 @@ class Handler:
         body: AsyncGenerator[bytes, None] | None = None,
         on_accepted: Callable[[], None] | None = None,
     ) -> Call:
-        address = request.remote or ""
-        if address and self._proxies:
-            address = self._proxies.caller_address(
-                address, request.headers.getall(FORWARDED_FOR, ())
-            )
         return Call(
             method=method,
             request=message,
@@ -197,7 +206,7 @@ class Handler:
             caller=request.headers.get("Blixard-Caller", ""),
             deadline=deadline_after(_parse_timeout(request.headers.get("Blixard-Timeout"))),
             body=body,
-            address=address,
+            address=self._caller_address(request),
             on_accepted=on_accepted,
         )
 

@@ -15,7 +15,7 @@ from blixard.schema.comments import method_comments
 from blixard.schema.json_schema import Json, components, reference
 from blixard.schema.methods import METHODS, Kind, Method
 from blixard.schema.plain_keywords import with_keywords
-from blixard.transport.http import openapi_errors, tickets
+from blixard.transport.http import openapi_errors, openapi_sign_in, tickets
 from blixard.transport.http.codec import BYTES, JSON, NDJSON, PREFIX
 from blixard.transport.http.openapi_errors import METHOD_NOT_ALLOWED, error_response, errors
 from blixard.transport.http.openapi_rules import ALWAYS_PRESENT, RULES
@@ -86,9 +86,14 @@ def document() -> Json:
         ],
         "security": [{"token": []}],
         "tags": [{"name": name} for name in dict.fromkeys(m.service for m in METHODS)],
-        "paths": {**methods, **_page_paths()},
+        "paths": {**methods, **_page_paths(), **openapi_sign_in.paths()},
         "components": {
-            "schemas": {**schemas, **openapi_errors.SCHEMAS, **_page_schemas()},
+            "schemas": {
+                **schemas,
+                **openapi_errors.SCHEMAS,
+                **_page_schemas(),
+                **openapi_sign_in.schemas(),
+            },
             "parameters": {"RequestId": _REQUEST_ID, "Timeout": _TIMEOUT, "Caller": _CALLER},
             "responses": openapi_errors.responses(),
             "securitySchemes": {

@@ -6,7 +6,6 @@
 from __future__ import annotations
 
 import asyncio
-import ssl
 from pathlib import Path
 from typing import Any
 
@@ -15,8 +14,9 @@ from aiohttp import web
 from aiohttp.http_exceptions import LineTooLong
 
 from blixard.model.errors import BlixardError, Code
+from blixard.services.access.sign_in import SignIn
 from blixard.services.base.call import Dispatcher
-from blixard.transport.acceptor import Acceptor
+from blixard.transport.acceptor import Acceptor, TlsContext
 from blixard.transport.calls import Observer, null_observer
 from blixard.transport.http.handler import Handler
 from blixard.transport.http.replies import error_response
@@ -51,6 +51,10 @@ class HttpServer:
         self._acceptor = Acceptor(lambda _: self._get_server()(), self._limits.handshake_seconds)
         self._published: list[PublishedSocket] = []
 
+    def serve_sign_in(self, service: SignIn) -> None:
+        """Start serving the calls with which browsers sign in."""
+        self._handler.sign_in.service = service
+
     async def listen_unix(self, path: str | Path, *, group: str | None = None) -> None:
         """Listen on `path`. The socket gets mode 0660 and `group` before anyone can connect.
 
@@ -62,7 +66,7 @@ class HttpServer:
         self._acceptor.listen(listener)
         self._published.append(published)
 
-    async def listen_tls(self, host: str, port: int, context: ssl.SSLContext) -> int:
+    async def listen_tls(self, host: str, port: int, context: TlsContext) -> int:
         """Listen for HTTPS and return the port, which the kernel chooses if `port` is 0.
 
         :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.

@@ -62,10 +62,9 @@ class _File:
 
 
 class WebFiles:
-    """Serves a directory. Each file is read and compressed once, and again when it changes."""
+    """Serves `ROOT`. Each file is read and compressed once, and again when it changes."""
 
-    def __init__(self, root: Path = ROOT) -> None:
-        self._root = root
+    def __init__(self) -> None:
         self._cache: dict[str, _File] = {}
 
     def serves(self, request: web.BaseRequest) -> bool:
@@ -94,7 +93,7 @@ class WebFiles:
         return web.Response(body=file.body, headers=file.headers)
 
     async def _find(self, name: str) -> _File:
-        path = self._root / name
+        path = ROOT / name
         try:
             if not _FILE_PATH.fullmatch(name) or _content_type(path) is None:
                 raise FileNotFoundError(name)

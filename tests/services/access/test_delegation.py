@@ -99,7 +99,7 @@ async def test_token_from_an_older_version_is_not_delegated(node: InProcessNode)
                 await anext(node.pipeline.stream(call))
             await node.pipeline.unary(call)
         assert caught.value.code is DENIED
-    assert tried == 6
+    assert tried == 7
 
 
 async def test_cluster_wide_methods_are_not_delegated(node: InProcessNode) -> None:

@@ -41,7 +41,9 @@ class Certificates:
 
 
 @cache
-def certificates(common_name: str = "Test CA") -> Certificates:
+def certificates(
+    common_name: str = "Test CA", dns_names: tuple[str, ...] = ("localhost",)
+) -> Certificates:
     """Return a CA and a server certificate, cached per name for the process."""
     ca_key, server_key = (
         ec.generate_private_key(ec.SECP256R1()),
@@ -56,7 +58,7 @@ def certificates(common_name: str = "Test CA") -> Certificates:
         .sign(ca_key, hashes.SHA256())
     )
     hosts = [x509.IPAddress(ipaddress.ip_address(host)) for host in ("127.0.0.1", "127.0.0.2")]
-    names = x509.SubjectAlternativeName([x509.DNSName("localhost"), *hosts])
+    names = x509.SubjectAlternativeName([*map(x509.DNSName, dns_names), *hosts])
     server = (
         _builder(_name("localhost"), issuer, server_key)
         .add_extension(names, critical=False)

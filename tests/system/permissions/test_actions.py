@@ -170,7 +170,7 @@ WITHOUT_ALTERNATIVE = {
     *("ClusterService/RenewCertificate", "NodeService/EnterCluster", "NodeService/LeaveCluster"),
     *("NodeService/StartVmAlone", "MemberService/RenewLease"),
     *("VmService/RecoverVm", "OperationService/CheckVmDisks", "NodeService/DeleteOldDisk"),
-    *("TokenService/CreateToken", "TokenService/RevokeToken"),
+    *("TokenService/CreateToken", "TokenService/RevokeToken", "SessionService/CreateSignInLink"),
     *("MemberService/SetMemberRole", "MemberService/RemoveMember", "MemberService/LocateMember"),
     *("MemberService/CreateEnrolment", "MemberService/RevokeEnrolment"),
     *("MemberService/TransferLeadership", "MemberService/RenewMemberCertificate"),

@@ -238,6 +238,7 @@ PROMISES = {
     "Reading the complete log requires": "services/audit/test_audit.py"
     "::test_only_auditors_and_admins_may_read_the_log",
     "A delegated token sees": ITS_LOG,
+    "session of the web UI": "daemon/access/test_sign_in.py::test_policies_apply_to_sessions",
     "Any node answers for all": "services/audit/test_search.py"
     "::test_unreachable_node_is_reported_in_the_results",
     "each name that it has had": "services/audit/test_search.py::test_vm_filter_follows_renames",

@@ -1,0 +1,48 @@
+"""Recognizes a web browser by the start of its TLS handshake. Does no I/O.
+
+A server that asks for a client certificate makes a browser show a certificate dialog to every user
+who has any certificate. Python cannot name the acceptable CA in that request, which would avoid
+the dialog. The HTTPS listener therefore does not ask browsers, and must decide before the
+handshake begins. A wrong guess grants nothing: it only decides whether a certificate is requested.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+PEEK_BYTES = 4096
+
+_HANDSHAKE_RECORD, _CLIENT_HELLO = b"\x16", b"\x01"
+_SESSION_ID_OFFSET = 5 + 4 + 2 + 32  # record header, message header, version, random (RFC 8446)
+_GREASE = frozenset(0x0A0A + 0x1010 * step for step in range(16))
+"""The reserved cipher suites (RFC 8701) that Chromium and Safari offer, unlike TLS libraries."""
+_DELEGATED_CREDENTIAL = 34
+"""An extension (RFC 9345) that only Firefox sends."""
+
+
+def is_from_browser(data: bytes) -> bool:
+    """Return whether a connection's first bytes are a browser's ClientHello.
+
+    The message may be incomplete. Both marks come before its large key share, so they are in the
+    first packet.
+    """
+    if data[:1] != _HANDSHAKE_RECORD or data[5:6] != _CLIENT_HELLO:
+        return False
+    _, rest = _split_vector(data[_SESSION_ID_OFFSET:], 1)
+    cipher_suites, rest = _split_vector(rest, 2)
+    _, rest = _split_vector(rest, 1)  # compression methods
+    extensions, _ = _split_vector(rest, 2)
+    first_suite = int.from_bytes(cipher_suites[:2])
+    return first_suite in _GREASE or _DELEGATED_CREDENTIAL in _extension_types(extensions)
+
+
+def _split_vector(data: bytes, length_bytes: int) -> tuple[bytes, bytes]:
+    """Return the content of the length-prefixed vector at the start of `data`, and the rest."""
+    end = length_bytes + int.from_bytes(data[:length_bytes])
+    return data[length_bytes:end], data[end:]
+
+
+def _extension_types(extensions: bytes) -> Iterator[int]:
+    while len(extensions) >= 4:
+        yield int.from_bytes(extensions[:2])
+        _, extensions = _split_vector(extensions[2:], 2)
