@@ -127,6 +127,8 @@ releases:
         ``vm_unprotected`` and ``vm_waiting``, and the rulebook ``report_ha``.
       - node role - add ``blixard_relay_hosts``, ``blixard_relay_urls``, ``blixard_relay_token``
         and ``blixard_relay_ca`` for nodes behind NAT.
+      - node role - add ``blixard_tls_certificate``, ``blixard_tls_key`` and the variables
+        ``blixard_oidc_*`` for signing in to the web UI.
       - node role - add ``blixard_witness`` for a host that only votes, and ``blixard_fence_agents``
         for clusters with BMCs.
       - relay role - new role that runs a relay for nodes behind NAT, and copies its

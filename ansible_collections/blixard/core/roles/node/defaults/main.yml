@@ -12,6 +12,13 @@ blixard_relay_hosts: "{{ groups.blixard_relay | default([]) }}"
 blixard_relay_urls: "{{ blixard_relay_host_urls }}"
 blixard_relay_token: ""
 blixard_relay_ca: ""
+blixard_tls_certificate: ""
+blixard_tls_key: ""
+blixard_oidc_issuer: ""
+blixard_oidc_client_id: ""
+blixard_oidc_client_secret: ""
+blixard_oidc_ca: ""
+blixard_oidc_groups: []
 blixard_firewall: auto
 blixard_nftables_chain: inet filter input
 blixard_ports: [7001, 7002, 7003, 7004, 8001]

@@ -116,6 +116,54 @@ argument_specs:
         type: str
         default: ""
         version_added: 0.12.0
+      blixard_tls_certificate:
+        description: >-
+          A certificate chain that browsers trust, as PEM text. The web UI presents it for the
+          certificate's DNS names. A renewed certificate needs no restart.
+        type: str
+        default: ""
+        version_added: 0.12.0
+      blixard_tls_key:
+        description: >-
+          The private key of O(blixard_tls_certificate) as PEM text. Keep it in Ansible Vault.
+        type: str
+        default: ""
+        version_added: 0.12.0
+      blixard_oidc_issuer:
+        description: >-
+          The issuer URL of the OpenID Connect provider for single sign-on to the web UI. Set the
+          claims, the scopes and the button's label in the table C(oidc) of O(blixard_settings).
+        type: str
+        default: ""
+        version_added: 0.12.0
+      blixard_oidc_client_id:
+        description: >-
+          The cluster's client ID at O(blixard_oidc_issuer).
+        type: str
+        default: ""
+        version_added: 0.12.0
+      blixard_oidc_client_secret:
+        description: >-
+          The secret of O(blixard_oidc_client_id), unless it is a public client. Keep it in Ansible
+          Vault.
+        type: str
+        default: ""
+        version_added: 0.12.0
+      blixard_oidc_ca:
+        description: >-
+          The CA certificates for O(blixard_oidc_issuer) as PEM text. A provider with a certificate
+          from a public CA needs none.
+        type: str
+        default: ""
+        version_added: 0.12.0
+      blixard_oidc_groups:
+        description: >-
+          The access of each group, as C(GROUP=ROLE) or C(GROUP=ROLE:TENANT). The first entry that
+          matches a group of the user determines the role.
+        type: list
+        elements: str
+        default: []
+        version_added: 0.12.0
       blixard_firewall:
         description:
           - The firewall in which to open the ports.

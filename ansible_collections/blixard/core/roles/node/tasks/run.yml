@@ -3,6 +3,10 @@
   ansible.builtin.include_tasks: relay.yml
   when: blixard_relay_urls | length > 0
 
+- name: Install the files for the web UI
+  ansible.builtin.include_tasks: web_ui.yml
+  when: blixard_web_ui_file_names | length > 0
+
 - name: Validate and write the settings
   ansible.builtin.template:
     src: blixard.toml.j2

@@ -45,8 +45,28 @@ blixard_with_relay:
         {{ blixard_relay_hosts | map('extract', hostvars) | map(attribute='blixard_relay_discovery_port', default=7842)
            | first | default(7842) | int }}
 
+blixard_web_ui_dir: /etc/blixard/web-ui
+blixard_web_ui_files:
+  certificate.pem: {content: "{{ blixard_tls_certificate }}", mode: "0644"}
+  key.pem: {content: "{{ blixard_tls_key }}", mode: "0600"}
+  oidc-client-secret: {content: "{{ blixard_oidc_client_secret }}", mode: "0600"}
+  oidc-ca.pem: {content: "{{ blixard_oidc_ca }}", mode: "0644"}
+blixard_web_ui_file_names: "{{ blixard_web_ui_files | dict2items | selectattr('value.content') | map(attribute='key') | list }}"
+# A table is written only if its variables are set, because older versions reject these settings.
+blixard_with_certificate:
+  tls:
+    certificate_file: "{{ blixard_web_ui_dir ~ '/certificate.pem' if blixard_tls_certificate else '' }}"
+    key_file: "{{ blixard_web_ui_dir ~ '/key.pem' if blixard_tls_key else '' }}"
+blixard_with_oidc:
+  oidc:
+    issuer: "{{ blixard_oidc_issuer }}"
+    client_id: "{{ blixard_oidc_client_id | string }}"
+    client_secret_file: "{{ blixard_web_ui_dir ~ '/oidc-client-secret' if blixard_oidc_client_secret else '' }}"
+    ca_file: "{{ blixard_web_ui_dir ~ '/oidc-ca.pem' if blixard_oidc_ca else '' }}"
+    groups: "{{ blixard_oidc_groups }}"
+
 # With blixard_consensus: etcd, the role provides the etcd connection settings. blixard_settings
-# cannot override these, but can override the relay settings.
+# cannot override these, but can override the settings for relays and for the web UI.
 blixard_on_etcd:
   consensus:
     engine: etcd
@@ -57,7 +77,9 @@ blixard_on_etcd:
       key_file: /etc/blixard/etcd/client.key
 blixard_all_settings: >-
   {{ (blixard_with_relay if blixard_relay_urls else {})
-     | combine(blixard_settings, blixard_on_etcd if blixard_consensus == 'etcd' else {},
+     | combine(blixard_with_certificate if blixard_tls_certificate or blixard_tls_key else {},
+               blixard_with_oidc if blixard_oidc_issuer else {},
+               blixard_settings, blixard_on_etcd if blixard_consensus == 'etcd' else {},
                {'node': {'witness': true}} if blixard_witness | bool else {}, recursive=true) }}
 blixard_all_ports: "{{ blixard_ports + ([2379, 2380] if blixard_consensus == 'etcd' else []) }}"
 blixard_nat_bridge: "{{ blixard_settings.vm.nat_network | default('blixard-nat') }}"
