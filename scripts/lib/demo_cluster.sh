@@ -35,6 +35,8 @@ set_up_cluster() {
     "${DEMO_LAB[@]}" status
     echo
     echo "Next: scripts/lab --name demo ssh node2 blixard cluster status · scripts/lab --name demo up · scripts/demo --down"
+    show_sign_in_link "$(ssh_to "${names[0]}" blixard ui --quiet --valid-for 1h --url "${endpoints%%,*}" </dev/null)" \
+        "scripts/lab --name demo ssh ${names[0]} blixard ui"
 }
 
 # with_access ENDPOINTS COMMAND...: runs COMMAND with credentials for the cluster's API.

@@ -53,7 +53,7 @@ constraints_of() {
 venv_stamp() {
     echo "kind $2"
     echo "python $(readlink -f "$1") $("$1" -c 'import platform; print(platform.python_version())')"
-    echo "project $PWD $(cat pyproject.toml "$(constraints_of "$1")" 2>/dev/null | sha256sum | cut -d' ' -f1)"
+    echo "project $PWD $(cat pyproject.toml scripts/web/package-lock.json "$(constraints_of "$1")" 2>/dev/null | sha256sum | cut -d' ' -f1)"
 }
 
 # venv_current DIR PYTHON KIND: succeeds if DIR is up to date. A dev environment also satisfies KIND base.

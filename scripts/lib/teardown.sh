@@ -179,6 +179,7 @@ remove_accounts() {
 remove_checkout_files() {
     local path
     for path in $(ledger_values venv); do rm -rf "$path"; done
+    if ledger_has made "$PWD/blixard/web/vendor"; then rm -rf blixard/web/vendor; fi
     # Existing labs need the layers in .cache.
     if ledger_has made "$PWD/.cache" && [ ! -d .lab ]; then as_root rm -rf .cache; fi
     find . -name __pycache__ -not -path './.venv/*' -prune -exec rm -rf {} +

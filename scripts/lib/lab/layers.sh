@@ -141,7 +141,7 @@ tested_versions() {
 }
 
 fill_wheels() {
-    local binds="/srv $PWD"$'\n'"/mnt $1" pip=(/mnt/pip/bin/pip --disable-pip-version-check -q)
+    local binds="/srv $PWD"$'\n'"/mnt $1" pip=(env BLIXARD_WEB_LIBRARIES=skip /mnt/pip/bin/pip --disable-pip-version-check -q)
     mkdir -p "$1"
     run_in_base "$2" "$binds" python3 -m venv /mnt/pip
     # As in scripts/lib/python.sh: prefer the tested versions, and fall back to the newest.
@@ -174,11 +174,12 @@ fill_debs() {
     rm -r "$1"/{etc,lists,cache}
 }
 
+# The web UI's libraries come from the checkout, where scripts/setup puts them, so this build needs no network.
 fill_code() {
     local binds
     binds="/opt $(layer python "$2")/opt"$'\n'"/srv $PWD"$'\n'"/mnt $1"
     mkdir -p "$1"/{usr/bin,etc/systemd/system/multi-user.target.wants}
-    run_in_base "$2" "$binds" env PYTHONPATH=/opt/build /opt/blixard/bin/pip --disable-pip-version-check -q \
+    run_in_base "$2" "$binds" env PYTHONPATH=/opt/build BLIXARD_WEB_LIBRARIES=skip /opt/blixard/bin/pip --disable-pip-version-check -q \
         install --no-deps --no-index --no-build-isolation --root /mnt /srv
     ln -s /opt/blixard/bin/blixard{,d,-guard} "$1/usr/bin/"
     install -m 644 packaging/systemd/{blixardd,blixard-guard}.service "$1/etc/systemd/system/"
