@@ -35,9 +35,11 @@ class WebCluster:
     :ivar tokens: a token for each of the `USERS`.
     """
 
-    def __init__(self, root: Path, stack: ExitStack, settings: Mapping[str, str]) -> None:
+    def __init__(
+        self, root: Path, stack: ExitStack, settings: Mapping[str, str], prelude: str
+    ) -> None:
         self.root = root
-        self._process = stack.enter_context(NodeProcess(root / "nodes.log"))
+        self._process = stack.enter_context(NodeProcess(root / "nodes.log", prelude))
         self._settings = {name: _settings(root, name) | dict(settings) for name in _NODE_LABELS}
         first, *others = _NODE_LABELS
         self.daemons = {first: self._process.start(self._settings[first])}
@@ -94,17 +96,18 @@ def _settings(root: Path, name: str) -> dict[str, str]:
 
 @contextmanager
 def web_cluster(
-    *, filled: bool = True, settings: Mapping[str, str] | None = None
+    *, filled: bool = True, settings: Mapping[str, str] | None = None, prelude: str = ""
 ) -> Iterator[WebCluster]:
     """Run a cluster with an initialized backup store.
 
     :param filled: create the resources of `sample_data`.
     :param settings: settings for every daemon.
+    :param prelude: see `NodeProcess`.
     """
     with ExitStack() as stack:
         root = stack.enter_context(scratch_directory())
         (root / "backups").mkdir()
-        cluster = WebCluster(root, stack, settings or {})
+        cluster = WebCluster(root, stack, settings or {}, prelude)
         cluster.client.init_vm_backup_store()
         if filled:
             sample_data.fill(cluster.client, root)

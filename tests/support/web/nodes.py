@@ -30,13 +30,16 @@ class RunningNode:
 
 
 class NodeProcess:
-    """A context manager for the child process, which logs to a file."""
+    """A context manager for the child process, which logs to a file.
 
-    def __init__(self, log_path: Path) -> None:
+    :param prelude: Python statements that the child runs first, to inject faults.
+    """
+
+    def __init__(self, log_path: Path, prelude: str = "") -> None:
         self.log_path = log_path
         with log_path.open("ab") as log:
             self._process = subprocess.Popen(
-                [sys.executable, "-m", __name__],
+                [sys.executable, "-c", f"{prelude}\nfrom {__name__} import main\nmain()"],
                 cwd=ROOT,
                 stdin=subprocess.PIPE,
                 stdout=subprocess.PIPE,
@@ -94,5 +97,6 @@ async def _serve_orders() -> None:
     os._exit(0)  # the daemons' threads would delay a regular exit
 
 
-if __name__ == "__main__":
+def main() -> None:
+    """Run the child process."""
     asyncio.run(_serve_orders())
