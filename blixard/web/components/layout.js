@@ -1,4 +1,4 @@
-import { useEffect } from "preact/hooks";
+import { useEffect, useRef } from "preact/hooks";
 import { classes, html } from "../lib/html.js";
 
 /**
@@ -88,6 +88,11 @@ export function Stat({ label, value, detail, tone, href }) {
 
 /** @param {{label: string, current: string, tabs: (Tab | false | null | undefined)[], onSelect?: (id: string) => void}} props */
 export function Tabs({ label, current, tabs, onSelect }) {
+  const bar = useRef(/** @type {HTMLElement | null} */ (null));
+  // On a narrow screen, the current tab can be outside the visible part of the bar.
+  useEffect(() => {
+    bar.current?.querySelector("[aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
+  }, [current]);
   /** @param {Tab} tab */
   const render = (tab) => {
     const selected = tab.id === current;
@@ -100,5 +105,5 @@ export function Tabs({ label, current, tabs, onSelect }) {
       <//>
     `;
   };
-  return html`<nav class="tabs" aria-label=${label}>${tabs.map((tab) => tab && render(tab))}</nav>`;
+  return html`<nav class="tabs" ref=${bar} aria-label=${label}>${tabs.map((tab) => tab && render(tab))}</nav>`;
 }

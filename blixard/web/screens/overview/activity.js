@@ -40,7 +40,7 @@ function AuditFeed() {
         resource.startsWith("vm") && vms.has(name) ? html`<${VmLink} name=${name} />` : html`<strong>${name}</strong>`;
       return {
         key: hash,
-        text: html`${words(method.replace(/^.*\//, ""))} ${subject}`,
+        text: html`${words(method.replace(/^.*\//, "").replace(/^Backup/, "BackUp"))} ${subject}`,
         who: principal.replace(/ (\(|from ).*/, ""),
         ms: at_ms,
       };
@@ -70,9 +70,12 @@ const BUSIEST_COLUMNS = [
   { id: "name", label: "VM", cell: ([name]) => html`<${VmLink} name=${name} />` },
   {
     id: "cpu",
-    label: "CPU",
-    width: "40%",
-    cell: ([name, usage]) => html`<${Meter} label=${`CPU of ${name}`} value=${usage.cpu_percent} max=${100} />`,
+    label: "vCPUs in use",
+    width: "45%",
+    cell: ([name, { cpu_percent, cpus }]) => {
+      const text = `${((cpu_percent * cpus) / 100).toFixed(1)} of ${cpus}`;
+      return html`<${Meter} label=${`CPU of ${name}`} value=${cpu_percent} max=${100} text=${text} stacked=${false} />`;
+    },
   },
   {
     id: "memory",

@@ -20,7 +20,7 @@ import { PROBLEMS } from "../vms/problems.js";
  */
 
 const SEVERITY = ["danger", "warn", "info"];
-const NEARLY_FULL = 0.9;
+const NEARLY_FULL = { storage: 0.9, memory: 0.95 };
 const RECENT_MS = 3600_000;
 
 /** @param {{name: string}[]} items */
@@ -38,12 +38,15 @@ function* hostFindings({ nodes, members, usage, now }) {
       yield { tone: "danger", title: `Host ${name} is unreachable`, detail, href: link };
       continue;
     }
-    if (state !== "active") yield { tone: "info", title: `Host ${name} is ${state}`, detail: reason, href: link };
-    const { storage_used_bytes: used = 0, storage_total_bytes: total = 0 } = usage.get(name) ?? {};
-    if (used / total >= NEARLY_FULL) {
+    if (state !== "active")
+      yield { tone: "info", title: `Host ${name} is ${state}`, detail: reason && `Reason: ${reason}`, href: link };
+    for (const kind of /** @type {const} */ (["storage", "memory"])) {
+      const used = usage.get(name)?.[`${kind}_used_bytes`] ?? 0;
+      const total = usage.get(name)?.[`${kind}_total_bytes`] ?? 0;
+      if (!total || used / total < NEARLY_FULL[kind]) continue;
       yield {
         tone: "warn",
-        title: `The storage of ${name} is ${percent(used / total)} full`,
+        title: `The ${kind} of ${name} is ${percent(used / total)} full`,
         detail: `${bytes(total - used)} are free.`,
         href: link,
       };

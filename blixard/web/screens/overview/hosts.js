@@ -47,7 +47,7 @@ export function Hosts({ vms, nodes, usage }) {
       id: "name",
       label: "Host",
       cell: ({ name }) =>
-        html`<div class="vm-name"><${HostLink} name=${name} />${name === leader && html`<span class="wide-only"><${Badge}>Leader<//></span>`}</div>`,
+        html`<div class="vm-name"><${HostLink} name=${name} />${name === leader && html`<span class="wide-only"><${Badge} tone="info">Leader<//></span>`}</div>`,
     },
     {
       id: "state",

@@ -30,6 +30,9 @@ function Figures({ vms, nodes, usage }) {
   const otherStates = [...Map.groupBy(vms, (vm) => vm.state)].filter(([state]) => state !== "running");
   const running = vms.length - sum(otherStates, ([, group]) => group.length);
   const unreachable = nodes.filter((node) => node.silent_since_ms > 0).length;
+  const accepting = nodes.filter((node) => node.state === "active" && !node.silent_since_ms).length;
+  /** @type {(label: string, value: number, max: number) => Children} */
+  const share = (label, value, max) => html`<${Meter} label=${label} value=${value} max=${max} tone="ok" text="" />`;
   const samples = [...usage.values()];
   const cpus = sum(samples, (host) => host.cpus);
   /** @type {(label: string, kind: "memory" | "storage") => Children} */
@@ -54,7 +57,7 @@ function Figures({ vms, nodes, usage }) {
         label="Running VMs"
         href=${href("vms")}
         value=${html`${number(running)} <small>of ${number(vms.length)}</small>`}
-        detail=${otherStates.map(([state, group]) => `${number(group.length)} ${state}`).join(", ")}
+        detail=${html`${share("Running VMs", running, vms.length)}${otherStates.map(([state, group]) => `${number(group.length)} ${state}`).join(", ")}`}
       />
       ${
         nodes.length > 0 &&
@@ -64,7 +67,7 @@ function Figures({ vms, nodes, usage }) {
             href=${href("hosts")}
             tone=${unreachable ? "danger" : undefined}
             value=${html`${nodes.length - unreachable} <small>of ${nodes.length}</small>`}
-            detail=${`${nodes.filter((node) => node.state === "active" && !node.silent_since_ms).length} accepting VMs`}
+            detail=${html`${share("Reachable hosts", nodes.length - unreachable, nodes.length)}${accepting} accepting VMs`}
           />
         `
       }

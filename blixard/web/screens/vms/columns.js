@@ -54,7 +54,7 @@ export const COLUMNS = [
     label: "Tenant",
     width: "6rem",
     from: 1380,
-    cell: (vm) => vm.tenant || html`<${None} />`,
+    cell: (vm) => vm.tenant,
     sort: (vm) => vm.tenant,
   },
   {

@@ -54,7 +54,7 @@ export function Filters({ q, group, facets }) {
     { value: "", label: "No groups" },
     { value: "node", label: "By host" },
     { value: "state", label: "By state" },
-    ...(facets.tenants.length ? [{ value: "tenant", label: "By tenant" }] : []),
+    ...(facets.tenants.length > 1 ? [{ value: "tenant", label: "By tenant" }] : []),
     ...facets.labelKeys.map((key) => ({ value: `label:${key}`, label: `By label ${key}` })),
   ];
   return html`
@@ -62,7 +62,7 @@ export function Filters({ q, group, facets }) {
       <${SearchInput} label="Filter VMs" placeholder="Filter by name, address or label:env=prod" value=${q} onChange=${(/** @type {string} */ q) => setQuery({ q })} />
       <${TermSelect} label="State" q=${q} fields=${["state", "problem"]} options=${states} />
       <${TermSelect} label="Host" q=${q} fields=${["node", "host"]} options=${nodes} />
-      ${facets.tenants.length > 0 && html`<div class="wide-only"><${TermSelect} label="Tenant" q=${q} fields=${["tenant"]} options=${tenants} /></div>`}
+      ${facets.tenants.length > 1 && html`<div class="wide-only"><${TermSelect} label="Tenant" q=${q} fields=${["tenant"]} options=${tenants} /></div>`}
       <${SelectField} label="Group by" hideLabel options=${groupings} value=${group} onChange=${(/** @type {string} */ group) => setQuery({ group })} />
     </div>
   `;

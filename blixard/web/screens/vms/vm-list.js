@@ -66,7 +66,7 @@ export default function VmList({ query: { q = "", group = "", sort = "name" } })
   const lines = useMemo(() => toLines(matching, group, collapsed), [matching, group, collapsed]);
   const selection = useSelection(matching, lines);
   const facets = useFacets(all);
-  const hasTenants = facets.tenants.length > 0;
+  const hasTenants = facets.tenants.length > 1;
   const columns = useMemo(() => COLUMNS.filter(({ id }) => id !== "tenant" || hasTenants), [hasTenants, identity]);
 
   /** @param {string} value */
