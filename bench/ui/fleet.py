@@ -30,6 +30,14 @@ LOCAL_VMS = 30
 REPLICATED_EVERY = 10
 """Every tenth inserted VM has a replica. The status of such a VM is the most costly to track."""
 
+_WITHOUT_FAILURE_DETECTION = """
+from blixard.reconcile.cluster.liveness_loop import LivenessLoop
+async def check_nodes(loop):
+    pass
+LivenessLoop._check_nodes = check_nodes
+"""
+"""The inserted nodes have no daemons, so the leader would mark all of them as unreachable."""
+
 
 class Fleet(NamedTuple):
     """A running daemon, an admin's token, and the names of the VMs that run on the daemon."""
@@ -50,6 +58,7 @@ def fleet(vms: int) -> Iterator[Fleet]:
             _start_local_vms(client, root, names)
         daemon.stop()
         change_state(daemon.data_dir / "raft", partial(_with_remote_vms, count=vms - LOCAL_VMS))
+        daemon.prelude = _WITHOUT_FAILURE_DETECTION
         daemon.start()
         yield Fleet(daemon, token, names)
 

@@ -75,8 +75,7 @@ class Tracker:
             yield from self._in_slices(self._update_images(old))
         if WatchKind.VOLUMES in self._rows:
             yield from self._in_slices(self._update_volumes(old))
-        self._references.changed_contents.clear()
-        self._references.changed_volumes.clear()
+        self._references.clear_changes()
         yield self._snapshot(complete=True)
 
     def _in_slices(self, steps: Iterable[None]) -> Iterator[Snapshot]:
@@ -117,7 +116,13 @@ class Tracker:
 
     def _update_nodes(self, old: ClusterState) -> None:
         state, vm_counts = self._state, self._references.vms_by_node
-        for name in {*old.nodes, *state.nodes}:
+        # The state of a cordoned node also depends on its guests and on the operations.
+        due = {*self._references.changed_nodes, *state.cordons}
+        for table in ("nodes", "cordons", "loads", "rooms"):
+            due.update(changed_keys(getattr(old, table), getattr(state, table)))
+        if state.placement_rules is not old.placement_rules:
+            due.update(state.nodes)
+        for name in due:
             node = state.nodes.get(name)
             self._put(WatchKind.NODES, name, node and views.node(node, state, vms=vm_counts[name]))
 

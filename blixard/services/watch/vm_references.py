@@ -16,14 +16,15 @@ from blixard.state.images.replicas import records_with_sha256
 class VmReferences:
     """The references of the visible VMs.
 
-    `changed_contents` (by SHA-256) and `changed_volumes` collect what is affected by the calls of
-    `replace`, until the owner clears them.
+    `changed_nodes`, `changed_contents` (by SHA-256) and `changed_volumes` collect what the calls of
+    `replace` have affected since `clear_changes`.
     """
 
     def __init__(self) -> None:
         self.vm_count = 0
         self.vms_by_node: Counter[str] = Counter()
         self.vm_by_volume: dict[str, VmRecord] = {}
+        self.changed_nodes: set[str] = set()
         self.changed_contents: set[str] = set()
         self.changed_volumes: set[str] = set()
         self._vms_by_images: Counter[tuple[tuple[str, str], ...]] = Counter()
@@ -46,6 +47,11 @@ class VmReferences:
                 self.vm_by_volume[name] = new
                 self.changed_volumes.add(name)
 
+    def clear_changes(self) -> None:
+        """Forget which nodes, images and volumes were affected."""
+        for changed in (self.changed_nodes, self.changed_contents, self.changed_volumes):
+            changed.clear()
+
     def image_users(self, image: ImageRecord, state: ClusterState) -> int:
         """Return `Image.used_by`. If two images have the same content, only names count."""
         by_name = len(records_with_sha256(state, image.sha256)) > 1
@@ -61,6 +67,7 @@ class VmReferences:
     def _count(self, vm: VmRecord, images: tuple[tuple[str, str], ...], step: int) -> None:
         self.vm_count += step
         self.vms_by_node[vm.node] += step
+        self.changed_nodes.add(vm.node)
         self._vms_by_images[images] += step
         if not self._vms_by_images[images]:
             del self._vms_by_images[images]

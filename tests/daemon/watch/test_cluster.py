@@ -10,7 +10,7 @@ import pytest
 
 from blixard.client.aio import AsyncClient
 from blixard.model.errors import BlixardError, Code
-from blixard.model.operation import OperationState
+from blixard.model.operation import ENDED
 from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
 from tests.collection.plugins.conftest import small_disk
 from tests.conftest import Daemons
@@ -43,13 +43,13 @@ async def test_stream_follows_a_migration_and_resumes_elsewhere_after_a_partitio
         ):
             await admin.upload_image(small_disk(root), "disk", "1")
             spec = VmSpec(name="web", image="disk:1")
-            await admin.create_vm(spec, power=Power.RUNNING, on_node="n1")
-            await admin.wait_vm("web", [WaitCondition.RUNNING])
+            # A stopped VM, because a running fake guest cannot leave its daemon's process.
+            await admin.create_vm(spec, power=Power.STOPPED, on_node="n1")
+            await admin.wait_vm("web", [WaitCondition.DEFINED])
             await admin.migrate_vm("web", "n3")
             operations = mirror.rows["operations"].values()
-            await mirror.read(
-                stream, lambda: [found.state for found in operations] == [OperationState.COMPLETED]
-            )
+            await mirror.read(stream, lambda: any(found.state in ENDED for found in operations))
+            assert [(found.state, found.message) for found in operations] == [("completed", "")]
             assert (mirror.vms["web"].node, mirror.rows["nodes"]["n3"].vms) == ("n3", 1)
             assert (await admin.backup_jobs()).unreachable_nodes == ()
 
