@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import io
 import json
 import signal
@@ -15,6 +16,7 @@ from blixard.cli.base import watch
 from blixard.cli.base.session import Session
 from blixard.cli.base.settings import Output, Settings
 from blixard.cli.main import main
+from blixard.client.aio import AsyncClient
 from blixard.client.blocking import Client
 from blixard.model.errors import BlixardError, Code
 from tests.support.programs.daemon import ROOT, DaemonProcess
@@ -104,3 +106,23 @@ def test_a_process_prints_changes_until_ctrl_c(daemon: DaemonProcess) -> None:
             assert (process.communicate()[1], process.returncode) == (b"", 130)
         finally:
             process.kill()
+
+
+async def test_a_list_is_read_again_only_after_a_change(daemon: DaemonProcess) -> None:
+    reads: asyncio.Queue[int] = asyncio.Queue()
+
+    async def count_volumes(session: Session) -> None:
+        reads.put_nowait(len(await session.client.volumes()))
+
+    session = Session(Settings())
+    async with AsyncClient(daemon.endpoint) as session.client, asyncio.TaskGroup() as group:
+        task = group.create_task(watch.follow(count_volumes, 0, session))
+        assert [await reads.get(), await reads.get()] == [0, 0]  # at once, and with the stream open
+        await session.client.create_volume("data", 1)
+        await session.client.volume("data", wait_seconds=60)
+        changes = (await session.client.status()).applied_index
+        while await reads.get() != 1:
+            continue
+        await asyncio.sleep(1)  # polling would now read the list hundreds of times
+        assert reads.qsize() < changes
+        task.cancel()

@@ -214,8 +214,21 @@ def _start_blocker(state: ClusterState, vm: VmRecord, node: str) -> str:
     return missing_labels_error(state, vm, node) or start_blocker(vm, record, state.platforms)
 
 
-def _has_one_zone(state: ClusterState) -> bool:
-    return len({_failure_domain(state, node) for node in state.nodes}) == 1
+class _ZoneCheck:
+    """Checks whether all nodes are in one zone. Cached, because a list asks once for each VM."""
+
+    def __init__(self) -> None:
+        self._cached: tuple[object, bool] = (None, False)
+
+    def __call__(self, state: ClusterState) -> bool:
+        nodes, has_one_zone = self._cached
+        if nodes is not state.nodes:
+            has_one_zone = len({_failure_domain(state, node) for node in state.nodes}) == 1
+            self._cached = state.nodes, has_one_zone
+        return has_one_zone
+
+
+_has_one_zone = _ZoneCheck()
 
 
 def _failure_domain(state: ClusterState, node: str) -> tuple[str, ...]:

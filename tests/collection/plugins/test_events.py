@@ -23,6 +23,7 @@ from blixard.model.vm import Power, VmSpec
 from blixard.state import audit
 from blixard.state.cluster import ClusterState
 from tests.collection.plugins.conftest import damage_an_image
+from tests.conftest import Daemons
 from tests.support.programs.daemon import ROOT, DaemonProcess
 
 EXTENSIONS = ROOT / "ansible_collections/blixard/core/extensions"
@@ -203,3 +204,38 @@ def test_missing_audit_records_produce_a_gap_event() -> None:
 def test_a_program_in_a_guest_cannot_pose_as_a_failed_disk() -> None:
     record = AuditEvent(resource="vm/web1", fields=("copy=damaged",), code="ok")
     assert [item["type"] for item in _events.record_events(asdict(record))] == ["change"]
+
+
+@pytest.mark.slow
+async def test_events_arrive_without_waiting_for_the_interval(
+    daemon: DaemonProcess, tmp_path: Path
+) -> None:
+    file = tmp_path / "index"
+    async with (
+        running_source(daemon, interval=3600, index_file=str(file)) as got,
+        AsyncClient(daemon.endpoint) as client,
+    ):
+        await wait_until(file.exists)
+        await client.pause_vm("db1")
+        *_, event = await got.until(type="vm_state", name="db1", state="paused")
+    assert (event["node"], event["tenant"], event["labels"]) == ("n1", "default", {"tier": "db"})
+
+
+@pytest.mark.slow
+async def test_source_polls_if_a_policy_denies_watch(daemons: Daemons, tmp_path: Path) -> None:
+    daemon, file = daemons(), tmp_path / "index"
+    await asyncio.to_thread(daemon.start)
+    async with AsyncClient(daemon.endpoint) as client:
+        options = {
+            "endpoint": daemon.https_endpoint,
+            "ca_file": daemon.ca_file,
+            "token": await client.create_token("rules", Role.AUDITOR),
+        }
+        async with running_source(daemon, index_file=str(file), **options) as got:
+            await wait_until(file.exists)
+            await client.set_policy(
+                "lists", 'forbid (principal, action == Action::"WatchService/Watch", resource);'
+            )
+            await client.cordon_node("n1")
+            events = await got.until(type="node_state", previous="active")
+    assert [event["resource"] for event in events[:-1]] == ["policy/lists", "node/n1"]

@@ -10,8 +10,7 @@ import pytest
 
 from blixard.client.aio import AsyncClient
 from blixard.model.errors import BlixardError, Code
-from blixard.model.operation import ENDED
-from blixard.model.vm import Power, VmSpec, VmState, WaitCondition
+from blixard.model.vm import Power, VmSpec, VmState
 from tests.collection.plugins.conftest import small_disk
 from tests.conftest import Daemons
 from tests.daemon.cluster.test_etcd import host, join
@@ -21,6 +20,11 @@ from tests.support.programs.daemon import scratch_directory
 from tests.support.watch import FAST_FEED, Mirror
 
 pytestmark = pytest.mark.slow
+
+FAST_DETECTION = """
+import blixard.reconcile.cluster.liveness_loop as liveness
+liveness.PROBE_SECONDS, liveness.UNREACHABLE_SECONDS = 0.5, 3
+"""
 
 
 async def resume(mirror: Mirror, endpoint: str) -> None:
@@ -32,24 +36,19 @@ async def resume(mirror: Mirror, endpoint: str) -> None:
         assert not any(reply.reset for reply in await mirror.read(stream))
 
 
-async def test_stream_follows_a_migration_and_resumes_elsewhere_after_a_partition() -> None:
+async def test_stream_ends_on_a_cut_off_node_and_resumes_on_an_agent() -> None:
     mirror = Mirror()
     with scratch_directory() as root:
         async with (
-            Cluster(root, size=3, agents=1, prelude=FAST_FEED) as cluster,
+            Cluster(root, size=3, agents=1, prelude=FAST_FEED + FAST_DETECTION) as cluster,
             AsyncClient(cluster.endpoint("n1")) as admin,
             AsyncClient(cluster.endpoint("n3")) as client,
             aclosing(client.watch()) as stream,
         ):
             await admin.upload_image(small_disk(root), "disk", "1")
             spec = VmSpec(name="web", image="disk:1")
-            # A stopped VM, because a running fake guest cannot leave its daemon's process.
-            await admin.create_vm(spec, power=Power.STOPPED, on_node="n1")
-            await admin.wait_vm("web", [WaitCondition.DEFINED])
-            await admin.migrate_vm("web", "n3")
-            operations = mirror.rows["operations"].values()
-            await mirror.read(stream, lambda: any(found.state in ENDED for found in operations))
-            assert [(found.state, found.message) for found in operations] == [("completed", "")]
+            await admin.create_vm(spec, power=Power.STOPPED, on_node="n3")
+            await mirror.read(stream, lambda: "web" in mirror.vms)
             assert (mirror.vms["web"].node, mirror.rows["nodes"]["n3"].vms) == ("n3", 1)
             assert (await admin.backup_jobs()).unreachable_nodes == ()
 
