@@ -110,6 +110,7 @@ _VM = Group(
         "Lifecycle": (
             *_commands("vm.commands", "create"),
             *_commands("vm.query", "list show"),
+            *_commands("access.audit", "history"),
             *_commands("vm.commands", "update"),
             *_commands("vm.clone", "clone rename"),
             *_commands("vm.commands", "wait"),

@@ -3,18 +3,25 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
+from blixard.cli.backup.jobs import show_jobs
+from blixard.cli.base.session import Session
+from blixard.cli.base.settings import Settings
+from blixard.client.aio import AsyncClient
 from blixard.model import requests as r
+from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError
 from blixard.model.replicated import commands as c
 from blixard.services.backup.restore_files import RestoreWriter
 from tests.backups.test_create import Stuck
-from tests.support.clusters.in_process_node import InProcessNode
+from tests.support.clusters.in_process_node import ROLES, InProcessNode
 from tests.support.tasks import start_task
+from tests.support.transport.inproc import InprocTransport
 from tests.support.vm.backups import back_up, restore
 from tests.system.permissions.test_actions import set_policy
 
@@ -26,7 +33,7 @@ async def jobs(node: InProcessNode, name: str = "", **caller: Any) -> r.ListBack
 
 
 async def test_a_running_backup_is_listed_for_callers_that_see_the_vms_backups(
-    node: InProcessNode, monkeypatch: pytest.MonkeyPatch
+    node: InProcessNode, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     stuck = Stuck(monkeypatch)
     task = start_task(back_up(node))
@@ -34,6 +41,10 @@ async def test_a_running_backup_is_listed_for_callers_that_see_the_vms_backups(
         await stuck.reached.wait()
         (job,) = (await jobs(node, "web1", tenants=("default",))).jobs
         assert (job.kind, job.name, job.node, job.store) == ("backup", "web1", "n1", "nas")
+        session = Session(Settings())
+        session.client = AsyncClient(wire=InprocTransport(node.pipeline, ROLES[Role.VIEWER]))
+        await show_jobs(session, "", store="nas", node="", tenant="")
+        assert re.search(rf"web1 +backup +{job.backup} +n1 +nas", capsys.readouterr().out)
         assert not (await jobs(node, "another")).jobs
         assert not (await jobs(node, tenants=("acme",))).jobs
         await set_policy(

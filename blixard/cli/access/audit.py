@@ -1,4 +1,4 @@
-"""``blixard audit``: lists audit records, and verifies the audit log's hash chains."""
+"""``blixard audit`` and ``blixard vm history``: list audit records, and verify the hash chains."""
 
 from __future__ import annotations
 
@@ -15,6 +15,7 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.tables import table
 from blixard.cli.base.values import seconds
 from blixard.cli.views.records import format_time
+from blixard.cli.vm.query import Name
 from blixard.model.errors import BlixardError, Code
 
 if TYPE_CHECKING:
@@ -97,6 +98,27 @@ async def list_(
         session.print_note(
             f"no response from {', '.join(unread)}: calls that were denied there are not listed"
         )
+
+
+@command("vm history", watchable=True)
+async def history(
+    session: Session,
+    name: Name,
+    last: Annotated[
+        int, typer.Option(min=1, max=10_000, metavar="COUNT", help="Number of changes to list.")
+    ] = 100,
+) -> None:
+    """List who changed a VM, and when.
+
+    Everyone who can see the VM can read its history. Denied calls and deleted VMs are only in
+    'blixard audit list'.
+
+    Examples:
+        blixard vm history web1
+    """
+    session.vm = name
+    events = list(reversed(await session.client.vm_events(name, limit=last)))
+    session.show_list(events, [str(event.index) for event in events], lambda: event_table(events))
 
 
 @command("audit verify")

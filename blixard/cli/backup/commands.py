@@ -8,6 +8,7 @@ from typing import Annotated, Any
 
 import typer
 
+from blixard.cli.backup.jobs import show_jobs
 from blixard.cli.backup.options import Name, Node, OptionalName, Store
 from blixard.cli.backup.stores import freed_line
 from blixard.cli.base.completion import vm_names
@@ -102,12 +103,20 @@ async def list_(
     store: Store = "",
     node: Node = "",
     tenant: TenantFilter = "",
+    running: Annotated[
+        bool,
+        typer.Option("--running", help="List the backups and restores that are in progress."),
+    ] = False,
 ) -> None:
     """List backups, oldest first.
 
     Examples:
         blixard vm backup list web1
+        blixard vm backup list --running --watch
     """
+    if running:
+        await show_jobs(session, name, store=store, node=node, tenant=tenant)
+        return
     backups = await session.client.vm_backups(name, store=store, node=node, tenant=tenant)
     cluster_id, vms = "", list[Vm]()
     if backups and session.is_text_output and not session.settings.quiet:

@@ -105,6 +105,22 @@ async def test_audit_log_is_listed_and_filtered(run: Run) -> None:
     assert (await run("audit", "list", "--who", "nobody", "--until", "1h", "-q")).out == ""
 
 
+async def test_history_and_the_newest_audit_records_are_listed_oldest_first(run: Run) -> None:
+    await run("vm", "create", "web1", "--image", "tiny:1", "--no-start")
+    await run("vm", "rename", "web1", "shop")
+    for words in (("vm", "history", "shop"), ("audit", "list", "--vm", "shop", "--last", "2")):
+        assert re.findall(r"VmService/(\w+)", (await run(*words)).out) == ["CreateVm", "RenameVm"]
+    assert re.findall(
+        r"VmService/(\w+)", (await run("vm", "history", "shop", "--last", "1")).out
+    ) == ["RenameVm"]
+
+
+async def test_whoami_shows_the_identity_and_the_actions_on_a_vm(run: Run) -> None:
+    assert re.search(r"role +admin\n tenants +all\n expires +never", (await run("whoami")).out)
+    await run("vm", "create", "web1", "--image", "tiny:1", "--no-start")
+    assert re.search(r"VmService/DeleteVm +yes", (await run("whoami", "--vm", "web1")).out)
+
+
 async def test_suspicious_token_options_cause_warnings(run: Run) -> None:
     create = ("token", "create", "--role", "viewer", "--name")
     result = await run(*create, "a", "--ttl", "0")

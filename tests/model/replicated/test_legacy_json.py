@@ -34,7 +34,8 @@ NEWER_FIELDS_BY_REQUEST = {
     r.SetBackupScheduleRequest: set[str](),
     r.JoinClusterRequest: {"shows", "witness", "relays", "relay_connected"},
     r.RenewCertificateRequest: set[str](),
-    r.ListAuditEventsRequest: {"until_ms", "principal", "tenant", "method", "result", "from_index"},
+    r.ListAuditEventsRequest: {"until_ms", "principal", "tenant", "method", "result", "from_index"}
+    | {"newest_first", "limit"},
 }
 """The newer fields of requests that differ from the rule in NEWER_FIELDS.
 

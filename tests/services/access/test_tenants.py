@@ -92,6 +92,7 @@ NAMED = [
     and method.permission not in {"image.import_path", "member.write"}  # no tenant has these
     and method.name != "GetVmImageUpload"  # concerns the caller's upload, not an image
     and not method.name.endswith("VmBackups")  # these also cover deleted VMs: see tests/backups
+    and method.name != "ListBackupJobs"  # the name is a filter, as a restored VM may not exist yet
 ]
 
 

@@ -26,13 +26,16 @@ from tests.support.watch import Mirror
 
 async def record_states(root: Path) -> list[ClusterState]:
     """Return the state after each command of replication, a drain, and a failover."""
+    (root / "tiny").write_bytes(b"i" * 512)
     hosts = Hosts(root)
     await hosts.start()
     try:
         await hosts.vm("plain")
         await hosts.vm("apart", placement=PlacementSpec(prefer_apart=("group",)))
         protect = Protect(copies=1, every_seconds=60)
-        uuid = (await hosts.vm("db", node="n2", protect=protect, ha=HaMode.RESTART)).uuid
+        uuid = (
+            await hosts.vm("db", node="n2", disk_mib=1, protect=protect, ha=HaMode.RESTART)
+        ).uuid
         await hosts.until(lambda: any(s.is_whole for s in hosts.state.vms[uuid].kept_standbys))
         await hosts.wait_finished(hosts.drain("n1"))
         hosts.commit(c.UncordonNode(node="n1"))

@@ -93,6 +93,14 @@ PROMISES = {
     "token list --all": "cli/test_image_token_status.py::test_tokens_are_listed_and_revoked",
     "After 30 days": "state/access/test_token_cleanup.py"
     "::test_api_tokens_are_removed_after_the_retention_period",
+    "shows your own role": "services/access/test_allowed.py"
+    "::test_whoami_reflects_role_tenants_and_policies",
+    "methods that you may call on that VM": "services/access/test_allowed.py"
+    "::test_allowed_actions_are_decided_for_the_vm",
+    "`Watch` is authorized as": "services/watch/test_stream.py"
+    "::test_a_policy_on_a_list_method_applies_to_its_kind",
+    "`blixard vm history`": "services/audit/test_vm_history.py"
+    "::test_history_is_limited_to_what_the_caller_sees",
     "A client certificate works like a token": CERTIFICATE,
     "is listed and revoked with the tokens": CERTIFICATE,
     "Web pages cannot call": "daemon/access/test_client_certificates.py"

@@ -31,6 +31,7 @@ NO_LINE = {"error": {"code": "internal", "message": "", "field": "", "retry_afte
 EXPECTED_5XX = {
     "WaitVm": "deadline_exceeded",
     "ReadVmConsole": "deadline_exceeded",
+    "Watch": "deadline_exceeded",
     "WatchImageTransfers": "deadline_exceeded",
     "UploadVmImage": "resource_exhausted",  # a declared size that exceeds any disk
 }

@@ -125,6 +125,7 @@ releases:
       - cluster and rolling_migration roles - join, remove, upgrade and reboot a witness.
       - events event source - add the types ``lease_expired``, ``failover``, ``crash_restart``,
         ``vm_unprotected`` and ``vm_waiting``, and the rulebook ``report_ha``.
+      - events event source - follow the cluster's stream of changes instead of polling.
       - node role - add ``blixard_relay_hosts``, ``blixard_relay_urls``, ``blixard_relay_token``
         and ``blixard_relay_ca`` for nodes behind NAT.
       - node role - add ``blixard_tls_certificate``, ``blixard_tls_key`` and the variables
