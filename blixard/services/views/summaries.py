@@ -43,8 +43,8 @@ def vm_summary(record: VmRecord, state: ClusterState) -> r.VmSummary:
         reboot_required=status.reboot_required,
         disk_damage=status.disk_damage,
         operation=record.moving or "",
-        replication=status.protection and _replication_summary(record, status.protection),
-        ha=status.ha and r.HaSummary(state=status.ha.state, message=status.ha.message),
+        replication=_replication_summary(record, status.protection),
+        ha=None if status.ha is None else r.HaSummary(status.ha.state, status.ha.message),
     )
 
 
@@ -77,7 +77,11 @@ def cluster_summary(state: ClusterState, leader: str) -> r.ClusterSummary:
     )
 
 
-def _replication_summary(record: VmRecord, replication: Protection) -> r.ReplicationSummary:
+def _replication_summary(
+    record: VmRecord, replication: Protection | None
+) -> r.ReplicationSummary | None:
+    if replication is None:
+        return None
     return r.ReplicationSummary(
         wanted=record.spec.protect.copies,
         complete=sum(replica.is_whole for replica in record.kept_standbys),

@@ -86,7 +86,7 @@ class Feed:
     def _publish(self, snapshot: Snapshot) -> None:
         position = ""
         if snapshot.complete:
-            position = cursor.encode(snapshot.index, snapshot.state, self._tenants, self._kinds)
+            position = cursor.encode(snapshot.log_index, snapshot.state, self._tenants, self._kinds)
         now_ms = self._node_ctx.now_ms()
         shared = tuple(messages(snapshot, snapshot.changes, cursor=position, now_ms=now_ms))
         self._update = Update(snapshot, position, shared)

@@ -12,8 +12,8 @@ from blixard.schema.methods import BY_KEY
 from blixard.services.authz.authorizer import HOUR_MS
 from blixard.services.base.context import CallContext
 from blixard.services.watch import cursor
-from blixard.services.watch.feed import Feed, applied_index
-from blixard.services.watch.snapshot import changes_between, listing, messages
+from blixard.services.watch.feed import Feed, Update, applied_index
+from blixard.services.watch.snapshot import Changes, changes_between, listing, messages
 from blixard.state.cluster import ClusterState
 
 LIST_METHODS = {
@@ -27,6 +27,7 @@ LIST_METHODS = {
 """Each kind is authorized as its list method, so that Watch cannot bypass a policy on a list."""
 
 _Kinds = tuple[WatchKind, ...]
+_Replies = Iterable[r.WatchReply]
 
 
 class WatchService:
@@ -79,31 +80,32 @@ async def _stream(
     that was acknowledged before the call.
     """
     now_ms, first_index = ctx.node_ctx.now_ms, applied_index(ctx.node_ctx)
-    snapshot, position, shared = await feed.update_after(0)
+
+    def cursor_after(update: Update) -> str:
+        return update.cursor if update.snapshot.log_index >= first_index else ""
+
+    def own_messages(update: Update, changes: Changes, *, reset: bool = False) -> _Replies:
+        position = cursor_after(update)
+        return messages(update.snapshot, changes, cursor=position, now_ms=now_ms(), reset=reset)
+
+    update = await feed.update_after(0)
     if resume_from is None:
-        changes = listing(snapshot)
+        replies = own_messages(update, listing(update.snapshot), reset=True)
     else:
-        while not snapshot.complete or snapshot.index < first_index:
-            yield r.WatchReply(cursor=given_cursor, now_ms=now_ms(), kinds=tuple(snapshot.rows))
-            snapshot, position, shared = await feed.update_after(snapshot.sequence)
-        changes = cursor.changes_since(resume_from, snapshot)
-    position = position if snapshot.index >= first_index else ""
-    replies: Iterable[r.WatchReply] = messages(
-        snapshot, changes, cursor=position, now_ms=now_ms(), reset=resume_from is None
-    )
-    del resume_from, changes  # the stream may stay open for days
+        while not cursor_after(update):
+            kinds = tuple(update.snapshot.rows)
+            yield r.WatchReply(cursor=given_cursor, now_ms=now_ms(), kinds=kinds)
+            update = await feed.update_after(update.snapshot.sequence)
+        replies = own_messages(update, cursor.changes_since(resume_from, update.snapshot))
     while True:
         for reply in replies:
             yield reply
-        sent = snapshot
-        snapshot, position, shared = await feed.update_after(sent.sequence)
-        if snapshot.sequence == sent.sequence + 1 and snapshot.index >= first_index:
-            replies = shared
+        sent = update.snapshot
+        update = await feed.update_after(sent.sequence)
+        if update.snapshot.sequence == sent.sequence + 1 and cursor_after(update) == update.cursor:
+            replies = update.messages
         else:
-            position = position if snapshot.index >= first_index else ""
-            replies = messages(
-                snapshot, changes_between(sent, snapshot), cursor=position, now_ms=now_ms()
-            )
+            replies = own_messages(update, changes_between(sent, update.snapshot))
 
 
 def _select_kinds(ctx: CallContext, requested: _Kinds) -> _Kinds:

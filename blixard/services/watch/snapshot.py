@@ -37,7 +37,7 @@ class Snapshot(NamedTuple):
     """
 
     sequence: int
-    index: int
+    log_index: int
     state: ClusterState
     rows: Mapping[WatchKind, Table]
     vm_count: int
@@ -64,7 +64,10 @@ def messages(
     :param cursor: the cursor for the last message; '' if the caller is not synced after it.
     """
     empty = r.WatchReply(
-        index=snapshot.index, now_ms=now_ms, kinds=tuple(snapshot.rows), vm_count=snapshot.vm_count
+        index=snapshot.log_index,
+        now_ms=now_ms,
+        kinds=tuple(snapshot.rows),
+        vm_count=snapshot.vm_count,
     )
     batch = _Batch()
     for kind, key, row in _ordered_rows(snapshot, changes):
