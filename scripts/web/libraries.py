@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import importlib.util
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -102,6 +103,8 @@ def _run_npm(project: Path) -> None:
         result = subprocess.run(
             command,
             cwd=project,
+            # Node.js would otherwise leave its compile cache in /tmp.
+            env={**os.environ, "TMPDIR": str(project), "npm_config_update_notifier": "false"},
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,

@@ -425,6 +425,26 @@ def test_etcd_credentials_must_be_set_in_pairs() -> None:
     load_settings(flags={"consensus.etcd.user": "u", "consensus.etcd.password_file": "/p"})
 
 
+OIDC = {"oidc.issuer": "https://sso.example/realm", "oidc.client_id": "b", "oidc.groups": "a=admin"}
+
+
+@pytest.mark.parametrize(
+    ("flags", "message"),
+    [
+        ({"oidc.issuer": "http://sso.example"}, "expected an https URL"),
+        ({"oidc.client_id": ""}, "requires oidc.client_id"),
+        ({"oidc.groups": ""}, "oidc.groups: must not be empty"),
+        ({"oidc.groups": "a=root"}, "GROUP=ROLE"),
+        ({"ui.url": "http://localhost"}, "expected an https URL"),
+        ({"tls.certificate_file": "/c"}, "requires tls.key_file"),
+    ],
+)
+def test_incomplete_settings_of_the_web_ui_are_refused(flags: dict[str, str], message: str) -> None:
+    load_settings(flags=OIDC)
+    (found,) = problems(flags=OIDC | flags)
+    assert message in found
+
+
 def test_invalid_value_causes_no_follow_up_error_about_its_default() -> None:
     found = problems(
         flags={"transport.grpc.bind_address": "x", "transport.http.bind_address": "h:7001"}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import secrets
+from abc import abstractmethod
 from collections.abc import Sequence
 
 from blixard.client.address import Address
@@ -28,9 +29,9 @@ class SessionCalls(Calls):
     """AsyncClient's methods for sign-in links and sessions."""
 
     @property
+    @abstractmethod
     def addresses(self) -> Sequence[Address]:
         """The client's endpoints, which AsyncClient provides."""
-        raise NotImplementedError
 
     async def create_sign_in_link(
         self,

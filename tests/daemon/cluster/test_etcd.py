@@ -15,6 +15,7 @@ from tests.conftest import Daemons
 from tests.daemon.cluster.test_cluster import blixard, free_address, until
 from tests.support.clusters.etcd import Etcd, etcd
 from tests.support.programs.daemon import DaemonFailed, DaemonProcess
+from tests.support.security.sign_in import redeem
 
 
 @pytest.fixture
@@ -54,12 +55,14 @@ async def test_daemon_recovers_its_state_from_etcd_after_kill_9(
     async with AsyncClient(daemon.endpoint) as client:
         cluster = (await client.status()).cluster_id
         await client.create_token("kept", Role.VIEWER)
+        link = await client.create_sign_in_link(valid_for_seconds=3600)
         await asyncio.to_thread(daemon.kill)
         await asyncio.to_thread(server.kill)
         await asyncio.to_thread(server.start)
         await asyncio.to_thread(daemon.start)
         assert [token.name for token in await client.tokens()] == ["kept"]
         assert (await client.status()).cluster_id == cluster
+        assert (await asyncio.to_thread(redeem, daemon, link.url))["token"]
     assert await asyncio.to_thread(daemon.stop) == 0
 
 

@@ -17,6 +17,7 @@ from tests.conftest import Daemons
 from tests.daemon.cluster.test_cluster import free_address, host, join, until
 from tests.support.programs.command import run_command
 from tests.support.programs.daemon import ROOT, DaemonProcess
+from tests.support.security.sign_in import redeem
 
 pytestmark = pytest.mark.slow
 
@@ -69,6 +70,8 @@ async def test_two_hosts_and_a_witness_survive_the_loss_of_a_host(
         assert (await client.renew_certificate()).certificate.serial != before
         assert (key_files(witness), key_files(n2)) == (set(), {"ca.key", "secrets.key"})
         assert await client.backup_state(tmp_path / "state") > 0
+        link = await client.create_sign_in_link()
+        assert (await asyncio.to_thread(redeem, witness, link.url))["token"]
         for refused in (
             client.upload_image(disk, "tiny", "1"),
             client.transfer_leadership("w"),

@@ -51,7 +51,8 @@ blixard_web_ui_files:
   key.pem: {content: "{{ blixard_tls_key }}", mode: "0600"}
   oidc-client-secret: {content: "{{ blixard_oidc_client_secret }}", mode: "0600"}
   oidc-ca.pem: {content: "{{ blixard_oidc_ca }}", mode: "0644"}
-blixard_web_ui_file_names: "{{ blixard_web_ui_files | dict2items | selectattr('value.content') | map(attribute='key') | list }}"
+blixard_web_ui_file_names: >-
+  {{ blixard_web_ui_files | dict2items | selectattr('value.content') | map(attribute='key') | list }}
 # A table is written only if its variables are set, because older versions reject these settings.
 blixard_with_certificate:
   tls:

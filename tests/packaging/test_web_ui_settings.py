@@ -1,0 +1,81 @@
+"""The node role writes the files and settings for the browser certificate and for OIDC."""
+
+from __future__ import annotations
+
+import json
+import os
+import stat
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+import pytest
+
+from blixard.config.loader import load
+from blixard.security import operator_certificate
+from tests.support.programs.daemon import ROOT
+from tests.support.security.certificates import certificates
+
+NODE = ROOT / "ansible_collections/blixard/core/roles/node"
+SECRET = "the client secret"
+HOSTS = {
+    "plain": {},
+    "configured": {
+        "blixard_tls_certificate": certificates().server.decode(),
+        "blixard_tls_key": certificates().key.decode(),
+        "blixard_oidc_issuer": "https://sso.example.com",
+        "blixard_oidc_client_id": 1234,
+        "blixard_oidc_client_secret": SECRET,
+        "blixard_oidc_groups": ["cn=ops,dc=example=admin"],
+        "blixard_settings": {"oidc": {"label": "Example"}},
+    },
+}
+
+
+@pytest.mark.programs
+@pytest.mark.slow
+def test_variables_become_files_and_valid_settings(tmp_path: Path) -> None:
+    role = tmp_path / "roles" / "settings"
+    (role / "tasks").mkdir(parents=True)
+    for part in ("defaults", "vars", "templates", "tasks/web_ui.yml"):
+        (role / part).symlink_to(NODE / part)
+    template = {"src": "blixard.toml.j2", "dest": f"{tmp_path}/{{{{ inventory_hostname }}}}.toml"}
+    tasks = [
+        {
+            "ansible.builtin.include_tasks": "web_ui.yml",
+            "when": "blixard_web_ui_file_names | length > 0",
+        },
+        {"ansible.builtin.template": template},
+    ]
+    (role / "tasks/main.yml").write_text(json.dumps(tasks))
+    play = {"hosts": "all", "connection": "local", "gather_facts": False, "roles": ["settings"]}
+    (tmp_path / "play.yml").write_text(json.dumps([play]))
+    (tmp_path / "hosts.json").write_text(json.dumps({"all": {"hosts": HOSTS}}))
+    variables = {
+        "blixard_web_ui_dir": f"{tmp_path}/files",
+        "ansible_python_interpreter": sys.executable,
+    }
+    command = [Path(sys.executable).with_name("ansible-playbook"), "-i", "hosts.json", "play.yml"]
+    done = subprocess.run(
+        [*command, "-v", "--diff", "-e", json.dumps(variables)],
+        env={**os.environ, "ANSIBLE_HOME": str(tmp_path), "ANSIBLE_PIPELINING": "1"},
+        cwd=tmp_path,
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert SECRET not in done.stdout
+    assert "PRIVATE KEY" not in done.stdout
+    assert tomllib.loads((tmp_path / "plain.toml").read_text()) == {}
+
+    settings = load(tmp_path / "configured.toml", {}, {}).settings
+    tls, oidc = settings.tls, settings.oidc
+    assert operator_certificate.load(tls.certificate_file, tls.key_file).names == ("localhost",)
+    assert (oidc.client_id, oidc.label, oidc.ca_file) == ("1234", "Example", "")
+    assert oidc.groups == ("cn=ops,dc=example=admin",)
+    assert Path(oidc.client_secret_file).read_text() == f"{SECRET}\n"
+    for secret_file in (tls.key_file, oidc.client_secret_file):
+        assert stat.S_IMODE(Path(secret_file).stat().st_mode) == 0o600
