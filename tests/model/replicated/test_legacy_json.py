@@ -34,6 +34,7 @@ NEWER_FIELDS_BY_REQUEST = {
     r.SetBackupScheduleRequest: set[str](),
     r.JoinClusterRequest: {"shows", "witness", "relays", "relay_connected"},
     r.RenewCertificateRequest: set[str](),
+    r.CreateSignInLinkRequest: set[str](),
     r.ListAuditEventsRequest: {"until_ms", "principal", "tenant", "method", "result", "from_index"}
     | {"newest_first", "limit"},
 }
