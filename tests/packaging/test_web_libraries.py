@@ -5,16 +5,20 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import signal
 import subprocess
 import sys
 import tarfile
 import zipfile
+from contextlib import suppress
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 ROOT = Path(__file__).parents[2]
 PIP = (sys.executable, "-m", "pip", "--disable-pip-version-check")
+TIMEOUT_SECONDS = 400
 EXPECTED = {
     "blixard/web/index.html",
     "blixard/web/vendor/libraries.json",
@@ -35,13 +39,33 @@ def test_lock_file_has_hashes_and_names_no_registry() -> None:
     assert shipped == {f"node_modules/{name}" for name in declared["dependencies"]}
 
 
+def run(*command: str | Path, **options: Any) -> None:
+    """Run a command, and kill all its processes if the test is interrupted or times out."""
+    with subprocess.Popen(command, start_new_session=True, **options) as process:
+        try:
+            status = process.wait(TIMEOUT_SECONDS)
+        finally:
+            with suppress(ProcessLookupError):
+                os.killpg(process.pid, signal.SIGKILL)
+    if status != 0:
+        raise subprocess.CalledProcessError(status, command)
+
+
 @pytest.fixture
 def clone(tmp_path: Path) -> Path:
-    """A fresh clone of the last commit, which has no libraries."""
-    subprocess.run(
-        ["git", "clone", "-q", "--depth=1", ROOT.as_uri(), tmp_path / "clone"], check=True
-    )
-    return tmp_path / "clone"
+    """A new repository with the files of the last commit, and so without the libraries.
+
+    It must not be a shallow clone. pip makes a partial clone, and git then fetches the missing
+    objects from a shallow source in an endless recursion that starts thousands of processes.
+    """
+    clone, archive = tmp_path / "clone", tmp_path / "files.tar"
+    clone.mkdir()
+    run("git", "archive", "--output", archive, "HEAD", cwd=ROOT)
+    run("tar", "-xf", archive, cwd=clone)
+    author = ("-c", "user.name=Test", "-c", "user.email=test@example.com")
+    for arguments in (("init", "-q"), ("add", "-A"), (*author, "commit", "-qm", "files")):
+        run("git", *arguments, cwd=clone)
+    return clone
 
 
 @pytest.fixture
@@ -50,7 +74,8 @@ def without_node(tmp_path: Path) -> dict[str, str]:
     (tmp_path / "bin").mkdir()
     for program in ("git", "sh", "uname"):
         (tmp_path / "bin" / program).symlink_to(str(shutil.which(program)))
-    return {**os.environ, "PATH": str(tmp_path / "bin"), "BLIXARD_WEB_LIBRARIES": ""}
+    changes = {"PATH": str(tmp_path / "bin"), "BLIXARD_WEB_LIBRARIES": "", "GIT_NO_LAZY_FETCH": "1"}
+    return {**os.environ, **changes}
 
 
 @pytest.fixture
@@ -63,7 +88,7 @@ def failing_npm(tmp_path: Path, without_node: dict[str, str]) -> dict[str, str]:
 
 def wheel_files(source: Path, environment: dict[str, str]) -> set[str]:
     wheels = source.parent / "wheels"
-    subprocess.run([*PIP, "wheel", "--no-deps", "-w", wheels, source], env=environment, check=True)
+    run(*PIP, "wheel", "--no-deps", "-w", wheels, source, env=environment)
     with zipfile.ZipFile(next(wheels.iterdir())) as wheel:
         return set(wheel.namelist())
 
@@ -78,7 +103,7 @@ def test_install_without_node_includes_the_ui(
         clone if source == "directory" else f"git+{clone.as_uri()}",
     )
     command = [*PIP, "install", "--no-deps", "--no-compile", "--target", target, requirement]
-    subprocess.run(command, env=without_node, check=True)
+    run(*command, env=without_node)
     installed = {str(path.relative_to(target)) for path in target.rglob("*")}
     assert installed >= EXPECTED
     assert not [name for name in installed if "node_modules" in name or "nodejs" in name]
@@ -100,9 +125,9 @@ def test_source_distribution_carries_the_libraries(
     tmp_path: Path, clone: Path, failing_npm: dict[str, str]
 ) -> None:
     backend = tmp_path / "backend"
-    subprocess.run([*PIP, "install", "-q", "--target", backend, "hatchling"], check=True)
+    run(*PIP, "install", "-q", "--target", backend, "hatchling")
     build = [sys.executable, "-m", "hatchling", "build", "-t", "sdist", "-d", tmp_path / "sdist"]
-    subprocess.run(build, cwd=clone, env={**os.environ, "PYTHONPATH": str(backend)}, check=True)
+    run(*build, cwd=clone, env={**os.environ, "PYTHONPATH": str(backend)})
     (sdist,) = (tmp_path / "sdist").iterdir()
     with tarfile.open(sdist) as archive:
         assert not [name for name in archive.getnames() if "node_modules" in name]
@@ -114,6 +139,6 @@ def test_editable_install_puts_the_libraries_where_git_ignores_them(
     tmp_path: Path, clone: Path
 ) -> None:
     command = [*PIP, "install", "--no-deps", "--target", tmp_path / "site", "--editable", clone]
-    subprocess.run(command, check=True)
+    run(*command)
     assert all((clone / name).is_file() for name in EXPECTED)
     assert not subprocess.check_output(["git", "status", "--porcelain"], cwd=clone)
