@@ -35,6 +35,8 @@ NEWER_FIELDS_BY_REQUEST = {
     r.JoinClusterRequest: {"shows", "witness", "relays", "relay_connected"},
     r.RenewCertificateRequest: set[str](),
     r.CreateSignInLinkRequest: set[str](),
+    r.ListUsageRequest: set[str](),
+    r.ListLocalUsageRequest: set[str](),
     r.ListAuditEventsRequest: {"until_ms", "principal", "tenant", "method", "result", "from_index"}
     | {"newest_first", "limit"},
 }
