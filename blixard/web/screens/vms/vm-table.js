@@ -19,6 +19,8 @@ const OVERSCAN = 8;
 /** Usage is requested for whole blocks of lines, so that most scrolling needs no new request. */
 const USAGE_BLOCK = 100;
 const SCROLL_PAUSE_MS = 200;
+/** After a jump, rows are completed in steps, because a screen of rows at once would be a long task on a slow computer. */
+const ROWS_PER_STEP = 8;
 
 /** @param {VmColumn} column */
 const visibility = ({ from }) => (from ? `from-${from}` : undefined);
@@ -72,6 +74,50 @@ function GroupRow({ group, index, columns, collapsed, onToggle, selection }) {
 }
 
 /**
+ * Stands in for a row while the list scrolls too fast to read more than the names.
+ * @param {{line: Line, index: number, columns: VmColumn[], selectable: boolean}} props
+ */
+function BriefRow({ line, index, columns, selectable }) {
+  const emptyCells = useMemo(
+    () => html`${columns.slice(1).map((column) => html`<td class=${visibility(column)} />`)}<td />`,
+    [columns],
+  );
+  return html`
+    <tr class="brief" aria-rowindex=${index + 2}>
+      ${selectable && html`<td />`}<td>${line.group ? line.group.label : line.vm.name}</td>${emptyCells}
+    </tr>
+  `;
+}
+
+/**
+ * Tracks the first line in view, and how many rows are drawn completely. After a jump, all rows are brief, and they
+ * are completed in steps once scrolling pauses.
+ * @param {number} rows the most rows that are drawn
+ */
+function useScrollPosition(rows) {
+  const [position, setPosition] = useState({ top: 0, complete: Number.POSITIVE_INFINITY });
+  useEffect(() => {
+    if (position.complete === Number.POSITIVE_INFINITY) return;
+    const next = position.complete + ROWS_PER_STEP;
+    const advance = () =>
+      setPosition((old) =>
+        old === position ? { ...old, complete: next < rows ? next : Number.POSITIVE_INFINITY } : old,
+      );
+    const timer = setTimeout(advance, position.complete ? 0 : SCROLL_PAUSE_MS / 2);
+    return () => clearTimeout(timer);
+  }, [position]);
+
+  /** @param {{currentTarget: HTMLElement}} event */
+  const onScroll = ({ currentTarget }) => {
+    const top = Math.floor(currentTarget.scrollTop / ROW_HEIGHT);
+    setPosition((old) =>
+      top === old.top ? old : { top, complete: Math.abs(top - old.top) > 2 * ROWS_PER_STEP ? 0 : old.complete },
+    );
+  };
+  return { ...position, onScroll };
+}
+
+/**
  * Returns the usage of the VMs around the given lines, once scrolling has paused.
  * @param {Line[]} lines
  * @param {number} first
@@ -103,7 +149,6 @@ function useUsageInView(lines, first, last) {
  */
 export function VmTable({ vms, lines, columns, view, order, onSort, collapsed, onToggleGroup, selection }) {
   const scroller = useRef(/** @type {HTMLElement | null} */ (null));
-  const [top, setTop] = useState(0);
   const [inView, setInView] = useState(Math.ceil(innerHeight / ROW_HEIGHT));
   useEffect(() => {
     const onResize = () => setInView(Math.ceil(innerHeight / ROW_HEIGHT));
@@ -114,17 +159,22 @@ export function VmTable({ vms, lines, columns, view, order, onSort, collapsed, o
     scroller.current?.scrollTo(0, 0);
   }, [view]);
 
+  const { top, complete, onScroll } = useScrollPosition(inView + 2 * OVERSCAN);
   const first = Math.max(0, Math.min(top, lines.length - inView) - OVERSCAN);
   const last = Math.min(lines.length, top + inView + OVERSCAN);
   const usage = useUsageInView(lines, first, last);
-  const onScroll = () => setTop(Math.floor((scroller.current?.scrollTop ?? 0) / ROW_HEIGHT));
 
   /** @type {(key: string, rows: number) => Children} */
   const spacer = (key, rows) =>
     rows > 0 &&
     html`<tr key=${key} class="spacer" aria-hidden="true" style=${{ height: `${rows * ROW_HEIGHT}px` }}><td /></tr>`;
   /** @type {(line: Line, offset: number) => Children} */
-  const row = ({ key, vm, group }, offset) => {
+  const row = (line, offset) => {
+    const { key, vm, group } = line;
+    // Brief rows have no state, so they are keyed by their position and only their text changes.
+    if (offset >= complete) {
+      return html`<${BriefRow} key=${offset} line=${line} index=${first + offset} columns=${columns} selectable=${Boolean(selection)} />`;
+    }
     const shared = { index: first + offset, columns, selection };
     if (!group) return html`<${VmRow} key=${key} vm=${vm} usage=${usage.get(vm.name)} ...${shared} />`;
     const onToggle = () => onToggleGroup(group.value);
