@@ -55,6 +55,7 @@ BENCHMARKS: Mapping[str, str] = {
     "start": "bench.images.time_to_boot",
     "stress": "bench.services.stress",
     "tunnel": "bench.migration.tunnel",
+    "ui": "bench.ui.suite",
     "vm_lifecycle": "bench.vm.lifecycle",
 }
 """The module of each benchmark. It defines `run`, and --list prints its first docstring line."""

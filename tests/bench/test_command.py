@@ -90,7 +90,7 @@ def test_every_benchmark_is_listed_with_a_description() -> None:
 # The other benchmarks take many minutes in total, so they are marked long.
 IN_EVERY_RUN = {"raft_log"}
 # These run only once: they measure bytes, which hardly vary, or they take minutes.
-ONCE = {"ansible_200", "delta", "fanout", "memory", "regions"}
+ONCE = {"ansible_200", "delta", "fanout", "memory", "regions", "ui"}
 WITH_ETCD = [pytest.mark.skipif(shutil.which("etcdctl") is None, reason="etcd is not installed")]
 NEEDS = {
     "ansible_200": [pytest.mark.libvirt],
@@ -98,6 +98,7 @@ NEEDS = {
         pytest.mark.skipif(shutil.which(program) is None, reason=f"{program} is not installed")
         for program in ("casync", "zsync", "rsync", "debootstrap")
     ],
+    "ui": [pytest.mark.libvirt],
     "vm_lifecycle": [pytest.mark.libvirt],
     "raft": WITH_ETCD,
     "raft_failover": WITH_ETCD,
