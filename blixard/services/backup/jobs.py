@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import AbstractContextManager
+from contextlib import AbstractContextManager, nullcontext
 
 from blixard.images.blobs.verify import ProgressListener
 from blixard.model import requests as r
@@ -44,9 +44,13 @@ async def list_backup_jobs(
 
 
 def track_restore(
-    node_ctx: NodeContext, backup: VmBackup, name: str, tenant: str, progress: ProgressListener
+    ctx: CallContext, backup: VmBackup, name: str, tenant: str, progress: ProgressListener
 ) -> AbstractContextManager[ProgressListener]:
-    """List a restore until the context exits. See `BackupJobs.track`."""
+    """List a restore, unless it is a dry run, until the context exits. See `BackupJobs.track`."""
+    node_ctx, request = ctx.node_ctx, ctx.call.request
+    assert isinstance(request, r.RestoreVmRequest | r.RestoreVmDiskRequest)
+    if request.dry_run:
+        return nullcontext(progress)
     job = r.BackupJob(
         kind=r.BackupJobKind.RESTORE,
         name=name,

@@ -72,7 +72,7 @@ class RestoreService:
         tenant = target.owner if target else request.tenant or backup.tenant
 
         async def restore(progress: ProgressListener) -> r.RestoreVmProgress:
-            with track_restore(ctx.node_ctx, backup, name, tenant, progress) as on_progress:
+            with track_restore(ctx, backup, name, tenant, progress) as on_progress:
                 return await self._restore(ctx, request, backup, fence, target, on_progress)
 
         items = run_with_progress(restore, name=f"restore {backup.name}", total_bytes=0)

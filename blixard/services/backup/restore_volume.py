@@ -63,7 +63,7 @@ class VolumeRestoreService:
 
         async def restore(progress: ProgressListener) -> Volume:
             name, tenant = request.name, backup.tenant
-            with track_restore(ctx.node_ctx, backup, name, tenant, progress) as on_progress:
+            with track_restore(ctx, backup, name, tenant, progress) as on_progress:
                 return await self._restore(ctx, request, backup, on_progress)
 
         items = run_with_progress(restore, name=f"restore a disk of {backup.name}", total_bytes=0)
