@@ -14,6 +14,7 @@ be a coroutine.
 from __future__ import annotations
 
 import json
+import os
 import re
 import shutil
 from collections.abc import Iterator, Sequence
@@ -34,7 +35,8 @@ Theme = Literal["light", "dark"]
 THEMES: tuple[Theme, ...] = ("light", "dark")
 DESKTOP = ViewportSize(width=1280, height=800)
 PHONE = ViewportSize(width=390, height=844)
-TIMEOUT_MS = 60_000
+TIMEOUT_MS = 1000 * float(os.environ.get("WEB_TEST_SECONDS", "60"))
+"""How long a test waits for the page. A shorter wait makes failures quicker during development."""
 TOKEN_KEY = "blixard.token"
 
 _FLAGS = (

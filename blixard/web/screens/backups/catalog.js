@@ -41,6 +41,7 @@ const COLUMNS = [
       ${backup.damage && html`<div class="small text-danger">Damaged: ${backup.damage}</div>`}`,
   },
   { id: "taken", label: "Taken", cell: (backup) => html`<${Time} ms=${backup.created_at_ms} />` },
+  { id: "tenant", label: "Tenant", wide: true, cell: (backup) => backup.tenant },
   {
     id: "schedule",
     label: "Schedule",
@@ -55,7 +56,6 @@ const COLUMNS = [
   },
   { id: "size", label: "Disk size", align: "end", cell: (backup) => bytes(backup.size_bytes) },
   { id: "written", label: "Added to store", align: "end", wide: true, cell: (backup) => bytes(backup.written_bytes) },
-  { id: "tenant", label: "Tenant", wide: true, cell: (backup) => backup.tenant },
   {
     id: "actions",
     label: "Actions",

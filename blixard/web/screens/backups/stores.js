@@ -28,8 +28,8 @@ const COLUMNS = [
   { id: "name", label: "Store", cell: (store) => html`<strong>${store.name}</strong>` },
   { id: "state", label: "State", cell: health },
   { id: "path", label: "Directory", wide: true, cell: (store) => html`<span class="mono">${store.path}</span>` },
-  { id: "free", label: "Free space", align: "end", cell: (store) => (store.problem ? "–" : bytes(store.free_bytes)) },
   { id: "scrubbed", label: "Last scrub", wide: true, cell: (store) => html`<${Time} ms=${store.scrubbed_at_ms} />` },
+  { id: "free", label: "Free space", align: "end", cell: (store) => (store.problem ? "–" : bytes(store.free_bytes)) },
   {
     id: "actions",
     label: "Actions",

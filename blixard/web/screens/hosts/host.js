@@ -103,7 +103,7 @@ function Overview({ node, member, vms }) {
     ["Memory allocated", html`<${AllocationMeter} node=${node} />`],
     ["vCPUs allocated", html`<${VcpuMeter} node=${node} />`],
     ["Storage", html`<${StorageMeter} node=${node} />`],
-    node.networks.length > 0 && ["Bridged networks", node.networks.join(", ")],
+    node.networks.length > 0 && ["Networks", node.networks.join(", ")],
     Object.keys(node.labels).length > 0 && ["Labels", html`<${Labels} labels=${node.labels} />`],
   ];
   const details = [

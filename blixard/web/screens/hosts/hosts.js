@@ -34,7 +34,7 @@ const COLUMNS = [
     id: "state",
     label: "State",
     sort: ({ node }) => hostState(node),
-    cell: ({ node, member }) => html`<${HostState} node=${node} member=${member} />`,
+    cell: ({ node, member }) => html`<span class="row"><${HostState} node=${node} member=${member} /></span>`,
   },
   {
     id: "vms",

@@ -19,7 +19,7 @@ const COLUMNS = [
   },
   {
     id: "size",
-    label: "Size",
+    label: "Size", wide: true,
     sort: (replica) => replica.allocated_bytes,
     cell: (replica) => bytes(replica.allocated_bytes),
   },

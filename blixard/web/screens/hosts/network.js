@@ -93,8 +93,10 @@ export function Network({ name, members }) {
           lacksTcp: lackingTcp.includes(member.name),
         };
       });
+    // Only QUIC paths are measured, and a cluster without relays has none.
+    const columns = PEER_COLUMNS.filter((column) => reply.paths.length > 0 || column.align !== "end");
     return html`<${Card} flush title="Paths to other hosts">
-        <${Table} label="Paths to other hosts" columns=${PEER_COLUMNS} rows=${peers} empty=${empty} />
+        <${Table} label="Paths to other hosts" columns=${columns} rows=${peers} empty=${empty} />
       <//>
       ${
         reply.relays.length > 0 &&

@@ -18,11 +18,11 @@ export function hostState(node) {
 
 /** @param {{node: Schema<"Node">, member?: Schema<"Member">}} props */
 export function HostState({ node, member }) {
-  return html`<span class="row">
+  return html`
     <${State} value=${hostState(node)} />
     ${member?.leads && html`<${Badge} tone="info">Leader<//>`}
     ${member?.clock?.wrong && html`<${Badge} tone="warn">Wrong clock<//>`}
-  </span>`;
+  `;
 }
 
 /** @param {{usage?: Schema<"Usage">}} props */

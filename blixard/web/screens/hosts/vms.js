@@ -11,6 +11,7 @@ import { useUsage } from "../../store/usage.js";
 const COLUMNS = [
   { id: "name", label: "VM", sort: ({ vm }) => vm.name, cell: ({ vm }) => html`<${VmLink} name=${vm.name} />` },
   { id: "state", label: "State", sort: ({ vm }) => vm.state, cell: ({ vm }) => html`<${State} value=${vm.state} />` },
+  { id: "tenant", label: "Tenant", wide: true, sort: ({ vm }) => vm.tenant, cell: ({ vm }) => vm.tenant },
   {
     id: "cpu",
     label: "CPU",
@@ -35,7 +36,6 @@ const COLUMNS = [
     sort: ({ vm }) => vm.memory_mib,
     cell: ({ vm }) => mib(vm.memory_mib),
   },
-  { id: "tenant", label: "Tenant", wide: true, sort: ({ vm }) => vm.tenant, cell: ({ vm }) => vm.tenant },
 ];
 
 /** @param {{name: string, vms: Schema<"VmSummary">[]}} props */
