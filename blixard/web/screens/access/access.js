@@ -1,15 +1,17 @@
-// Access control: API tokens, tenant quotas and authorization policies.
+// Access control: API tokens, browser sessions, tenant quotas and authorization policies.
 import { href } from "../../app/router.js";
 import { Empty, Page, Tabs } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { can } from "../../store/session.js";
 import { Policies } from "./policies.js";
 import { Quotas } from "./quotas.js";
+import { Sessions } from "./sessions.js";
 import { Tokens } from "./tokens.js";
 
 /** @type {{id: string, label: string, needs: Method, view: () => Children}[]} */
 const TABS = [
   { id: "tokens", label: "Tokens", needs: "TokenService/ListTokens", view: Tokens },
+  { id: "sessions", label: "Sessions", needs: "SessionService/ListSessions", view: Sessions },
   { id: "quotas", label: "Quotas", needs: "QuotaService/ListTenantQuotas", view: Quotas },
   { id: "policies", label: "Policies", needs: "PolicyService/ListPolicies", view: Policies },
 ];

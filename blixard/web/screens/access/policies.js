@@ -58,9 +58,9 @@ export function Policies() {
 /** @param {{policy: Policy}} props */
 function OwnPolicy({ policy }) {
   const items = [
-    { label: "Edit…", icon: "edit", needs: SET, onSelect: () => openDialog(SetDialog, { policy }) },
+    { label: "Edit", icon: "edit", needs: SET, onSelect: () => openDialog(SetDialog, { policy }) },
     {
-      label: "Delete…",
+      label: "Delete",
       icon: "delete",
       needs: "PolicyService/DeletePolicy",
       danger: true,

@@ -74,9 +74,9 @@ const COLUMNS = [
     align: "end",
     cell: (quota) =>
       html`<${Menu} iconOnly label=${`Actions for ${tenantName(quota.tenant)}`} items=${[
-        { label: "Set limits…", icon: "edit", needs: SET, onSelect: () => openDialog(SetDialog, { quota }) },
+        { label: "Set limits", icon: "edit", needs: SET, onSelect: () => openDialog(SetDialog, { quota }) },
         quota.own && {
-          label: "Remove quota…",
+          label: "Remove quota",
           icon: "delete",
           needs: "QuotaService/RemoveTenantQuota",
           danger: true,

@@ -93,7 +93,7 @@ const COLUMNS = [
     cell: (token) =>
       tokenState(token) === "valid" &&
       html`<${Button} small needs="TokenService/RevokeToken" onClick=${() => openDialog(RevokeDialog, { token })} aria-label=${`Revoke ${token.name}`}>
-        Revoke…
+        Revoke
       <//>`,
   },
 ];

@@ -5,6 +5,7 @@ import {
   Badge,
   Button,
   Card,
+  Checkbox,
   Dialog,
   Empty,
   Facts,
@@ -20,7 +21,7 @@ import {
 import { count, dateTime, words } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { loadStyles } from "../../lib/styles.js";
-import { useAuditPages } from "./pages.js";
+import { isInternal, useAuditPages } from "./pages.js";
 
 await loadStyles(new URL("./audit.css", import.meta.url));
 
@@ -76,15 +77,17 @@ const COLUMNS = [
 /** @param {{query: Record<string, string>}} props */
 export default function Audit({ query }) {
   const { principal, method, vm, tenant, result, period } = { ...NO_FILTER, ...query };
+  const withInternal = Boolean(query.internal);
   const sinceMs = useMemo(() => (PERIODS_MS[period] ? Date.now() - PERIODS_MS[period] : 0), [period]);
-  const pages = useAuditPages({ principal, method, vm, tenant, result, since_ms: sinceMs });
+  const pages = useAuditPages({ principal, method, vm, tenant, result, since_ms: sinceMs }, withInternal);
+  const events = pages.data?.events.filter((event) => withInternal || !isInternal(event)) ?? [];
   const applied = { principal, method, vm, tenant, result, period };
   const empty = Object.values(applied).some(Boolean)
     ? html`<${Empty} icon="search" title="No record matches the filter">Names must match completely.<//>`
     : html`<${Empty} title="The audit log is empty" />`;
 
   /** @param {NonNullable<typeof pages.data>} page */
-  const body = ({ events, hasMore, unreadHosts }) => html`
+  const body = ({ hasMore, unreadHosts }) => html`
     ${
       unreadHosts.length > 0 &&
       html`<${Notice} tone="warn" title="The log may be incomplete">
@@ -96,8 +99,12 @@ export default function Audit({ query }) {
       <span class="small muted" role="status">${events.length > 0 && count(events.length, "record")}</span>
       ${hasMore && html`<${Button} busy=${pages.loading} onClick=${pages.more}>Load older records<//>`}
     </div>`;
-  return html`<${Page} title="Audit log" subtitle="Every committed change and every denied call, newest first."
-    actions=${html`<${Button} icon="restart" onClick=${pages.reload}>Refresh<//>`}>
+  const actions = html`
+    <${Checkbox} label="Show the daemons' own changes" name="internal" value=${withInternal}
+      onChange=${(/** @type {boolean} */ shown) => setQuery({ internal: shown && "yes" })} />
+    <${Button} icon="restart" onClick=${pages.reload}>Refresh<//>`;
+  return html`<${Page} title="Audit log" subtitle="Committed changes and denied calls, newest first."
+    actions=${actions}>
     <${Filters} key=${JSON.stringify(applied)} applied=${applied} />
     <${Loaded} result=${pages}>${body}<//>
   <//>`;

@@ -6,6 +6,7 @@ import { stream } from "../../api/client.js";
 /** @typedef {RequestOf<"AuditService/ListAuditEvents">} Filter */
 
 const PAGE_SIZE = 50;
+const MAX_PAGES_AT_ONCE = 10;
 /** The method of a placeholder for the denied calls of a host that did not answer. */
 const UNREAD = "unread";
 
@@ -34,11 +35,35 @@ async function readPage(filter, known, signal) {
 }
 
 /**
+ * A daemon's own commands, such as the progress of a migration, are recorded without a service.
+ * @param {AuditEvent} event
+ */
+export function isInternal(event) {
+  return !event.method.includes("/");
+}
+
+/**
+ * The API cannot leave out internal records, so this reads on until a page of wanted records has arrived.
+ * @param {{filter: Filter, withInternal: boolean}} search
+ * @param {AuditEvent[]} known
+ * @param {AbortSignal} signal
+ */
+async function readVisiblePage({ filter, withInternal }, known, signal) {
+  let page = await readPage(filter, known, signal);
+  for (let pages = 1; !withInternal && page.hasMore && pages < MAX_PAGES_AT_ONCE; pages += 1) {
+    if (page.events.slice(known.length).filter((event) => !isInternal(event)).length >= PAGE_SIZE) break;
+    page = await readPage(filter, page.events, signal);
+  }
+  return page;
+}
+
+/**
  * The result has the shape of a `useCall`, and `more` appends the next page.
  * @param {Filter} filter
+ * @param {boolean} withInternal whether internal records count towards a page
  */
-export function useAuditPages(filter) {
-  const key = JSON.stringify(filter);
+export function useAuditPages(filter, withInternal) {
+  const key = JSON.stringify({ filter, withInternal });
   const [wanted, setWanted] = useState({ key, known: /** @type {AuditEvent[]} */ ([]) });
   const [result, setResult] = useState(
     /** @type {{data?: Awaited<ReturnType<typeof readPage>>, error?: unknown, loading: boolean}} */ ({ loading: true }),
@@ -46,7 +71,7 @@ export function useAuditPages(filter) {
   useEffect(() => {
     const controller = new AbortController();
     setResult((previous) => ({ data: previous.data, loading: true }));
-    readPage(JSON.parse(key), wanted.key === key ? wanted.known : [], controller.signal).then(
+    readVisiblePage(JSON.parse(key), wanted.key === key ? wanted.known : [], controller.signal).then(
       (data) => controller.signal.aborted || setResult({ data, loading: false }),
       (error) => controller.signal.aborted || setResult({ error, loading: false }),
     );

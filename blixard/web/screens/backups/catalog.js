@@ -64,19 +64,19 @@ const COLUMNS = [
     cell: (backup) =>
       html`<${Menu} iconOnly label=${`Actions for the backup ${backup.id} of ${backup.name}`} items=${[
         {
-          label: "Restore…",
+          label: "Restore",
           icon: "restore",
           needs: "VmService/RestoreVm",
           onSelect: () => openDialog(RestoreDialog, { backup }),
         },
         {
-          label: "Verify…",
+          label: "Verify",
           icon: "check",
           needs: "VmService/VerifyVmBackups",
           onSelect: () => openDialog(VerifyBackupDialog, { backup }),
         },
         {
-          label: "Delete…",
+          label: "Delete",
           icon: "delete",
           needs: "VmService/DeleteVmBackups",
           danger: true,
@@ -104,7 +104,7 @@ export function Catalog({ query, refresh }) {
       )
       .reverse();
     const empty = backups.length
-      ? html`<${Empty} icon="search" title="No backup matches the search" />`
+      ? html`<${Empty} icon="search" title="No backup matches the filter" />`
       : html`<${Empty} icon="backup" title="No backups">Back up a VM on its page, or create a schedule.<//>`;
     return html`${warnings.map((warning) => html`<${Notice} tone="warn">${warning}<//>`)}
       <${Card} flush>
@@ -117,7 +117,7 @@ export function Catalog({ query, refresh }) {
       </div>`;
   };
   return html`<div class="toolbar">
-      <${SearchInput} label="Search backups" value=${search} onChange=${(/** @type {string} */ q) => setQuery({ q })} />
+      <${SearchInput} label="Filter backups" value=${search} onChange=${(/** @type {string} */ q) => setQuery({ q })} />
       ${
         names &&
         names.length > 1 &&

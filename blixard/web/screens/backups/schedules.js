@@ -83,21 +83,21 @@ function Schedule({ schedule }) {
   /** @param {(props: {schedule: Schema<"BackupSchedule">, onClose: () => void}) => Children} dialog */
   const open = (dialog) => () => openDialog(dialog, { schedule });
   const items = [
-    { label: "Edit…", icon: "edit", needs: SET_SCHEDULE, onSelect: open(ScheduleDialog) },
+    { label: "Edit", icon: "edit", needs: SET_SCHEDULE, onSelect: open(ScheduleDialog) },
     {
-      label: spec.paused ? "Resume…" : "Pause…",
+      label: spec.paused ? "Resume" : "Pause",
       icon: spec.paused ? "start" : "pause",
       needs: SET_SCHEDULE,
       onSelect: open(PauseDialog),
     },
     {
-      label: "Prune backups…",
+      label: "Prune backups",
       icon: "filter",
       needs: "BackupScheduleService/PruneBackupSchedule",
       onSelect: open(PruneDialog),
     },
     {
-      label: "Delete…",
+      label: "Delete",
       icon: "delete",
       needs: "BackupScheduleService/DeleteBackupSchedule",
       danger: true,

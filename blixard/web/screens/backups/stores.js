@@ -38,7 +38,7 @@ const COLUMNS = [
     cell: (store) =>
       !store.id &&
       html`<${Button} small needs="VmService/InitVmBackupStore" onClick=${() => openDialog(InitDialog, { store })} aria-label=${`Initialize ${store.name}`}>
-        Initialize…
+        Initialize
       <//>`,
   },
 ];

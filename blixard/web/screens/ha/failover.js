@@ -17,7 +17,7 @@ export function FailedHosts() {
 export function FailedHostNotice({ node }) {
   const action =
     node.vms > 0 &&
-    html`<${Button} small needs=${RECOVER} onClick=${() => openDialog(FailoverDialog, { node })}>Fail over VMs…<//>`;
+    html`<${Button} small needs=${RECOVER} onClick=${() => openDialog(FailoverDialog, { node })}>Fail over VMs<//>`;
   return html`<${Notice} tone="danger" title=${`${node.name} is unreachable`} actions=${action}>
     The host stopped answering <${Time} ms=${node.silent_since_ms} />.${" "}
     ${node.vms > 0 && "Its VMs may still be running. Only VMs with high availability fail over automatically."}

@@ -72,8 +72,8 @@ export default function HighAvailability({ query }) {
   const badge = status.data && html`<${Badge} tone=${armed ? "ok" : "warn"}>${armed ? "Armed" : "Disarmed"}<//>`;
   const actions =
     status.data &&
-    html`<${Button} kind=${armed ? undefined : "primary"} needs="ClusterService/SetHaArmed"
-      onClick=${() => openDialog(armed ? DisarmDialog : ArmDialog, {})}>${armed ? "Disarm…" : "Arm…"}<//>`;
+    html`<${Button} icon="shield" kind=${armed ? undefined : "primary"} needs="ClusterService/SetHaArmed"
+      onClick=${() => openDialog(armed ? DisarmDialog : ArmDialog, {})}>${armed ? "Disarm" : "Arm"}<//>`;
   /** @param {Schema<"HaStatusReply">} reply */
   const body = (reply) => html`<${Status} status=${reply} without=${query.without ?? ""} />`;
   return html`<${Page} title="High availability" badge=${badge} actions=${actions}

@@ -26,22 +26,22 @@ export function hostActions(node) {
   const open = (dialog) => () => openDialog(dialog, { node });
   return [
     node.state !== "drained" && {
-      label: "Drain…",
+      label: "Drain",
       icon: "drain",
       needs: "NodeService/DrainNode",
       onSelect: open(DrainDialog),
     },
-    isActive && { label: "Cordon…", icon: "cordon", needs: "NodeService/CordonNode", onSelect: open(CordonDialog) },
+    isActive && { label: "Cordon", icon: "cordon", needs: "NodeService/CordonNode", onSelect: open(CordonDialog) },
     !isActive && {
-      label: "Uncordon…",
+      label: "Uncordon",
       icon: "check",
       needs: "NodeService/UncordonNode",
       onSelect: open(UncordonDialog),
     },
-    { label: "Return VMs…", icon: "migrate", needs: "NodeService/ReturnVms", onSelect: open(ReturnDialog) },
+    { label: "Return VMs", icon: "migrate", needs: "NodeService/ReturnVms", onSelect: open(ReturnDialog) },
     node.silent_since_ms > 0 &&
       node.vms > 0 && {
-        label: "Fail over VMs…",
+        label: "Fail over VMs",
         icon: "replica",
         needs: "VmService/RecoverVm",
         danger: true,

@@ -19,6 +19,7 @@ import {
 import { count, mib, words } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useNodes, useOperations, useSynced, useVms } from "../../store/cluster.js";
+import { useUsage } from "../../store/usage.js";
 import { FailedHostNotice } from "../ha/failover.js";
 import { LossPlan } from "../ha/plan.js";
 import { DrainDialog, hostActions, ReturnDialog, UncordonDialog } from "./dialogs.js";
@@ -54,8 +55,8 @@ export default function Host({ params }) {
   const current = tabs.find((tab) => tab.id === params.tab) ?? tabs[0];
   const actions = html`${
     node.state === "active" &&
-    html`<${Button} needs="NodeService/DrainNode" onClick=${() => openDialog(DrainDialog, { node })}>Drain…<//>`
-  }<${Menu} label="Actions" items=${hostActions(node)} />`;
+    html`<${Button} icon="drain" needs="NodeService/DrainNode" onClick=${() => openDialog(DrainDialog, { node })}>Drain<//>`
+  }<${Menu} iconOnly label="Actions" items=${hostActions(node)} />`;
   return html`<${Page} title=${name} crumbs=${CRUMBS} actions=${actions}
     badge=${html`<${HostState} node=${node} member=${member} />`}
     subtitle=${`${count(node.cpus, "CPU")}, ${mib(node.memory_mib)} of memory`}
@@ -86,8 +87,8 @@ function Maintenance({ node }) {
     <//>`;
   }
   const actions = html`
-    <${Button} small needs="NodeService/ReturnVms" onClick=${() => openDialog(ReturnDialog, { node })}>Return VMs…<//>
-    <${Button} small needs="NodeService/UncordonNode" onClick=${() => openDialog(UncordonDialog, { node })}>Uncordon…<//>`;
+    <${Button} small needs="NodeService/ReturnVms" onClick=${() => openDialog(ReturnDialog, { node })}>Return VMs<//>
+    <${Button} small needs="NodeService/UncordonNode" onClick=${() => openDialog(UncordonDialog, { node })}>Uncordon<//>`;
   const meaning =
     node.state === "drained"
       ? "No VM runs here, so you can shut the host down."
@@ -97,12 +98,13 @@ function Maintenance({ node }) {
 
 /** @param {{node: Schema<"Node">, member?: Schema<"Member">, vms: Schema<"VmSummary">[]}} props */
 function Overview({ node, member, vms }) {
+  const usage = useUsage().nodes.get(node.name);
   const running = vms.filter((vm) => vm.state === "running").length;
   const capacity = [
     ["VMs", html`<a href=${href("hosts", node.name, "vms")}>${running} running of ${vms.length}</a>`],
     ["Memory allocated", html`<${AllocationMeter} node=${node} />`],
     ["vCPUs allocated", html`<${VcpuMeter} node=${node} />`],
-    ["Storage", html`<${StorageMeter} node=${node} />`],
+    ["Storage", html`<${StorageMeter} usage=${usage} />`],
     node.networks.length > 0 && ["Networks", node.networks.join(", ")],
     Object.keys(node.labels).length > 0 && ["Labels", html`<${Labels} labels=${node.labels} />`],
   ];

@@ -68,8 +68,8 @@ const COLUMNS = [
     id: "storage",
     label: "Storage",
     wide: true,
-    sort: ({ node }) => node.load.free_disk_mib,
-    cell: ({ node }) => html`<${StorageMeter} node=${node} />`,
+    sort: ({ usage }) => (usage ? usage.storage_total_bytes - usage.storage_used_bytes : -1),
+    cell: ({ usage }) => html`<${StorageMeter} usage=${usage} />`,
   },
   { id: "labels", label: "Labels", wide: true, cell: ({ node }) => html`<${Labels} labels=${node.labels} />` },
   {
@@ -101,8 +101,8 @@ export default function Hosts() {
   const members = useMembers();
   const usage = useUsage().nodes;
   const witnesses = members.filter((member) => member.witness);
-  const actions = html`<${Button} needs="ClusterService/BalanceCluster" onClick=${() => openDialog(RebalanceDialog, {})}>
-    Rebalance…
+  const actions = html`<${Button} icon="balance" needs="ClusterService/BalanceCluster" onClick=${() => openDialog(RebalanceDialog, {})}>
+    Rebalance
   <//>`;
 
   const rows = nodes.map((node) => ({

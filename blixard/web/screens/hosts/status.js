@@ -55,9 +55,9 @@ export function VcpuMeter({ node }) {
   return html`<${Meter} label="vCPUs allocated to VMs" value=${node.load.vcpus} max=${limit} text=${text} />`;
 }
 
-/** @param {{node: Schema<"Node">}} props */
-export function StorageMeter({ node }) {
-  const { disk_mib: total, free_disk_mib: free } = node.load;
-  if (!total) return html`<${None} />`;
-  return html`<${Meter} label="Storage" value=${total - free} max=${total} text=${`${mib(free)} free`} />`;
+/** @param {{usage?: Schema<"Usage">}} props */
+export function StorageMeter({ usage }) {
+  if (!usage?.storage_total_bytes) return html`<${None} />`;
+  const { storage_used_bytes: used, storage_total_bytes: total } = usage;
+  return html`<${Meter} label="Storage" value=${used} max=${total} text=${`${bytes(total - used)} free`} />`;
 }

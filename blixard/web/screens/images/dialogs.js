@@ -18,13 +18,13 @@ import { referenceOf } from "./reference.js";
 export function imageActions(image, onDeleted) {
   return [
     {
-      label: "Replicas and pins…",
+      label: "Replicas and pins",
       icon: "replica",
       needs: "VmImageService/PinVmImage",
       onSelect: () => openDialog(PlacementDialog, { image }),
     },
     {
-      label: "Delete…",
+      label: "Delete",
       icon: "delete",
       needs: "VmImageService/DeleteVmImage",
       danger: true,
@@ -116,6 +116,7 @@ export function PlacementDialog({ image, onClose }) {
   const request = {
     name: image.name,
     version: image.version,
+    sha256: image.sha256,
     placing: { replicas: replicas || 0, pins },
     placing_mask: ["replicas", "pins"],
   };

@@ -87,7 +87,7 @@ export default function Image({ params }) {
   const nodes = useNodes();
   const image = result.data?.image;
   const actions =
-    image && html`<${Menu} label="Actions" items=${imageActions(image, () => navigate(href("images")))} />`;
+    image && html`<${Menu} iconOnly label="Actions" items=${imageActions(image, () => navigate(href("images")))} />`;
 
   const body = () => {
     if (!image) return null;

@@ -87,12 +87,12 @@ export default function Images({ query }) {
   );
   const total = images.reduce((sum, image) => sum + image.size_bytes, 0);
   const actions = html`
-    <${Button} needs="VmImageService/FetchVmImage" onClick=${() => openDialog(FetchDialog, {})}>Fetch from URL<//>
+    <${Button} icon="download" needs="VmImageService/FetchVmImage" onClick=${() => openDialog(FetchDialog, {})}>Fetch from URL<//>
     <${Button} kind="primary" icon="upload" needs="VmImageService/UploadVmImage" onClick=${() => openDialog(UploadDialog, {})}>
       Upload image
     <//>`;
   const empty = images.length
-    ? html`<${Empty} icon="search" title="No image matches the search" />`
+    ? html`<${Empty} icon="search" title="No image matches the filter" />`
     : html`<${Empty} icon="image" title="No images">Every VM starts from an image. Upload a disk image, or fetch a distribution's cloud image.<//>`;
   return html`<${Page} title="Images" actions=${actions}
     subtitle=${images.length > 0 && `${count(images.length, "image")}, ${bytes(total)} in total`}>
@@ -100,7 +100,7 @@ export default function Images({ query }) {
     ${
       images.length > 0 &&
       html`<div class="toolbar">
-        <${SearchInput} label="Search images" value=${search} onChange=${(/** @type {string} */ q) => setQuery({ q })} />
+        <${SearchInput} label="Filter images" value=${search} onChange=${(/** @type {string} */ q) => setQuery({ q })} />
       </div>`
     }
     <${Card} flush>

@@ -82,13 +82,13 @@ const COLUMNS = [
     cell: (volume) =>
       html`<${Menu} iconOnly label=${`Actions for ${volume.name}`} items=${[
         {
-          label: "Grow…",
+          label: "Grow",
           icon: "edit",
           needs: "VolumeService/ResizeVolume",
           onSelect: () => openDialog(ResizeDialog, { volume }),
         },
         {
-          label: "Delete…",
+          label: "Delete",
           icon: "delete",
           needs: "VolumeService/DeleteVolume",
           danger: true,
@@ -110,7 +110,7 @@ export default function Volumes({ query }) {
     [volume.name, volume.attached_to, volume.node, volume.tenant].some((text) => text.includes(search.toLowerCase())),
   );
   const empty = volumes.length
-    ? html`<${Empty} icon="search" title="No volume matches the search" />`
+    ? html`<${Empty} icon="search" title="No volume matches the filter" />`
     : html`<${Empty} icon="volume" title="No volumes">A volume is an additional disk that you can attach to a VM. It remains when the VM is deleted.<//>`;
   const total = volumes.reduce((sum, volume) => sum + volume.size_mib, 0);
   return html`<${Page} title="Volumes" actions=${create}
@@ -118,7 +118,7 @@ export default function Volumes({ query }) {
     ${
       volumes.length > 0 &&
       html`<div class="toolbar">
-        <${SearchInput} label="Search volumes" value=${search} onChange=${(/** @type {string} */ q) => setQuery({ q })} />
+        <${SearchInput} label="Filter volumes" value=${search} onChange=${(/** @type {string} */ q) => setQuery({ q })} />
       </div>`
     }
     <${Card} flush>
