@@ -19,7 +19,8 @@ const COLUMNS = [
   },
   {
     id: "size",
-    label: "Size", wide: true,
+    label: "Size",
+    wide: true,
     sort: (replica) => replica.allocated_bytes,
     cell: (replica) => bytes(replica.allocated_bytes),
   },
