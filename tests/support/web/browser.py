@@ -139,12 +139,13 @@ class Visit:
         self._allowed.append(re.compile(pattern))
 
     def check(self) -> None:
-        """Assert that the pages have caused no problems other than the allowed ones."""
+        """Assert that the pages have caused only allowed problems since the last check."""
         unexpected = [
             problem
             for problem in self.problems
             if not any(pattern.search(problem) for pattern in self._allowed)
         ]
+        self.problems.clear()
         assert not unexpected, "the browser reported:\n" + "\n".join(unexpected)
 
     def _report(self, problem: str) -> None:

@@ -2,9 +2,20 @@
 
 from __future__ import annotations
 
+from blixard.client import Client
+
 ROUTES = (
     "/",
     "/vms",
+    "/vms/db-1",
+    "/vms/db-1/console",
+    "/vms/desktop/screen",
+    "/vms/web-1/snapshots",
+    "/vms/db-1/replication",
+    "/vms/db-1/backups",
+    "/vms/db-1/history",
+    "/create-vm",
+    "/edit-vm/db-1",
     "/hosts",
     "/hosts/n1",
     "/hosts/n1/vms",
@@ -19,7 +30,13 @@ ROUTES = (
     "/backups/stores",
     "/operations",
     "/access/tokens",
+    "/access/sessions",
     "/access/quotas",
     "/access/policies",
     "/audit",
 )
+
+
+def routes(client: Client) -> tuple[str, ...]:
+    """Return `ROUTES`, and the routes that contain an ID."""
+    return (*ROUTES, *(f"/operations/{operation.id}" for operation in client.operations()[:1]))
