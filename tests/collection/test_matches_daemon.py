@@ -157,7 +157,7 @@ WITHOUT_A_MODULE = {
     "meant for interactive use": (
         "ReadVmConsole OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "
         "WhoAmI ListAllowedActions ListVmEvents ListBackupJobs "
-        "ListEnrolments RevokeEnrolment CreateSignInLink ListSessions"
+        "ListEnrolments RevokeEnrolment CreateSignInLink"
     ),
 }
 

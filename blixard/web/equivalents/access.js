@@ -36,14 +36,13 @@ function setQuota({ tenant, limits, backup_limits }) {
 export const ACCESS_MAPPINGS = {
   "TokenService/CreateToken": createToken,
 
-  // `context.token_name`: the module finds a token by its name.
-  "TokenService/RevokeToken": ({ id }, { token_name: name }) => {
-    if (!name) throw new Error("The equivalents need the token's name as context.");
-    return {
-      task: task("Revoke the token", name, "token", { name, state: "absent" }),
-      commands: [command("token revoke", [id], { yes: true })],
-    };
-  },
+  // `context.token_name`: a playbook names a token. A browser session has only its ID.
+  "TokenService/RevokeToken": ({ id }, { token_name: name }) => ({
+    task: name
+      ? task("Revoke the token", name, "token", { name, state: "absent" })
+      : task("End the session", id, "token", { session: id, state: "absent" }),
+    commands: [command("token revoke", [id], { yes: true })],
+  }),
 
   "QuotaService/SetTenantQuota": setQuota,
 

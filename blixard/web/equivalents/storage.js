@@ -92,6 +92,7 @@ function deleteImage({ name, version }) {
 /** `context.placing`: the image's current placing. @type {Mapping} */
 function applyImage(request, context) {
   if (request.absent) return deleteImage(request, context);
+  void request.sha256; // names the existing content, which the module and the CLI look up by themselves
   /** @type {Record<string, unknown>} */
   const defaults = { replicas: 0, pins: [], prefetch: [] };
   /** @type {string[]} */

@@ -118,6 +118,7 @@ releases:
       - blixard_cluster - add the option ``moves``.
       - blixard_node - add the option ``all_vms``.
       - blixard_node_info - add the option ``include_witness``.
+      - blixard_token - add the option ``session``, which ends a browser session.
       - blixard_vm, blixard_vms - add the options ``ha``, ``max_loss`` and ``on_crash``.
       - blixard_vm_info - return ``status.ha`` and ``status.crash_restarts``.
       - bootstrap playbook - set up a relay on each host of the optional inventory

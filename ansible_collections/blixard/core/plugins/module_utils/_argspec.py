@@ -649,7 +649,8 @@ POLICY = {
 
 TOKEN = {
     "argument_spec": _with_connection(
-        name={"type": "str", "required": True},
+        name={"type": "str"},
+        session={"type": "str"},
         state={"type": "str", "choices": ["present", "absent"], "default": "present"},
         role={"type": "str", "choices": ["admin", "operator", "viewer", "auditor", "metrics"]},
         tenants={"type": "list", "elements": "str"},
@@ -658,7 +659,9 @@ TOKEN = {
         regenerate={"type": "str", "choices": ["never", "if_different", "always"], "default": "never"},
         dest={"type": "path"},
     ),
-    "required_if": [("state", "present", ("role",))],
+    "mutually_exclusive": [("name", "session")],
+    "required_one_of": [("name", "session")],
+    "required_if": [("state", "present", ("name", "role"))],
 }
 
 QUOTA_INFO = {"argument_spec": _with_connection(tenant={"type": "str"})}

@@ -25,6 +25,8 @@ def ensure(client: Client, params: dict, check_mode: bool, no_log: bool) -> dict
 
     :raises ApiError: if an option is invalid or an API call fails.
     """
+    if params["session"] is not None:
+        return _end_session(client, params["session"], check_mode)
     old = _find_active(client, params["name"])
     if params["state"] == "absent":
         if old and not check_mode:
@@ -59,6 +61,15 @@ def info(client: Client, params: dict) -> dict:
     ]
     tokens = [token for token in tokens if token["active"] or params["include_inactive"]]
     return {"changed": False, "tokens": tokens, "msg": format_count(len(tokens), "token")}
+
+
+def _end_session(client: Client, session_id: str, check_mode: bool) -> dict:
+    sessions = client.call("SessionService/ListSessions", {})["sessions"]
+    old = next((session for session in sessions if session["id"] == session_id), None)
+    if old and not check_mode:
+        client.call(REVOKE, {"id": session_id})
+    before = old and {key: old[key] for key in ("name", "role", "tenants")}
+    return dict(change_result(f"session {session_id}", before, None, check_mode), token=None, secret=None)
 
 
 def _find_active(client: Client, name: str) -> dict | None:

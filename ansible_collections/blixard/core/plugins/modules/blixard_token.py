@@ -18,7 +18,12 @@ options:
   name:
     description: Name of the token's user or purpose. Only one valid token can have this name.
     type: str
-    required: true
+  session:
+    description:
+      - With O(state=absent), the ID of a browser session to end, as listed by C(blixard token sessions).
+      - Either this option or O(name) is required.
+    type: str
+    version_added: "0.12.0"
   state:
     description: V(absent) revokes the token immediately. It does not remove O(dest).
     type: str
