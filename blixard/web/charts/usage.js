@@ -57,7 +57,7 @@ function UsageHistory({ history, isVm }) {
       ${
         history.points.length === 0
           ? html`
-              <${Empty} icon="activity" title="No usage in this period">
+              <${Empty} icon="chart" title="No usage in this period">
                 ${isVm ? "A VM is sampled every 10 seconds while it runs." : "A host is sampled every 10 seconds."}
               <//>
             `

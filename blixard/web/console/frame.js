@@ -39,6 +39,10 @@ export function Frame({ title, state, actions, notice, onPopOut, children }) {
     if (!event.ctrlKey || (event.key !== "]" && event.code !== "BracketRight")) return;
     event.preventDefault();
     event.stopPropagation();
+    // The real key is released in the toolbar, so the guest would go on seeing Ctrl as held.
+    for (const code of ["ControlLeft", "ControlRight"]) {
+      event.target?.dispatchEvent(new KeyboardEvent("keyup", { key: "Control", code, bubbles: true }));
+    }
     /** @type {HTMLElement | null | undefined} */ (toolbar.current?.querySelector("button:enabled"))?.focus();
   };
   const popOut = () => {

@@ -29,4 +29,6 @@ function Console() {
   `;
 }
 
-render(html`<${Console} />`, /** @type {HTMLElement} */ (document.getElementById("app")));
+const root = /** @type {HTMLElement} */ (document.getElementById("app"));
+root.replaceChildren();
+render(html`<${Console} />`, root);

@@ -145,7 +145,7 @@ export default function Serial({ name }) {
 
   const readOnly = mayType === false || !claim || input.phase === "ended";
   const typing = !readOnly && input.phase === "connected";
-  useEffect(() => {
+  useLayoutEffect(() => {
     terminal.options.disableStdin = !typing;
     // In a page, the focus is left alone, so that a keyboard user can still move through the tabs.
     if (typing && (window.parent === window || claim?.force)) terminal.focus();

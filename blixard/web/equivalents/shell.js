@@ -3,7 +3,8 @@
 const SAFE = /^[\w@%+:,./-][\w@%+=:,./-]*$/;
 // A terminal acts on these characters when they are pasted. A line break inside quotes is harmless.
 const CONTROL = /[^\P{Cc}\n]/u;
-const LINE_WIDTH = 80;
+/** The width of the dialog's column. A longer line would wrap in the middle of an option. */
+const LINE_WIDTH = 48;
 
 /**
  * @typedef {object} Command

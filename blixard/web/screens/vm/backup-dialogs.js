@@ -90,13 +90,19 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, onCl
   const [node, setNode] = useState("");
   const [start, setStart] = useState(false);
   const [keepIdentity, setKeepIdentity] = useState(false);
+  const [dropLabels, setDropLabels] = useState(false);
   const [hostIsOff, setHostIsOff] = useState(false);
   const hosts = useHostOptions("Automatic");
   const replace = mode === "replace";
   const lostHost = replace && existing?.state === "unknown" ? existing.node : "";
   const target = replace
     ? { replace, ...(lostHost && hostIsOff && { host_is_off: true, from_node: lostHost, node }) }
-    : { new_name: newName === name ? "" : newName, node, keep_identity: keepIdentity };
+    : {
+        new_name: newName === name ? "" : newName,
+        node,
+        keep_identity: keepIdentity,
+        drop_labels: dropLabels ? ["*"] : [],
+      };
   const request = { name, backup: id, store, ...target, power: start ? "running" : "stopped" };
   const modes = [
     { value: "new", label: "As a new VM" },
@@ -137,6 +143,7 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, onCl
           />
         `
       }
+      ${!replace && html`<${Checkbox} label="Omit the labels" name="drop_labels" value=${dropLabels} onChange=${setDropLabels} />`}
       <${Checkbox} label="Start the VM afterwards" name="power" value=${start} onChange=${setStart} />
     <//>
   `;

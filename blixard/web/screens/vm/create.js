@@ -119,7 +119,7 @@ function CreateForm({ images, image }) {
           ${choiceField({ draft, set }, "os", "Operating system")}
         </div>
       <//>
-      <${ResourcesSection} ...${props} images=${images} />
+      <${ResourcesSection} ...${props} images=${images} isNew />
       ${firstBoot.section}
       <${PlacementSection} ...${props}>
         ${hosts.length > 1 && html`<${SelectField} label="Host" name="on_node" options=${hosts} value=${node} onChange=${setNode} />`}

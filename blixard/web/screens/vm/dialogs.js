@@ -14,7 +14,7 @@ import {
   Time,
 } from "../../components/index.js";
 import { html } from "../../lib/html.js";
-import { useNodes, useVm } from "../../store/cluster.js";
+import { useNodes, useSynced, useVm } from "../../store/cluster.js";
 import { previewState } from "./power-dialogs.js";
 
 /** @import { VmDialogProps } from "./power-dialogs.js" */
@@ -186,7 +186,9 @@ export function CloneDialog({ vm: { name, node }, snapshot = "", onClose }) {
  * @param {string} name
  */
 export function useNameTaken(name) {
-  return useVm(name) ? `A VM named ${name} already exists.` : "";
+  const [existing, synced] = [useVm(name), useSynced()];
+  if (existing) return `A VM named ${name} already exists.`;
+  return name && !synced ? "The name cannot be checked until the list of VMs has loaded." : "";
 }
 
 /** @param {VmDialogProps} props */

@@ -73,10 +73,11 @@ export function ParsedField({ initial, parse, invalid = "", onChange, ...props }
  * @param {string} props.noun
  * @param {Item[]} props.items
  * @param {Item} props.blank
+ * @param {boolean} [props.keepOne]
  * @param {(items: Item[]) => void} props.onChange
  * @param {(item: Item, index: number, change: (item: Item) => void) => Children} props.children
  */
-function Rows({ noun, items, blank, onChange, children }) {
+function Rows({ noun, items, blank, keepOne, onChange, children }) {
   const keys = useRef(items.map((_, index) => index));
   const add = () => {
     keys.current = [...keys.current, Math.max(-1, ...keys.current) + 1];
@@ -90,15 +91,15 @@ function Rows({ noun, items, blank, onChange, children }) {
     (item, index) => html`
       <div key=${keys.current[index]} class="vm-row" role="group" aria-label="${noun} ${index + 1}">
         <div class="form-row grow">${children(item, index, (next) => onChange(items.with(index, next)))}</div>
-        <${IconButton} icon="close" label="Remove ${noun} ${index + 1}" onClick=${() => remove(index)} />
+        <${IconButton} icon="close" label="Remove ${noun} ${index + 1}" disabled=${keepOne && items.length === 1} onClick=${() => remove(index)} />
       </div>
     `,
   );
   return html`${rows}<div><${Button} small icon="plus" onClick=${add}>Add ${noun}<//></div>`;
 }
 
-/** @param {{nics: Schema<"NicSpec">[], networks: string[], onChange: (nics: Schema<"NicSpec">[]) => void}} props */
-export function NicRows({ nics, networks, onChange }) {
+/** @param {{nics: Schema<"NicSpec">[], networks: string[], keepOne: boolean, onChange: (nics: Schema<"NicSpec">[]) => void}} props */
+export function NicRows({ nics, networks, keepOne, onChange }) {
   /** @type {(nic: Schema<"NicSpec">, index: number, change: (nic: Schema<"NicSpec">) => void) => Children} */
   const fields = (nic, index, change) => html`
     <${SelectField}
@@ -131,7 +132,7 @@ export function NicRows({ nics, networks, onChange }) {
       `
     }
   `;
-  return html`<${Rows} noun="interface" items=${nics} blank=${{ network: "user" }} onChange=${onChange}>${fields}<//>`;
+  return html`<${Rows} noun="interface" keepOne=${keepOne} items=${nics} blank=${{ network: "user" }} onChange=${onChange}>${fields}<//>`;
 }
 
 /** @param {{disks: Schema<"DiskSpec">[], volumes: string[], onChange: (disks: Schema<"DiskSpec">[]) => void}} props */

@@ -2,7 +2,7 @@
 
 /**
  * The form's values, by field of VmSpec. In a new VM, an undefined field is left to the cluster's defaults.
- * @typedef {Schema<"VmSpecInput">} Draft
+ * @typedef {Partial<Schema<"VmSpecInput">>} Draft
  */
 
 /**
@@ -39,7 +39,9 @@ export function updateRequest(name, before, draft) {
  */
 export function createRequest({ name, ...draft }, { tenant, node, start }) {
   const defaults = { description: "", labels: {}, disks: [], cdrom: "", user_data: "" };
-  const request = name && draft.image ? updateRequest(name, defaults, draft) : null;
+  const hasRules = Object.values(draft.placement ?? {}).some((groups) => Object.keys(groups).length > 0);
+  const given = { ...draft, placement: hasRules ? draft.placement : undefined };
+  const request = name && draft.image ? updateRequest(name, defaults, given) : null;
   return request && { ...request, state: start ? "started" : "stopped", tenant, on_node: node };
 }
 

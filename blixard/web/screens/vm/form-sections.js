@@ -71,9 +71,9 @@ export function GeneralSection(props) {
   `;
 }
 
-/** @param {SectionProps & {images: Schema<"Image">[]}} props */
+/** @param {SectionProps & {images: Schema<"Image">[], isNew?: boolean}} props A new VM has at least one interface. */
 export function ResourcesSection(props) {
-  const { draft, set, defaults, images } = props;
+  const { draft, set, defaults, images, isNew = false } = props;
   const volumes = useCall("VolumeService/ListVolumes", {}).data?.volumes ?? [];
   const networks = [...useNodes().values()].flatMap((node) => node.networks);
   const discs = imageReferences(images.filter(({ format }) => format === "raw"));
@@ -105,10 +105,11 @@ export function ResourcesSection(props) {
         />
       </div>
     <//>
-    <${Card} title="Network" subtitle="The network user allows only outbound connections. On nat, VMs and their host also reach each other.">
+    <${Card} title="Network" subtitle="“user” is outbound only. On “nat”, VMs and their host also reach each other.">
       <div class="stack">
         <${NicRows}
           nics=${draft.nics ?? [{ network: "user" }]}
+          keepOne=${isNew}
           networks=${[...BUILT_IN_NETWORKS, ...networks]}
           onChange=${(/** @type {Schema<"NicSpec">[]} */ nics) => set({ nics })}
         />

@@ -10,18 +10,20 @@ const PAGE_SIZE = 50;
 
 /** @type {Column<AuditEvent>[]} */
 const COLUMNS = [
-  { id: "time", label: "Time", width: "11rem", cell: ({ at_ms }) => dateTime(at_ms) },
+  { id: "time", label: "Time", cell: ({ at_ms }) => dateTime(at_ms) },
   {
     id: "change",
     label: "Change",
-    cell: ({ method, code, fields }) => html`
+    cell: ({ method, code, fields, principal }) => html`
       ${words(method.split("/").at(-1) ?? "")}${" "}${code && code !== "ok" && html`<${Badge} tone="danger">${words(code)}<//>`}
       <div class="muted small vm-text">${fields.join(", ")}</div>
+      <div class="muted small vm-text narrow-only">By ${principal}</div>
     `,
   },
   {
     id: "principal",
     label: "By",
+    wide: true,
     cell: ({ principal, caller }) =>
       html`<span class="vm-text">${principal}</span><div class="muted small vm-text">${caller}</div>`,
   },

@@ -55,7 +55,10 @@ function Details({ vm }) {
   const { spec, status, node, home } = vm;
   const placement = describePlacement(spec.placement ?? undefined);
   const items = [
-    ["State", html`<${State} value=${status.state} /> <span class="muted">(<${Time} ms=${status.since_ms} />)</span>`],
+    [
+      "State",
+      html`<${State} value=${status.state} /> <span class="muted">(changed <${Time} ms=${status.since_ms} />)</span>`,
+    ],
     [
       "Host",
       html`<${HostLink} name=${node} />${home && home !== node && html` <span class="muted">(home: ${home})</span>`}`,
