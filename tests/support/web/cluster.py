@@ -108,7 +108,7 @@ def web_cluster(
         root = stack.enter_context(scratch_directory())
         (root / "backups").mkdir()
         cluster = WebCluster(root, stack, settings or {}, prelude)
-        cluster.client.init_vm_backup_store()
+        cluster.client.init_vm_backup_store(sample_data.STORE)
         if filled:
             sample_data.fill(cluster.client, root)
         yield cluster

@@ -1,0 +1,133 @@
+"""The cases for the dialogs of hosts, high availability, operations and access."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from blixard.model.cluster import Role
+from blixard.model.governing import Amounts
+from blixard.model.standby import Protect
+from blixard.model.vm import VmSpec
+from tests.support.clusters.lab_cluster import wait_until
+from tests.support.web.cluster import WebCluster
+from tests.web.equivalents.case import AWKWARD, Case, Rounds, scenario
+from tests.web.equivalents.faults import ORPHANED_VM, SLOW_VM
+from tests.web.equivalents.vm_scenarios import create_vms, on_vm
+
+
+def on_host(kind: str, node: str, item: str, fields: dict[str, Any], expected: Any) -> Case:
+    """Return the case for an item of a host's menu."""
+    return Case(kind, f"/hosts/{node}", [("Actions", item)], fields, expected)
+
+
+@scenario("token.create token.revoke quota.set quota.remove policy.set policy.delete")
+def access(cluster: WebCluster, _directory: Path) -> Rounds:
+    client = cluster.client
+    text = 'forbid (principal, action, resource)\nwhen { resource.tenant == "nobody" };'
+    client.create_token("revoked", Role.VIEWER)
+    client.set_policy("deleted", text)
+    for tenant in ("limited", "unlimited"):
+        client.set_quota(tenant, Amounts(vms=1, vcpus=2))
+
+    def case(kind: str, name: str, step: Any, fields: dict[str, Any], expected: Any) -> Case:
+        subject = kind.partition(".")[0]
+        tab = "policies" if subject == "policy" else f"{subject}s"
+        return Case(
+            kind,
+            f"/access/{tab}",
+            [step],
+            fields,
+            {f"{subject}/{name}": expected},
+            has_ids=kind == "token.revoke",
+        )
+
+    token = {"name": "ci", "role": "operator", "tenants": "acme, globex"}
+    limits = {"limits.vms": "", "limits.memory_mib": "1.5"}
+    limited = {"vms": 0, "vcpus": 2, "memory_mib": 1536}
+    policy = {"name": "new", "text": f"// {AWKWARD}\n\n{text}"}
+    yield [
+        case("token.create", "ci", "Create token", token, {"tenants": ["acme", "globex"]}),
+        case("token.revoke", "revoked", "Revoke revoked", {}, {"revoked": True}),
+        case("quota.set", "limited", ("Actions for limited", "Set limits"), limits, limited),
+        case("quota.set", "*", "Set quota", {"tenant": "*", "limits.vms": "99"}, {"vms": 99}),
+        case("quota.remove", "unlimited", ("Actions for unlimited", "Remove"), {}, None),
+        case("policy.set", "new", "Add policy", policy, {"text": policy["text"]}),
+        case("policy.delete", "deleted", ("Actions for deleted", "Delete"), {}, None),
+    ]
+
+
+@scenario("session.end")
+def sessions(cluster: WebCluster, _directory: Path) -> Rounds:
+    cluster.client.create_sign_in_link(role=Role.VIEWER)
+    ended: dict[str, Any] = {"sessions": {"roles": []}}
+    yield [Case("session.end", "/access/sessions", ["End the session"], {}, ended, has_ids=True)]
+
+
+@scenario("host.cordon host.uncordon host.drain host.return host.rebalance ha.disarm ha.arm")
+def maintenance(cluster: WebCluster, _directory: Path) -> Rounds:
+    create_vms(cluster, "guest", "n2")
+    create_vms(cluster, "stays", "n3")
+    create_vms(cluster, "idle", "n2", running=False)
+    cordoned = {"node/n3": {"state": "cordoned", "reason": AWKWARD}}
+    drain = {"reason": "new kernel", "unmovable": "leave", "all_vms": True}
+    drained = {"node/n2": {"state": "drained", "vms": 0}}
+    yield [
+        on_host("host.cordon", "n3", "Cordon", {"reason": AWKWARD}, cordoned),
+        on_host("host.drain", "n2", "Drain", drain, drained),
+        Case("ha.disarm", "/ha", ["Disarm"], {}, {"ha": {"armed": False}}),
+    ]
+    returned = {"node/n2": {"state": "active"}, "vm/guest": {"node": "n2", "state": "running"}}
+    yield [
+        on_host("host.uncordon", "n3", "Uncordon", {}, {"node/n3": {"state": "active"}}),
+        on_host("host.return", "n2", "Return VMs", {}, returned),
+        Case("ha.arm", "/ha", ["Arm"], {}, {"ha": {"armed": True}}),
+    ]
+    # Several VMs would migrate without the limit. Their sizes make the choice unambiguous.
+    host_mib = cluster.client.nodes().nodes[0].memory_mib
+    for share in (5, 6, 7, 8):
+        create_vms(cluster, f"large{share}", memory_mib=host_mib // share)
+        cluster.client.update_vm(VmSpec(name=f"large{share}"), home="*")
+    balanced = {"operations": {"balance_cluster  completed": 1}}
+    yield [Case("host.rebalance", "/hosts", ["Rebalance"], {"moves": "1"}, balanced)]
+
+
+@scenario("operation.cancel operation.resolve vm.failover host.failover old-disk.delete")
+def failures(cluster: WebCluster, _directory: Path) -> Rounds:
+    client, lost = cluster.client, ("lost", "lost2", "lost3")
+    create_vms(cluster, SLOW_VM)
+    create_vms(cluster, ORPHANED_VM, "n3")
+    client.cordon_node("n1")  # leaves one choice for the replicas
+    create_vms(cluster, " ".join(lost), "n3", protect=Protect(copies=1))
+    wait_until(lambda: all(_has_replica(cluster, name) for name in lost))
+    slow, orphaned = (client.migrate_vm(name, "n2").id for name in (SLOW_VM, ORPHANED_VM))
+    wait_until(lambda: client.operation(orphaned).state.value in ("transferring", "switching"))
+    cluster.kill("n3")
+    wait_until(lambda: client.operation(orphaned).waits_for == "n3")
+    cancelled = {"operations": {f"migrate_vm {SLOW_VM} cancelled": 1}}
+    fenced, failed_over = {"host_is_off": True}, {"node": "n2", "state": "running"}
+    resolved = {f"vm/{ORPHANED_VM}": failed_over}
+    yield [
+        Case("operation.cancel", f"/operations/{slow}", ["Cancel"], {}, cancelled, has_ids=True),
+        Case(
+            "operation.resolve",
+            f"/operations/{orphaned}",
+            ["Finish without"],
+            fenced,
+            resolved,
+            has_ids=True,
+        ),
+        on_vm("vm.failover", "lost", "Fail over", fenced, failed_over),
+    ]
+    both = {"vm/lost2": failed_over, "vm/lost3": failed_over}
+    yield [on_host("host.failover", "n3", "Fail over", {"confirmation": "n3"}, both)]
+    cluster.start("n3")
+    client.uncordon_node("n1")
+    wait_until(lambda: {disk.state.value for disk in client.old_disks()} == {"kept"})
+    button = "Delete the old disk of lost2"
+    yield [Case("old-disk.delete", "/hosts", [button], {}, {"old_disk/lost2": None}, has_ids=True)]
+
+
+def _has_replica(cluster: WebCluster, name: str) -> bool:
+    protection = cluster.client.vm(name).status.protection
+    return protection is not None and protection.taken_at_ms > 0

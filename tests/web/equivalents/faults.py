@@ -1,0 +1,62 @@
+"""Runs in the process of a cluster's nodes: records power calls, and holds back some transfers.
+
+Some dialogs exist only while something is in progress, and the fake hypervisor finishes at once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from pathlib import Path
+from typing import Any
+
+from blixard.hypervisor.fake.domains import FakeDomains
+from blixard.hypervisor.fake.migration import FakeMigration
+from blixard.images.mover.client import MoverClient
+from blixard.model.errors import BlixardError, Code
+
+SLOW_VM = "slow"
+"""This VM's migration never switches over."""
+ORPHANED_VM = "orphaned"
+"""The target of this VM's migration gets the complete guest, but the source never learns that."""
+SLOW_IMAGE = b"an image whose transfer never begins".ljust(4096, b"\0")
+
+_POWER_CALLS = ("start", "shutdown", "destroy", "pause", "resume", "reset")
+
+
+def install(calls: str) -> None:
+    """Patch the daemons' classes. Each guest's power calls go to a file in `calls`, by UUID."""
+    begin_call, switch_over = FakeDomains._begin_call, FakeMigration._switch_over
+    submit = MoverClient._submit
+
+    def record_call(backend: FakeDomains, operation: str, uuid: str = "") -> None:
+        begin_call(backend, operation, uuid)
+        if operation in _POWER_CALLS:
+            with Path(calls, uuid).open("a") as file:
+                # Starting a paused guest resumes it, so the two calls are the same change.
+                print("start" if operation == "resume" else operation, file=file)
+
+    async def hold_migration(
+        source: FakeMigration, record: Any, target: FakeMigration, expected: Any, report: Any
+    ) -> bool:
+        name, uuid = record.domain.name, record.domain.uuid
+        if name not in (SLOW_VM, ORPHANED_VM):
+            return await switch_over(source, record, target, expected, report)
+        if name == ORPHANED_VM:
+            await target._serial.run(uuid, target._accept_live(record, expected))
+        while uuid not in source._aborted_migrations:
+            await asyncio.sleep(0.1)
+        if name == ORPHANED_VM:
+            raise BlixardError(Code.UNAVAILABLE, "the connection to the target was lost")
+        return False
+
+    async def hold_transfer(mover: MoverClient, tracked: Any) -> None:
+        if tracked.order.sha256 != hashlib.sha256(SLOW_IMAGE).hexdigest():
+            await submit(mover, tracked)
+
+    for owner, name, replacement in (
+        (FakeDomains, "_begin_call", record_call),
+        (FakeMigration, "_switch_over", hold_migration),
+        (MoverClient, "_submit", hold_transfer),
+    ):
+        setattr(owner, name, replacement)

@@ -1,0 +1,175 @@
+"""The cases for the dialogs of backups, schedules, images and volumes."""
+
+from __future__ import annotations
+
+import hashlib
+from functools import partial
+from http.server import HTTPServer, SimpleHTTPRequestHandler
+from pathlib import Path
+from threading import Thread
+from typing import Any
+
+from blixard.model.schedule import BackupScheduleSpec, Retention
+from blixard.model.vm import VmSpec
+from tests.support.clusters.lab_cluster import wait_until
+from tests.support.web.cluster import WebCluster
+from tests.web.equivalents.case import Case, Rounds, scenario
+from tests.web.equivalents.faults import SLOW_IMAGE
+from tests.web.equivalents.vm_scenarios import create_vms
+
+
+def add_image(cluster: WebCluster, directory: Path, name: str, content: bytes = b"") -> None:
+    """Upload the image ``NAME:1`` to ``n1``."""
+    (directory / name).write_bytes(content or name.encode().ljust(4096, b"\0"))
+    cluster.client.upload_image(directory / name, name, "1")
+
+
+@scenario("backup.create backup.restore backup.verify backup.delete backup-store.init")
+def backups(cluster: WebCluster, _directory: Path) -> Rounds:
+    client = cluster.client
+    create_vms(cluster, "save copy discard", labels={"from": "backup"})
+    create_vms(cluster, "replace", running=False)
+    ids = {
+        name: client.backup_vm(name, store="nas").id
+        for name in ("save", "copy", "discard", "replace")
+    }
+    client.backup_vm("discard", store="nas")
+    client.update_vm(VmSpec(name="replace", description="after the backup"))
+
+    def case(kind: str, vm: str, item: str, fields: dict[str, Any], expected: Any) -> Case:
+        menu = f"Actions for the backup {ids[vm]}"
+        return Case(kind, f"/vms/{vm}/backups", [(menu, item)], fields, expected, has_ids=True)
+
+    copy = {"new_name": "restored", "node": "n2", "drop_labels": True, "power": True}
+    copied = {"vm/restored": {"node": "n2", "state": "running", "labels": {}}}
+    replace = {"replace": "replace", "confirmation": "replace"}
+    saved = {"backups/save": {"incremental": [False, False]}}
+    initialized = {"store/usb": {"initialized": True}}
+    yield [
+        Case("backup.create", "/vms/save/backups", ["Back up now"], {"full": True}, saved),
+        case("backup.restore", "copy", "Restore", copy, copied),
+        case("backup.restore", "replace", "Restore", replace, {"vm/replace": {"description": ""}}),
+        case("backup.verify", "copy", "Verify", {}, {}),
+        case(
+            "backup.delete", "discard", "Delete", {}, {"backups/discard": {"incremental": [True]}}
+        ),
+        Case("backup-store.init", "/backups/stores", ["Initialize usb"], {}, initialized),
+    ]
+
+
+@scenario("schedule.create schedule.edit schedule.pause schedule.prune schedule.delete")
+def schedules(cluster: WebCluster, _directory: Path) -> Rounds:
+    client = cluster.client
+    create_vms(cluster, "pruned")
+    # A schedule backs up at once whenever it gets a new interval.
+    taken = {""}
+    for seconds in (3600, 7200):
+        spec = BackupScheduleSpec(name="prune", vms=("pruned",), every_seconds=seconds, store="nas")
+        client.set_backup_schedule(spec)
+        wait_until(lambda: client.backup_schedule("prune").vms[0].backup not in taken)
+        taken.add(client.backup_schedule("prune").vms[0].backup)
+    keep_one = BackupScheduleSpec(name="prune", keep=Retention(last=1), paused=True)
+    client.set_backup_schedule(keep_one, update_mask=["keep", "paused"])
+    for name in ("edit", "pause", "delete"):
+        weekly: dict[str, Any] = {
+            "at": ("02:30",),
+            "weekdays": ("sun",),
+            "keep": Retention(daily=3),
+        }
+        client.set_backup_schedule(
+            BackupScheduleSpec(name=name, labels={"a": "b"}, store="nas", **weekly)
+        )
+
+    def case(name: str, item: str, fields: dict[str, Any], expected: Any) -> Case:
+        steps = [(f"Actions for {name}", item)]
+        return Case(f"schedule.{name}", "/backups/schedules", steps, fields, expected)
+
+    new = {
+        "spec.name": "new",
+        "spec.selection": "labels",
+        "spec.labels": "tier=1",
+        "spec.store": "nas",
+        "spec.at": "14:30, 03:00",
+        "spec.weekdays": "mon-fri",
+        "spec.time_zone": "Europe/Berlin",
+    }
+    created = {"schedule/new": {"at": ["03:00", "14:30"], "keep": {"daily": 7}}}
+    edit = {
+        "spec.selection": "vms",
+        "spec.vms": "x, y",
+        "spec.weekdays": "",
+        "spec.keep.daily": "0",
+    }
+    edited = {"schedule/edit": {"vms": ["x", "y"], "weekdays": [], "keep": {"daily": 0}}}
+    yield [
+        Case("schedule.create", "/backups/schedules", ["Create schedule"], new, created),
+        case("edit", "Edit", edit, edited),
+        case("pause", "Pause", {}, {"schedule/pause": {"paused": True}}),
+        case("prune", "Prune", {}, {"backups/pruned": {"incremental": [True]}}),
+        case("delete", "Delete", {}, {"schedule/delete": None}),
+    ]
+    yield [case("pause", "Resume", {}, {"schedule/pause": {"paused": False}})]
+
+
+@scenario(
+    "image.upload image.fetch image.placement image.delete image.drop-replica image.cancel-transfer"
+)
+def images(cluster: WebCluster, directory: Path) -> Rounds:
+    client = cluster.client
+    for name in ("placed", "deleted", "dropped"):
+        add_image(cluster, directory, name)
+    add_image(cluster, directory, "slow", SLOW_IMAGE)
+    for name in ("placed", "dropped", "slow"):
+        client.pin_image(name, "1", ["n2"])
+    wait_until(lambda: all("n2" in client.image(name).holders for name in ("placed", "dropped")))
+    client.unpin_image("dropped", "1")
+    upload, download = directory / "it's a disk.img", directory / "published.img"
+    upload.write_bytes(b"uploaded".ljust(4096, b"\0"))
+    download.write_bytes(b"fetched".ljust(4096, b"\0"))
+    checksum = hashlib.sha256(download.read_bytes()).hexdigest()
+
+    def case(kind: str, name: str, step: Any, fields: dict[str, Any], expected: Any) -> Case:
+        route = "/images" if kind in ("image.upload", "image.fetch") else f"/images/{name}/1"
+        return Case(
+            kind, route, [step], fields, {f"image/{name}": expected}, has_ids="url" in fields
+        )
+
+    uploaded = {"size_bytes": upload, "name": "uploaded", "version": "13.10", "tenant": "shared"}
+    pins = {"placing.replicas": "2", "pin-n2": False, "pin-n3": True}
+    placed = {"placing": {"replicas": 2, "pins": ["n3"]}, "holders": ["n1", "n2", "n3"]}
+    cancel, cancelled = "Cancel the transfer of slow:1", {"transfer/slow:1": {"phase": "cancelled"}}
+    with HTTPServer(
+        ("127.0.0.1", 0), partial(SimpleHTTPRequestHandler, directory=directory)
+    ) as web:
+        Thread(target=web.serve_forever, daemon=True).start()
+        url = f"http://127.0.0.1:{web.server_port}/{download.name}"
+        fetched = {"url": url, "checksum": checksum, "name": "fetched", "version": "1"}
+        try:
+            yield [
+                case("image.upload", "uploaded", "Upload image", uploaded, {"version": "13.10"}),
+                case("image.fetch", "fetched", "Fetch from URL", fetched, {"sha256": checksum}),
+                case("image.placement", "placed", ("Actions", "Replicas and pins"), pins, placed),
+                case("image.delete", "deleted", ("Actions", "Delete"), {}, None),
+                case("image.drop-replica", "dropped", "replica on n2", {}, {"holders": ["n1"]}),
+                Case("image.cancel-transfer", "/images/slow/1", [cancel], {}, cancelled),
+            ]
+        finally:
+            web.shutdown()
+    client.delete_image("slow", "1")
+
+
+@scenario("volume.create volume.resize volume.delete")
+def volumes(cluster: WebCluster, _directory: Path) -> Rounds:
+    for name in ("grown", "deleted"):
+        cluster.client.create_volume(name, 64)
+
+    def case(kind: str, name: str, step: Any, fields: dict[str, Any], expected: Any) -> Case:
+        return Case(kind, "/volumes", [step], fields, {f"volume/{name}": expected})
+
+    new = {"name": "new", "size_mib": "0.5", "tenant": "acme"}
+    grow, delete = ("Actions for grown", "Grow"), ("Actions for deleted", "Delete")
+    yield [
+        case("volume.create", "new", "Create volume", new, {"seen_mib": 512, "tenant": "acme"}),
+        case("volume.resize", "grown", grow, {"size_mib": "2"}, {"seen_mib": 2048}),
+        case("volume.delete", "deleted", delete, {"confirmation": "deleted"}, None),
+    ]
