@@ -1,0 +1,116 @@
+"""The page of one VM, and the form that creates and edits a VM."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from contextlib import suppress
+
+import pytest
+from msgspec.structs import replace
+from playwright.sync_api import expect
+
+from blixard.model.errors import BlixardError
+from blixard.model.forward import Forward
+from blixard.model.hardware import GuestClock
+from blixard.model.placement import PlacementSpec
+from blixard.model.vm import NicSpec, Power, VmSpec, WaitCondition
+from tests.support.web.accessibility import assert_accessible
+from tests.support.web.browser import navigate
+from tests.support.web.cluster import WebCluster
+from tests.support.web.dialogs import change, choose, confirm, fill, press, row
+from tests.support.web.sample_data import IMAGE, MARKUP
+from tests.web.conftest import Ui
+
+pytestmark = pytest.mark.slow
+
+NAME = "own-vm"
+SPEC = VmSpec(name=NAME, image=IMAGE, memory_mib=64)
+
+
+@pytest.fixture(autouse=True)
+def without_leftovers(cluster: WebCluster) -> Iterator[None]:
+    yield
+    with suppress(BlixardError):
+        cluster.client.delete_vm(NAME, force=True)
+        cluster.client.wait_vm(NAME, [WaitCondition.ABSENT])
+
+
+def test_page_explains_a_stopped_vm_and_keeps_markup_as_text(ui: Ui, cluster: WebCluster) -> None:
+    page = ui.open("/vms/sandbox", user="viewer")
+    expect(page.get_by_text(MARKUP)).to_be_visible()
+    expect(page.get_by_text("The VM was stopped on request")).to_be_visible()
+    expect(page.get_by_role("button", name="Start")).to_have_count(0)
+    cluster.client.cordon_node("n1", reason="new kernel")
+    try:
+        expect(
+            page.get_by_text(re.compile(r"The host n1 is cordoned \(new kernel\)"))
+        ).to_be_visible()
+    finally:
+        cluster.client.uncordon_node("n1")
+    assert page.evaluate("window.injected") is None
+
+    navigate(page, "/vms/web-1")
+    chart = page.get_by_role("img", name=re.compile(r"CPU chart\. Used: latest [0-9.]+%"))
+    expect(chart.locator("canvas")).to_be_visible()
+    navigate(page, "/vms/nowhere")
+    expect(page.get_by_text("There is no VM named nowhere")).to_be_visible()
+
+
+def test_form_shows_verdicts_and_errors_before_it_creates(ui: Ui, cluster: WebCluster) -> None:
+    page = ui.open(f"/create-vm?image={IMAGE}", user="operator")
+    submit, name = page.locator("[data-confirm]"), page.get_by_label("Name", exact=True)
+    name.fill("web-1")  # ApplyVm would update this VM
+    expect(page.get_by_text("A VM named web-1 already exists.")).to_be_visible()
+    expect(submit).to_be_disabled()
+    fill(page, **{"spec.name": NAME, "spec.memory_mib": "0.001"})
+    expect(page.get_by_label("Memory", exact=True)).to_have_attribute("aria-invalid", "true")
+    fill(page, **{"spec.memory_mib": "0.0625", "spec.placement.apart": "own"})
+    plan = page.get_by_role("group", name="Plan")
+    for node in ("n1", "n2", "n3"):
+        expect(plan).to_contain_text(node)
+    expect(submit).to_be_enabled()
+    assert_accessible(page)
+    name.press("Enter")
+    expect(page.get_by_role("heading", name=NAME, level=1)).to_be_visible()
+    assert cluster.client.vm(NAME).spec.memory_mib == 64
+
+    choose(page, "More actions", "Delete")
+    dialog = change(page, "vm.delete")
+    fill(dialog, confirmation=NAME)
+    confirm(dialog)
+    expect(page).to_have_url(re.compile("#/vms$"))
+
+
+def test_edit_keeps_hidden_and_concurrently_changed_fields(ui: Ui, cluster: WebCluster) -> None:
+    client = cluster.client
+    spec = replace(
+        SPEC,
+        user_data="#cloud-config\n",
+        clock=GuestClock.LOCAL,
+        autostart_order=7,
+        placement=PlacementSpec(prefer_apart=("hidden",), node_labels={"rack": "a"}),
+        nics=(NicSpec(network="nat", forwards=(Forward(host_port=42280, guest_port=80),)),),
+    )
+    client.create_vm(spec, power=Power.RUNNING)
+    client.wait_vm(NAME, [WaitCondition.RUNNING])
+    page = ui.open(f"/edit-vm/{NAME}")
+    before = client.update_vm(VmSpec(name=NAME, description="changed by somebody else"))
+    fill(page, **{"spec.vcpus": "2", "spec.placement.apart": "own"})
+    press(page, "Add interface")
+    expect(page.get_by_text("takes effect after the VM is restarted")).to_be_visible()
+    page.locator("[data-confirm]").click()
+    expect(page.get_by_text("The guest has 1 vCPU, and will have 2.")).to_be_visible()
+
+    after = client.vm(NAME)
+    assert before.spec.placement is not None
+    placement = replace(before.spec.placement, apart=("own",))
+    nics = (*before.spec.nics, after.spec.nics[1])
+    assert after.spec == replace(before.spec, vcpus=2, placement=placement, nics=nics)
+    assert after.user_data_sha256 == before.user_data_sha256
+
+    press(page, "Restart")
+    confirm(change(page, "vm.restart"))
+    expect(page.get_by_text("Some changes need a restart")).to_have_count(0)
+    page.get_by_role("link", name="History").click()
+    expect(row(page, "Changes", "web UI").first).to_contain_text("Restart VM")
