@@ -19,7 +19,6 @@ from tests.support.programs.daemon import DaemonFailed
 from tests.support.web.browser import Visit, chromium, wait_loaded
 
 FIRST_ROWS_SECONDS_MAX = 1.0
-SCROLL_FRAMES = 300
 
 # A timer that is set in an animation frame runs after that frame has been painted.
 _RECORD_TIMES = """
@@ -71,13 +70,13 @@ class Round(NamedTuple):
 
 def run(*, quick: bool, progress: Progress) -> Report:
     """Measure the case. The names of the results begin with ``list_``."""
-    vms, rounds = (500, 3) if quick else (10_000, 5)
+    vms, rounds, frames = (500, 1, 40) if quick else (10_000, 5, 300)
     measured = []
     try:
         with fleet(vms) as running, chromium() as browser:
             version = browser.version
             for number in range(rounds):
-                measured.append(_measure_round(browser, running, vms))
+                measured.append(_measure_round(browser, running, vms, frames))
                 progress(f"list, round {number}: {measured[-1]}")
     except (BlixardError, DaemonFailed) as error:
         raise CannotMeasure(str(error)) from error
@@ -105,7 +104,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
     )
 
 
-def _measure_round(browser: Browser, running: Fleet, vms: int) -> Round:
+def _measure_round(browser: Browser, running: Fleet, vms: int, frames: int) -> Round:
     with Visit(browser, running.daemon.https_endpoint) as visit:
         visit.context.add_init_script(_RECORD_TIMES)
         page = visit.open("/vms")
@@ -114,7 +113,7 @@ def _measure_round(browser: Browser, running: Fleet, vms: int) -> Round:
         page.wait_for_function("() => times.firstRows && times.allRows")
         times = page.evaluate("times")
         wait_loaded(page)
-        cpu_ms_per_frame, long_tasks = _scroll(page, vms)
+        cpu_ms_per_frame, long_tasks = _scroll(page, vms, frames)
     return Round(
         page_load_seconds=times["form"] / 1000,
         first_rows_seconds=(times["firstRows"] - times["submitted"]) / 1000,
@@ -124,7 +123,7 @@ def _measure_round(browser: Browser, running: Fleet, vms: int) -> Round:
     )
 
 
-def _scroll(page: Page, vms: int) -> tuple[float, int]:
+def _scroll(page: Page, vms: int, frames: int) -> tuple[float, int]:
     """Return the CPU time of the page's main thread per frame, and the number of long tasks."""
     debugger = page.context.new_cdp_session(page)
     debugger.send("Performance.enable", {"timeDomain": "threadTicks"})
@@ -134,8 +133,8 @@ def _scroll(page: Page, vms: int) -> tuple[float, int]:
         return float(next(row["value"] for row in metrics if row["name"] == "TaskDuration"))
 
     before = task_seconds()
-    scrolled = page.evaluate(_SCROLL, SCROLL_FRAMES)
+    scrolled = page.evaluate(_SCROLL, frames)
     cpu_seconds = task_seconds() - before
     if scrolled["lastLine"] != vms:
         raise CannotMeasure(f"the list ends at row {scrolled['lastLine']} instead of {vms}")
-    return 1000 * cpu_seconds / SCROLL_FRAMES, scrolled["longTasks"]
+    return 1000 * cpu_seconds / frames, scrolled["longTasks"]
