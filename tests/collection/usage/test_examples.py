@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import json
 import re
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
+from contextlib import contextmanager, nullcontext
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 import yaml
 from aiohttp import web
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from blixard.config import settings as s
 from blixard.hypervisor.fake import agent
@@ -21,6 +24,7 @@ from tests.collection import test_rolling_migration_live
 from tests.collection.conftest import ROOT, Play
 from tests.collection.modules.conftest import Task, result_of
 from tests.collection.test_rolling_migration_live import Cluster
+from tests.support.clusters.redfish import PASSWORD, HostPower, RedfishEmulator, system_uuid
 
 PLUGINS = ROOT / "ansible_collections/blixard/core/plugins"
 FILES = sorted([*PLUGINS.glob("modules/*.py"), *PLUGINS.glob("lookup/*.py")])
@@ -42,7 +46,7 @@ def hosts_as_described(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         created = plain(root, name, **cluster)
         return replace(
             created,
-            node=replace(created.node, labels={"zone": "b"}),
+            node=replace(created.node, labels={"zone": "b"}, hardware_id=system_uuid(name)),
             networks={"lan": s.Network(bridge="br0")},
             images=s.Images(import_dirs=(str(tmp_path),), allow_addresses=("127.0.0.1/32",)),
         )
@@ -67,6 +71,15 @@ async def vendor() -> AsyncIterator[str]:
     await web.TCPSite(runner, "127.0.0.1", 0).start()
     yield f"http://127.0.0.1:{runner.addresses[0][1]}"
     await runner.cleanup()
+
+
+@contextmanager
+def emulate_bmc(task: dict[str, Any]) -> Iterator[None]:
+    """Run a Redfish emulator for node1, and point a task of blixard_bmc at the emulator."""
+    always_on = HostPower(is_on=lambda: True, power_off=lambda: None)
+    with RedfishEmulator("127.0.0.1", {"node1": always_on}) as bmcs:
+        task["blixard.core.blixard_bmc"] |= asdict(bmcs.settings("node1")) | {"agent": "redfish"}
+        yield
 
 
 def create_prerequisites(task: Task, module: str, directory: Path) -> None:
@@ -107,5 +120,7 @@ async def test_the_examples_run(
     text = text.replace("/var/lib/blixard/import", str(tmp_path))
     text = re.sub(r"wait_for_console: .*", "wait_for: [agent]", text)  # fake guests run no scripts
     tasks = yaml.safe_load(text)
-    done = await asyncio.to_thread(play, tasks, "-evendor_password=x", BLIXARD_ENDPOINT=endpoint)
+    secrets = "-e" + json.dumps({"vendor_password": "x", "vault_bmc_password": PASSWORD})
+    with emulate_bmc(tasks[0]) if file.stem == "blixard_bmc" else nullcontext():
+        done = await asyncio.to_thread(play, tasks, secrets, BLIXARD_ENDPOINT=endpoint)
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr
