@@ -78,6 +78,8 @@ def run(*, quick: bool, progress: Progress) -> Report:
                 raise CannotMeasure(str(error)) from error
             versions = libvirt.versions
     with_sampling, without_sampling = _mean(on), _mean(off)
+    # libvirtd has other clients too. Their noise must not offset the daemon's share.
+    cost = sum(max(a - b, 0.0) for a, b in zip(with_sampling, without_sampling, strict=True))
     return Report(
         name="ui",
         runs=rounds,
@@ -90,7 +92,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         targets=(
             Target(
                 what=f"sampling {guests} guests: percent of a core, with libvirtd's share",
-                value=sum(with_sampling) - sum(without_sampling),
+                value=cost,
                 op="<=",
                 target=CORE_PERCENT_MAX,
             ),
@@ -99,7 +101,8 @@ def run(*, quick: bool, progress: Progress) -> Report:
 
 
 def _start_guests(daemon: DaemonProcess, base: Path, names: list[str]) -> None:
-    with Client(daemon.endpoint) as client:
+    # The only warnings are about the exceeded capacity, which paused guests do not use.
+    with Client(daemon.endpoint, on_warning=lambda warning: None) as client:
         client.set_placement_rules(PlacementRules(enforced=False), ["enforced"])
         client.upload_image(base, "halt", "1")
         for name in names:
