@@ -12,6 +12,7 @@ from typing import Any
 
 from blixard.hypervisor.fake.domains import FakeDomains
 from blixard.hypervisor.fake.migration import FakeMigration
+from blixard.images.mover import client as mover_client
 from blixard.images.mover.client import MoverClient
 from blixard.model.errors import BlixardError, Code
 
@@ -60,3 +61,5 @@ def install(calls: str) -> None:
         (MoverClient, "_submit", hold_transfer),
     ):
         setattr(owner, name, replacement)
+    # A cancelled transfer must stay listed until all three clusters have been compared.
+    mover_client.RETENTION_SECONDS = 3600.0

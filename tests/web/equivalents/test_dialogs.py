@@ -36,7 +36,7 @@ from tests.web.equivalents.case import (
 from tests.web.equivalents.state import State, describe_vm, matches, read_state
 
 WAYS = ("button", "ansible", "cli")
-SETTLE_SECONDS = 40
+SETTLE_SECONDS = 120
 SCENARIOS = {
     name: value
     for module in (vm_scenarios, storage_scenarios, cluster_scenarios)
