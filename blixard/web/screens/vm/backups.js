@@ -53,9 +53,9 @@ function columnsFor({ vm, allows }) {
     { id: "taken", label: "Taken", sort: (backup) => backup.created_at_ms, cell: taken },
     {
       id: "schedule",
-      label: "Source",
+      label: "Schedule",
       wide: true,
-      cell: ({ schedule }) => (schedule ? `Schedule ${schedule}` : "Manual"),
+      cell: ({ schedule }) => schedule || "Manual",
     },
     {
       id: "consistency",
@@ -63,7 +63,7 @@ function columnsFor({ vm, allows }) {
       wide: true,
       cell: ({ quiesced }) => (quiesced ? "Quiesced" : "Crash-consistent"),
     },
-    { id: "size", label: "Disks", align: "end", cell: ({ size_bytes }) => bytes(size_bytes) },
+    { id: "size", label: "Disk size", align: "end", cell: ({ size_bytes }) => bytes(size_bytes) },
     {
       id: "written",
       label: "Added to store",

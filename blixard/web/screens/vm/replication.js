@@ -90,7 +90,7 @@ function ReplicationDialog({ vm: { spec }, onClose }) {
         failsOver &&
         html`
           <${NumberField}
-            label="Largest acceptable data loss"
+            label="Allowed lag for a failover"
             name="spec.max_loss_seconds"
             unit="seconds"
             min="1"
@@ -140,7 +140,7 @@ function HighAvailability({ ha }) {
     ha.message && ["Reason", ha.message],
     ha.target && ["Would fail over to", html`<${HostLink} name=${ha.target} />${!ha.starts && ", and stay stopped"}`],
     ha.target && ["Would lose", `The writes of the last ${duration(ha.loss_seconds)}`],
-    ["Acceptable loss", duration(ha.max_loss_seconds)],
+    ["Allowed lag", duration(ha.max_loss_seconds)],
   ];
   return html`<${Facts} items=${items} />`;
 }
