@@ -96,6 +96,9 @@ export function ScheduleDialog({ schedule, onClose }) {
     value: form[key],
     onChange: (/** @type {unknown} */ value) => setForm((current) => ({ ...current, [key]: value })),
   });
+  /** @param {keyof Schema<"Retention">} rule */
+  const retentionField = (rule) =>
+    html`<${NumberField} label=${`Keep ${rule}`} min=${0} ...${bind(rule, `keep.${rule}`)} />`;
 
   const fields = specOf(form);
   const spec = { name: form.name, ...fields };
@@ -127,9 +130,8 @@ export function ScheduleDialog({ schedule, onClose }) {
       }
       <${TextField} label="Time zone" placeholder="UTC" suggestions=${Intl.supportedValuesOf("timeZone")} ...${bind("time_zone")} />
     </div>
-    <div class="form-row">
-      ${RETENTION_RULES.map((rule) => html`<${NumberField} label=${`Keep ${rule}`} min=${0} ...${bind(rule, `keep.${rule}`)} />`)}
-    </div>
+    <div class="form-row">${RETENTION_RULES.slice(0, 2).map(retentionField)}</div>
+    <div class="form-row">${RETENTION_RULES.slice(2).map(retentionField)}</div>
   <//>`;
 }
 
