@@ -19,6 +19,7 @@ import {
 import { count, mib, words } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useNodes, useOperations, useSynced, useVms } from "../../store/cluster.js";
+import { useIdentity } from "../../store/session.js";
 import { useUsage } from "../../store/usage.js";
 import { FailedHostNotice } from "../ha/failover.js";
 import { LossPlan } from "../ha/plan.js";
@@ -99,12 +100,14 @@ function Maintenance({ node }) {
 /** @param {{node: Schema<"Node">, member?: Schema<"Member">, vms: Schema<"VmSummary">[]}} props */
 function Overview({ node, member, vms }) {
   const usage = useUsage().nodes.get(node.name);
+  // The API refuses a host's usage to a tenant, because it reveals the load of other tenants.
+  const seesUsage = useIdentity().tenants.length === 0;
   const running = vms.filter((vm) => vm.state === "running").length;
   const capacity = [
     ["VMs", html`<a href=${href("hosts", node.name, "vms")}>${running} running of ${vms.length}</a>`],
     ["Memory allocated", html`<${AllocationMeter} node=${node} />`],
     ["vCPUs allocated", html`<${VcpuMeter} node=${node} />`],
-    ["Storage", html`<${StorageMeter} usage=${usage} />`],
+    usage && ["Storage", html`<${StorageMeter} usage=${usage} />`],
     node.networks.length > 0 && ["Networks", node.networks.join(", ")],
     Object.keys(node.labels).length > 0 && ["Labels", html`<${Labels} labels=${node.labels} />`],
   ];
@@ -120,7 +123,7 @@ function Overview({ node, member, vms }) {
       <${Card} title="Capacity"><${Facts} items=${capacity} /><//>
       <${Card} title="Details"><${Facts} items=${details} /><//>
     </div>
-    <${UsageCharts} node=${node.name} />
+    ${seesUsage && html`<${UsageCharts} node=${node.name} />`}
     ${vms.some((vm) => vm.ha) && html`<${LossPlan} without=${node.name} />`}
     <${OldDisks} node=${node.name} />`;
 }

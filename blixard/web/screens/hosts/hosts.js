@@ -15,12 +15,15 @@ import {
 import { count, mib } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useNodes } from "../../store/cluster.js";
+import { useIdentity } from "../../store/session.js";
 import { useUsage } from "../../store/usage.js";
 import { hostActions, RebalanceDialog } from "./dialogs.js";
 import { OldDisks } from "./old-disks.js";
 import { AllocationMeter, CpuMeter, HostState, hostState, MemoryMeter, StorageMeter, useMembers } from "./status.js";
 
 /** @typedef {{node: Schema<"Node">, member?: Schema<"Member">, usage?: Schema<"Usage">}} HostRow */
+
+const USAGE_COLUMNS = ["cpu", "memory", "storage"];
 
 /** @type {Column<HostRow>[]} */
 const COLUMNS = [
@@ -100,6 +103,9 @@ export default function Hosts() {
   const nodes = [...useNodes().values()];
   const members = useMembers();
   const usage = useUsage().nodes;
+  // A tenant may list the hosts, but not read their usage.
+  const isTenant = useIdentity().tenants.length > 0;
+  const columns = COLUMNS.filter((column) => !isTenant || !USAGE_COLUMNS.includes(column.id));
   const witnesses = members.filter((member) => member.witness);
   const actions = html`<${Button} icon="balance" needs="ClusterService/BalanceCluster" onClick=${() => openDialog(RebalanceDialog, {})}>
     Rebalance
@@ -112,7 +118,7 @@ export default function Hosts() {
   }));
   return html`<${Page} title="Hosts" subtitle=${nodes.length > 0 && totals(nodes)} actions=${actions}>
     <${Card} flush>
-      <${Table} label="Hosts" columns=${COLUMNS} rows=${rows} initialSort="name" empty=${html`<${Loading} />`}
+      <${Table} label="Hosts" columns=${columns} rows=${rows} initialSort="name" empty=${html`<${Loading} />`}
         rowKey=${(/** @type {HostRow} */ row) => row.node.name} />
     <//>
     ${
