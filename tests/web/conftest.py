@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Page, ViewportSize
 
-from tests.support.web.browser import DESKTOP, Theme, Visit, chromium, wait_loaded
+from tests.support.web.browser import DESKTOP, Theme, Visit, chromium
 from tests.support.web.cluster import WebCluster, web_cluster
 
 _HERE = Path(__file__).parent
@@ -63,9 +63,7 @@ class Ui:
     ) -> Page:
         """Open a route as one of the cluster's `USERS`, and wait until the screen has loaded."""
         visit = self.visit(node=node, theme=theme, viewport=viewport)
-        page = visit.open(route, token=self.cluster.tokens[user])
-        wait_loaded(page)
-        return page
+        return visit.open_loaded(route, token=self.cluster.tokens[user])
 
     def allow(self, pattern: str) -> None:
         """Accept the problems that match a regular expression in the pages opened so far."""

@@ -47,6 +47,7 @@ _FLAGS = (
     "--disable-sync",
     "--no-proxy-server",
 )
+_NETWORK_CHANGED = "net::ERR_NETWORK_CHANGED"
 _REPORT_VIOLATIONS = """
 addEventListener("securitypolicyviolation", (event) => console.error(
   `Content Security Policy: ${event.violatedDirective} blocked ${event.blockedURI}`));
@@ -90,7 +91,7 @@ class Visit:
     ) -> None:
         self.origin = origin
         self.problems: list[str] = []
-        self._allowed: list[re.Pattern[str]] = []
+        self._allowed = [re.compile(_NETWORK_CHANGED)]
         self._servers = {urlsplit(url).netloc for url in (origin, *other_origins)}
         self.context = browser.new_context(
             ignore_https_errors=True,  # the cluster's own CA signed the node's certificate
@@ -132,6 +133,21 @@ class Visit:
                 }}"""
             )
         page.goto(self.url(route))
+        return page
+
+    def open_loaded(self, route: str = "/", *, token: str = "") -> Page:
+        """Open a route like `open`, and wait until the screen has loaded.
+
+        Chromium aborts its requests whenever a network interface of this machine changes, which
+        tests with real guests cause. The page is then loaded again.
+        """
+        known = len(self.problems)
+        page = self.open(route, token=token)
+        wait_loaded(page)
+        while any(_NETWORK_CHANGED in problem for problem in self.problems[known:]):
+            del self.problems[known:]
+            page.reload()
+            wait_loaded(page)
         return page
 
     def allow(self, pattern: str) -> None:

@@ -74,7 +74,7 @@ def drain(page: Page, host: str, vm: str) -> None:
 
 def open_tabs(visit: Visit, route: str) -> list[Page]:
     """Open `TAB_COUNT` tabs, which get their token from a tab that is already signed in."""
-    tabs = [visit.open(route) for _ in range(TAB_COUNT)]
+    tabs = [visit.open_loaded(route) for _ in range(TAB_COUNT)]
     for tab in tabs:
         expect(tab.get_by_role("navigation", name="Main")).to_be_visible()
     return tabs
