@@ -1,0 +1,106 @@
+"""The screens for images, volumes and backups."""
+
+from __future__ import annotations
+
+import hashlib
+import random
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import expect
+
+from blixard.model.schedule import Retention
+from tests.support.web.browser import navigate
+from tests.support.web.cluster import WebCluster
+from tests.support.web.dialogs import change, choose, confirm, fill, press, row
+from tests.web.conftest import Ui
+
+pytestmark = pytest.mark.slow
+
+
+def test_image_is_uploaded_pinned_and_deleted(ui: Ui, cluster: WebCluster, tmp_path: Path) -> None:
+    content = random.randbytes(300_000)
+    (tmp_path / "alpine.img").write_bytes(content)
+    page = ui.open("/images", user="operator")
+
+    press(page, "Upload image")
+    dialog = change(page, "image.upload")
+    dialog.get_by_label("File").set_input_files(tmp_path / "alpine.img")
+    fill(dialog, name="alpine", version="3.21")
+    expect(dialog.locator("[data-equivalent=cli]")).to_contain_text("alpine.img")
+    confirm(dialog)
+    assert cluster.client.image("alpine").sha256 == hashlib.sha256(content).hexdigest()
+
+    page.get_by_role("link", name="alpine:3.21").first.click()
+    choose(page, "Actions", "Replicas and pins")
+    page.get_by_label("All hosts").check()
+    confirm(change(page, "image.placement"))
+    expect(page.get_by_text("Stored", exact=True)).to_have_count(3)
+
+    choose(page, "Actions", "Delete")
+    confirm(change(page, "image.delete"))
+    expect(row(page, "Images", "debian:13")).to_be_visible()
+    assert cluster.client.images(name="alpine") == ()
+
+
+def test_plan_refuses_to_delete_an_image_in_use(ui: Ui) -> None:
+    page = ui.open("/images")
+    choose(page, "Actions for debian:13", "Delete")
+    dialog = change(page, "image.delete")
+    expect(dialog.get_by_role("alert")).to_contain_text("This change would fail")
+    expect(dialog.locator("[data-confirm]")).to_be_disabled()
+
+
+def test_tenant_creates_grows_and_deletes_a_volume(ui: Ui, cluster: WebCluster) -> None:
+    page = ui.open("/volumes", user="tenant")
+    expect(page.get_by_text("No volumes")).to_be_visible()
+
+    press(page, "Create volume")
+    dialog = change(page, "volume.create")
+    fill(dialog, name="Not valid", size_mib="0.5")
+    expect(dialog.get_by_label("Name")).to_have_attribute("aria-invalid", "true")
+    fill(dialog, name="acme-data")
+    confirm(dialog)
+    expect(row(page, "Volumes", "acme-data")).to_contain_text("512 MiB")
+    assert cluster.client.volume("acme-data").tenant == "acme"
+
+    choose(page, "Actions for acme-data", "Grow")
+    confirm(change(page, "volume.resize"))
+    expect(row(page, "Volumes", "acme-data")).to_contain_text("1 GiB")
+
+    choose(page, "Actions for acme-data", "Delete")
+    dialog = change(page, "volume.delete")
+    expect(dialog.locator("[data-confirm]")).to_be_disabled()
+    fill(dialog, confirmation="acme-data")
+    confirm(dialog)
+    expect(page.get_by_text("No volumes")).to_be_visible()
+
+
+def test_schedule_is_created_and_stays_paused_when_edited(ui: Ui, cluster: WebCluster) -> None:
+    page = ui.open("/backups?q=db-1")
+    expect(row(page, "Backups", "db-1").first).to_be_visible()
+    expect(row(page, "Backups", "acme-app")).to_have_count(0)
+
+    navigate(page, "/backups/schedules")
+    press(page, "Create schedule")
+    dialog = change(page, "schedule.create")
+    dialog.get_by_label("By label").check()
+    fill(dialog, **{"spec.name": "weekly", "spec.labels": "env=office", "spec.weekdays": "sun"})
+    expect(dialog.get_by_role("group", name="Plan")).to_contain_text("desktop")
+    confirm(dialog)
+
+    choose(page, "Actions for weekly", "Pause")
+    confirm(change(page, "schedule.pause"))
+    expect(page.get_by_role("table", name="VMs of weekly")).to_contain_text("Paused")
+    choose(page, "Actions for weekly", "Edit")
+    dialog = change(page, "schedule.edit")
+    dialog.get_by_label("By name").check()
+    fill(dialog, **{"spec.vms": "web-1, web-2", "spec.keep.daily": "0"})
+    confirm(dialog)
+    spec = cluster.client.backup_schedule("weekly").spec
+    assert (spec.vms, spec.labels, spec.weekdays) == (("web-1", "web-2"), {}, ("sun",))
+    assert (spec.keep, spec.paused) == (Retention(weekly=4), True)
+
+    choose(page, "Actions for weekly", "Delete")
+    confirm(change(page, "schedule.delete"))
+    assert "weekly" not in {schedule.spec.name for schedule in cluster.client.backup_schedules()}
