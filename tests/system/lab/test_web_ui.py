@@ -108,18 +108,23 @@ def test_console_keeps_its_shell_through_a_live_migration(page: Page, env: LabEn
     expect(screen).to_contain_text("after-42")
 
 
-def test_ten_tabs_follow_a_drain(page: Page, visit: Visit, env: LabEnvironment) -> None:
-    tabs = journey.open_tabs(visit, "/hosts")
+def test_host_is_drained_and_its_vm_returns(page: Page, env: LabEnvironment) -> None:
     journey.drain(page, "node3", VM)
     assert env.client().vm(VM).node != "node3"
-    for tab in tabs:
-        expect(row(tab, "Hosts", "node3")).to_contain_text("Drained")
-        tab.close()
 
     press(page, "Return VMs")
     confirm(change(page, "host.return"))
     navigate(page, "/hosts/node3/vms")
     expect(row(page, "VMs on node3", VM)).to_contain_text("Running")
+
+
+def test_ten_tabs_stay_current(page: Page, visit: Visit, env: LabEnvironment) -> None:
+    tabs = journey.open_tabs(visit, "/hosts")
+    env.client().cordon_node("node3")
+    for tab in tabs:
+        expect(row(tab, "Hosts", "node3")).to_contain_text("Cordoned")
+        tab.close()
+    env.client().uncordon_node("node3")
 
 
 def test_transfers_show_which_host_sends_an_image(
