@@ -38,7 +38,7 @@ export function useCall(method, request, options) {
 }
 
 /**
- * Like `useCall`, for a stream that ends by itself. The reply is the list of all its items.
+ * Like `useCall`, for a finite stream. The reply is the list of all its items.
  * @template {Method} M
  * @param {M} method
  * @param {RequestOf<M> | null} request

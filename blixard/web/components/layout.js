@@ -10,7 +10,7 @@ import { classes, html } from "../lib/html.js";
  * @param {Children} [props.badge] shown next to the title
  * @param {Children} [props.actions]
  * @param {Children} [props.tabs]
- * @param {boolean} [props.fill] gives the page the window's height, for content that scrolls by itself
+ * @param {boolean} [props.fill] gives the page the window's height, for content with its own scroll bar
  * @param {Children} [props.children]
  */
 export function Page({ title, subtitle, crumbs, badge, actions, tabs, fill, children }) {

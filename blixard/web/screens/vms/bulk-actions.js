@@ -111,7 +111,7 @@ function MigrateDialog({ vms, ...props }) {
       title=${`Migrate ${count(vms.length, "VM")}`}
       confirm="Migrate"
       doneText="Migration started"
-      summary=${vms.length > 1 && html`<span class="muted small">Each VM is planned by itself, so a target may fill up before the last VM.</span>`}
+      summary=${vms.length > 1 && html`<span class="muted small">Each VM is planned separately, so a target may fill up before the last VM.</span>`}
       items=${items}
       describe=${describe}
       ...${props}
