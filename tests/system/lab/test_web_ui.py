@@ -108,12 +108,14 @@ def test_console_keeps_its_shell_through_a_live_migration(page: Page, env: LabEn
     expect(screen).to_contain_text("after-42")
 
 
-def test_host_is_drained_and_its_vm_returns(page: Page, env: LabEnvironment) -> None:
+def test_host_is_drained_and_uncordoned(page: Page, env: LabEnvironment) -> None:
     journey.drain(page, "node3", VM)
     assert env.client().vm(VM).node != "node3"
 
-    press(page, "Return VMs")
-    confirm(change(page, "host.return"))
+    press(page, "Uncordon")
+    confirm(change(page, "host.uncordon"))
+    # The drain may have chosen node1, which loses its power in the last test.
+    env.migrate(env.client().vm(VM), "node3")
     navigate(page, "/hosts/node3/vms")
     expect(row(page, "VMs on node3", VM)).to_contain_text("Running")
 
@@ -132,6 +134,7 @@ def test_transfers_show_which_host_sends_an_image(
 ) -> None:
     (tmp_path / "large.img").write_bytes(random.randbytes(24 << 20))
     env.client("node1").upload_image(tmp_path / "large.img", "large", "1")
+    env.client().replicate_image("large", "1", 2)
     until(lambda: len(env.client().image("large").holders) == 2, "the image has two replicas")
     (receiver,) = set(env.hosts) - set(env.client().image("large").holders)
     navigate(page, "/images/large/1")

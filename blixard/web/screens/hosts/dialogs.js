@@ -12,7 +12,7 @@ const UNMOVABLE = [
   { value: "leave", label: "Leave the VM running on the host" },
 ];
 const RETURNING = [
-  { value: "all", label: "All VMs that the last drain migrated away" },
+  { value: "all", label: "VMs whose home is this host, and drained VMs without a home" },
   { value: "pinned", label: "Only VMs whose home is this host" },
 ];
 
