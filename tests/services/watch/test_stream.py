@@ -44,6 +44,7 @@ async def settle(node: InProcessNode) -> None:
     await node.until(
         lambda: (
             all(vm.settled and not vm.deleting for vm in node.state.vms.values())
+            and all(vm.report.state is not VmState.CREATING for vm in node.state.vms.values())
             and all(volume.settled for volume in node.state.volumes.values())
         )
     )
