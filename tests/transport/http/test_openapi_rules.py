@@ -53,6 +53,7 @@ VALID_VALUES: dict[str, Any] = {
 }
 """A valid value for each required field."""
 EXTRA_FIELDS: dict[str, dict[str, Any]] = {
+    "GetUsageRequest": {"vm_name": "a"},
     "CreateVmRequest": {"spec": {**VALID_VALUES["spec"], "image": "d"}},
     "SetPlacementRulesRequest": {"update_mask": ["strategy"]},
     "ApplyVmImageRequest": {"sha256": SHA, "placing": {}},
