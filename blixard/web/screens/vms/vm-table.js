@@ -14,13 +14,13 @@ import { vmActions } from "../vm/actions.js";
 
 /** styles/screens.css gives the rows the same height. */
 const ROW_HEIGHT = 40;
-/** Rows beyond the edges, which cover fast scrolling and give the Tab key a target. */
-const OVERSCAN = 8;
+/** Rows beyond the edges, which cover scrolling and give the Tab key a target. Each costs layout and paint time. */
+const OVERSCAN = 4;
 /** Usage is requested for whole blocks of lines, so that most scrolling needs no new request. */
 const USAGE_BLOCK = 100;
 const SCROLL_PAUSE_MS = 200;
 /** After a jump, rows are completed in steps, because a screen of rows at once would be a long task on a slow computer. */
-const ROWS_PER_STEP = 8;
+const ROWS_PER_STEP = 5;
 
 /** @param {VmColumn} column */
 const visibility = ({ from }) => (from ? `from-${from}` : undefined);
@@ -151,7 +151,11 @@ export function VmTable({ vms, lines, columns, view, order, onSort, collapsed, o
   const scroller = useRef(/** @type {HTMLElement | null} */ (null));
   const [inView, setInView] = useState(Math.ceil(innerHeight / ROW_HEIGHT));
   useEffect(() => {
-    const onResize = () => setInView(Math.ceil(innerHeight / ROW_HEIGHT));
+    const onResize = () => {
+      const listTop = Math.max(0, scroller.current?.getBoundingClientRect().top ?? 0);
+      setInView(Math.max(1, Math.ceil((innerHeight - listTop) / ROW_HEIGHT)));
+    };
+    onResize();
     addEventListener("resize", onResize);
     return () => removeEventListener("resize", onResize);
   }, []);
