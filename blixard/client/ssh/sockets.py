@@ -22,6 +22,10 @@ _CHANNEL_OPEN_PREFIX = (
 )
 
 
+class SessionRefusedError(Exception):
+    """The SSH server allows no further session on a login (sshd_config: MaxSessions)."""
+
+
 class Transport(paramiko.Transport):
     """A paramiko transport that can open channels to a Unix socket (OpenSSH's PROTOCOL, 2.4)."""
 
@@ -50,21 +54,34 @@ class FarSocket:
         """Open a channel to the socket, falling back to the relay if the server refuses.
 
         :raises BlixardError: for field ``endpoint``, if the socket cannot be opened.
+        :raises SessionRefusedError: if the relay is needed, and this login has no session left.
         :raises paramiko.SSHException: if the connection is broken.
         """
         if not self._use_relay:
             try:
                 return self._transport.open_channel(_STREAMLOCAL, timeout=CHANNEL_SECONDS)
-            except paramiko.ChannelException:
+            except paramiko.SSHException as error:
                 # The SSH server does not say why it refused. Try the relay, which either connects
                 # or reports the errno.
-                pass
+                if not self._is_refusal(error):
+                    raise
         channel = self._connect_via_relay()
         self._use_relay = True
         return channel
 
+    def _is_refusal(self, error: paramiko.SSHException) -> bool:
+        # paramiko stores one ChannelException per transport, so of several channels that are
+        # refused at once, some get only a generic error. A timeout is not a refusal.
+        is_generic = str(error) == "Unable to open channel." and self._transport.is_active()
+        return isinstance(error, paramiko.ChannelException) or is_generic
+
     def _connect_via_relay(self) -> paramiko.Channel:
-        channel = self._transport.open_session(timeout=CHANNEL_SECONDS)
+        try:
+            channel = self._transport.open_session(timeout=CHANNEL_SECONDS)
+        except paramiko.SSHException as error:
+            if self._is_refusal(error):
+                raise SessionRefusedError from error
+            raise
         greeting, error_number = relay.Greeting(), None
         channel.settimeout(CHANNEL_SECONDS)
         try:

@@ -13,13 +13,15 @@ from blixard.client.grammar import Address
 from blixard.client.ssh.login import broken, log_in, translated
 from blixard.client.ssh.pipe import near_end
 from blixard.client.ssh.route import Route, route_to
-from blixard.client.ssh.sockets import FarSocket, Transport
+from blixard.client.ssh.sockets import FarSocket, SessionRefusedError, Transport
 from blixard.model.errors import BlixardError, invalid
 from blixard.transport.tcp_keepalive import enable_keepalive
 from blixard.transport.unreachable import unavailable
 
 CONNECT_SECONDS = 10.0
 HOPS_MAX = 8
+LOGINS_MAX = 4
+"""Each connection through the relay is an SSH session, and sshd allows ten per login by default."""
 
 
 class Tunnel:
@@ -30,33 +32,50 @@ class Tunnel:
 
     def __init__(self, address: Address) -> None:
         self._address = address
-        self._login: _Login | None = None
+        self._logins: list[_Login] = []
         self._lock = asyncio.Lock()
 
     async def connect(self) -> socket.socket:
         """Return a new socket that is connected to the daemon, logging in first if needed."""
-        async with self._lock:
-            if self._login is None or not self._login.alive:
-                await self.close()
-                self._login = await run_abandonable(
-                    lambda: _Login(self._address), undo=_Login.close, name="ssh"
-                )
-            login = self._login
-        return await run_abandonable(login.open, undo=socket.socket.close, name="ssh")
+        full: list[_Login] = []
+        while len(full) < LOGINS_MAX:
+            login = await self._login_except(full)
+            try:
+                return await run_abandonable(login.open, undo=socket.socket.close, name="ssh")
+            except SessionRefusedError:
+                full.append(login)
+        raise broken(
+            str(self._address).removeprefix("ssh://"),
+            "the server refuses further sessions (sshd_config: MaxSessions)",
+        )
 
     def lost(self, reason: str) -> BlixardError:
         """Return the error for a broken connection.
 
-        If the SSH login was lost, the error says so.
+        If an SSH login was lost, the error says so.
         """
-        if self._login is None or not self._login.alive:
+        if not self._logins or not all(login.alive for login in self._logins):
             return broken(str(self._address).removeprefix("ssh://"), "the connection was lost")
         return unavailable(str(self._address), reason)
 
     async def close(self) -> None:
-        """Close the SSH login, if there is one."""
-        login, self._login = self._login, None
-        if login is not None:
+        """Close the SSH logins."""
+        await self._close(list(self._logins))
+
+    async def _login_except(self, full: list[_Login]) -> _Login:
+        async with self._lock:
+            await self._close([login for login in self._logins if not login.alive])
+            login = next((login for login in self._logins if login not in full), None)
+            if login is None:
+                login = await run_abandonable(
+                    lambda: _Login(self._address), undo=_Login.close, name="ssh"
+                )
+                self._logins.append(login)
+            return login
+
+    async def _close(self, logins: list[_Login]) -> None:
+        self._logins = [login for login in self._logins if login not in logins]
+        for login in logins:
             await run_abandonable(login.close, undo=bool, name="ssh")
 
 

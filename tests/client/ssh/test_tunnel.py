@@ -5,13 +5,15 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncIterator
-from contextlib import aclosing
+from contextlib import AsyncExitStack, aclosing
 from pathlib import Path
 
 import pytest
 
+from blixard.client.address import parse
 from blixard.client.aio import AsyncClient
 from blixard.client.retry import NEVER
+from blixard.client.ssh.tunnel import LOGINS_MAX, Tunnel
 from blixard.model.errors import BlixardError, Code
 from tests.client.conftest import QUICK
 from tests.support.api_node import BOOT_LOG, STALL, ApiNode
@@ -39,6 +41,19 @@ async def test_calls_streams_and_uploads_work(
         assert (await client.upload_image(file, "disk", "1")).changed
         replies = await asyncio.gather(*(client.vm("web1") for _ in range(20)))
     assert {vm.spec.name for vm in replies} == {"web1"}
+
+
+@pytest.mark.parametrize("home", [(*FORBIDDEN, "MaxSessions 2")], indirect=True)
+async def test_relay_logs_in_again_when_the_sessions_of_a_login_are_used_up(
+    home: SshHome, remote_socket: str
+) -> None:
+    tunnel = Tunnel(parse(f"ssh://node1{remote_socket}"))
+    async with AsyncExitStack() as stack:
+        stack.push_async_callback(tunnel.close)
+        for connection in await asyncio.gather(*(tunnel.connect() for _ in range(2 * LOGINS_MAX))):
+            stack.enter_context(connection)
+        with pytest.raises(BlixardError, match="MaxSessions"):
+            await tunnel.connect()
 
 
 @with_and_without_forwarding
