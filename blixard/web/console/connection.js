@@ -44,7 +44,7 @@ export async function exchange(method, request, { signal, onOpen, onData }) {
       socket.onclose = ({ code }) => (code === NORMAL_CLOSURE ? resolve(undefined) : reject(unreachable()));
       socket.onmessage = (message) => {
         try {
-          // An item without data is a keepalive, or announces a migration that the node follows by itself.
+          // An item without data is a keepalive, or announces a migration, after which the node reconnects.
           const { data } = parseItem(message.data);
           if (data) onData?.(Uint8Array.from(atob(data), (char) => char.charCodeAt(0)));
         } catch (error) {

@@ -121,6 +121,7 @@ releases:
       - blixard_token - add the option ``session``, which ends a browser session.
       - blixard_vm, blixard_vms - add the options ``ha``, ``max_loss`` and ``on_crash``.
       - blixard_vm_info - return ``status.ha`` and ``status.crash_restarts``.
+      - blixard_vm_info, blixard_node_info - add the option ``usage``.
       - bootstrap playbook - set up a relay on each host of the optional inventory
         group ``blixard_relay``, and connect the nodes to it.
       - cluster and rolling_migration roles - join, remove, upgrade and reboot a witness.
