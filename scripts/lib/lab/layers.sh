@@ -171,7 +171,7 @@ fill_debs() {
     run_in_base "$2" "/mnt $1" "${apt[@]}" update
     run_in_base "$2" "/mnt $1" "${apt[@]}" --no-install-recommends --download-only install "${EXTRA_PACKAGES[@]}"
     find "$1/cache/archives" -name '*.deb' -exec mv -t "$1" {} +
-    rm -r "$1"/{etc,lists,cache}
+    rm -r "${1:?}"/{etc,lists,cache}
 }
 
 # The web UI's libraries come from the checkout, where scripts/setup puts them, so this build needs no network.
