@@ -121,14 +121,18 @@ async def test_a_client_that_never_reads_costs_bounded_memory_and_delays_nobody(
         key, sender = new_peer_key(), await relay.connected_client()
         deaf = await authenticated(http, relay, key)
 
-        def flood() -> float:
+        def flood() -> bool:
+            # A burst overflows the queue also while the kernel's buffers still have room. The queue
+            # then empties again, so its size is checked during the flood.
+            queued = relay.metric("queued_bytes")
+            assert queued <= limits.queue_bytes
             sender.send_batch(id_of(key), [bytes(60_000)] * 16)
-            return relay.metric("dropped_frames_total", reason="queue_full") > 200
+            return queued > 0 and relay.metric("dropped_frames_total", reason="queue_full") > 200
 
         await until(flood)
         sender.send(sender.peer_id, b"still served")
         await until(lambda: sender.received)
-        assert 0 < relay.metric("queued_bytes") <= limits.queue_bytes
+        assert relay.metric("queued_bytes") <= limits.queue_bytes
         assert not deaf.closed
 
 
