@@ -28,6 +28,8 @@ from tests.system.faults.dual_transport import VM, DualCluster, dual
 from tests.system.faults.environment import CheckFailed, require
 
 MUTATING = tuple(rpc for rpc in METHODS if rpc.effect is not Effect.READ)
+# Every role may create a sign-in link for itself, so the viewer asks for an admin's link.
+ADMIN_LINK = r.CreateSignInLinkRequest(id="0" * 12, secret_sha256="0" * 64, role=Role.ADMIN)
 SECRET_CHARACTERS_MIN = 40
 ENDLESS: dict[str, Value] = {
     "ExecInVm": r.ExecInVmRequest(name=VM, command=("sh", "-c", "echo begun; sleep 50")),
@@ -48,7 +50,8 @@ async def viewer_on_mutating(env: DualCluster) -> str:
         for transport, endpoint in endpoints.items():
             await endpoint.unary(method("VmService", "ListVms"), r.ListVmsRequest(), timeout=60)
             for rpc in MUTATING:
-                error = await _error(endpoint, rpc, sample(rpc.request))
+                request = ADMIN_LINK if rpc.request is type(ADMIN_LINK) else sample(rpc.request)
+                error = await _error(endpoint, rpc, request)
                 code = None if error is None else error.code
                 require(code is Code.PERMISSION_DENIED, f"{rpc.key} over {transport}: {error!r}")
     require(await _state(admin) == before, "something was changed")
