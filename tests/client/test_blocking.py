@@ -82,10 +82,11 @@ async def test_leaving_a_stream_cancels_it(socket: str, cluster: ApiNode) -> Non
 
 
 def test_closed_client_rejects_calls_and_leaves_no_thread() -> None:
+    earlier = set(threading.enumerate())  # another test's fixture can have an open client
     client = Client("unix:///nowhere.sock")
-    assert "blixard-client" in {thread.name for thread in threading.enumerate()}
+    assert "blixard-client" in {thread.name for thread in set(threading.enumerate()) - earlier}
     client.close()
-    assert "blixard-client" not in {thread.name for thread in threading.enumerate()}
+    assert "blixard-client" not in {thread.name for thread in set(threading.enumerate()) - earlier}
     with pytest.raises(RuntimeError, match="closed"):
         client.health()
 
