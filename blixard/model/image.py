@@ -39,6 +39,14 @@ class Placing(Value, frozen=True):
     prefetch: tuple[str, ...] = ()
 
 
+class ImageStreaming(StrEnum):
+    """Whether a new VM starts while its node is still fetching the VM's image."""
+
+    INHERIT = "inherit"  # follow `ImageRules.streaming`
+    ENABLED = "enabled"
+    DISABLED = "disabled"
+
+
 class ImageRules(Value, frozen=True):
     """The cluster's default rules for image replicas.
 
@@ -47,12 +55,15 @@ class ImageRules(Value, frozen=True):
     evicted after `unused_days` without a VM start. It is also evicted when the number of newer
     versions reaches `versions`. In both fields, 0 disables the rule. Regardless of these rules, an
     unneeded replica is evicted when the image store is full.
+
+    `streaming` lets a new VM start while its image arrives, unless the VM's spec says otherwise.
     """
 
     replicas: int = 1
     predict: bool = True
     unused_days: int = 0
     versions: int = 0
+    streaming: bool = False
 
 
 class SourceFile(Value, frozen=True):

@@ -10,6 +10,7 @@ from blixard.model.base import Value
 from blixard.model.forward import Forward
 from blixard.model.ha import HaMode, OnCrash, VmHa
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
+from blixard.model.image import ImageStreaming
 from blixard.model.placement import PlacementSpec
 from blixard.model.quiesce import Quiesce
 from blixard.model.standby import Protect, Protection
@@ -201,6 +202,7 @@ class VmSpec(Value, frozen=True):
     ha: HaMode = HaMode.NONE
     max_loss_seconds: int = 0
     on_crash: OnCrash = OnCrash.STOP
+    image_streaming: ImageStreaming = ImageStreaming.INHERIT
 
     @property
     def allowed_loss_seconds(self) -> int:
@@ -231,6 +233,7 @@ class VmStatus(Value, frozen=True):
     `protection` is the replication status; None for a VM without replication. `disk_damage`
     describes which of the VM's own disks failed their check; '' for none. `ha` is None for a VM
     without high availability. `crash_restarts` counts the restarts after a crash of the guest.
+    `streaming` is true until the root disk of a VM that started without its image is local.
     """
 
     state: VmState = VmState.CREATING
@@ -246,6 +249,7 @@ class VmStatus(Value, frozen=True):
     disk_damage: str = ""
     ha: VmHa | None = None
     crash_restarts: int = 0
+    streaming: bool = False
 
 
 class SnapshotState(StrEnum):

@@ -16,7 +16,9 @@ from msgspec.structs import astuple
 from blixard.model.base import Value
 from blixard.model.ha import MAX_LOSS_SECONDS_MAX, HaMode, OnCrash
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
+from blixard.model.image import ImageStreaming
 from blixard.model.quiesce import Quiesce
+from blixard.model.replicated.commands import STREAMING_LEVEL
 from blixard.model.standby import COPIES_MAX, PROTECT_LEVEL
 from blixard.model.vm import Autostart, Firmware, Graphics, VmSpec
 
@@ -511,6 +513,18 @@ FIELDS: tuple[Field, ...] = (
         change=Change.LIVE,
         default=OnCrash.STOP,
         changes_from_level=15,
+    ),
+    Field(
+        name="image_streaming",
+        type=FieldType.CHOICE,
+        help=(
+            "Whether a new VM starts while its node is still fetching the image: enabled, "
+            "disabled, or inherit to follow the cluster's image rules."
+        ),
+        example="enabled",
+        change=Change.LIVE,
+        default=ImageStreaming.INHERIT,
+        changes_from_level=STREAMING_LEVEL,
     ),
 )
 

@@ -229,8 +229,11 @@ def image_placement_fields(
 def image_rules_fields(
     before: ClusterState, command: c.Command, body: c.SetImageRules
 ) -> tuple[str, ...]:
-    """Return all image rules."""
-    return tuple(f"{name}={value}" for name, value in asdict(body.rules).items())
+    """Return all image rules that exist at the command's feature level."""
+    rules = asdict(body.rules)
+    if command.level < c.STREAMING_LEVEL:
+        del rules["streaming"]
+    return tuple(f"{name}={value}" for name, value in rules.items())
 
 
 def platform_fields(

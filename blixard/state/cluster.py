@@ -21,6 +21,7 @@ from blixard.model.operation import OperationRecord
 from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
 from blixard.model.replicated.bmc import BmcRecord
+from blixard.model.replicated.boot_traces import BootTrace
 from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.model.replicated.records import (
@@ -80,8 +81,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     Keys of the other tables: `launches` by ``IMAGE@NODE`` (see :mod:`blixard.state.images.usage`);
     `operations` and `old_disks` by ID; `platforms` (CPU baselines, which are never removed) by
     number; `rooms` (free disk space) and `cordons` by node; backup `schedules` by name; their
-    `runs` by VM UUID; `leases` and `bmcs` by node. `ha_disarmed` stops high availability in the
-    whole cluster.
+    `runs` by VM UUID; `leases` and `bmcs` by node; `boot_traces` by the image's SHA-256.
+    `ha_disarmed` stops high availability in the whole cluster.
     """
 
     cluster_id: str = ""
@@ -128,6 +129,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     leases: HashTrieMap[str, LeaseRecord] = HashTrieMap()
     ha_disarmed: bool = False
     bmcs: HashTrieMap[str, BmcRecord] = HashTrieMap()
+    boot_traces: HashTrieMap[str, BootTrace] = HashTrieMap()
 
     @property
     def platform(self) -> Platform | None:

@@ -21,6 +21,7 @@ from blixard.model.operation import OperationRecord
 from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
 from blixard.model.replicated.bmc import BmcRecord
+from blixard.model.replicated.boot_traces import BootTrace
 from blixard.model.replicated.commands import FEATURE_LEVEL
 from blixard.model.replicated.ha import LeaseRecord
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord
@@ -32,7 +33,7 @@ from blixard.model.replicated.records import (
     TokenRecord,
     VmRecord,
 )
-from blixard.model.replicated.stored_spec import stored
+from blixard.model.replicated.stored_spec import stored, stored_rules
 from blixard.model.schedule import RunRecord, ScheduleRecord
 from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import VolumeRecord
@@ -86,6 +87,7 @@ class Snapshot(Value, frozen=True):
     leases: list[LeaseRecord] | UnsetType = UNSET
     ha_disarmed: bool | UnsetType = UNSET
     bmcs: list[BmcRecord] | UnsetType = UNSET
+    boot_traces: list[BootTrace] | UnsetType = UNSET
 
 
 _encoder = msgspec.msgpack.Encoder(order="deterministic")
@@ -133,7 +135,9 @@ def encode_parts(state: ClusterState) -> Iterator[bytes]:
             policies=sorted(state.policies.values(), key=lambda record: record.name) or UNSET,
             quotas=sorted(state.quotas.values(), key=lambda record: record.tenant) or UNSET,
             launches=sorted(state.launches.values(), key=lambda record: record.key) or UNSET,
-            image_rules=UNSET if state.image_rules == ImageRules() else state.image_rules,
+            image_rules=UNSET
+            if state.image_rules == ImageRules()
+            else stored_rules(state.image_rules),
             age_ms=state.age_ms or UNSET,
             forgotten_age_ms=state.forgotten_age_ms or UNSET,
             platforms=sorted(state.platforms.values(), key=lambda record: record.number) or UNSET,
@@ -150,6 +154,7 @@ def encode_parts(state: ClusterState) -> Iterator[bytes]:
             leases=sorted(state.leases.values(), key=lambda record: record.node) or UNSET,
             ha_disarmed=state.ha_disarmed or UNSET,
             bmcs=sorted(state.bmcs.values(), key=lambda record: record.node) or UNSET,
+            boot_traces=sorted(state.boot_traces.values(), key=lambda trace: trace.sha256) or UNSET,
         )
     )
 
@@ -238,6 +243,7 @@ def decode(data: bytes) -> ClusterState:
         leases=HashTrieMap({record.node: record for record in snapshot.leases or ()}),
         ha_disarmed=snapshot.ha_disarmed is True,
         bmcs=HashTrieMap({record.node: record for record in snapshot.bmcs or ()}),
+        boot_traces=HashTrieMap({trace.sha256: trace for trace in snapshot.boot_traces or ()}),
     )
     return vm_table.with_all_vms(state, snapshot.vms)
 

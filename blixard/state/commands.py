@@ -18,6 +18,7 @@ from blixard.model.disk_damage import ReportDiskDamage
 from blixard.model.replicated import bmc, ha
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
+from blixard.model.replicated.boot_traces import RecordBootTrace
 from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
 from blixard.state import audit_descriptions, failover, feature_levels, liveness
@@ -25,8 +26,8 @@ from blixard.state.access import policies, quotas, tokens
 from blixard.state.backup import imports, restores, schedules
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import arming, bmcs, leases
+from blixard.state.images import boot_traces, replicas
 from blixard.state.images import records as images
-from blixard.state.images import replicas
 from blixard.state.migration import drain as drain_rules
 from blixard.state.migration import operations
 from blixard.state.nodes import clock_skew, enrolments, members, nodes
@@ -217,6 +218,13 @@ COMMANDS: Mapping[type, CommandSpec] = {
         "cluster/images",
         audit_descriptions.image_rules_fields,
         level=c.PLACING_LEVEL,
+    ),
+    RecordBootTrace: CommandSpec(
+        boot_traces.record,
+        boot_traces.audit_resource,
+        boot_traces.audit_fields,
+        check_proposer=boot_traces.check_proposer,
+        level=c.STREAMING_LEVEL,
     ),
     c.NoteSilence: CommandSpec(liveness.record_liveness, "", level=c.SILENCE_LEVEL),
     c.ReportClock: CommandSpec(clock_skew.report, "", level=c.INTEGRITY_LEVEL),

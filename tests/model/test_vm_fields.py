@@ -10,6 +10,7 @@ import yaml
 
 from blixard.model.ha import HaMode, OnCrash
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
+from blixard.model.image import ImageStreaming
 from blixard.model.placement import PlacementSpec
 from blixard.model.quiesce import Quiesce
 from blixard.model.standby import Protect
@@ -25,7 +26,7 @@ TYPES = {
     Firmware: FieldType.CHOICE,
     Graphics: FieldType.CHOICE,
     Autostart: FieldType.CHOICE,
-    **dict.fromkeys((Quiesce, HaMode, OnCrash), FieldType.CHOICE),
+    **dict.fromkeys((Quiesce, HaMode, OnCrash, ImageStreaming), FieldType.CHOICE),
     **dict.fromkeys((GuestOs, DiskBus, NicModel, GuestClock), FieldType.CHOICE),
     bool: FieldType.BOOLEAN,
     tuple[DiskSpec, ...]: FieldType.DISK_LIST,

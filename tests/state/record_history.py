@@ -28,7 +28,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.forward import Forward
 from blixard.model.governing import Amounts, BackupAmounts, QuotaRecord
 from blixard.model.hardware import GuestOs
-from blixard.model.image import ImageRules, Placing, SourceFile
+from blixard.model.image import ImageRules, ImageStreaming, Placing, SourceFile
 from blixard.model.operation import (
     MigrationWay,
     OperationKind,
@@ -40,6 +40,7 @@ from blixard.model.operation import (
 )
 from blixard.model.placement import PlacementRules, PlacementSpec, RoomRecord
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.boot_traces import BootTrace, RecordBootTrace
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.model.replicated.records import Outcome, TokenRecord, VmRecord, VmReport
 from blixard.model.schedule import BackupScheduleSpec, BeginRun, DropSchedule, EndRun, PutSchedule
@@ -110,6 +111,7 @@ async def run_scenarios(node: InProcessNode) -> None:
     await full_nodes(node)
     await groups(node)
     await hardware(node)
+    await image_streaming(node)
     await schedules(node)
     await drains(node)
     await membership(node)
@@ -473,6 +475,28 @@ async def ended_tokens(node: InProcessNode) -> None:
     ):
         await node.propose(body)
     assert "expired" not in {*node.state.tokens, *node.state.enrolments}
+
+
+async def image_streaming(node: InProcessNode) -> None:
+    """Set both streaming settings, report a streaming VM, and record boot traces."""
+    await node.propose(c.SetImageRules(rules=ImageRules(streaming=True)))
+    await node.apply(
+        "streams", image="tiny:1", memory_mib=64, image_streaming=ImageStreaming.ENABLED
+    )
+    await node.wait("streams", WaitCondition.DEFINED)
+    vm = node.vm("streams")
+    for streaming in (True, UNSET):
+        await node.propose(c.ReportVm(uuid=vm.uuid, report=replace(vm.report, streaming=streaming)))
+    for sha256, runs in (
+        (vm.image_sha256, ((0, 2),)),
+        (vm.image_sha256, ((0, 3),)),  # not much longer
+        (vm.image_sha256, ((0, 2), (9, 2))),
+        (vm.image_sha256, ((0, 0),)),
+        ("00" * 32, ((0, 99),)),  # no VM is based on this image
+    ):
+        await node.propose(RecordBootTrace(trace=BootTrace(sha256=sha256, runs=runs)))
+    assert node.state.boot_traces[vm.image_sha256].chunk_count == 4
+    await node.propose(c.SetImageRules(rules=ImageRules()))
 
 
 async def image_replicas(node: InProcessNode) -> None:

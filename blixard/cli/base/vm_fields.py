@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from blixard.cli.base.completion import image_references, volume_names
 from blixard.cli.base.values import mapping, seconds, size_mib, text_file
 from blixard.model.ha import HaMode, OnCrash
+from blixard.model.image import ImageStreaming
 from blixard.model.placement import PlacementSpec
 from blixard.model.syntax.sizes import format_mib
 from blixard.model.syntax.validate import vm_spec
@@ -32,7 +33,7 @@ _FIELD_NAME = re.compile(rf"(?<![\w-])(?:{'|'.join(_FLAGS)})\b")
 OPTION_GROUPS = {
     "Identity options": "--name --description --label --labels --no-labels --tenant",
     "CPU and memory options": "--vcpus --memory --max-vcpus --max-memory --platform",
-    "Storage options": "--image --disk --volume --no-volumes --cdrom --snapshot",
+    "Storage options": "--image --image-streaming --disk --volume --no-volumes --cdrom --snapshot",
     "Network options": "--nic --no-nics --network",
     "First boot (cloud-init) options": "--hostname --ssh-key --password --packages --user-data "
     "--network-config",
@@ -161,6 +162,10 @@ MaxLoss = Annotated[
 ]
 OnCrashOption = Annotated[
     OnCrash | None, typer.Option("--on-crash", help=field_help("on_crash"), show_default=False)
+]
+ImageStreamingOption = Annotated[
+    ImageStreaming | None,
+    typer.Option("--image-streaming", help=field_help("image_streaming"), show_default=False),
 ]
 
 

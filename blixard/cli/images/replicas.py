@@ -252,6 +252,12 @@ async def rules(
             help="Evict spare replicas once N newer versions exist. 0 means never.",
         ),
     ] = None,
+    streaming: Annotated[
+        bool | None,
+        typer.Option(
+            "--streaming/--no-streaming", help="Start new VMs while their image is still arriving."
+        ),
+    ] = None,
 ) -> None:
     """Show or change the rules for image replicas.
 
@@ -264,6 +270,7 @@ async def rules(
         "predict": predict,
         "unused_days": unused_days,
         "versions": versions,
+        "streaming": streaming,
     }
     changes = {key: value for key, value in given.items() if value is not None}
     if changes:
@@ -392,6 +399,7 @@ def _format_rules(rules: ImageRules) -> str:
         (
             ("replicas per image", str(rules.replicas)),
             ("predictive prefetch", "yes" if rules.predict else "no"),
+            ("image streaming", "yes" if rules.streaming else "no"),
             ("evict spare replicas", "; ".join(filter(None, reasons))),
         )
     )

@@ -11,7 +11,7 @@ from blixard.cli.views import hardware
 from blixard.cli.views import replication as replication_views
 from blixard.cli.views.clocks import format_skew
 from blixard.model.cluster import Member, MemberState, Node, Token
-from blixard.model.image import Image
+from blixard.model.image import Image, ImageStreaming
 from blixard.model.placement import GROUPS, NodeState, PlacementSpec
 from blixard.model.requests import GetClusterStatusReply, HealthCheckReply, ImageTransfer
 from blixard.model.syntax.sizes import format_bytes, format_mib
@@ -44,6 +44,7 @@ def vm_table(vms: Sequence[Vm]) -> str:
 def vm_details(vm: Vm, *, exists: bool = True) -> str:
     """Format all details of a VM. If `exists` is false, the VM is the result of a dry run."""
     spec, status = vm.spec, vm.status
+    inherits_streaming = spec.image_streaming is ImageStreaming.INHERIT
     return pairs(
         (
             ("name", spec.name),
@@ -53,6 +54,7 @@ def vm_details(vm: Vm, *, exists: bool = True) -> str:
             ("message", status.message),
             ("disk damage", status.disk_damage),
             ("restarts after a crash", str(status.crash_restarts or "")),
+            ("image streaming", "" if inherits_streaming else spec.image_streaming.value),
             ("requested", vm.power.value),
             ("node", vm.node),
             ("home", vm.home),

@@ -87,6 +87,7 @@ async def create(
     ha: vm_fields.Ha = None,
     max_loss: vm_fields.MaxLoss = None,
     on_crash: vm_fields.OnCrashOption = None,
+    image_streaming: vm_fields.ImageStreamingOption = None,
     start: Start = True,
     wait: Wait = True,
     wait_timeout: Timeout = None,
@@ -156,6 +157,7 @@ async def create(
         ha=ha,
         max_loss_seconds=max_loss,
         on_crash=on_crash,
+        image_streaming=image_streaming,
     )
     if dry_run:
         state = DesiredState.STARTED if start else DesiredState.STOPPED
@@ -217,6 +219,7 @@ async def update(
     ha: vm_fields.Ha = None,
     max_loss: vm_fields.MaxLoss = None,
     on_crash: vm_fields.OnCrashOption = None,
+    image_streaming: vm_fields.ImageStreamingOption = None,
     anywhere: Annotated[
         bool, typer.Option("--anywhere", help="Remove all placement rules and preferences.")
     ] = False,
@@ -298,6 +301,7 @@ async def update(
         ha=ha,
         max_loss_seconds=max_loss,
         on_crash=on_crash,
+        image_streaming=image_streaming,
     )
     if not mask and not tenant and platform is None and not home:
         raise typer.BadParameter(

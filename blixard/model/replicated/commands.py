@@ -24,7 +24,7 @@ from blixard.model.image import ImageRules, Placing
 from blixard.model.operation import OperationRecord, OperationState, Progress, StepRecord
 from blixard.model.placement import PlacementRules, RoomRecord
 from blixard.model.platform import Platform
-from blixard.model.replicated import bmc, crashes, ha
+from blixard.model.replicated import bmc, boot_traces, crashes, ha
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.members import EnrolmentRecord, MemberPaths, MemberRecord, MemberRole
 from blixard.model.replicated.records import (
@@ -36,7 +36,7 @@ from blixard.model.replicated.records import (
 )
 from blixard.model.replicated.secret import Sealed
 from blixard.model.replicated.snapshots import SnapshotRecord
-from blixard.model.replicated.stored_spec import stored, stored_spec
+from blixard.model.replicated.stored_spec import stored, stored_rules, stored_spec
 from blixard.model.schedule import BeginRun, DropSchedule, EndRun, PutSchedule
 from blixard.model.standby import LoseStandby, ReportStandbys
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec
@@ -49,7 +49,7 @@ from blixard.model.vm_recovery import (
 )
 from blixard.model.volume import VolumeRecord, VolumeReport
 
-FEATURE_LEVEL = 15
+FEATURE_LEVEL = 16
 """The newest feature level that this version supports. A level's rules never change."""
 RELAY_LEVEL = 15
 """Feature level from which a member's record has its peer ID and relays."""
@@ -138,6 +138,8 @@ REASONS_LEVEL = 14
 """Feature level from which a stored error has a `Reason`; see `blixard.state.legacy_messages`."""
 HA_LEVEL = 15
 """Feature level that adds high availability: leases, armed VMs and automatic failover."""
+STREAMING_LEVEL = 16
+"""Feature level that adds image streaming: its two settings, its VM status and boot traces."""
 
 
 class Initialise(Value, frozen=True, tag="initialise"):
@@ -753,6 +755,7 @@ Body = (
     | bmc.DropBmc
     | bmc.RequestBmcCheck
     | bmc.ReportBmcCheck
+    | boot_traces.RecordBootTrace
 )
 
 
@@ -797,6 +800,8 @@ def encode(command: Command) -> bytes:
         command = replace(command, body=replace(body, vm=stored(body.vm)))
     elif isinstance(body, ChangeVm):
         command = replace(command, body=replace(body, spec=stored_spec(body.spec)))
+    elif isinstance(body, SetImageRules):
+        command = replace(command, body=replace(body, rules=stored_rules(body.rules)))
     return _encoder.encode(command)
 
 

@@ -39,6 +39,8 @@ _EMPTY_REQUEST_SUFFIXES = (
 Newer fields are always encoded last.
 """
 _EMPTY_SPEC_SUFFIXES = (
+    b',"streaming":false}',
+    b',"image_streaming":"inherit"}',
     b',"ha":"none","max_loss_seconds":0,"on_crash":"stop"}',
     b',"quiesce_replicas":"never","quiesce_backups":"auto"}',
     b',"protect":{"copies":0,"every_seconds":0}}',
@@ -48,7 +50,7 @@ _EMPTY_SPEC_SUFFIXES = (
     b'"node_labels":{}}}',
     b',"autostart":"previous","autostart_order":0,"autostart_delay_seconds":0}',
 )
-"""The endings of an encoded VM spec whose newer fields are empty, newest first.
+"""The endings of encoded VM specs and image rules whose newer fields are empty, newest first.
 
 These byte sequences cannot occur inside a string value, because JSON escapes quotes in strings.
 """

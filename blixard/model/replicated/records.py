@@ -42,6 +42,9 @@ class VmReport(Value, frozen=True):
 
     `machine` is the running guest's versioned machine type, and `platform` is the CPU baseline that
     it started with. Both are UNSET if unknown or absent, and before PLATFORM_LEVEL.
+
+    `streaming` is True while the root disk reads its image over NBD. It is UNSET otherwise, and
+    always before STREAMING_LEVEL.
     """
 
     state: VmState = VmState.CREATING
@@ -56,6 +59,7 @@ class VmReport(Value, frozen=True):
     saved: bool | UnsetType = UNSET
     machine: str | UnsetType = UNSET
     platform: int | UnsetType = UNSET
+    streaming: bool | UnsetType = UNSET
 
 
 class Cloning(Value, frozen=True):

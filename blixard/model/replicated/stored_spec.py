@@ -1,4 +1,4 @@
-"""Converts a VM spec to its stored form, which omits newer fields while they are empty.
+"""Converts VM specs and image rules to their stored form, which omits empty newer fields.
 
 Equal states then have the same encoding and digest, whichever version wrote them. A member that
 runs an older version can also read any command that uses no newer field.
@@ -14,6 +14,7 @@ from typing import Any, cast
 import msgspec
 from msgspec.structs import astuple, replace
 
+from blixard.model.image import ImageRules
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmSpec
 
@@ -21,6 +22,9 @@ _ORIGINAL_FIELD_COUNT = 11
 """Number of VmSpec fields in the original state snapshot format. Newer fields follow them."""
 
 _EMPTY_VALUES = astuple(VmSpec())
+_RulesBeforeStreaming: Any = msgspec.defstruct(
+    "StoredRules", [(name, Any) for name in ImageRules.__struct_fields__[:-1]]
+)
 
 
 def stored(vm: VmRecord) -> VmRecord:
@@ -40,6 +44,13 @@ def stored_spec(spec: VmSpec) -> VmSpec:
         if all(included)
         else cast("VmSpec", _struct_type(included)(*compress(values, included)))
     )
+
+
+def stored_rules(rules: ImageRules) -> ImageRules:
+    """Return the image rules in stored form. Use the result only for encoding."""
+    if rules.streaming:
+        return rules
+    return cast("ImageRules", _RulesBeforeStreaming(*astuple(rules)[:-1]))
 
 
 @cache

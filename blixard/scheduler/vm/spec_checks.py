@@ -21,6 +21,7 @@ _FIELD_LEVELS = {
     "protect": PROTECT_LEVEL,
     **dict.fromkeys(quiesce.FIELDS, c.INTEGRITY_LEVEL),
     **dict.fromkeys(ha.FIELDS, c.HA_LEVEL),
+    "image_streaming": c.STREAMING_LEVEL,
 }
 """For each spec field, the lowest feature level at which nodes can read the field.
 

@@ -13,6 +13,7 @@ from collections.abc import Iterator
 from blixard.model import ha, hardware, quiesce
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
+from blixard.model.image import ImageRules
 from blixard.model.replicated import commands as c
 from blixard.model.standby import PROTECT_LEVEL
 from blixard.model.vm import VmSpec
@@ -40,6 +41,7 @@ _SPEC_FIELD_LEVELS = {
     "protect": PROTECT_LEVEL,
     **dict.fromkeys(quiesce.FIELDS, c.INTEGRITY_LEVEL),
     **dict.fromkeys(ha.FIELDS, c.HA_LEVEL),
+    "image_streaming": c.STREAMING_LEVEL,
 }
 _EMPTY = VmSpec()
 
@@ -58,6 +60,9 @@ def _gated_fields(request: Value, method_level: int) -> Iterator[tuple[str, int]
     for name, level in _FIELD_LEVELS.items():
         if getattr(request, name, None):
             yield name, level
+    rules = getattr(request, "rules", None)
+    if isinstance(rules, ImageRules) and rules.streaming:
+        yield "rules.streaming", c.STREAMING_LEVEL
     spec = getattr(request, "spec", None)
     if not isinstance(spec, VmSpec):
         return

@@ -61,6 +61,7 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
         memory_mib=0 if report.memory_mib is msgspec.UNSET else report.memory_mib,
         machine=report.machine or "",
         crash_restarts=record.crash.restarts if record.crash else 0,
+        streaming=report.streaming is True,
         protection=replication_status(record, state, now_ms),
         ha=vm_ha(record, state, now_ms),
         disk_damage=disk_damage.describe_damage(disk_damage.known_damage(record)),
@@ -166,7 +167,7 @@ def _spec_entry(name: str, value: Any) -> str:
     elif name == "protect":
         return _yaml_entry(name, value) if value.copies else ""
     elif (name in (*hardware.FIELDS, *quiesce.FIELDS) and value == BY_NAME[name].default) or (
-        name in ha.FIELDS and value == getattr(_EMPTY, name)
+        name in (*ha.FIELDS, "image_streaming") and value == getattr(_EMPTY, name)
     ):
         return ""
     return _yaml_entry(name, value)

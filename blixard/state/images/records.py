@@ -13,6 +13,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.tenant import SHARED, stored
 from blixard.state.cluster import ClusterState
+from blixard.state.images import boot_traces
 from blixard.state.images.witnesses import with_witness
 from blixard.state.outcome import Refused
 
@@ -134,7 +135,7 @@ def drop(state: ClusterState, command: c.Command, body: c.DropImage) -> tuple[Cl
             f"delete them, or eject it{snapshots}, first",
             field="name",
         )
-    return replace(state, images=state.images.remove(key)), key
+    return boot_traces.without_orphans(replace(state, images=state.images.remove(key))), key
 
 
 def _check_name_unused(state: ClusterState, image: ImageRecord) -> None:

@@ -14,6 +14,7 @@ from rpds import HashTrieMap
 from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.state import failover
 from blixard.state.cluster import ClusterState
+from blixard.state.images import boot_traces
 from blixard.state.images.replicas import without_replica
 from blixard.state.migration import operations
 from blixard.state.replication import replicas as replica_rules
@@ -88,4 +89,5 @@ def without_node(state: ClusterState, node: str) -> ClusterState:
         if image.holders != (node,)
     }
     state = replace(state, volumes=HashTrieMap(volumes), images=HashTrieMap(images))
+    state = boot_traces.without_orphans(state)
     return operations.without_node(state, node)

@@ -53,7 +53,7 @@ def test_empty_newer_fields_are_left_out(cls: type[Value]) -> None:
 def test_spec_without_newer_values_has_its_older_form() -> None:
     """Fields are removed from a nested spec, but not from a string that resembles them."""
     newer = {"autostart", "autostart_order", "autostart_delay_seconds", "placement"}
-    newest = {*hardware.FIELDS, "protect", *quiesce.FIELDS, *ha.FIELDS}
+    newest = {*hardware.FIELDS, "protect", *quiesce.FIELDS, *ha.FIELDS, "image_streaming"}
     spec = VmSpec(name="web1", description='","autostart":"previous","autostart_order":0,')
     request = r.CreateVmRequest(spec=spec, power=Power.RUNNING)
     sent = msgspec.json.decode(older_form(msgspec.json.encode(request)))

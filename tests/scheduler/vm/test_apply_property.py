@@ -181,7 +181,14 @@ def test_apply_is_idempotent_and_matches_its_dry_run(
     if desired.state is DesiredState.ABSENT:
         assert actual.after is None
     elif (record := after.vm("web1")) is not None:
-        hidden = (*hardware.FIELDS, *quiesce.FIELDS, "ha", "max_loss_seconds", "on_crash")
+        hidden = (
+            *hardware.FIELDS,
+            *quiesce.FIELDS,
+            "ha",
+            "max_loss_seconds",
+            "on_crash",
+            "image_streaming",
+        )
         defaults = {name: getattr(VmSpec(name="web1"), name) for name in hidden}
         shown = defaults | yaml.safe_load(vm_yaml(actual.after))  # default hardware is not shown
         for row in FIELDS:

@@ -113,8 +113,10 @@ releases:
   0.12.0:
     changes:
       minor_changes:
+      - blixard_cluster - add the option ``images.streaming``.
       - blixard_node_info - add the option ``include_witness``.
       - blixard_vm, blixard_vms - add the options ``ha``, ``max_loss`` and ``on_crash``.
+      - blixard_vm, blixard_vms - add the option ``image_streaming``, and return ``status.streaming``.
       - blixard_vm_info - return ``status.ha`` and ``status.crash_restarts``.
       - bootstrap playbook - set up a relay on each host of the optional inventory
         group ``blixard_relay``, and connect the nodes to it.

@@ -444,18 +444,29 @@ options:
           - stop
           - restart
         version_added: 0.12.0
-      force: &id040
+      image_streaming: &id040
+        description:
+          - Whether a new VM starts while its node is still fetching the image. Snapshots, backups, replication,
+            clones and migrations of the VM wait until the image has arrived.
+          - The default for a new VM is V(inherit), which follows O(blixard.core.blixard_vm#module:blixard.core.blixard_cluster#module:images.streaming).
+        type: str
+        choices:
+          - inherit
+          - enabled
+          - disabled
+        version_added: 0.12.0
+      force: &id041
         description:
           - Power off without a graceful shutdown. Applies to O(vms[].state=stopped), O(vms[].state=restarted)
             and O(vms[].state=absent).
           - The default is V(false).
         type: bool
-      stop_timeout: &id041
+      stop_timeout: &id042
         description:
           - Seconds to wait for a graceful shutdown before the guest is powered off. The default is set
             by the node.
         type: int
-      wait_for: &id042
+      wait_for: &id043
         description:
           - Conditions to wait for in addition to O(vms[].state). V(address) means that the VM has an
             IP address. V(console) requires O(vms[].wait_for_console). V(defined) means that the node
@@ -474,11 +485,11 @@ options:
           - paused
           - agent
           - detached
-      wait_for_console: &id043
+      wait_for_console: &id044
         description:
           - Literal text to wait for on the serial console since the VM's last start.
         type: str
-      node: &id044
+      node: &id045
         description:
           - The VM's home node. A new VM is created on this node, and an existing VM is migrated to it.
             The VM returns to its home node after a drain. The image is transferred to the node if necessary.
@@ -489,7 +500,7 @@ options:
             VM is placed automatically.
           - Clusters older than 0.8.0 reject the task if the VM exists on another node.
         type: str
-      clone_of: &id045
+      clone_of: &id046
         description:
           - Name of a VM to clone. If O(vms[].name) does not exist, it is created with the settings of
             the source VM, copies of its disks and a new identity. Other options override the source's
@@ -502,7 +513,7 @@ options:
           - Clusters older than 0.9.0 can clone only a stopped VM that has neither volumes nor snapshots.
           - This option is ignored if O(vms[].name) exists.
         type: str
-      from_snapshot: &id046
+      from_snapshot: &id047
         description:
           - Clone the disks from this snapshot of O(vms[].clone_of).
         type: str
@@ -547,11 +558,12 @@ options:
       ha: *id037
       max_loss: *id038
       on_crash: *id039
-      force: *id040
-      stop_timeout: *id041
-      wait_for: *id042
-      wait_for_console: *id043
-      node: *id044
-      clone_of: *id045
-      from_snapshot: *id046
+      image_streaming: *id040
+      force: *id041
+      stop_timeout: *id042
+      wait_for: *id043
+      wait_for_console: *id044
+      node: *id045
+      clone_of: *id046
+      from_snapshot: *id047
 """

@@ -40,7 +40,7 @@ RULES = {
     "images": Rules(
         "ClusterService/GetImageRules",
         "ClusterService/SetImageRules",
-        {name: name for name in ("replicas", "predict", "unused_days", "versions")},
+        {name: name for name in ("replicas", "predict", "unused_days", "versions", "streaming")},
     ),
 }
 _PER_MILLE_OPTIONS = {
@@ -164,4 +164,5 @@ def _as_options(rules: Rules, values: dict) -> dict:
     return {
         name: values[field] / _PER_MILLE_OPTIONS[name][0] if name in _PER_MILLE_OPTIONS else values[field]
         for name, field in rules.fields.items()
+        if field in values  # an older daemon lacks the newer rules
     }

@@ -32,6 +32,7 @@ def planned_vm(request: dict, fields: Iterable[str]) -> dict:
             "disk_damage": "",
             "ha": None,
             "crash_restarts": 0,
+            "streaming": False,
         },
         "node": home,
         "power": "running" if request["state"] in ("started", "restarted") else "stopped",

@@ -55,6 +55,7 @@ SPEC_FIELDS = {
     "ha": "ha",
     "max_loss": "max_loss_seconds",
     "on_crash": "on_crash",
+    "image_streaming": "image_streaming",
 }
 """Option of the module -> field of VmSpec."""
 

@@ -56,6 +56,12 @@ options:
       versions:
         description: Remove a surplus replica when the image has this many newer versions. V(0) means never.
         type: int
+      streaming:
+        description: >-
+          Start a new VM while its node is still fetching the image, unless the VM sets
+          O(blixard.core.blixard_vm#module:image_streaming).
+        type: bool
+        version_added: "0.12.0"
   raise_platform:
     description: >-
       Raise the CPU baseline, so that new VMs get the newest machine type and CPU model that all
@@ -120,7 +126,7 @@ images:
   description: The image rules, with the keys of O(blixard.core.blixard_cluster#module:images).
   type: dict
   returned: success
-  sample: {replicas: 1, predict: true, unused_days: 0, versions: 0}
+  sample: {replicas: 1, predict: true, unused_days: 0, versions: 0, streaming: false}
 operation:
   description:
     - The rebalance operation, as in RV(blixard.core.blixard_operation_info#module:operations). Null

@@ -113,7 +113,7 @@ images:
   description: The image rules, with the keys of O(blixard.core.blixard_cluster#module:images).
   type: dict
   returned: success
-  sample: {replicas: 1, predict: true, unused_days: 0, versions: 0}
+  sample: {replicas: 1, predict: true, unused_days: 0, versions: 0, streaming: false}
 platform:
   description: The CPU baseline, which is the machine type and CPU model of new VMs.
   type: dict

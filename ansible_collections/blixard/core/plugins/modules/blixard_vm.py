@@ -414,6 +414,15 @@ options:
     type: str
     choices: [stop, restart]
     version_added: "0.12.0"
+  image_streaming:
+    description:
+      - Whether a new VM starts while its node is still fetching the image. Snapshots, backups,
+        replication, clones and migrations of the VM wait until the image has arrived.
+      - The default for a new VM is V(inherit), which follows
+        O(blixard.core.blixard_cluster#module:images.streaming).
+    type: str
+    choices: [inherit, enabled, disabled]
+    version_added: "0.12.0"
   force:
     description:
       - Power off without a graceful shutdown. Applies to O(state=stopped), O(state=restarted) and
@@ -695,6 +704,7 @@ vm:
       ha: restart
       max_loss_seconds: 0
       on_crash: restart
+      image_streaming: inherit
     status:
       state: running
       message: ""
@@ -713,6 +723,7 @@ vm:
         message: ""
       ha: {state: protected, armed: true, target: demo2, loss_seconds: 12, max_loss_seconds: 150, message: ""}
       crash_restarts: 0
+      streaming: false
     node: demo1
     power: running
     image: "tiny-debian:1"

@@ -61,7 +61,8 @@ vms:
     - The VMs, ordered by name.
     - C(status.ha) is null for a VM without high availability, and otherwise has the keys of
       RV(blixard.core.blixard_ha_info#module:status.vms). C(status.crash_restarts) counts the
-      restarts after a crash.
+      restarts after a crash. C(status.streaming) is true while the VM runs on an image that is
+      still arriving.
   returned: success
   type: list
   elements: dict
