@@ -14,6 +14,6 @@ Start reading at `blixard.images.store`. An import takes these steps:
 4. `blixard.images.blobs.publish` flushes the file to disk and hard-links it into the store.
 
 `blixard.images.remote` downloads import sources. `blixard.images.swarm` transfers images between
-nodes and runs in the `blixard.images.mover` process. `blixard.images.scrub` periodically verifies
-the stored images.
+nodes and runs in the `blixard.images.mover` process. `blixard.images.streaming` lets a guest read
+an image during its transfer. `blixard.images.scrub` periodically verifies the stored images.
 """

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import AsyncGenerator
 from typing import Protocol
 
 from blixard.model.base import Value
+from blixard.model.image import ImageFormat
+from blixard.model.replicated.boot_traces import ChunkRuns
 from blixard.model.transfer import Priority, Transfer
 
 
@@ -36,6 +39,47 @@ class FetchOrder(Value, frozen=True):
     max_bytes_per_second: int | None = None
 
 
+class StreamOrder(Value, frozen=True):
+    """A request to serve an image over NBD while the image is being fetched.
+
+    :param boot_trace: the chunks to fetch before the rest of the image, in order.
+    """
+
+    sha256: str
+    size_bytes: int
+    format: ImageFormat
+    boot_trace: ChunkRuns = ()
+
+
+class ImageStream(Protocol):
+    """The NBD export of an image for one guest. The caller closes it. Used on the event loop.
+
+    The export reads from a running `ImageMover.fetch` of the image, or from the stored file. It
+    does not start a transfer itself.
+    """
+
+    async def serve(self) -> None:
+        """Start serving. Repeat the call regularly, so that serving continues after a crash.
+
+        :raises BlixardError: if the serving process cannot be started.
+        """
+
+    async def check(self, seconds: float) -> None:
+        """Serve, and wait until the image's header and the ranges of all failed reads are here.
+
+        :raises BlixardError: UNAVAILABLE after `seconds`; INVALID_ARGUMENT for a bad header.
+        """
+
+    async def boot_trace(self) -> ChunkRuns:
+        """Return the chunks that were read so far; none if the serving process has crashed.
+
+        :raises BlixardError: if the serving process exits.
+        """
+
+    async def close(self) -> None:
+        """Disconnect the guest and close the listening socket."""
+
+
 class ImageMover(Protocol):
     """Fetches images from other nodes. Used on the event loop."""
 
@@ -54,3 +98,9 @@ class ImageMover(Protocol):
 
     async def cancel(self, sha256: str) -> None:
         """Cancel the transfer of an image, if any. The received data is kept for some time."""
+
+    def stream(self, order: StreamOrder, listener: socket.socket) -> ImageStream:
+        """Return an export for a listening Unix socket, which the export then owns.
+
+        :raises BlixardError: FAILED_PRECONDITION if this node does not fetch images.
+        """

@@ -18,7 +18,7 @@ from blixard.daemon.images.transport import ImageRequestHandler, ImageStreams, P
 from blixard.images.mover import messages as m
 from blixard.images.mover.client import MoverClient
 from blixard.images.mover.process import MoverProcess, start
-from blixard.images.ports import FetchOrder
+from blixard.images.ports import FetchOrder, ImageStream, StreamOrder
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.members import MemberRecord
 from blixard.model.transfer import Transfer
@@ -39,10 +39,7 @@ class DisabledMover:
         # iteration, as callers expect.
         for transfer in self.transfers():
             yield transfer
-        raise BlixardError(
-            Code.FAILED_PRECONDITION,
-            "this node gets no images from others: p2p.enable_image_sharing is false",
-        )
+        raise _disabled_error()
 
     def transfers(self) -> tuple[Transfer, ...]:
         """Return no transfers."""
@@ -50,6 +47,18 @@ class DisabledMover:
 
     async def cancel(self, sha256: str) -> None:
         """Do nothing: there are no transfers to cancel."""
+
+    def stream(self, order: StreamOrder, listener: socket.socket) -> ImageStream:
+        """Raise FAILED_PRECONDITION."""
+        listener.close()
+        raise _disabled_error()
+
+
+def _disabled_error() -> BlixardError:
+    return BlixardError(
+        Code.FAILED_PRECONDITION,
+        "this node gets no images from others: p2p.enable_image_sharing is false",
+    )
 
 
 class ImageSharing:

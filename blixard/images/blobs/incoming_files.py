@@ -3,6 +3,7 @@
 `arriving/SHA256` is the image file, locked by the process that writes it. `SHA256.map` exists only
 after a clean shutdown. The map holds the digest of the image's manifest (the list of its chunk
 hashes), followed by a bitmap of the chunks that were durable when the map was written.
+`SHA256.manifest` is the compressed manifest. It exists only for an image that a guest is reading.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ from blixard.fileio.sync import sync_directory
 from blixard.images.blobs.errors import free_bytes
 from blixard.images.blobs.layout import Layout
 from blixard.images.formats.bitmap import Bitmap
-from blixard.images.formats.manifest import DIGEST_BYTES, Manifest, digest_bytes
+from blixard.images.formats.manifest import DIGEST_BYTES, Manifest, decompress, digest_bytes
 from blixard.model.errors import BlixardError, Code
 
 KEEP_SECONDS = 7 * 86400.0
@@ -122,10 +123,25 @@ def save_progress(layout: Layout, manifest: Manifest, fd: int, done: Bitmap) -> 
     sync_directory(path.parent)
 
 
+def save_manifest(layout: Layout, manifest: Manifest) -> None:
+    """Write the manifest. The file is not synced, because `load_manifest` verifies it."""
+    _manifest_path(layout, manifest.sha256).write_bytes(manifest.compressed)
+
+
+def load_manifest(layout: Layout, sha256: str, size_bytes: int, digest: str) -> Manifest | None:
+    """Return the saved manifest if it is intact and has this digest; otherwise None."""
+    try:
+        manifest = decompress(_manifest_path(layout, sha256).read_bytes(), digest, size_bytes)
+    except (OSError, BlixardError):
+        return None
+    return manifest if (manifest.sha256, manifest.size_bytes) == (sha256, size_bytes) else None
+
+
 def remove(layout: Layout, sha256: str) -> None:
-    """Remove a file and its map from `arriving/`."""
+    """Remove a file, its map and its manifest from `arriving/`."""
     for path in (
-        _map_path(layout, sha256), _new_map_path(layout, sha256), layout.incoming / sha256,
+        _map_path(layout, sha256), _new_map_path(layout, sha256), _manifest_path(layout, sha256),
+        layout.incoming / sha256,
     ):  # fmt: skip
         with suppress(FileNotFoundError):
             path.unlink()
@@ -193,6 +209,10 @@ def _remove_unused(layout: Layout, path: Path) -> None:
 
 def _map_path(layout: Layout, sha256: str) -> Path:
     return layout.incoming / f"{sha256}.map"
+
+
+def _manifest_path(layout: Layout, sha256: str) -> Path:
+    return layout.incoming / f"{sha256}.manifest"
 
 
 def _new_map_path(layout: Layout, sha256: str) -> Path:

@@ -17,6 +17,7 @@ import fcntl
 import os
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 from blixard.fileio.sparse import data_runs, next_data, write_all
@@ -135,6 +136,11 @@ class IncomingImage:
         self._mark_present(range(index, index + 1))
         return True
 
+    def save_manifest(self) -> None:
+        """Store the manifest, so that a later transfer can serve reads without reaching a node."""
+        with suppress(OSError):  # a later transfer then gets the manifest from a node
+            incoming_files.save_manifest(self._layout, self.manifest)
+
     def check_free_space(self) -> None:
         """Check in advance that the missing chunks fit on the disk.
 
@@ -176,7 +182,7 @@ class IncomingImage:
                 with storage_errors(self._layout.root, "save a partially received image"):
                     incoming_files.save_progress(self._layout, self.manifest, self._fd, self._done)
         finally:
-            os.close(self._fd)
+            self._close_file()
 
     def discard(self) -> None:
         """Close the file and delete the received chunks."""
@@ -186,7 +192,13 @@ class IncomingImage:
                 with storage_errors(self._layout.root, "remove a partially received image"):
                     incoming_files.remove(self._layout, self.manifest.sha256)
         finally:
-            os.close(self._fd)
+            self._close_file()
+
+    def _close_file(self) -> None:
+        # Unlock explicitly. Readers keep duplicates of the descriptor, which share its lock and
+        # would otherwise keep the next transfer from opening the file.
+        fcntl.flock(self._fd, fcntl.LOCK_UN)
+        os.close(self._fd)
 
     def _evictable_bytes(self) -> int:
         if self.will_be_read_soon():

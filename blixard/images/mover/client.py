@@ -7,6 +7,7 @@ over a data channel (a direct TLS connection), or else over a socket that the tw
 from __future__ import annotations
 
 import asyncio
+import socket
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
 from contextlib import aclosing, suppress
@@ -20,8 +21,9 @@ from blixard.images.mover import messages as m
 from blixard.images.mover.order import TrackedFetch
 from blixard.images.mover.ports import ImageTransport, ReverseChannel
 from blixard.images.mover.process import MoverProcess
+from blixard.images.mover.streams import MoverStream
 from blixard.images.mover.supervisor import MoverSupervisor
-from blixard.images.ports import FetchOrder
+from blixard.images.ports import FetchOrder, StreamOrder
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Transfer
 
@@ -113,6 +115,10 @@ class MoverClient:
         with suppress(BlixardError):
             async for _ in order.follow():
                 pass
+
+    def stream(self, order: StreamOrder, listener: socket.socket) -> MoverStream:
+        """Return an NBD export of an image on a listening socket."""
+        return MoverStream(self.supervisor, order, listener)
 
     async def close(self) -> None:
         """Stop all transfers, keeping the received data."""

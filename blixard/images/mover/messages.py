@@ -11,8 +11,9 @@ import msgspec
 from blixard.dataplane.channel.identity import Credentials, Peer
 from blixard.dataplane.sidecar.messages import Answer, Idle, Message
 from blixard.images.mover.ports import ChannelOffer
-from blixard.images.ports import FetchOrder
+from blixard.images.ports import FetchOrder, StreamOrder
 from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.boot_traces import ChunkRuns
 from blixard.model.transfer import Carrier, Transfer
 
 
@@ -80,6 +81,34 @@ class Forget(Message, frozen=True):
     peer: str
 
 
+class OpenStream(Message, frozen=True):
+    """Serve an image over NBD on the attached listening socket. `stream` names the export."""
+
+    stream: int
+    order: StreamOrder
+
+
+class CheckStream(Message, frozen=True):
+    """Wait until an export can serve its guest; answered by `StreamChecked`."""
+
+    call: int
+    stream: int
+    seconds: float
+
+
+class GetTrace(Message, frozen=True):
+    """Return the chunks that an export's guest has read; answered by `Trace`."""
+
+    call: int
+    stream: int
+
+
+class CloseStream(Message, frozen=True):
+    """Stop serving an export."""
+
+    stream: int
+
+
 class Lane(Message, frozen=True):
     """An answer to `Dial`: the peer accepts a direct data channel."""
 
@@ -131,6 +160,19 @@ class Dialled(Answer, frozen=True):
     problem: str = ""
 
 
+class StreamChecked(Answer, frozen=True):
+    """The answer to `CheckStream`. `code` is None on success."""
+
+    code: Code | None = None
+    message: str = ""
+
+
+class Trace(Answer, frozen=True):
+    """The answer to `GetTrace`."""
+
+    runs: ChunkRuns
+
+
 class Moved(Message, frozen=True):
     """Reports the progress of a transfer."""
 
@@ -166,11 +208,12 @@ def reverse_subject(call: int) -> str:
     return f"{REVERSE_SUBJECT_PREFIX}{call:016x}"
 
 
+StreamCommand = OpenStream | CheckStream | GetTrace | CloseStream
 ToMover = (
     Begin | Present | Fetch | Cancel | Issue | Serve | DialAndServe | Forget
-    | Lane | Reversed | Carried | NoAnswer
+    | Lane | Reversed | Carried | NoAnswer | StreamCommand
 )  # fmt: skip
-ToDaemon = Dial | Issued | Dialled | Moved | Fetched | Refused | Idle
+ToDaemon = Dial | Issued | Dialled | StreamChecked | Trace | Moved | Fetched | Refused | Idle
 
 mover_decoder: msgspec.msgpack.Decoder[ToMover] = msgspec.msgpack.Decoder(ToMover)
 daemon_decoder: msgspec.msgpack.Decoder[ToDaemon] = msgspec.msgpack.Decoder(ToDaemon)

@@ -29,6 +29,7 @@ from blixard.dataplane.sidecar.messages import Idle, encode, receive_message
 from blixard.images.mover import messages as m
 from blixard.images.mover.ports import ChannelOffer
 from blixard.images.mover.reverse import ReverseChannels
+from blixard.images.mover.stream_servers import StreamServers
 from blixard.images.swarm.engine import Swarm
 from blixard.model.errors import BlixardError, Code
 
@@ -55,6 +56,7 @@ class Worker:
         self._idle_seconds = begin.idle_seconds
         self._contexts = TlsContexts(begin.credentials)
         self._swarm = Swarm(Path(begin.root), begin.node, self._dial)
+        self._streams = StreamServers(self._swarm, self._send)
         self._tickets = TicketIssuer()
         self._pending_replies: dict[int, SimpleQueue[_DialReply]] = {}
         self._reverse_channels = ReverseChannels()
@@ -78,7 +80,7 @@ class Worker:
         """Handle commands until the daemon exits or shuts down the control socket."""
         while True:
             if not select.select([self._control], [], [], self._idle_seconds)[0]:
-                if not self._active_jobs:
+                if not self._active_jobs and self._streams.is_idle:
                     self._send(Idle())
                 continue
             message, fds = receive_message(self._control, m.mover_decoder.decode)
@@ -118,6 +120,8 @@ class Worker:
                 self._contexts = TlsContexts(message.credentials)
                 if self._listener is not None:
                     self._listener.contexts = self._contexts
+            case m.OpenStream() | m.CheckStream() | m.GetTrace() | m.CloseStream():
+                self._streams.handle(message, fds)
             case m.Begin():
                 raise AssertionError("the mover receives Begin only once")
 

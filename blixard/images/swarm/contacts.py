@@ -19,6 +19,8 @@ KNOWN_NODES_MAX = 10_000
 PROBLEMS_MAX = 10
 FIRST_PAUSE_SECONDS = 0.25
 LONGEST_PAUSE_SECONDS = 30.0
+STREAMING_PAUSE_SECONDS = 2.0
+"""The longest pause between two attempts while a guest depends on the transfer."""
 
 
 class Contact:
@@ -63,6 +65,7 @@ class Contacts:
         distant_from: float = 0.0,
     ) -> None:
         self.tried: dict[str, Contact] = {}
+        self.is_streaming = False
         self._sequence = itertools.count()
         self._distant = distant
         self._distant_from = distant_from
@@ -138,7 +141,8 @@ class Contacts:
         """Record a failed or ended connection, and schedule a retry with exponential backoff."""
         contact, group = self.tried[node], self._group_of[node]
         doublings = min(contact.failures, 32)  # 2**1024 would overflow a float
-        pause = min(LONGEST_PAUSE_SECONDS, FIRST_PAUSE_SECONDS * 2**doublings)
+        longest = STREAMING_PAUSE_SECONDS if self.is_streaming else LONGEST_PAUSE_SECONDS
+        pause = min(longest, FIRST_PAUSE_SECONDS * 2**doublings)
         contact.failures += 1
         contact.problem = problem
         contact.is_connected = False

@@ -53,7 +53,7 @@ class Swarm:
         self._reader_ids = itertools.count()
         self._priority_gate = PriorityGate()
         self._closed = False
-        self._base_cache = PatchBaseCache(self._acquire_stored)
+        self._base_cache = PatchBaseCache(self.acquire_stored)
 
     def fetch(self, order: FetchOrder, report: Callable[[Transfer], None]) -> StoredImage:
         """Fetch an image into the store. Blocks until the image is stored.
@@ -80,11 +80,14 @@ class Swarm:
             with self._lock:
                 del self._fetches[order.sha256]
 
+    def find_fetch(self, sha256: str) -> ImageFetch | None:
+        """Return the running fetch of an image, or None."""
+        with self._lock:
+            return self._fetches.get(sha256)
+
     def cancel(self, sha256: str) -> None:
         """Cancel the fetch of an image, if any, so that `fetch` raises CONFLICT."""
-        with self._lock:
-            fetch = self._fetches.get(sha256)
-        if fetch is not None:
+        if (fetch := self.find_fetch(sha256)) is not None:
             fetch.cancel()
 
     def serve(self, link: Link, sha256: str) -> None:
@@ -123,7 +126,7 @@ class Swarm:
         # Two nodes that start fetching at the same time would wait for each other.
         wait_seconds = 0.0 if begin.manifest else MANIFEST_WAIT_SECONDS
         kinds = begin.kinds if begin.manifest else tuple(HashKind)
-        shared = self._acquire_incoming(link.peer, sha256, wait_seconds) or self._acquire_stored(
+        shared = self._acquire_incoming(link.peer, sha256, wait_seconds) or self.acquire_stored(
             sha256, kinds
         )
         patch_encoder = PatchEncoder(shared, self._base_cache.get)
@@ -146,9 +149,7 @@ class Swarm:
         self, reader: str, sha256: str, wait_seconds: float
     ) -> SharedImage | None:
         """Return an incoming image with a reference held, or None if none is available."""
-        with self._lock:
-            fetch = self._fetches.get(sha256)
-        if fetch is None:
+        if (fetch := self.find_fetch(sha256)) is None:
             return None
         fetch.add_peer(reader)
         shared = fetch.wait_shared(wait_seconds)
@@ -175,7 +176,7 @@ class Swarm:
         with self._lock:
             return self._open_locks.setdefault(sha256, threading.Lock())
 
-    def _acquire_stored(
+    def acquire_stored(
         self, sha256: str, kinds: Sequence[HashKind] = tuple(HashKind)
     ) -> SharedImage:
         """Return a stored image with a reference held. Raises BlixardError like `open_stored`."""

@@ -15,6 +15,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from blixard.dataplane.channel.ports import Link, LinkBrokenError
+from blixard.images.blobs import incoming_files
+from blixard.images.blobs.layout import Layout
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.formats.manifest import HashKind, Manifest
 from blixard.images.ports import FetchOrder
@@ -23,6 +25,7 @@ from blixard.images.swarm.contacts import Contacts
 from blixard.images.swarm.intake import PieceReceiver
 from blixard.images.swarm.manifest_exchange import InvalidPeerDataError, receive_manifest
 from blixard.images.swarm.neighbour import NeighbourLink
+from blixard.images.swarm.on_demand import OnDemand
 from blixard.images.swarm.pieces import piece_set
 from blixard.images.swarm.planner import RequestPlanner
 from blixard.images.swarm.progress import ProgressTracker
@@ -74,6 +77,7 @@ class ImageFetch:
         self._distant = frozenset(order.distant)
         self._contacts = Contacts.from_order(node, order, time.monotonic())
         self._state: _FetchState | None = None
+        self._on_demand: OnDemand | None = None
         self._links: dict[str, Link] = {}
         self._neighbours: dict[str, NeighbourLink] = {}
         self._failure: BlixardError | None = None
@@ -92,7 +96,12 @@ class ImageFetch:
 
         `blixard.images.swarm.engine.Swarm.fetch` lists the errors.
         """
+        order = self.order
         try:
+            if manifest := incoming_files.load_manifest(
+                Layout(self._root), order.sha256, order.size_bytes, order.manifest_digest
+            ):
+                self._open(manifest)
             while True:
                 state = self._supervise(report)
                 if (image := self._finish(state, report)) is not None:
@@ -123,6 +132,15 @@ class ImageFetch:
             self._changed.wait_for(lambda: self._state is not None or self._ended, seconds)
             return None if self._state is None else self._state.intake.shared
 
+    def on_demand(self) -> OnDemand | None:
+        """Return the interface through which guests read; None until the manifest has arrived."""
+        with self._changed:
+            self._contacts.is_streaming = True
+            if self._on_demand is None and self._state is not None and not self._ended:
+                self._on_demand = OnDemand(self._changed, *self._state, self._neighbours)
+                self._state.intake.incoming.save_manifest()
+            return self._on_demand
+
     def _supervise(self, report: Callable[[Transfer], None]) -> _FetchState:
         """Dial nodes, send requests and report progress until no piece is missing."""
         while True:
@@ -140,6 +158,8 @@ class ImageFetch:
                 stalled_link.close()
             if state is not None:
                 state.intake.shared.announce()
+                if self._on_demand is not None:
+                    self._on_demand.send_requests()
                 for node, neighbour in neighbours:
                     self._request_more(state, node, neighbour, retry_overdue=True)
             self._report(report)
@@ -194,6 +214,8 @@ class ImageFetch:
             self._ended = True
             links = list(self._links.values())
             self._changed.notify_all()
+        if self._on_demand is not None:
+            self._on_demand.end()
         for link in links:
             link.close()
         for thread in self._peer_threads:
@@ -270,6 +292,8 @@ class ImageFetch:
                 self._disconnect_reasons.pop(node, None)
                 if self._neighbours.pop(node, None) is not None and self._state is not None:
                     self._state.planner.leave(node)
+                if self._on_demand is not None:
+                    self._on_demand.planner.leave(node)
         with self._changed:
             self._contacts.record_failure(node, problem, time.monotonic())
 
@@ -385,6 +409,8 @@ class ImageFetch:
                     state.planner.record_offer(
                         node, piece_set(news, state.intake.shared.pieces.count)
                     )
+            if self._on_demand is not None:
+                self._on_demand.send_requests()
             self._request_more(state, node, neighbour)
 
     def _store_chunks(
@@ -393,12 +419,15 @@ class ImageFetch:
         """Store received chunks. If a piece is complete, cancel the duplicate requests for it."""
         new_bytes = state.intake.store(message, body)
         piece = message.piece
+        if self._on_demand is not None:
+            self._on_demand.on_data(node)
         with self._changed:
             self._progress.record_received(node, len(body))
             state.planner.refund(state.intake.saved_pieces(message, len(body)))
             self._progress.done_bytes += new_bytes
             self._contacts.record_success(node)
             if state.intake.missing_chunks(piece):
+                state.planner.record_chunks(node, time.monotonic())
                 return
             is_new = state.planner.missing >> piece & 1
             others = state.planner.record_arrival(node, piece, time.monotonic())
@@ -433,10 +462,16 @@ class ImageFetch:
             is_stalled = stalled_since is not None and now - stalled_since > limit
             if is_stalled:
                 self._disconnect_reasons[node] = _STALLED_MESSAGE.format(limit)
+            is_paused = self._on_demand is not None and self._on_demand.planner.pauses_fill(now)
             pieces = (
-                [] if is_stalled else planner.next_requests(node, now, retry_overdue=retry_overdue)
+                []
+                if is_stalled or is_paused
+                else planner.next_requests(node, now, retry_overdue=retry_overdue)
             )
-            requests = tuple((piece, state.intake.missing_chunks(piece)) for piece in pieces)
+            # Another thread may just have written a piece's last chunk. The neighbour would refuse
+            # a request for no chunks.
+            masks = ((piece, state.intake.missing_chunks(piece)) for piece in pieces)
+            requests = tuple((piece, chunks) for piece, chunks in masks if chunks)
         if is_stalled:
             neighbour.link.close()
         else:

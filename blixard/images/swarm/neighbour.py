@@ -25,7 +25,7 @@ class NeighbourLink:
         self._reported_count = 0
         self._send_lock = threading.Lock()
 
-    def request(self, pieces: tuple[tuple[int, int], ...]) -> None:
+    def request(self, pieces: tuple[tuple[int, int], ...], *, is_urgent: bool = False) -> None:
         """Request pieces, and report the newly received pieces if `wants_updates` is set."""
         with self._send_lock, suppress(LinkBrokenError):
             received = (
@@ -33,7 +33,7 @@ class NeighbourLink:
             )
             if pieces or received:
                 self._reported_count += len(received)
-                self.link.send(m.encode(m.RequestPieces(pieces, got=received)))
+                self.link.send(m.encode(m.RequestPieces(pieces, is_urgent, received)))
 
     def cancel(self, piece: int) -> None:
         """Cancel the request for a piece."""

@@ -217,6 +217,10 @@ class RequestPlanner:
             del self.neighbours[name].requested_at[piece]
         return others
 
+    def record_chunks(self, node: str, now: float) -> None:
+        """Record that a neighbour has sent part of a piece, and is therefore not stalled."""
+        self.neighbours[node].last_delivery_at = now
+
     def mark_super_seeding(self, node: str, now: float) -> None:
         """Record that a neighbour is super-seeding, and therefore has the complete image."""
         neighbour = self.neighbours[node]

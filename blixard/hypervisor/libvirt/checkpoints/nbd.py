@@ -2,8 +2,6 @@
 
 Each connection has one thread per direction. The kernel then copies a block once, directly into the
 ``bytes`` that the caller receives, and the event loop wakes once per reply.
-
-Source: https://github.com/NetworkBlockDevice/nbd/blob/master/doc/proto.md
 """
 
 from __future__ import annotations
@@ -20,6 +18,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from blixard.fileio import nbd
 from blixard.hypervisor.libvirt.connection.threads import CallThreads
 from blixard.model.errors import BlixardError, Code
 
@@ -28,22 +27,10 @@ READS_AS_ZERO = 2
 """The flag in the ALLOCATION metadata context that marks a range of zeros."""
 HANDSHAKE_SECONDS = 60.0
 
-_GREETING = struct.Struct(">8s8sH")
-_OPTION = struct.Struct(">8sII")
-_OPTION_REPLY = struct.Struct(">QIII")
-_REQUEST = struct.Struct(">IHHQQI")
-_REPLY = struct.Struct(">IIQ")  # magic; the error, or a chunk's flags and type; handle
 _STATUS = struct.Struct(">II")
-
-_FIXED_NEWSTYLE = 1
-_GO, _STRUCTURED_REPLY, _SET_META_CONTEXT = 7, 8, 10
-_ACK, _INFO, _META_CONTEXT, _REFUSED = 1, 3, 4, 1 << 31
-_REQUEST_MAGIC, _SIMPLE_MAGIC, _CHUNK_MAGIC = 0x25609513, 0x67446698, 0x668E33EF
-_READ, _WRITE, _DISCONNECT, _FLUSH, _WRITE_ZEROES, _BLOCK_STATUS = 0, 1, 2, 3, 6, 7
 _DONT_FRAGMENT = 4
 _DONE = 1
 _DATA_CHUNK, _STATUS_CHUNK, _ERROR_CHUNK = 1, 5, 1 << 15
-_CHUNK_BYTES_MAX = 32 << 20
 _SPAN_BYTES_MAX = 1 << 30
 _BUFFER_BYTES = 4 << 20
 
@@ -102,7 +89,7 @@ class NbdClient:
         self._closed = True
         if not self._pending:  # QEMU logs clients that leave without NBD_CMD_DISC
             with suppress(OSError):
-                disconnect = _REQUEST.pack(_REQUEST_MAGIC, 0, _DISCONNECT, 0, 0, 0)
+                disconnect = nbd.REQUEST.pack(nbd.REQUEST_MAGIC, 0, nbd.CMD_DISCONNECT, 0, 0, 0)
                 self._socket.send(disconnect, socket.MSG_DONTWAIT)
         with suppress(OSError):
             self._socket.shutdown(socket.SHUT_RDWR)
@@ -118,7 +105,7 @@ class NbdClient:
         """Read a range as a single chunk, which saves QEMU from looking for holes first."""
         if not length:
             return b""
-        data = await self._request(_READ, offset, length, flags=_DONT_FRAGMENT)
+        data = await self._request(nbd.CMD_READ, offset, length, flags=_DONT_FRAGMENT)
         if len(data) != length:
             raise self._disconnected_error(f"received {len(data)} bytes instead of {length}")
         return data
@@ -126,23 +113,25 @@ class NbdClient:
     async def write(self, offset: int, data: bytes | memoryview) -> None:
         """Write data, which is durable after `flush`."""
         if len(data):
-            await self._request(_WRITE, offset, len(data), data=data)
+            await self._request(nbd.CMD_WRITE, offset, len(data), data=data)
 
     async def zero(self, offset: int, length: int) -> None:
         """Write zeros, which are durable after `flush`."""
         end = offset + length
         for start in range(offset, end, _SPAN_BYTES_MAX):
-            await self._request(_WRITE_ZEROES, start, min(end - start, _SPAN_BYTES_MAX))
+            await self._request(nbd.CMD_WRITE_ZEROES, start, min(end - start, _SPAN_BYTES_MAX))
 
     async def flush(self) -> None:
         """Flush all writes to stable storage."""
-        await self._request(_FLUSH, 0, 0)
+        await self._request(nbd.CMD_FLUSH, 0, 0)
 
     async def block_status(self, offset: int, length: int) -> list[BlockStatus]:
         """Return the metadata context's flags for the entire range."""
         runs, end = [], offset + length
         while offset < end:
-            payload = await self._request(_BLOCK_STATUS, offset, min(end - offset, _SPAN_BYTES_MAX))
+            payload = await self._request(
+                nbd.CMD_BLOCK_STATUS, offset, min(end - offset, _SPAN_BYTES_MAX)
+            )
             start = offset
             for count, flags in _STATUS.iter_unpack(payload[4:]):
                 if offset < end:
@@ -160,7 +149,7 @@ class NbdClient:
         handle = next(self._handles)
         reply: asyncio.Future[bytes] = self._loop.create_future()
         self._pending[handle] = reply
-        head = _REQUEST.pack(_REQUEST_MAGIC, flags, kind, handle, offset, length)
+        head = nbd.REQUEST.pack(nbd.REQUEST_MAGIC, flags, kind, handle, offset, length)
         self._sender.submit(partial(self._send, head, data))
         return await reply
 
@@ -237,71 +226,63 @@ def connect_unix(path: Path) -> socket.socket:
 
 def _handshake(sock: socket.socket, export: str, context: str) -> int:
     """Negotiate the export and context, and return the export's size."""
-    if _GREETING.unpack(_receive_exactly(sock, _GREETING.size))[:2] != (b"NBDMAGIC", b"IHAVEOPT"):
+    greeting = nbd.GREETING.unpack(nbd.receive_exactly(sock, nbd.GREETING.size))
+    if greeting[:2] != (nbd.SERVER_MAGIC, nbd.OPTION_MAGIC):
         raise EOFError("the server does not use the NBD protocol")
-    sock.sendall(struct.pack(">I", _FIXED_NEWSTYLE))
-    _negotiate_option(sock, _STRUCTURED_REPLY, b"")
+    sock.sendall(struct.pack(">I", nbd.FIXED_NEWSTYLE))
+    _negotiate_option(sock, nbd.OPT_STRUCTURED_REPLY, b"")
     if context:
         request = _length_prefixed(export) + struct.pack(">I", 1) + _length_prefixed(context)
         if not any(
-            kind == _META_CONTEXT for kind, _ in _negotiate_option(sock, _SET_META_CONTEXT, request)
+            kind == nbd.REP_META_CONTEXT
+            for kind, _ in _negotiate_option(sock, nbd.OPT_SET_META_CONTEXT, request)
         ):
             raise EOFError(f"the server does not support the metadata context {context}")
-    for kind, payload in _negotiate_option(sock, _GO, _length_prefixed(export) + b"\0\0"):
-        if kind == _INFO and payload[:2] == b"\0\0":
+    for kind, payload in _negotiate_option(sock, nbd.OPT_GO, _length_prefixed(export) + b"\0\0"):
+        if kind == nbd.REP_INFO and payload[:2] == b"\0\0":
             sock.settimeout(None)
             return int.from_bytes(payload[2:10], "big")
     raise EOFError("the server did not report the export size")
 
 
 def _negotiate_option(sock: socket.socket, option: int, data: bytes) -> list[tuple[int, bytes]]:
-    sock.sendall(_OPTION.pack(b"IHAVEOPT", option, len(data)) + data)
+    sock.sendall(nbd.OPTION.pack(nbd.OPTION_MAGIC, option, len(data)) + data)
     replies: list[tuple[int, bytes]] = []
     while True:
-        _, _, kind, length = _OPTION_REPLY.unpack(_receive_exactly(sock, _OPTION_REPLY.size))
-        payload = _receive_exactly(sock, length)
-        if kind & _REFUSED:
+        _, _, kind, length = nbd.OPTION_REPLY.unpack(
+            nbd.receive_exactly(sock, nbd.OPTION_REPLY.size)
+        )
+        payload = nbd.receive_exactly(sock, length)
+        if kind & nbd.REP_ERROR:
             raise EOFError(
                 payload.decode(errors="replace") or f"the server rejected option {option}"
             )
-        if kind == _ACK:
+        if kind == nbd.REP_ACK:
             return replies
         replies.append((kind, payload))
 
 
 def _read_reply(sock: socket.socket) -> tuple[int, bool, bytes | OSError]:
     """Read a reply. Return its handle, whether it is the final chunk, and its payload or error."""
-    magic, error_or_flags, handle = _REPLY.unpack(_receive_exactly(sock, _REPLY.size))
-    if magic == _SIMPLE_MAGIC:
+    magic, error_or_flags, handle = nbd.REPLY.unpack(nbd.receive_exactly(sock, nbd.REPLY.size))
+    if magic == nbd.SIMPLE_REPLY_MAGIC:
         return (
             handle,
             True,
             OSError(error_or_flags, os.strerror(error_or_flags)) if error_or_flags else b"",
         )
-    if magic != _CHUNK_MAGIC:
+    if magic != nbd.CHUNK_MAGIC:
         raise EOFError("the server does not use the NBD protocol")
     done, kind = bool(error_or_flags >> 16 & _DONE), error_or_flags & 0xFFFF
-    length = int.from_bytes(_receive_exactly(sock, 4), "big")
+    length = int.from_bytes(nbd.receive_exactly(sock, 4), "big")
     if kind == _DATA_CHUNK:
-        _receive_exactly(sock, 8)  # the offset, which equals the requested offset
-        return handle, done, _receive_exactly(sock, length - 8)
-    payload = _receive_exactly(sock, length)
+        nbd.receive_exactly(sock, 8)  # the offset, which equals the requested offset
+        return handle, done, nbd.receive_exactly(sock, length - 8)
+    payload = nbd.receive_exactly(sock, length)
     if kind & _ERROR_CHUNK:
         number = int.from_bytes(payload[:4], "big")
         return handle, done, OSError(number, os.strerror(number))
     return handle, done, payload if kind == _STATUS_CHUNK else b""
-
-
-def _receive_exactly(sock: socket.socket, count: int) -> bytes:
-    if not 0 <= count <= _CHUNK_BYTES_MAX:
-        raise EOFError(f"the server announced an invalid length of {count} bytes")
-    data = b""
-    while len(data) < count:
-        chunk = sock.recv(count - len(data), socket.MSG_WAITALL)
-        if not chunk:
-            raise EOFError("the server closed the connection")
-        data += chunk
-    return data
 
 
 def _length_prefixed(text: str) -> bytes:

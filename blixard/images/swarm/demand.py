@@ -1,0 +1,175 @@
+"""Decides which single chunks to request for guests that read an incoming image. No I/O.
+
+`blixard.images.swarm.planner` fills the image in pieces of up to 1 MiB. A boot reads a few percent
+of an image in small, scattered ranges, so whole pieces would more than double the data that a guest
+waits for. This planner requests chunks instead, in this order:
+
+1. Chunks that a read is waiting for. These requests are urgent: a neighbour serves them first.
+2. Chunks that follow a read (read-ahead).
+3. The chunks of the image's boot trace.
+
+The fill pauses meanwhile, because an urgent chunk cannot overtake data that is already in a socket.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
+from typing import NamedTuple
+
+from blixard.images.formats.bitmap import Bitmap
+from blixard.images.swarm.pieces import PieceLayout
+from blixard.images.swarm.planner import NeighbourState
+
+URGENT_CHUNKS_MAX = 256
+"""No further urgent chunk is requested while this many chunks are outstanding."""
+PREFETCH_CHUNKS_MAX = 16
+"""The same for read-ahead and the boot trace. An urgent chunk may wait behind these chunks."""
+READ_AHEAD_CHUNKS_MIN = 2
+READ_AHEAD_CHUNKS_MAX = 32
+"""Read-ahead grows with the length of a sequential read, up to this many chunks."""
+SILENT_SECONDS = 1.5
+"""After this long without an answer from a neighbour, its urgent chunks are requested elsewhere."""
+FILL_PAUSE_SECONDS = 2.0
+"""The fill pauses for this long after a guest has last needed a missing chunk."""
+FILL_PRIORITY_SECONDS = 120.0
+"""The fill pauses only this long after the first read, so that no guest can starve the fill."""
+
+
+class ChunkRequest(NamedTuple):
+    """A request to `node` for the chunks of one piece that the bit mask `chunks` selects."""
+
+    node: str
+    is_urgent: bool
+    piece: int
+    chunks: int
+
+
+class DemandPlanner:
+    """Schedules the chunk requests for one image. Times are seconds on a monotonic clock.
+
+    :param is_present: returns whether a chunk has arrived.
+    """
+
+    def __init__(self, layout: PieceLayout, is_present: Callable[[int], bool], now: float) -> None:
+        self._layout = layout
+        self._is_present = is_present
+        self._read = Bitmap(layout.chunk_count)
+        self._urgent: dict[int, None] = {}  # an ordered set
+        self._read_ahead: deque[int] = deque(maxlen=4 * READ_AHEAD_CHUNKS_MAX)
+        self._trace: deque[int] = deque()
+        self._outstanding: dict[str, set[int]] = {}
+        self._answered_at: dict[str, float] = {}
+        self._needed_at = -math.inf
+        self._priority_ends_at = now + FILL_PRIORITY_SECONDS
+
+    def prefetch(self, chunks: Iterable[int]) -> None:
+        """Queue the chunks of a boot trace. Chunks outside the image are ignored."""
+        self._trace.extend(chunk for chunk in chunks if 0 <= chunk < self._layout.chunk_count)
+
+    def record_read(self, chunks: range, now: float) -> bool:
+        """Record that a guest reads these chunks. Return whether any chunk is newly needed."""
+        missing = [chunk for chunk in chunks if not self._is_present(chunk)]
+        if missing:
+            self._urgent.update(dict.fromkeys(missing))
+            self._needed_at = now
+        if chunks.stop - 1 in self._read:
+            return bool(missing)  # an earlier read has queued the read-ahead
+        self._read.add_all(chunks)
+        before = range(max(0, chunks.start - READ_AHEAD_CHUNKS_MAX), chunks.start)
+        unread = self._read.mask(before) ^ (1 << len(before)) - 1
+        sequential = len(before) - unread.bit_length()
+        count = max(sequential, READ_AHEAD_CHUNKS_MIN if missing else 0)
+        following = range(chunks.stop, min(chunks.stop + count, self._layout.chunk_count))
+        ahead = [chunk for chunk in following if not self._is_present(chunk)]
+        self._read_ahead.extendleft(reversed(ahead))
+        return bool(missing or ahead)
+
+    def record_answer(self, node: str, now: float) -> None:
+        """Record that a neighbour has sent data."""
+        self._answered_at[node] = now
+
+    def leave(self, node: str) -> None:
+        """Forget the requests to a neighbour whose link has ended."""
+        self._trace.extendleft(sorted(self._outstanding.pop(node, ()), reverse=True))
+
+    def pauses_fill(self, now: float) -> bool:
+        """Return whether no pieces should be requested now."""
+        return now < min(self._needed_at + FILL_PAUSE_SECONDS, self._priority_ends_at)
+
+    def next_requests(
+        self, neighbours: Mapping[str, NeighbourState], now: float
+    ) -> list[ChunkRequest]:
+        """Return the requests to send now, urgent requests first, and record them as sent."""
+        self._forget_arrived(now)
+        silent = {
+            node
+            for node, chunks in self._outstanding.items()
+            if chunks and now - self._answered_at[node] > SILENT_SECONDS
+        }
+        expected = {
+            chunk
+            for node, chunks in self._outstanding.items()
+            if node not in silent
+            for chunk in chunks
+        }
+        masks: dict[tuple[str, bool, int], int] = {}
+
+        def request(chunk: int, *, is_urgent: bool) -> bool:
+            piece, position = divmod(chunk, self._layout.chunks_per_piece)
+            node = self._choose_source(chunk, neighbours, silent)
+            if node is None or (node in silent and not is_urgent):
+                return False
+            outstanding = self._outstanding.setdefault(node, set())
+            if not outstanding:
+                self._answered_at[node] = now
+            outstanding.add(chunk)
+            expected.add(chunk)
+            key = (node, is_urgent, piece)
+            masks[key] = masks.get(key, 0) | 1 << position
+            return True
+
+        for chunk in self._urgent:
+            if len(expected) >= URGENT_CHUNKS_MAX:
+                break
+            if chunk not in expected:
+                request(chunk, is_urgent=True)
+        for queue in (self._read_ahead, self._trace):
+            while queue and len(expected) < PREFETCH_CHUNKS_MAX:
+                is_settled = queue[0] in expected or self._is_present(queue[0])
+                if not is_settled and not request(queue[0], is_urgent=False):
+                    break
+                queue.popleft()
+        return [ChunkRequest(*key, chunks) for key, chunks in masks.items()]
+
+    def _forget_arrived(self, now: float) -> None:
+        for chunks in self._outstanding.values():
+            if arrived := set(filter(self._is_present, chunks)):
+                chunks.difference_update(arrived)
+                self._needed_at = now
+        for chunk in list(filter(self._is_present, self._urgent)):
+            del self._urgent[chunk]
+
+    def _choose_source(
+        self, chunk: int, neighbours: Mapping[str, NeighbourState], silent: set[str]
+    ) -> str | None:
+        """Return the best neighbour that has a chunk and has not been asked for it, or None."""
+        piece = chunk // self._layout.chunks_per_piece
+        # A super-seeding neighbour announces few pieces, but serves any piece on request.
+        candidates = [
+            node
+            for node, neighbour in neighbours.items()
+            if (neighbour.is_super_seeding or neighbour.available_pieces >> piece & 1)
+            and chunk not in self._outstanding.get(node, ())
+        ]
+        return min(
+            candidates,
+            key=lambda node: (
+                node in silent or neighbours[node].is_unresponsive,
+                neighbours[node].is_distant,
+                len(self._outstanding.get(node, ())),
+                neighbours[node].is_holder,  # holders are the bottleneck of a swarm
+            ),
+            default=None,
+        )
