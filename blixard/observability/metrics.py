@@ -223,6 +223,14 @@ class NodeMetrics:
             "Guests that this node has restarted after a crash.",
             registry=registry,
         )
+        self.streaming_vms = gauge(
+            "blixard_node_streaming_vms", "VMs on this node whose image is still arriving."
+        )
+        self.streaming_resumes = Counter(
+            "blixard_vm_streaming_resumes_total",
+            "Resumes of guests that had paused because a read of their arriving image failed.",
+            registry=registry,
+        )
         self.store_used = gauge(
             "blixard_store_used_bytes", "Disk space used by images on this node, in bytes."
         )

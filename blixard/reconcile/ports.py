@@ -14,6 +14,7 @@ from blixard.model.replicated.commands import Body
 from blixard.model.replicated.records import Outcome, VmRecord
 from blixard.reconcile.fencing import Fencing, NoFencing
 from blixard.reconcile.images.replicas import ImageReplicas
+from blixard.reconcile.images.streams import ImageStreams
 from blixard.reconcile.vm_locks import VmLocks
 from blixard.reconcile.volume_files import VolumeFiles
 from blixard.replication.store import ReplicaStore
@@ -49,6 +50,7 @@ class ReconcilePorts:
     propose: Callable[[Body], Awaitable[Outcome]]
     files: Callable[[str], VmFiles]
     images: ImageReplicas
+    streams: ImageStreams
     user_data: Callable[[VmRecord], str]
     backend: Backend
     volumes: VolumeFiles

@@ -40,7 +40,9 @@ def update_state_gauges(
     """
     metrics.applied_index.set(applied_index)
     metrics.set_vms(Counter(vm.state.value for vm in state.vms.values()))
-    metrics.node.set_vms(Counter(vm.state.value for vm in state.vms_on(local_node)))
+    local_vms = state.vms_on(local_node)
+    metrics.node.set_vms(Counter(vm.state.value for vm in local_vms))
+    metrics.node.streaming_vms.set(sum(vm.report.streaming is True for vm in local_vms))
     contents = {image.sha256: image.size_bytes for image in state.images.values()}
     metrics.cluster.set_images(len(state.images), sum(contents.values()))
     metrics.cluster.set_operations(

@@ -26,6 +26,7 @@ from blixard.reconcile.host.disk_space_loop import DiskSpaceLoop, DiskSpacePorts
 from blixard.reconcile.host.nat_loop import NatLoop
 from blixard.reconcile.host.start_without_quorum import NoQuorumStarter
 from blixard.reconcile.images.replicas import ImageReplicas
+from blixard.reconcile.images.streams import ImageStreams, StreamPorts
 from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.reconcile.migration.ports import MigrationPorts
 from blixard.reconcile.ports import ReconcilePorts
@@ -61,6 +62,17 @@ class VmLoops:
         settings, data_dir, on_failure = node.settings, node.data_dir, node.on_failure
         layout, limits = Layout(data_dir), settings.migration
         self._permits = _permit_files(node)
+        self._streams = ImageStreams(
+            StreamPorts(
+                node=settings.node.name,
+                state=lambda: node.state,
+                propose=node.propose,
+                backend=backend,
+                images=image_replicas,
+                on_failure=on_failure,
+                on_resume=node.metrics.node.streaming_resumes.inc,
+            )
+        )
         ports = ReconcilePorts(
             node=settings.node.name,
             state=lambda: node.state,
@@ -69,6 +81,7 @@ class VmLoops:
             propose=node.propose,
             files=layout.vm,
             images=image_replicas,
+            streams=self._streams,
             user_data=partial(_user_data, secrets),
             backend=backend,
             volumes=VolumeFiles(backend, layout.volume),
@@ -103,6 +116,7 @@ class VmLoops:
             on_failure=on_failure,
         )
         self._vms.on_change = self._migrations.on_domain_event
+        self._streams.wake_vm = partial(self._vms.wake, urgent=True)
         self._replication_source = ReplicationSourceLoop(replication_ports, on_failure=on_failure)
         self._replication_target = ReplicationTargetLoop(replication_ports, on_failure=on_failure)
         self._autostart = AutostartLoop(
@@ -148,6 +162,7 @@ class VmLoops:
     def start(self) -> None:
         """Start the loops."""
         self._permits.open()
+        self._streams.start()
         self._autostart.start()
         self._no_quorum_starter.start()
         self._old_disks.start()
@@ -165,8 +180,9 @@ class VmLoops:
     async def close(self) -> None:
         """Stop each loop after its current step, even if stopping another loop fails.
 
-        Guests keep running, with one exception. If the host is shutting down, the guests whose
-        disks are replicated to other nodes are shut down.
+        Guests keep running, with two exceptions. If the host is shutting down, the guests whose
+        disks are replicated to other nodes are shut down. A guest that streams its image pauses at
+        its next read from the image.
         """
         async with AsyncExitStack() as stack:
             vm_loops = (
@@ -178,6 +194,7 @@ class VmLoops:
                 self._old_disks,
             )
             for loop in (
+                self._streams,
                 self._volumes,
                 self._disk_space,
                 self._nat,

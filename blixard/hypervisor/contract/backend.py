@@ -29,6 +29,7 @@ from blixard.hypervisor.contract.domain import (
 )
 from blixard.hypervisor.contract.migration import MigrationBackend
 from blixard.hypervisor.contract.snapshots import SnapshotBackend
+from blixard.hypervisor.contract.streaming import StreamingBackend
 from blixard.hypervisor.contract.volumes import VolumeBackend
 from blixard.model.host_cpu import HostOffer
 from blixard.model.image import ImageFormat
@@ -107,6 +108,8 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     :param leased: the running guest's DHCP leases on the ``nat`` network, by MAC address.
     :param other_accelerator: the persistent definition was written for a different accelerator (KVM
         or TCG) than the backend now uses.
+    :param streaming: the root disk has not switched to its local base image yet.
+    :param has_disk_error: the guest is paused because a read or write of a disk has failed.
     """
 
     uuid: str
@@ -132,6 +135,8 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
     platform: int = 0
     leased: Mapping[str, str] = {}
     other_accelerator: bool = False
+    streaming: bool = False
+    has_disk_error: bool = False
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True):
@@ -193,6 +198,7 @@ class Backend(
     AdoptionBackend,
     MigrationBackend,
     CheckpointBackend,
+    StreamingBackend,
     Protocol,
 ):
     """Runs guests on one host.

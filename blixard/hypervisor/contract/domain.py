@@ -33,6 +33,8 @@ class Overlay(msgspec.Struct, frozen=True, kw_only=True):
     :param base_format: ``raw`` or ``qcow2``; never probed from the content.
     :param size_bytes: virtual size; a multiple of 512 and at least the size of the base.
     :param must_exist: if the file is missing, define() fails with CONFLICT instead of creating it.
+    :param is_streamed: `base_path` need not exist yet, because the guest reads the base image over
+        NBD; see `blixard.hypervisor.contract.streaming`.
     """
 
     path: str
@@ -40,6 +42,7 @@ class Overlay(msgspec.Struct, frozen=True, kw_only=True):
     base_format: str
     size_bytes: int
     must_exist: bool = False
+    is_streamed: bool = False
 
 
 class Seed(msgspec.Struct, frozen=True, kw_only=True):

@@ -32,15 +32,21 @@ async def ensure_overlay(overlay: Overlay) -> bool:
     """
     if await asyncio.to_thread(inspect_overlay, overlay):
         return False
-    # -u: do not open the base. It is untrusted, and check_base has already checked it.
-    base = ("-u", "-F", overlay.base_format, "-b", overlay.base_path)
-    await create_qcow2_atomically(Path(overlay.path), overlay.size_bytes, *base)
+    await create_overlay(overlay, overlay.size_bytes)
     return True
+
+
+async def create_overlay(overlay: Overlay, size_bytes: int) -> None:
+    """Create an empty overlay, replacing any existing file. Raises like `ensure_overlay`."""
+    # -u: do not open the base, because it is untrusted.
+    base = ("-u", "-F", overlay.base_format, "-b", overlay.base_path)
+    await create_qcow2_atomically(Path(overlay.path), size_bytes, *base)
 
 
 def inspect_overlay(overlay: Overlay) -> bool:
     """Return whether the overlay exists. Raises FAILED_PRECONDITION like `ensure_overlay`."""
-    check_base(overlay)
+    if not overlay.is_streamed:  # the NBD server checks a streamed base
+        check_base(overlay)
     existing = read_header(Path(overlay.path))
     if existing is not None:
         check_existing(overlay, existing)

@@ -24,6 +24,7 @@ from blixard.hypervisor.fake.overlay import make_placeholder, placeholder_bytes
 from blixard.hypervisor.fake.power import FakePower
 from blixard.hypervisor.fake.snapshots import FakeSnapshots
 from blixard.hypervisor.fake.store import DomainRecord
+from blixard.hypervisor.fake.streaming import FakeStreaming
 from blixard.hypervisor.fake.update import (
     apply_live_changes,
     apply_without_detach,
@@ -41,7 +42,14 @@ from blixard.model.errors import BlixardError, Code
 
 
 class FakeBackend(
-    FakePower, FakeDisks, FakeClones, FakeGuests, FakeSnapshots, FakeMigration, FakeCheckpoints
+    FakePower,
+    FakeDisks,
+    FakeClones,
+    FakeGuests,
+    FakeSnapshots,
+    FakeMigration,
+    FakeCheckpoints,
+    FakeStreaming,
 ):
     """A backend that stores domains as files under ``root``. Only one may be open per directory.
 

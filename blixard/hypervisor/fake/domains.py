@@ -36,6 +36,7 @@ from blixard.model.foreign import ForeignDomain
 from blixard.model.host_cpu import HostCpu, HostOffer
 
 MACHINE = "pc-q35-7.2"
+DISK_ERROR_REASON = "vda: I/O error"
 FACTS = HostFacts(
     cpus=4,
     memory_mib=8192,
@@ -207,4 +208,7 @@ def _observation(record: DomainRecord, networks: NetworkTable, *, has_agent: boo
         machine="" if not active else MACHINE if platform is None else platform.machine,
         platform=platform.number if active and platform is not None else 0,
         leased=leases(booted.nics, networks) if active else {},
+        keeps_name=not active and record.domain.overlay.is_streamed,
+        streaming=record.domain.overlay.is_streamed,
+        has_disk_error=record.reason == DISK_ERROR_REASON,
     )

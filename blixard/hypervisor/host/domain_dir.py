@@ -8,12 +8,14 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 from blixard.hypervisor.contract.backend import Domain, Overlay, Seed
+from blixard.hypervisor.host import streaming_disk
 from blixard.hypervisor.host.files import (
     file_errors,
     make_directory,
     remove_directory,
     write_private,
 )
+from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.seed import build_seed
 from blixard.model.errors import BlixardError, Code
 
@@ -63,6 +65,8 @@ async def _prepare(domain: Domain, make_overlay: OverlayFactory, undo: AsyncExit
         # that is removed in between.
         if domain.overlay.must_exist:
             raise BlixardError(Code.CONFLICT, f"the disk {domain.overlay.path} no longer exists")
+    if domain.overlay.is_streamed:
+        await asyncio.to_thread(streaming_disk.begin, VmFiles(directory))
     if domain.seed is not None and await asyncio.to_thread(_write_seed, domain.seed):
         undo.push_async_callback(_unlink, domain.seed.path)
 

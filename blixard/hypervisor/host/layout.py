@@ -6,6 +6,8 @@
       vms/                     0711: QEMU runs under another uid and must traverse it
         <uuid>/                a VM's directory, removed with the VM
           root.qcow2           the root disk: an overlay on the image
+          streaming.qcow2      the root disk while its image arrives, and ``switch.*`` while it
+                               switches; see blixard.hypervisor.host.streaming_disk
           seed.iso             the cloud-init seed
           console.log          the serial log, rotated to ``console.log.0`` and so on;
                                see blixard.services.guest.console_log
@@ -31,6 +33,9 @@ class VmFiles:
     def __init__(self, directory: Path) -> None:
         self.directory = directory
         self.disk = directory / "root.qcow2"
+        self.streaming_disk = directory / "streaming.qcow2"
+        self.switch_note = directory / "switch.note"
+        self.switch_scratch = directory / "switch.scratch"
         self.seed = directory / "seed.iso"
         self.console_log = directory / "console.log"
         self.nvram = directory / "nvram.fd"

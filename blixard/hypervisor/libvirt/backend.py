@@ -26,6 +26,7 @@ from blixard.hypervisor.libvirt.migration.outgoing import OutgoingMigrations
 from blixard.hypervisor.libvirt.monitor import DomainMonitor
 from blixard.hypervisor.libvirt.power_calls import PowerCalls
 from blixard.hypervisor.libvirt.snapshots.calls import SnapshotCalls
+from blixard.hypervisor.libvirt.streaming_calls import StreamingCalls
 from blixard.hypervisor.networks.table import BUILT_IN_ONLY, NetworkTable
 
 SYSTEM_URI = "qemu:///system"
@@ -98,6 +99,7 @@ class LibvirtBackend:
         )
         self._bind_snapshots(SnapshotCalls(client, self.jobs, exports, networks))
         self._bind_checkpoints(CheckpointCalls(exports))
+        self._bind_streaming(StreamingCalls(client, self.jobs))
         self._bind_migration(
             OutgoingMigrations(client, exports),
             IncomingMigrations(
@@ -205,6 +207,10 @@ class LibvirtBackend:
         self.write_disk = checkpoints.write_disk
         self.read_disk = checkpoints.read_disk
         self.check_disk = checkpoints.check_disk
+
+    def _bind_streaming(self, streaming: StreamingCalls) -> None:
+        self.listen_for_image = streaming.listen_for_image
+        self.end_streaming = streaming.end_streaming
 
     def _bind_migration(self, outgoing: OutgoingMigrations, incoming: IncomingMigrations) -> None:
         self.send = outgoing.send

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import tempfile
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -11,6 +12,7 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Accelerator, Domain
 from blixard.hypervisor.disks.overlay import ensure_overlay
+from blixard.hypervisor.host import image_socket
 from blixard.hypervisor.host.check import check_directory, check_domain, check_name, check_uuid
 from blixard.hypervisor.host.domain_dir import prepare_storage, remove_storage
 from blixard.hypervisor.host.files import supports_direct_io
@@ -113,6 +115,7 @@ class DomainCalls:
         )
         await self.jobs.reader_lock.end(uuid, "the domain is being removed")
         await remove_storage(directory)
+        await asyncio.to_thread(image_socket.remove, uuid)
         await asyncio.to_thread(tpm_state.remove, uuid, self.client.tpm_state_directory)
         self.monitor.remove(uuid)
 
@@ -127,4 +130,10 @@ def _can_use_direct_io(domain: Domain) -> bool:
     volumes = [Path(disk.path) for disk in domain.disks]
     # A missing file is reported when it is used.
     existing = [path for path in volumes if path.exists()]
-    return supports_direct_io(Path(domain.overlay.path), Path(domain.overlay.base_path), *existing)
+    overlay, base = Path(domain.overlay.path), Path(domain.overlay.base_path)
+    if not domain.overlay.is_streamed:
+        return supports_direct_io(overlay, base, *existing)
+    # The guest keeps its cache mode when it switches to the base image, which does not exist yet.
+    # Test another file on that file system instead.
+    with tempfile.TemporaryFile(dir=next(filter(Path.exists, base.parents))) as probe:
+        return supports_direct_io(overlay, Path(f"/proc/self/fd/{probe.fileno()}"), *existing)

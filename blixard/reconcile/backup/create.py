@@ -42,6 +42,7 @@ from blixard.model.replicated.stored_spec import stored_spec
 from blixard.model.vm import VmState
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.ports import BackupPorts
+from blixard.state.vm.streaming import streaming_blocker
 
 _log = structlog.get_logger(__name__)
 
@@ -96,6 +97,7 @@ async def take_backup(
             job = _BackupJob(ports, uuid, handle, progress or (lambda done, total: None))
             return await job.run(backup_id, schedule, full=full)
 
+    await _wait_for_local_image(ports, uuid)  # without a slot, which other VMs can use meanwhile
     async with lock, stores.backup_slots[store]:
         try:
             result = await attempt(full=full)
@@ -112,6 +114,14 @@ async def take_backup(
                 raise BlixardError(Code.FAILED_PRECONDITION, message, field="store") from error
     warnings = await _after_backup(ports, store, result.backup)
     return BackupResult(replace(result.backup, store=store), (*result.warnings, *warnings))
+
+
+async def _wait_for_local_image(ports: BackupPorts, uuid: str) -> None:
+    """Wait while the VM streams its image. The caller handles a VM that has gone."""
+    async for _ in ports.watch():
+        vm = ports.state().vms.get(uuid)
+        if vm is None or vm.deleting or vm.node != ports.node or not streaming_blocker(vm):
+            return
 
 
 async def _after_backup(ports: BackupPorts, store: str, backup: VmBackup) -> tuple[str, ...]:
@@ -194,13 +204,14 @@ class _BackupJob:
         )
 
     async def _wait_until_settled(self) -> VmRecord:
-        """Wait until the VM is created and not migrating.
+        """Wait until the VM is created, has its image, and is not migrating.
 
         :raises BlixardError: if the VM was deleted or has left this node.
         """
         async for _ in self._ports.watch():
             vm = self._current_vm()
-            if vm.moving is UNSET and vm.report.state is not VmState.CREATING:
+            is_created = vm.report.state is not VmState.CREATING and not streaming_blocker(vm)
+            if vm.moving is UNSET and is_created:
                 return vm
         raise BlixardError(Code.UNAVAILABLE, "this node is stopping", retry_after=1.0)
 

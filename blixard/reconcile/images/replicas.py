@@ -7,6 +7,7 @@ number of holds can exist at once. A claim is exclusive, and is required to remo
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from dataclasses import dataclass
@@ -16,7 +17,7 @@ from typing import Any
 import structlog
 
 from blixard.aiokit.blocking import in_thread
-from blixard.images.ports import FetchOrder, ImageMover
+from blixard.images.ports import FetchOrder, ImageMover, ImageStream, StreamOrder
 from blixard.images.store import ImageStore
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import PLACING_LEVEL, Body, ReportImage
@@ -139,6 +140,18 @@ class ImageReplicas:
         if not await in_thread(self._ports.images.path(sha256).exists):
             async with self.hold(sha256, on_progress=on_progress):
                 pass
+
+    def path(self, sha256: str) -> Path:
+        """Return the path that an image has, or will have, in the store."""
+        return self._ports.images.path(sha256)
+
+    async def is_stored(self, sha256: str) -> bool:
+        """Return whether this node has a replica that is not known to be damaged."""
+        return await self._ports.images.is_intact(sha256)
+
+    def stream(self, order: StreamOrder, listener: socket.socket) -> ImageStream:
+        """Return an NBD export of an image that `hold` is fetching; see `ImageMover.stream`."""
+        return self._ports.transfers.stream(order, listener)
 
     async def drop(self, sha256: str) -> None:
         """Remove this node's replica.

@@ -21,6 +21,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationRecord, OperationState
 from blixard.model.replicated.commands import TidyOperation
 from blixard.model.replicated.records import VmRecord
+from blixard.reconcile.migration.image_wait import wait_for_local_image
 from blixard.reconcile.migration.plan import Step, abort_reason, aborted_state, next_step
 from blixard.reconcile.migration.ports import MigrationPorts
 from blixard.reconcile.migration.source import MigrationSource
@@ -254,7 +255,7 @@ class _Participant:
             await advance_migration(
                 self._ports, operation, aborted_state(operation, vm), abort_reason(operation, vm)
             )
-        elif step is Step.SEND:
+        elif step is Step.SEND and not await wait_for_local_image(self._ports, operation, vm):
             await MigrationSource(
                 self._ports, operation, vm, wakeup=self._wakeup, on_failure=self._on_failure
             ).run()

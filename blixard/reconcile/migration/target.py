@@ -22,12 +22,12 @@ from blixard.model.replicated.commands import AdvanceOperation
 from blixard.model.replicated.records import VmRecord
 from blixard.model.transfer import Priority, Transfer
 from blixard.model.volume import MIB
+from blixard.reconcile.images.progress import PROGRESS_SECONDS, describe_transfer
 from blixard.reconcile.images.replicas import TransferCallback
 from blixard.reconcile.migration.plan import should_run_on_target
 from blixard.reconcile.migration.ports import MigrationPorts, TargetOffer, encode_offer
 from blixard.reconcile.vm.desired import desired_domain
 from blixard.reconcile.vm.domain_names import available_name
-from blixard.reconcile.vm.image_progress import PROGRESS_SECONDS, describe_transfer
 from blixard.state.vm.addresses import drop_unusable_addresses
 
 _log = structlog.get_logger(__name__)

@@ -47,9 +47,10 @@ def is_update_suspended(state: ClusterState, vm: VmRecord, replica: StandbyRecor
     """Return whether updates of a replica are suspended.
 
     Updates are suspended in three cases: the replica is current; the VM's disks are damaged, so an
-    update would copy the damage; or the replica node still lacks the base image.
+    update would copy the damage; or the VM's node or the replica node still lacks the base image.
     """
-    return is_current(vm, replica) or bool(known_damage(vm)) or lacks_image(state, vm, replica.node)
+    awaits_image = vm.report.streaming is True or lacks_image(state, vm, replica.node)
+    return is_current(vm, replica) or bool(known_damage(vm)) or awaits_image
 
 
 def replica_error_after(replica: StandbyRecord, failure: str) -> str:

@@ -19,6 +19,7 @@ from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.domain import build_domain
 from blixard.reconcile.vm.image_progress import ReportCallback
 from blixard.state.vm.clones import cloning_blocker, snapshots_blocker
+from blixard.state.vm.streaming import streaming_blocker
 
 PROGRESS_SECONDS = 2.0
 """How often a long copy reports its progress. Each report is a log entry."""
@@ -54,6 +55,8 @@ async def clone_disks(
         else cloning_blocker(ports.state(), source, cloning)
     ):
         raise BlixardError(Code.FAILED_PRECONDITION, reason)
+    if reason := streaming_blocker(source):
+        raise BlixardError(Code.UNAVAILABLE, reason, retry_after=1.0)
     clone_source = None if cloning is UNSET else _clone_source(ports, source, cloning)
     progress = _CloneProgress(ports, record, source.name, report, is_closing)
     async with ports.images.hold(record.image_sha256) as image:

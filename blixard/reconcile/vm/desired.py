@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 
 from msgspec import UnsetType
+from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain
 from blixard.model.replicated.records import VmRecord
@@ -22,19 +23,25 @@ async def desired_domain(
     disks: tuple[Disk, ...],
     progress_callback_for: Callable[[str], TransferCallback],
     priority: Priority = Priority.BOOT,
+    *,
+    is_streamed: bool = False,
 ) -> AsyncIterator[Domain]:
     """Yield the desired domain of a VM on this node.
 
     :param progress_callback_for: given an image's name, returns the callback for its transfer
         progress.
+    :param is_streamed: whether the root disk reads its image over NBD, instead of waiting for it.
     :raises BlixardError: if an image cannot be fetched or the user-data cannot be decrypted.
     """
     async with AsyncExitStack() as stack:
         hold = ports.images.hold
-        on_progress = progress_callback_for(record.image)
-        image = await stack.enter_async_context(
-            hold(record.image_sha256, priority=priority, on_progress=on_progress)
-        )
+        if is_streamed:
+            image = ports.images.path(record.image_sha256)
+        else:
+            on_progress = progress_callback_for(record.image)
+            image = await stack.enter_async_context(
+                hold(record.image_sha256, priority=priority, on_progress=on_progress)
+            )
 
         async def hold_cdrom(name: str, sha256: str | UnsetType) -> Cdrom | None:
             if isinstance(sha256, UnsetType):
@@ -45,7 +52,7 @@ async def desired_domain(
         cdrom = await hold_cdrom(record.spec.cdrom, record.cdrom_sha256)
         drivers = await hold_cdrom(record.spec.drivers, record.drivers_sha256)
         user_data = ports.user_data(record)
-        yield build_domain(
+        domain = build_domain(
             record,
             ports.files(record.uuid),
             image,
@@ -55,3 +62,4 @@ async def desired_domain(
             drivers=drivers,
             platform=guest_platform(record, ports.state(), ports.node),
         )
+        yield replace(domain, overlay=replace(domain.overlay, is_streamed=is_streamed))

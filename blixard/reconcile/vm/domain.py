@@ -44,12 +44,7 @@ def build_domain(
         name=record.name,
         vcpus=spec.vcpus,
         memory_mib=spec.memory_mib,
-        overlay=Overlay(
-            path=str(files.disk),
-            base_path=str(image),
-            base_format=record.image_format.value,
-            size_bytes=record.disk_bytes,
-        ),
+        overlay=build_overlay(record, files, image),
         seed=Seed(
             path=str(files.seed),
             hostname=spec.hostname,
@@ -77,6 +72,16 @@ def build_domain(
         secure_boot=spec.secure_boot,
         hyperv=spec.hyperv,
         drivers=drivers,
+    )
+
+
+def build_overlay(record: VmRecord, files: VmFiles, image: Path) -> Overlay:
+    """Return the root disk of a VM with the given `files`, based on the stored image `image`."""
+    return Overlay(
+        path=str(files.disk),
+        base_path=str(image),
+        base_format=record.image_format.value,
+        size_bytes=record.disk_bytes,
     )
 
 

@@ -20,14 +20,14 @@ class ImageWaiter:
         self._report = report
         self._cancel_scope: asyncio.Timeout | None = None
 
-    async def fetch_images(self, record: VmRecord, *, discs: bool) -> bool:
-        """Fetch the VM's image and, with `discs`, its CD-ROM images.
+    async def fetch_images(self, record: VmRecord, *, root: bool, discs: bool) -> bool:
+        """Fetch the image of the VM's `root` disk and its CD-ROM images (`discs`), as selected.
 
         Return False if the VM is deleted first.
 
         :raises BlixardError: if an image cannot be fetched.
         """
-        needed = [(record.image, record.image_sha256)]
+        needed = [(record.image, record.image_sha256)] if root else []
         if discs and record.cdrom_sha256 is not UNSET:
             needed.append((record.spec.cdrom, record.cdrom_sha256))
         if discs and record.drivers_sha256 is not UNSET:

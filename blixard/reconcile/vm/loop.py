@@ -85,10 +85,10 @@ class ReconcileLoop:
                 subnet = new_subnet
                 self._wake_all()  # VMs on the nat network may need new addresses.
 
-    def wake(self, uuid: str) -> None:
-        """Wake the worker of a VM, if the VM has one."""
+    def wake(self, uuid: str, *, urgent: bool = False) -> None:
+        """Wake the worker of a VM, if the VM has one. See `VmWorker.wake`."""
         if uuid in self._workers:
-            self._workers[uuid].wake()
+            self._workers[uuid].wake(urgent=urgent)
 
     def _wake_or_create_worker(self, uuid: str) -> None:
         worker = self._workers.get(uuid)

@@ -113,7 +113,9 @@ def plan_step(
     if planned.step in {Step.NOTHING, Step.START} and _is_rename_due(record, observed):
         return PlannedStep(step=Step.RENAME)
     # Grow before a start, so that the guest boots with the new size, but never delay a stop.
-    if planned.step in {Step.NOTHING, Step.START} and is_disk_too_small(record, observed):
+    # A streaming disk may be in the middle of a copy, during which it cannot grow.
+    can_grow = planned.step in {Step.NOTHING, Step.START} and not observed.streaming
+    if can_grow and is_disk_too_small(record, observed):
         return PlannedStep(step=Step.GROW_DISK)
     if planned.step is Step.NOTHING and is_update_due(record, observed):
         return PlannedStep(step=Step.UPDATE)
@@ -282,6 +284,7 @@ def observation_report(record: VmRecord, observed: Observation, *, done: bool) -
         saved=True if observed.saved else UNSET,
         machine=(on and observed.machine) or UNSET,
         platform=(on and observed.platform) or UNSET,
+        streaming=observed.streaming or UNSET,
     )
 
 

@@ -71,7 +71,8 @@ def _next_action(
         if exists:
             return SnapshotAction.REPORT_READY
         due = record.report.power_generation >= snapshot.after and observed.state in _STABLE_STATES
-        return SnapshotAction.TAKE if due else None
+        # The switch to the local image copies the root disk without its snapshots.
+        return SnapshotAction.TAKE if due and not observed.streaming else None
     if snapshot.state is SnapshotState.DELETING:
         return SnapshotAction.REMOVE if exists else SnapshotAction.REPORT_GONE
     if snapshot.state is SnapshotState.READY and not exists:

@@ -71,6 +71,7 @@ from blixard.reconcile.vm.revert import (
     reverted_report,
 )
 from blixard.reconcile.vm.snapshots import TRANSIENT_CODES, SnapshotReconciler, is_due_when_settled
+from blixard.reconcile.vm.streaming import streaming_message, switch_if_stored, uses_streaming
 
 _log = structlog.get_logger(__name__)
 
@@ -121,6 +122,7 @@ class VmWorker:
         self._images = ImageWaiter(uuid, ports, self._report)
         self._has_no_domain = False
         self._closing = False
+        self._is_streamed = False  # Whether the current step uses the image over NBD.
         self._task = spawn(self._run(), name=f"vm {uuid}", on_failure=on_failure)
 
     def wake(self, *, urgent: bool = False) -> None:
@@ -179,6 +181,9 @@ class VmWorker:
         self._has_no_domain = observed is None
         if observed is None or is_off(observed):
             self._stopping = None
+        # Before all other steps, because a crash may have interrupted the switch.
+        if observed is not None and await switch_if_stored(self._ports, record, observed):
+            return NextRound(0.0)
         if self._failed_revision == record.revision and not record.deleting:
             await self._report_after_failure(record, observed)
             return NextRound()
@@ -207,8 +212,7 @@ class VmWorker:
         if observed is not None and planned.step in {Step.NOTHING, Step.WAIT}:
             self._last_step = None
             report = observation_report(record, observed, done=planned.step is Step.NOTHING)
-            if not is_off(observed) and (note := self._ports.status_notes.get(self._uuid)):
-                report = replace(report, message="; ".join(filter(None, (report.message, note))))
+            report = self._with_notes(record, observed, report)
             if report.state is VmState.STOPPED and _was_on(record) and not record.stop_force:
                 for hook in self._ports.before_stop_hooks:
                     await hook(self._uuid)
@@ -218,6 +222,16 @@ class VmWorker:
         _log.info("vm step", vm=record.name, uuid=self._uuid, step=planned.step.value)
         await self._check_and_execute(planned.step, record, observed)
         return self._next_round_after(planned)
+
+    def _with_notes(self, record: VmRecord, observed: Observation, report: VmReport) -> VmReport:
+        """Add the messages of the VM's image stream and of other loops to a report."""
+        notes = [report.message]
+        # A failed VM's message is carried over from report to report, and must not keep growing.
+        if observed.streaming and report.state is not VmState.FAILED:
+            notes.append(streaming_message(self._ports, record, observed))
+        if not is_off(observed):
+            notes.append(self._ports.status_notes.get(self._uuid, ""))
+        return replace(report, message="; ".join(filter(None, notes)))
 
     async def _assign_addresses(self, record: VmRecord, observed: Observation | None) -> bool:
         """Assign the VM's missing addresses and return whether any were assigned.
@@ -243,8 +257,15 @@ class VmWorker:
             await check_root_disk_exists(self._ports, record)
             if step is not Step.DEFINE and observed is not None and is_off(observed):
                 await check_before_start(self._ports, record)
-            if not await self._images.fetch_images(record, discs=step is Step.DEFINE):
+            self._is_streamed = await uses_streaming(self._ports, record, observed)
+            if not await self._images.fetch_images(
+                record, root=not self._is_streamed, discs=step is Step.DEFINE
+            ):
                 return
+            if step is Step.START and self._is_streamed and observed and is_off(observed):
+                await self._ports.streams.ensure(record).prepare_boot()
+        elif step is Step.UPDATE:
+            self._is_streamed = await uses_streaming(self._ports, record, observed)
         if step in _STEPS_NEEDING_SLOT:
             async with self._ports.slots:
                 await self._execute(step, record, observed)
@@ -317,7 +338,9 @@ class VmWorker:
         """Yield the VM's desired domain, and hold its images meanwhile."""
         disks = await self._prepare_disks(record)
         progress = partial(ImageProgressReporter, record, report=self._report)
-        async with desired_domain(self._ports, record, disks, progress) as domain:
+        async with desired_domain(
+            self._ports, record, disks, progress, is_streamed=self._is_streamed
+        ) as domain:
             yield domain
 
     async def _prepare_disks(self, record: VmRecord) -> tuple[Disk, ...]:
@@ -371,7 +394,12 @@ class VmWorker:
             with suppress(BlixardError):
                 await self._ports.backend.rename(self._uuid, record.name)
         offset = await self._mark_boot()
-        await self._ports.backend.start(self._uuid)
+        try:
+            await self._ports.backend.start(self._uuid)
+        except BlixardError:
+            if self._is_streamed:  # Retry later if QEMU failed because a block has not arrived.
+                await self._ports.streams.ensure(record).check(0.0)
+            raise
         after = await self._ports.backend.observe(self._uuid)
         if after is None:
             return

@@ -34,6 +34,7 @@ from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.pages import paginate
 from blixard.services.images.progress import TaskResult, run_with_progress
 from blixard.state.cluster import ClusterState
+from blixard.state.vm.streaming import streaming_blocker
 
 
 async def backup_vm(
@@ -53,6 +54,8 @@ async def backup_vm(
         yield r.BackupVmProgress(backup=listing.backups[0])
         return
     vm = node_ctx.vm(request.name)
+    if reason := streaming_blocker(vm):
+        yield r.BackupVmProgress(warnings=(reason,))
 
     async def take(progress: ProgressListener) -> BackupResult:
         async with within_quota(node_ctx.backup_ports, vm, request.store, id_):

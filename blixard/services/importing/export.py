@@ -34,6 +34,7 @@ from blixard.services.base.node_context import NodeContext
 from blixard.services.images.progress import TaskResult, run_with_progress
 from blixard.state.vm.clones import OFF_STATES, disk_in_use_blocker
 from blixard.state.vm.permits import busy_error_reason, busy_message
+from blixard.state.vm.streaming import streaming_blocker
 
 
 async def export_vm(ctx: CallContext, request: r.ExportVmRequest) -> AsyncIterator[r.VmArchivePart]:
@@ -49,6 +50,8 @@ async def export_vm(ctx: CallContext, request: r.ExportVmRequest) -> AsyncIterat
         raise BlixardError(
             Code.FAILED_PRECONDITION, reason, field="name", reason=busy_error_reason(record)
         )
+    if reason := streaming_blocker(record):
+        raise BlixardError(Code.UNAVAILABLE, reason, field="name", retry_after=1.0)
     async with scratch_file(node_ctx) as file:
         items = run_with_progress(
             lambda progress: _flatten_disk(node_ctx, record, file.fileno(), progress),

@@ -11,6 +11,7 @@ from blixard.scheduler.replication.targets import replica_placement_warning
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.vm.disk_damage import known_damage
+from blixard.state.vm.streaming import streaming_blocker
 
 
 def replication_status(vm: VmRecord, state: ClusterState, now_ms: int) -> Protection | None:
@@ -103,6 +104,8 @@ def _lag_reason(vm: VmRecord, replica: StandbyRecord, state: ClusterState) -> st
         return reason
     if vm.moving:
         return "replication is paused while the VM migrates"
+    if reason := streaming_blocker(vm):
+        return reason
     if lacks_image(state, vm, replica.node):
         return f"the replica node has not fetched image {vm.image} yet"
     if replica.error:

@@ -47,6 +47,7 @@ from blixard.reconcile.drain.deadline_loop import DeadlineLoop
 from blixard.reconcile.drain.loop import BatchLoop, BatchPorts
 from blixard.reconcile.host.crash_restart_loop import CrashRestartLoop
 from blixard.reconcile.images.replicas import ImageReplicas
+from blixard.reconcile.images.streams import ImageStreams, StreamPorts
 from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.reconcile.migration.ports import MigrationPorts
 from blixard.reconcile.ports import ReconcilePorts
@@ -107,6 +108,11 @@ class FakeImages:
 
     async def fetch_if_missing(self, sha256: str, told: Any) -> None:
         """It is there."""
+
+
+def no_streams() -> ImageStreams:
+    """Return the streams of a host that has every image, and therefore never starts a stream."""
+    return ImageStreams(cast("StreamPorts", None))
 
 
 class FakeTunnels:
@@ -213,6 +219,7 @@ class Host:
             propose=self.propose,
             files=self.layout.vm,
             images=cast("ImageReplicas", FakeImages(self.root.parent / "tiny")),
+            streams=no_streams(),
             user_data=lambda record: "",
             backend=self.backend,
             volumes=VolumeFiles(self.backend, self.layout.volume),

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import socket
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from typing import NoReturn
 
 from blixard.daemon.images.sharing import DisabledMover
 from blixard.hypervisor.contract.tunnels import Tunnels
-from blixard.images.ports import FetchOrder, ImageMover
+from blixard.images.ports import FetchOrder, ImageMover, ImageStream, StreamOrder
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Transfer
@@ -76,6 +77,9 @@ class _ForwardingMover:
 
     async def cancel(self, sha256: str) -> None:
         await self._peers.mover.cancel(sha256)
+
+    def stream(self, order: StreamOrder, listener: socket.socket) -> ImageStream:
+        return self._peers.mover.stream(order, listener)
 
 
 class _NoDataChannels:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import socket
 from collections import defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
@@ -16,18 +17,44 @@ from msgspec.structs import replace
 
 from blixard.images.blobs.serving import open_stored
 from blixard.images.download.incoming import open_incoming
-from blixard.images.ports import FetchOrder
+from blixard.images.ports import FetchOrder, StreamOrder
 from blixard.images.store import ImageStore
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.boot_traces import ChunkRuns
 from blixard.model.replicated.records import NodeRecord
 from blixard.model.transfer import Source, Transfer, TransferPhase
 from blixard.reconcile.images.loop import ImageLoop
 from blixard.reconcile.images.replicas import ImageReplicaPorts, ImageReplicas
 from blixard.services.images.orphan_sweep import ImportTracker
 from tests.support.clusters.in_process_node import InProcessNode
+
+
+class FakeStream:
+    """An ImageStream that serves nothing. `check` succeeds while `is_readable` is set."""
+
+    def __init__(self, order: StreamOrder, listener: socket.socket) -> None:
+        self.order = order
+        self.is_readable = True
+        self.trace: ChunkRuns = ()
+        self.closed = asyncio.Event()
+        self._listener = listener
+
+    async def serve(self) -> None:
+        """Nothing connects to a fake guest's export."""
+
+    async def check(self, seconds: float) -> None:
+        if not self.is_readable:
+            raise BlixardError(Code.UNAVAILABLE, "the range has not arrived")
+
+    async def boot_trace(self) -> ChunkRuns:
+        return self.trace
+
+    async def close(self) -> None:
+        self._listener.close()
+        self.closed.set()
 
 
 class StoreMover:
@@ -41,6 +68,7 @@ class StoreMover:
         self._stores = stores
         self.unreachable: set[str] = set()
         self.orders: list[FetchOrder] = []
+        self.streams: list[FakeStream] = []
         self.gate = asyncio.Event()
         self.gate.set()
         self._running: dict[str, Transfer] = {}
@@ -107,6 +135,10 @@ class StoreMover:
 
     def transfers(self) -> tuple[Transfer, ...]:
         return tuple(self._running.values())
+
+    def stream(self, order: StreamOrder, listener: socket.socket) -> FakeStream:
+        self.streams.append(FakeStream(order, listener))
+        return self.streams[-1]
 
     async def cancel(self, sha256: str) -> None:
         if sha256 in self._running:

@@ -11,6 +11,8 @@ import structlog
 
 from blixard.hypervisor.contract.backend import ACTIVE_STATES, DomainState, Observation
 from blixard.hypervisor.disks.overlay import read_header
+from blixard.hypervisor.host import streaming_disk
+from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.libvirt.connection.errors import (
     is_connection_lost,
     is_no_domain,
@@ -31,6 +33,8 @@ from blixard.model.errors import BlixardError
 
 # Where the system libvirtd's QEMU driver keeps its pid files. libvirt has no call for the pid.
 RUNTIME_DIRECTORY = Path("/run/libvirt/qemu")
+
+_PAUSED_BY_DISK_ERROR = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_IOERROR)
 
 T = TypeVar("T")
 
@@ -89,7 +93,8 @@ def is_agent_connected(connect: Any, /, *, uuid: str, owner: str) -> bool:
 
 
 def _observe(domain: Any, definitions: DefinitionCache) -> Observation | None:
-    state, reason = domain_state(*domain.state())
+    libvirt_state = tuple(domain.state())
+    state, reason = domain_state(*libvirt_state)
     active = state in ACTIVE_STATES
     definition = definitions.read(domain, live=False)
     if definition is None:
@@ -99,11 +104,11 @@ def _observe(domain: Any, definitions: DefinitionCache) -> Observation | None:
     # A guest that was undefined while running has no persistent definition: report revision 0.
     revision = definition.revision if domain.isPersistent() else 0
     saved = not active and is_saved(domain)
-    keeps_name = saved or (
-        not active
-        and _query_optional(
-            domain, "snapshots", lambda: _has_snapshots_or_checkpoints(domain), True
-        )
+    is_streaming = _is_streaming(definition)
+    keeps_name = not active and (
+        saved
+        or is_streaming  # the path of the image's socket contains the name
+        or _query_optional(domain, "snapshots", lambda: _has_snapshots_or_checkpoints(domain), True)
     )
     pid = qemu_pid_by_name(definition.name, definition.uuid) if active else None
     is_sigstopped = pid is not None and is_stopped_by_signal(pid)
@@ -141,7 +146,17 @@ def _observe(domain: Any, definitions: DefinitionCache) -> Observation | None:
         platform=0 if live is None else live.platform,
         leased=addresses.leased,
         other_accelerator=definitions.has_other_accelerator(definition),
+        streaming=is_streaming,
+        has_disk_error=libvirt_state == _PAUSED_BY_DISK_ERROR,
     )
+
+
+def _is_streaming(definition: Definition) -> bool:
+    directory = Path(definition.disk_path).parent
+    try:
+        return bool(definition.disk_path) and streaming_disk.is_streaming(VmFiles(directory))
+    except OSError:
+        return False  # the problem is reported when the disk is used
 
 
 def _has_snapshots_or_checkpoints(domain: Any) -> bool:

@@ -18,11 +18,12 @@ from xml.etree.ElementTree import Element, ParseError, SubElement, indent, regis
 
 import msgspec
 
-from blixard.hypervisor.contract.backend import Accelerator, Domain, Overlay, Seed
+from blixard.hypervisor.contract.backend import Accelerator, Domain, Seed
 from blixard.hypervisor.host.check import check_domain, check_owner
 from blixard.hypervisor.libvirt.xml import cpu as cpu_xml
 from blixard.hypervisor.libvirt.xml import hardware as hardware_xml
 from blixard.hypervisor.libvirt.xml import machine as machine_xml
+from blixard.hypervisor.libvirt.xml import root_disk
 from blixard.hypervisor.libvirt.xml.disks import add_disks, add_drives
 from blixard.hypervisor.libvirt.xml.drift import drifted_parts, hardware_summary
 from blixard.hypervisor.libvirt.xml.metadata import (
@@ -48,7 +49,7 @@ from blixard.model.hardware import DiskBus, GuestClock
 
 MARK_PREFIX = "blixard"
 _MARK = f"{{{NAMESPACE}}}domain"
-ROOT_DISK = "vda"
+ROOT_DISK = root_disk.ROOT_DISK
 AGENT_CHANNEL = "org.qemu.guest_agent.0"
 REVERT_PREFIX = "blixard-revert"
 _REVERT = f"{{{REVERT_NAMESPACE}}}revert"
@@ -118,7 +119,7 @@ def domain_xml(
     machine_xml.add_vcpus(root, domain)
     _add_board(root, domain, accelerator)
     devices = SubElement(root, "devices")
-    _add_overlay(devices, domain.overlay, cache, domain.disk_bus)
+    _add_overlay(devices, domain, cache)
     if domain.seed is not None:
         _add_seed(devices, domain.seed, domain.disk_bus)
     add_disks(devices, domain.disks, cache.value, domain.disk_bus)
@@ -261,7 +262,7 @@ def _add_board(root: Element, domain: Domain, accelerator: Accelerator) -> None:
     SubElement(power, "suspend-to-disk", enabled="no")
 
 
-def _add_overlay(devices: Element, overlay: Overlay, cache: CacheMode, bus: DiskBus) -> None:
+def _add_overlay(devices: Element, domain: Domain, cache: CacheMode) -> None:
     disk = SubElement(devices, "disk", type="file", device="disk")
     SubElement(
         disk,
@@ -269,17 +270,11 @@ def _add_overlay(devices: Element, overlay: Overlay, cache: CacheMode, bus: Disk
         name="qemu",
         type="qcow2",
         cache=cache.value,
-        error_policy="stop",  # a full disk pauses the guest instead of corrupting it
+        error_policy="stop",  # a full disk or a failed read pauses the guest
         discard="unmap",
     )
-    SubElement(disk, "source", file=overlay.path)
-    backing = SubElement(disk, "backingStore", type="file")
-    SubElement(backing, "format", type=overlay.base_format)
-    base = SubElement(backing, "source", file=overlay.base_path)
-    # Many domains share the base image, so libvirt must not change its owner.
-    SubElement(base, "seclabel", model="dac", relabel="no")
-    SubElement(backing, "backingStore")
-    hardware_xml.set_disk_target(disk, ROOT_DISK, bus)
+    root_disk.add_sources(disk, domain)
+    hardware_xml.set_disk_target(disk, ROOT_DISK, domain.disk_bus)
     SubElement(disk, "boot", order="1")
 
 

@@ -26,7 +26,7 @@ from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.loop import ReconcileLoop
 from blixard.reconcile.volume_files import VolumeFiles
 from blixard.replication.store import ReplicaStore
-from tests.support.clusters.in_process_hosts import FakeImages, FakeTunnels
+from tests.support.clusters.in_process_hosts import FakeImages, FakeTunnels, no_streams
 from tests.system.sim.hosts.hypervisor import Connection
 from tests.system.sim.hosts.log import LogReplica
 from tests.system.sim.nodes.clock import SECOND, Loop
@@ -87,6 +87,7 @@ class Daemon:
             propose=replica.propose,
             files=host.layout.vm,
             images=cast("ImageReplicas", FakeImages(world.root / "tiny")),
+            streams=no_streams(),
             user_data=lambda record: "",
             backend=cast("Backend", backend),
             volumes=VolumeFiles(cast("Backend", backend), host.layout.volume),

@@ -1,0 +1,39 @@
+"""Defines the backend calls for a root disk whose base image is still arriving.
+
+A domain *streams* from the first define() with `Overlay.is_streamed` until end_streaming() has
+returned True. Meanwhile the guest reads the base image from an NBD export, and pauses with
+`Observation.has_disk_error` if a read fails. Callers must not snapshot, copy, checkpoint, rename or
+migrate a streaming domain.
+"""
+
+from __future__ import annotations
+
+import socket
+from typing import Protocol
+
+from blixard.hypervisor.contract.domain import Overlay
+
+
+class StreamingBackend(Protocol):
+    """Connects a guest to an NBD export of its base image, and later to the local file."""
+
+    async def listen_for_image(self, uuid: str) -> socket.socket:
+        """Return the listening socket on which the guest expects the export; the caller closes it.
+
+        The socket replaces any earlier socket of the domain.
+        """
+
+    async def end_streaming(self, uuid: str, overlay: Overlay, *, resume_after_error: bool) -> bool:
+        """Switch the root disk to the file `overlay.base_path`. Return whether that is complete.
+
+        An active guest's overlay is copied first, so the caller repeats the call while it returns
+        False. The disk must not grow meanwhile. The guest pauses briefly for the switch itself. A
+        domain with saved memory cannot switch until it has been started.
+
+        After a crash or an error, the next call continues or undoes the work, and no write of the
+        guest is lost. Make that call before any other call that changes the domain.
+
+        :param resume_after_error: also resume a guest that a disk error has paused.
+
+        Raises RESOURCE_EXHAUSTED if the disk has no space for the copy.
+        """

@@ -1,0 +1,50 @@
+"""Manages the files of a root disk whose base image is streamed. Blocking; raises OSError.
+
+libvirt can change a running guest's base image only by copying the overlay to another path. A
+streaming guest therefore runs on `VmFiles.streaming_disk`, so that the copy ends up at
+`VmFiles.disk`, the path that every other domain uses. Until the copy begins, both paths are hard
+links to one file, whose header already names the local base image.
+
+While `streaming_disk` exists, it holds the guest's data. Removing it commits the switch.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+from blixard.fileio.sync import sync_directory
+from blixard.hypervisor.host.files import partial_path
+from blixard.hypervisor.host.layout import VmFiles
+
+
+def is_streaming(files: VmFiles) -> bool:
+    """Return whether the root disk streams its base image, or its switch is unfinished."""
+    return files.streaming_disk.exists() or files.switch_note.exists()
+
+
+def begin(files: VmFiles) -> None:
+    """Make an existing root disk a streaming disk, unless it already is one."""
+    with suppress(FileExistsError):
+        files.streaming_disk.hardlink_to(files.disk)
+        sync_directory(files.directory)
+
+
+def has_copy(files: VmFiles) -> bool:
+    """Return whether `files.disk` has been replaced by a copy, which may be incomplete."""
+    return not (files.disk.exists() and files.disk.samefile(files.streaming_disk))
+
+
+def discard_copy(files: VmFiles) -> None:
+    """Make `files.disk` a link to the streaming disk again."""
+    if files.streaming_disk.exists() and has_copy(files):
+        link = partial_path(files.disk)
+        link.unlink(missing_ok=True)
+        link.hardlink_to(files.streaming_disk)
+        link.rename(files.disk)
+        sync_directory(files.directory)
+
+
+def commit(files: VmFiles) -> None:
+    """Durably make `files.disk` the file that holds the guest's data."""
+    files.streaming_disk.unlink(missing_ok=True)
+    sync_directory(files.directory)

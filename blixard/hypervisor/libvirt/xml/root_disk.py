@@ -1,0 +1,68 @@
+"""Writes and reads the root disk's source and base image in domain XML. No I/O."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from xml.etree.ElementTree import Element, SubElement
+
+from blixard.hypervisor.contract.backend import Domain, Overlay
+from blixard.hypervisor.host.image_socket import socket_path
+from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.libvirt.xml.text import to_xml
+
+ROOT_DISK = "vda"
+_DISK = f"devices/disk/target[@dev='{ROOT_DISK}']/.."
+
+
+def add_sources(disk: Element, domain: Domain) -> None:
+    """Add the overlay and its base image, which is a file or an NBD export."""
+    if not domain.overlay.is_streamed:
+        disk.extend(_local_sources(domain.overlay))
+        return
+    SubElement(disk, "source", file=str(VmFiles(Path(domain.directory)).streaming_disk))
+    backing = SubElement(disk, "backingStore", type="network")
+    SubElement(backing, "format", type=domain.overlay.base_format)
+    export = SubElement(backing, "source", protocol="nbd", name="image")
+    SubElement(export, "host", transport="unix", socket=str(socket_path(domain.uuid, domain.name)))
+    SubElement(backing, "backingStore")
+
+
+def is_streamed(root: Element) -> bool:
+    """Return whether the root disk reads its base image over NBD."""
+    return root.find(f"{_DISK}/backingStore[@type='network']") is not None
+
+
+def use_local_base(root: Element, overlay: Overlay) -> None:
+    """Replace the sources of a streamed root disk with the local files."""
+    for disk in root.iterfind(_DISK):
+        disk[:] = [child for child in disk if child.tag not in {"source", "backingStore"}]
+        disk.extend(_local_sources(overlay))
+
+
+def block_copy(root: Element) -> Element | None:
+    """Return the element of the root disk's block copy job in live XML, or None."""
+    return root.find(f"{_DISK}/mirror")
+
+
+def copy_target_xml(path: str, overlay: Overlay | None = None) -> str:
+    """Return the target of a block copy: the qcow2 file `path`, with the base of `overlay`."""
+    disk = Element("disk", type="file")
+    SubElement(disk, "driver", name="qemu", type="qcow2")
+    SubElement(disk, "source", file=path)
+    if overlay is not None:
+        disk.append(_local_base(overlay))
+    return to_xml(disk)
+
+
+def _local_sources(overlay: Overlay) -> tuple[Element, Element]:
+    return Element("source", file=overlay.path), _local_base(overlay)
+
+
+def _local_base(overlay: Overlay) -> Element:
+    backing = Element("backingStore", type="file")
+    SubElement(backing, "format", type=overlay.base_format)
+    base = SubElement(backing, "source", file=overlay.base_path)
+    # Many domains share the base image, so libvirt must not change its owner.
+    SubElement(base, "seclabel", model="dac", relabel="no")
+    SubElement(backing, "backingStore")
+    return backing

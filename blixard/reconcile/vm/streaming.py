@@ -1,0 +1,110 @@
+"""Decides when a VM streams its image, and switches its root disk once the image has arrived.
+
+A streaming VM runs while its node is still fetching the image. The callers hold the VM's lock.
+"""
+
+from __future__ import annotations
+
+import time
+
+import structlog
+
+from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.contract.backend import Observation
+from blixard.model.errors import BlixardError
+from blixard.model.image import ImageStreaming
+from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import Power, SnapshotState
+from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.domain import build_overlay
+from blixard.reconcile.vm.plan import is_disk_too_small
+from blixard.state.cluster import ClusterState
+from blixard.state.images.replicas import records_with_sha256
+from blixard.state.images.sources import source_nodes
+
+_log = structlog.get_logger(__name__)
+
+SWITCH_RETRY_SECONDS = 10.0
+
+
+def may_stream(state: ClusterState, vm: VmRecord) -> bool:
+    """Return whether a VM that has no root disk yet may start before its image is local. Pure."""
+    setting = vm.spec.image_streaming
+    if setting is ImageStreaming.DISABLED or (
+        setting is ImageStreaming.INHERIT and not state.image_rules.streaming
+    ):
+        return False
+    records, node = records_with_sha256(state, vm.image_sha256), state.nodes.get(vm.node)
+    # Without a manifest in the cluster state, a chunk cannot be verified when it arrives.
+    can_verify = any(image.manifest for image in records)
+    can_fetch = node is not None and node.shares_images and bool(source_nodes(records) - {vm.node})
+    return can_verify and can_fetch
+
+
+async def uses_streaming(
+    ports: ReconcilePorts, record: VmRecord, observed: Observation | None
+) -> bool:
+    """Return whether the VM's next definition reads the image over NBD.
+
+    Only a new root disk begins to stream. The switch copies the overlay, which is slow for a large
+    disk and would drop its snapshots and dirty bitmaps.
+    """
+    if observed is not None and not observed.streaming:
+        return False
+    files = ports.files(record.uuid)
+    if await in_thread(files.streaming_disk.exists):
+        return True
+    return (
+        may_stream(ports.state(), record)
+        and not await in_thread(files.disk.exists)
+        and not await ports.images.is_stored(record.image_sha256)
+    )
+
+
+async def switch_if_stored(ports: ReconcilePorts, record: VmRecord, observed: Observation) -> bool:
+    """Advance a streaming VM's switch, if its image has arrived. Return True once it is done.
+
+    A failure is only shown in the VM's status, because the guest can keep running on the export.
+    """
+    if not observed.streaming or record.deleting:
+        return False
+    stream = ports.streams.ensure(record)
+    if time.monotonic() < stream.switch_retry_at:
+        return False
+    if observed.saved:  # The saved guest expects the export, so it switches after its start.
+        stream.switch_retry_at = time.monotonic() + SWITCH_RETRY_SECONDS
+        return False
+    try:
+        if not await ports.images.is_stored(record.image_sha256):
+            return False
+        await stream.record_trace()
+        async with ports.images.hold(record.image_sha256) as image:
+            is_done = await ports.backend.end_streaming(
+                record.uuid,
+                build_overlay(record, ports.files(record.uuid), image),
+                resume_after_error=record.power is not Power.PAUSED,
+            )
+    except BlixardError as error:
+        _log.warning("failed to switch to the local image", vm=record.name, error=str(error))
+        stream.switch_error = error.message
+        stream.switch_retry_at = time.monotonic() + SWITCH_RETRY_SECONDS
+        return False
+    stream.switch_error = ""
+    if is_done:
+        _log.info("switched to the local image", vm=record.name, image=record.image)
+    return is_done
+
+
+def streaming_message(ports: ReconcilePorts, record: VmRecord, observed: Observation) -> str:
+    """Return a streaming VM's status message, which names the VM's work that waits."""
+    waiting = [
+        f"snapshot {snapshot.name}"
+        for snapshot in record.kept_snapshots
+        if snapshot.state is SnapshotState.CREATING
+    ]
+    if is_disk_too_small(record, observed):
+        waiting.append("growing the disk")
+    if record.spec.protect.copies:
+        waiting.append("replication")
+    message = ports.streams.ensure(record).message
+    return f"{message}; waiting for the image: {', '.join(waiting)}" if waiting else message
