@@ -15,6 +15,7 @@ from contextlib import suppress
 from typing import Protocol
 
 from blixard.fileio import nbd
+from blixard.images.formats.detect import SECTOR_BYTES
 from blixard.model.errors import BlixardError
 
 CONNECTIONS_MAX = 4
@@ -42,6 +43,26 @@ class Export(Protocol):
         """Return the range, waiting for a limited time. Raises BlixardError or OSError."""
 
 
+class _PaddedExport:
+    """Pads an export with zeros to a whole number of sectors, as QEMU does with a file.
+
+    Otherwise QEMU shortens its request for the last sector, but waits forever for a complete one.
+    """
+
+    def __init__(self, export: Export) -> None:
+        self.size_bytes = -(-export.size_bytes // SECTOR_BYTES) * SECTOR_BYTES
+        self._export = export
+
+    def read_if_present(self, offset: int, length: int) -> bytes | None:
+        stored = min(length, self._export.size_bytes - offset)
+        data = self._export.read_if_present(offset, stored) if stored > 0 else b""
+        return None if data is None else data.ljust(length, b"\0")
+
+    def read(self, offset: int, length: int) -> bytes:
+        stored = min(length, self._export.size_bytes - offset)
+        return self._export.read(offset, stored).ljust(length, b"\0")
+
+
 class NbdServer:
     """Serves `export` under any name until closed.
 
@@ -50,7 +71,7 @@ class NbdServer:
 
     def __init__(self, listener: socket.socket, export: Export) -> None:
         self._listener = listener
-        self._export = export
+        self._export = _PaddedExport(export)
         self._lock = threading.Lock()
         self._connections: set[socket.socket] = set()
         self._closed = False

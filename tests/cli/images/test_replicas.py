@@ -146,10 +146,10 @@ async def test_transfers_are_listed_followed_and_cancelled(run: Run, cluster: Ap
 
 
 async def test_image_rules_are_set_and_shown(run: Run, cluster: ApiNode) -> None:
-    result = await run("image", "rules", "--versions", "3", "--no-predict")
+    result = await run("image", "rules", "--versions", "3", "--no-predict", "--streaming")
     assert result.out == "the image rules are changed\n"
     stored = await cluster.node.call("ClusterService/GetImageRules", r.GetImageRulesRequest())
-    assert stored.rules == ImageRules(versions=3, predict=False)
+    assert stored.rules == ImageRules(versions=3, predict=False, streaming=True)
     shown = await run("image", "rules")
     assert "evict spare replicas  when 3 newer versions exist; when space is needed\n" in shown.out
     assert json.loads((await run("image", "rules", "-o", "json")).out)["versions"] == 3

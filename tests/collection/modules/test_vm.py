@@ -99,3 +99,17 @@ def test_quiescing_is_set_separately_for_replicas_and_backups(task: Task) -> Non
     assert (spec["quiesce_replicas"], spec["quiesce_backups"]) == ("auto", "never")
     assert not task("vm", name="a", quiesce_replicas="auto")["changed"]
     assert task("vm", name="a", quiesce_replicas="never")["changed"]
+
+
+def test_image_streaming_is_set_per_vm_and_per_cluster(task: Task) -> None:
+    vm = task("vm", name="a", **SMALL)["vm"]
+    assert (vm["spec"]["image_streaming"], vm["status"]["streaming"]) == ("inherit", False)
+    planned = task("vm", check=True, name="a", image_streaming="enabled")
+    assert "image_streaming: enabled" in planned["diff"]["after"]
+    assert task("vm", name="a", image_streaming="enabled")["changed"]
+    assert not task("vm", name="a", image_streaming="enabled")["changed"]
+
+    assert task("cluster", check=True, images={"streaming": True})["changed"]
+    assert task("cluster", images={"streaming": True})["changed"]
+    assert not task("cluster", images={"streaming": True})["changed"]
+    assert task("cluster", images={"streaming": False})["images"]["streaming"] is False
