@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 from collections.abc import AsyncGenerator
 from typing import Protocol
 
@@ -99,8 +98,8 @@ class ImageMover(Protocol):
     async def cancel(self, sha256: str) -> None:
         """Cancel the transfer of an image, if any. The received data is kept for some time."""
 
-    def stream(self, order: StreamOrder, listener: socket.socket) -> ImageStream:
-        """Return an export for a listening Unix socket, which the export then owns.
+    def stream(self, order: StreamOrder, listener: int) -> ImageStream:
+        """Return an export for the descriptor of a listening socket, which the export then owns.
 
         :raises BlixardError: FAILED_PRECONDITION if this node does not fetch images.
         """

@@ -7,6 +7,7 @@ stream. A peer stream runs on the gRPC or QUIC connection between the daemons.
 
 from __future__ import annotations
 
+import os
 import socket
 from collections.abc import AsyncGenerator, Callable
 
@@ -48,9 +49,9 @@ class DisabledMover:
     async def cancel(self, sha256: str) -> None:
         """Do nothing: there are no transfers to cancel."""
 
-    def stream(self, order: StreamOrder, listener: socket.socket) -> ImageStream:
+    def stream(self, order: StreamOrder, listener: int) -> ImageStream:
         """Raise FAILED_PRECONDITION."""
-        listener.close()
+        os.close(listener)
         raise _disabled_error()
 
 

@@ -180,8 +180,8 @@ class VmLoops:
     async def close(self) -> None:
         """Stop each loop after its current step, even if stopping another loop fails.
 
-        Guests keep running, with two exceptions. If the host is shutting down, the guests whose
-        disks are replicated to other nodes are shut down. A guest that streams its image pauses at
+        Guests keep running, with two exceptions. If the host is shutting down, the guests that are
+        replicated or that stream their image are shut down. Otherwise, a streaming guest pauses at
         its next read from the image.
         """
         async with AsyncExitStack() as stack:

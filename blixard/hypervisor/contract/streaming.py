@@ -8,7 +8,6 @@ migrate a streaming domain.
 
 from __future__ import annotations
 
-import socket
 from typing import Protocol
 
 from blixard.hypervisor.contract.domain import Overlay
@@ -17,10 +16,10 @@ from blixard.hypervisor.contract.domain import Overlay
 class StreamingBackend(Protocol):
     """Connects a guest to an NBD export of its base image, and later to the local file."""
 
-    async def listen_for_image(self, uuid: str) -> socket.socket:
-        """Return the listening socket on which the guest expects the export; the caller closes it.
+    async def listen_for_image(self, uuid: str) -> int:
+        """Listen on the socket on which the guest expects the export, and return its descriptor.
 
-        The socket replaces any earlier socket of the domain.
+        The socket replaces any earlier socket of the domain. The caller closes the descriptor.
         """
 
     async def end_streaming(self, uuid: str, overlay: Overlay, *, resume_after_error: bool) -> bool:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import socket
+import os
 from functools import partial
 from pathlib import Path
 
@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import DomainState, Overlay
 from blixard.hypervisor.fake.domains import DISK_ERROR_REASON, FakeDomains
-from blixard.hypervisor.host import image_socket, streaming_disk
+from blixard.hypervisor.host import streaming_disk, unix_listener
 from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.host.layout import VmFiles
 
@@ -23,10 +23,10 @@ SOCKET_NAME = "image.sock"
 class FakeStreaming(FakeDomains):
     """The streaming methods of `FakeBackend`."""
 
-    async def listen_for_image(self, uuid: str) -> socket.socket:
+    async def listen_for_image(self, uuid: str) -> int:
         self._begin_call("listen_for_image", check_uuid(uuid))
         path = Path(self._require_record(uuid).domain.directory, SOCKET_NAME)
-        return await in_thread(partial(image_socket.listen, path), undo=socket.socket.close)
+        return await in_thread(partial(unix_listener.listen, path), undo=os.close)
 
     async def end_streaming(self, uuid: str, overlay: Overlay, *, resume_after_error: bool) -> bool:
         self._begin_call("end_streaming", check_uuid(uuid))

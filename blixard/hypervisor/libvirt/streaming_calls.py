@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
-import socket
 from collections.abc import Callable
 from dataclasses import dataclass
 from functools import partial
@@ -16,7 +16,7 @@ import structlog
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.disks.overlay import check_base, create_overlay, read_header
-from blixard.hypervisor.host import image_socket, streaming_disk
+from blixard.hypervisor.host import image_socket, streaming_disk, unix_listener
 from blixard.hypervisor.host.check import check_path, check_uuid
 from blixard.hypervisor.host.files import file_errors
 from blixard.hypervisor.host.layout import VmFiles
@@ -40,15 +40,15 @@ class StreamingCalls:
     client: LibvirtClient
     jobs: BackupJobs
 
-    async def listen_for_image(self, uuid: str) -> socket.socket:
+    async def listen_for_image(self, uuid: str) -> int:
         check_uuid(uuid)
 
         def look_up(connect: Any) -> tuple[str, tuple[int, int]]:
             return require_managed(connect, uuid, self.client.owner).name(), process_owner(connect)
 
         name, owner = await self.client.connection.call(f"look up domain {uuid}", look_up)
-        listen = partial(image_socket.listen, image_socket.socket_path(uuid, name), owner)
-        return await in_thread(listen, undo=socket.socket.close)
+        listen = partial(unix_listener.listen, image_socket.socket_path(uuid, name), owner)
+        return await in_thread(listen, undo=os.close)
 
     async def end_streaming(self, uuid: str, overlay: Overlay, *, resume_after_error: bool) -> bool:
         check_uuid(uuid)

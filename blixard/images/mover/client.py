@@ -7,7 +7,6 @@ over a data channel (a direct TLS connection), or else over a socket that the tw
 from __future__ import annotations
 
 import asyncio
-import socket
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Coroutine
 from contextlib import aclosing, suppress
@@ -116,7 +115,7 @@ class MoverClient:
             async for _ in order.follow():
                 pass
 
-    def stream(self, order: StreamOrder, listener: socket.socket) -> MoverStream:
+    def stream(self, order: StreamOrder, listener: int) -> MoverStream:
         """Return an NBD export of an image on a listening socket."""
         return MoverStream(self.supervisor, order, listener)
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 import threading
 from collections.abc import Callable
 
@@ -34,13 +33,16 @@ class StreamServers:
         match message:
             case m.OpenStream():
                 reader = StreamReader(self._swarm, message.order)
-                server = NbdServer(socket.socket(fileno=fds[0]), reader)
+                server = NbdServer(fds[0], reader)
                 self._streams[message.stream] = reader, server
+            case m.CheckStream() if message.stream not in self._streams:
+                self._send(m.StreamChecked(call=message.call, code=Code.UNAVAILABLE))
             case m.CheckStream():
                 arguments = (self._streams[message.stream][0], message)
                 threading.Thread(target=self._check, args=arguments, daemon=True).start()
             case m.GetTrace():
-                runs = self._streams[message.stream][0].boot_trace()
+                known = self._streams.get(message.stream)
+                runs = () if known is None else known[0].boot_trace()
                 self._send(m.Trace(call=message.call, runs=runs))
             case m.CloseStream() if message.stream in self._streams:
                 reader, server = self._streams.pop(message.stream)

@@ -10,7 +10,7 @@ from blixard.images.mover import messages as m
 from blixard.images.mover.process import MoverProcess
 from blixard.images.mover.supervisor import MoverSupervisor
 from blixard.images.ports import StreamOrder
-from blixard.model.errors import BlixardError
+from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.boot_traces import ChunkRuns
 
 _stream_ids = itertools.count()
@@ -22,15 +22,14 @@ class MoverStream:
     The daemon keeps the listening socket, so that it can pass the socket to a new mover.
     """
 
-    def __init__(
-        self, supervisor: MoverSupervisor, order: StreamOrder, listener: socket.socket
-    ) -> None:
+    def __init__(self, supervisor: MoverSupervisor, order: StreamOrder, listener: int) -> None:
         self._supervisor = supervisor
         self._order = order
-        self._listener = listener
+        self._listener = socket.socket(fileno=listener)
         self._id = next(_stream_ids)
         self._process: MoverProcess | None = None
         self._was_restarted = False
+        self._closed = False
 
     async def serve(self) -> None:
         """Start serving, unless the running mover already serves the export."""
@@ -58,6 +57,7 @@ class MoverStream:
 
     async def close(self) -> None:
         """Stop serving, and close the listening socket."""
+        self._closed = True
         try:
             if self._process is not None:
                 with suppress(ConnectionError):
@@ -67,6 +67,8 @@ class MoverStream:
 
     async def _ensure_served(self) -> MoverProcess:
         process = await self._supervisor.ensure_running()
+        if self._closed:
+            raise BlixardError(Code.UNAVAILABLE, "the image is no longer being served")
         if process is not self._process:
             self._was_restarted, self._process = self._process is not None, process
             try:

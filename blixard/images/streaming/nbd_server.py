@@ -66,11 +66,11 @@ class _PaddedExport:
 class NbdServer:
     """Serves `export` under any name until closed.
 
-    :param listener: a listening socket, which this object then owns.
+    :param listener: the descriptor of a listening socket, which this object then owns.
     """
 
-    def __init__(self, listener: socket.socket, export: Export) -> None:
-        self._listener = listener
+    def __init__(self, listener: int, export: Export) -> None:
+        self._listener = socket.socket(fileno=listener)
         self._export = _PaddedExport(export)
         self._lock = threading.Lock()
         self._connections: set[socket.socket] = set()

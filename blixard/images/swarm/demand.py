@@ -4,11 +4,13 @@
 of an image in small, scattered ranges, so whole pieces would more than double the data that a guest
 waits for. This planner requests chunks instead, in this order:
 
-1. Chunks that a read is waiting for. These requests are urgent: a neighbour serves them first.
+1. Chunks that a read is waiting for.
 2. Chunks that follow a read (read-ahead).
 3. The chunks of the image's boot trace.
 
-The fill pauses meanwhile, because an urgent chunk cannot overtake data that is already in a socket.
+All of these requests are sent as urgent, because a neighbour delays every other request for a while
+after an urgent one. The fill pauses meanwhile, because an urgent chunk cannot overtake data that is
+already in a socket.
 """
 
 from __future__ import annotations
@@ -22,15 +24,15 @@ from blixard.images.formats.bitmap import Bitmap
 from blixard.images.swarm.pieces import PieceLayout
 from blixard.images.swarm.planner import NeighbourState
 
-URGENT_CHUNKS_MAX = 256
-"""No further urgent chunk is requested while this many chunks are outstanding."""
+AWAITED_CHUNKS_MAX = 256
+"""No further chunk that a read awaits is requested while this many chunks are outstanding."""
 PREFETCH_CHUNKS_MAX = 16
-"""The same for read-ahead and the boot trace. An urgent chunk may wait behind these chunks."""
+"""The same for read-ahead and the boot trace. A read may have to wait behind these chunks."""
 READ_AHEAD_CHUNKS_MIN = 2
 READ_AHEAD_CHUNKS_MAX = 32
 """Read-ahead grows with the length of a sequential read, up to this many chunks."""
 SILENT_SECONDS = 1.5
-"""After this long without an answer from a neighbour, its urgent chunks are requested elsewhere."""
+"""After this long without an answer from a neighbour, awaited chunks are requested elsewhere."""
 FILL_PAUSE_SECONDS = 2.0
 """The fill pauses for this long after a guest has last needed a missing chunk."""
 FILL_PRIORITY_SECONDS = 120.0
@@ -41,7 +43,6 @@ class ChunkRequest(NamedTuple):
     """A request to `node` for the chunks of one piece that the bit mask `chunks` selects."""
 
     node: str
-    is_urgent: bool
     piece: int
     chunks: int
 
@@ -56,7 +57,7 @@ class DemandPlanner:
         self._layout = layout
         self._is_present = is_present
         self._read = Bitmap(layout.chunk_count)
-        self._urgent: dict[int, None] = {}  # an ordered set
+        self._awaited: dict[int, None] = {}  # an ordered set
         self._read_ahead: deque[int] = deque(maxlen=4 * READ_AHEAD_CHUNKS_MAX)
         self._trace: deque[int] = deque()
         self._outstanding: dict[str, set[int]] = {}
@@ -72,7 +73,7 @@ class DemandPlanner:
         """Record that a guest reads these chunks. Return whether any chunk is newly needed."""
         missing = [chunk for chunk in chunks if not self._is_present(chunk)]
         if missing:
-            self._urgent.update(dict.fromkeys(missing))
+            self._awaited.update(dict.fromkeys(missing))
             self._needed_at = now
         if chunks.stop - 1 in self._read:
             return bool(missing)  # an earlier read has queued the read-ahead
@@ -101,7 +102,7 @@ class DemandPlanner:
     def next_requests(
         self, neighbours: Mapping[str, NeighbourState], now: float
     ) -> list[ChunkRequest]:
-        """Return the requests to send now, urgent requests first, and record them as sent."""
+        """Return the requests to send now, in order, and record them as sent."""
         self._forget_arrived(now)
         silent = {
             node
@@ -114,31 +115,30 @@ class DemandPlanner:
             if node not in silent
             for chunk in chunks
         }
-        masks: dict[tuple[str, bool, int], int] = {}
+        masks: dict[tuple[str, int], int] = {}
 
-        def request(chunk: int, *, is_urgent: bool) -> bool:
+        def request(chunk: int, *, is_awaited: bool) -> bool:
             piece, position = divmod(chunk, self._layout.chunks_per_piece)
             node = self._choose_source(chunk, neighbours, silent)
-            if node is None or (node in silent and not is_urgent):
+            if node is None or (node in silent and not is_awaited):
                 return False
             outstanding = self._outstanding.setdefault(node, set())
             if not outstanding:
                 self._answered_at[node] = now
             outstanding.add(chunk)
             expected.add(chunk)
-            key = (node, is_urgent, piece)
-            masks[key] = masks.get(key, 0) | 1 << position
+            masks[node, piece] = masks.get((node, piece), 0) | 1 << position
             return True
 
-        for chunk in self._urgent:
-            if len(expected) >= URGENT_CHUNKS_MAX:
+        for chunk in self._awaited:
+            if len(expected) >= AWAITED_CHUNKS_MAX:
                 break
             if chunk not in expected:
-                request(chunk, is_urgent=True)
+                request(chunk, is_awaited=True)
         for queue in (self._read_ahead, self._trace):
             while queue and len(expected) < PREFETCH_CHUNKS_MAX:
                 is_settled = queue[0] in expected or self._is_present(queue[0])
-                if not is_settled and not request(queue[0], is_urgent=False):
+                if not is_settled and not request(queue[0], is_awaited=False):
                     break
                 queue.popleft()
         return [ChunkRequest(*key, chunks) for key, chunks in masks.items()]
@@ -148,8 +148,8 @@ class DemandPlanner:
             if arrived := set(filter(self._is_present, chunks)):
                 chunks.difference_update(arrived)
                 self._needed_at = now
-        for chunk in list(filter(self._is_present, self._urgent)):
-            del self._urgent[chunk]
+        for chunk in list(filter(self._is_present, self._awaited)):
+            del self._awaited[chunk]
 
     def _choose_source(
         self, chunk: int, neighbours: Mapping[str, NeighbourState], silent: set[str]

@@ -81,10 +81,12 @@ class OnDemand:
     def send_requests(self) -> None:
         """Send the requests that are due."""
         with self._changed:
-            planned = self.planner.next_requests(self._fill.neighbours, time.monotonic())
-            requests = [(self._links[request.node], request) for request in planned]
-        for link, request in requests:
-            link.request(((request.piece, request.chunks),), is_urgent=request.is_urgent)
+            batches: dict[NeighbourLink, list[tuple[int, int]]] = {}
+            for request in self.planner.next_requests(self._fill.neighbours, time.monotonic()):
+                batch = batches.setdefault(self._links[request.node], [])
+                batch.append((request.piece, request.chunks))
+        for link, batch in batches.items():
+            link.request(tuple(batch), is_urgent=True)
 
     def end(self) -> None:
         """End the waiting reads, because the fetch has ended."""

@@ -7,7 +7,6 @@ number of holds can exist at once. A claim is exclusive, and is required to remo
 from __future__ import annotations
 
 import asyncio
-import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Generator
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
 from dataclasses import dataclass
@@ -149,7 +148,7 @@ class ImageReplicas:
         """Return whether this node has a replica that is not known to be damaged."""
         return await self._ports.images.is_intact(sha256)
 
-    def stream(self, order: StreamOrder, listener: socket.socket) -> ImageStream:
+    def stream(self, order: StreamOrder, listener: int) -> ImageStream:
         """Return an NBD export of an image that `hold` is fetching; see `ImageMover.stream`."""
         return self._ports.transfers.stream(order, listener)
 

@@ -42,6 +42,8 @@ TRACE_SECONDS = 120.0
 START_WAIT_SECONDS = 5.0
 """How long a start waits for the image's header before the worker reports the delay."""
 
+_LOCAL_PHASES = {TransferPhase.COPYING, TransferPhase.VERIFYING, TransferPhase.DONE}
+
 
 @dataclass(frozen=True, kw_only=True)
 class StreamPorts:
@@ -203,8 +205,7 @@ class VmStream:
         self._update_message()
 
     async def _on_progress(self, transfer: Transfer) -> None:
-        is_local_work = transfer.phase in {TransferPhase.COPYING, TransferPhase.VERIFYING}
-        if is_local_work or transfer.wire_bytes > (self.transfer or transfer).wire_bytes:
+        if transfer.wire_bytes > (self.transfer or transfer).wire_bytes:
             self._progress_at, self._fetch_error = time.monotonic(), ""
         self.transfer = transfer
 
@@ -227,6 +228,8 @@ class VmStream:
     def _update_message(self) -> None:
         """Update the status message, and wake the worker to report it or to switch the disk."""
         now, was_stalled = time.monotonic(), self._is_stalled
+        if self.transfer is not None and self.transfer.phase in _LOCAL_PHASES:
+            self._progress_at = now
         self._is_stalled = now - self._progress_at > STALL_SECONDS
         is_due = self._is_stalled is not was_stalled or now - self._message_at >= PROGRESS_SECONDS
         if self._is_stored or (is_due and self.message != self._describe()):

@@ -30,9 +30,14 @@ def is_replication_paused(state: ClusterState, vm: VmRecord) -> bool:
 
 
 def should_stop_before_host(state: ClusterState, vm: VmRecord) -> bool:
-    """Return whether the daemon stops the guest before a host shutdown, to send its last writes."""
+    """Return whether the daemon stops the guest before a host shutdown.
+
+    A replicated guest needs the daemon to send its last writes, and a streaming guest needs the
+    daemon to read its image while it shuts down.
+    """
     has_replica = any(replica.is_whole for replica in vm.kept_standbys)
-    return has_replica and not vm.rest and not is_replication_paused(state, vm)
+    needs_daemon = has_replica or vm.report.streaming is True
+    return needs_daemon and not vm.rest and not is_replication_paused(state, vm)
 
 
 def is_current(vm: VmRecord, replica: StandbyRecord) -> bool:

@@ -79,9 +79,9 @@ class ReplicationSourceLoop:
         }
 
     async def shut_guests_down(self) -> None:
-        """Shut down replicated guests before the host, while blixardd can still send their writes.
+        """Shut down the guests that need blixardd for that; see `should_stop_before_host`.
 
-        `close` sends those last writes. This method reads the hypervisor's events, so all other
+        `close` sends their last writes. This method reads the hypervisor's events, so all other
         readers must have stopped.
         """
         # Also send the changes before the guests shut down, because the replica nodes may be

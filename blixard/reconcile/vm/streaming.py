@@ -8,6 +8,7 @@ from __future__ import annotations
 import time
 
 import structlog
+from msgspec import UNSET
 
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import Observation
@@ -66,7 +67,8 @@ async def switch_if_stored(ports: ReconcilePorts, record: VmRecord, observed: Ob
 
     A failure is only shown in the VM's status, because the guest can keep running on the export.
     """
-    if not observed.streaming or record.deleting:
+    # During a restore, the record already names the image of the disk that will replace this one.
+    if not observed.streaming or record.deleting or record.restoring is not UNSET:
         return False
     stream = ports.streams.ensure(record)
     if time.monotonic() < stream.switch_retry_at:

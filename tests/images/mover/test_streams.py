@@ -8,7 +8,7 @@ import signal
 from contextlib import aclosing
 from pathlib import Path
 
-from blixard.hypervisor.host.image_socket import listen
+from blixard.hypervisor.host.unix_listener import listen
 from blixard.images.ports import FetchOrder, StreamOrder
 from tests.support.images.movers import MoverHost
 

@@ -33,10 +33,10 @@ class Fetch:
         state.is_super_seeding, state.available_pieces = pieces is None, pieces or 0
         self.neighbours[node] = state
 
-    def requests(self, now: float = 0.0) -> list[tuple[str, bool, int]]:
-        """Return the node, the urgency and the chunk of each request that is due."""
+    def requests(self, now: float = 0.0) -> list[tuple[str, int]]:
+        """Return the node and the chunk of each request that is due."""
         return [
-            (request.node, request.is_urgent, chunk)
+            (request.node, chunk)
             for request in self.planner.next_requests(self.neighbours, now)
             for chunk in LAYOUT.selected_chunks(request.piece, request.chunks)
         ]
@@ -46,18 +46,18 @@ def test_read_comes_before_read_ahead_and_the_trace_and_nothing_is_requested_twi
     fetch = Fetch()
     fetch.planner.prefetch([500, 101, CHUNKS, 9])
     fetch.planner.record_read(range(100, 101), 0.0)
-    prefetched = [("a", False, chunk) for chunk in (101, 102, 500, 9)]
-    assert fetch.requests() == [("a", True, 100), *prefetched]
+    prefetched = [("a", chunk) for chunk in (101, 102, 500, 9)]
+    assert fetch.requests() == [("a", 100), *prefetched]
     fetch.planner.record_read(range(500, 501), 0.0)
-    assert fetch.requests() == [("a", False, 501), ("a", False, 502)]
+    assert fetch.requests() == [("a", 501), ("a", 502)]
 
 
 def test_trace_is_requested_in_a_small_window() -> None:
     fetch, window = Fetch(), demand.PREFETCH_CHUNKS_MAX
     fetch.planner.prefetch(range(1000))
-    assert [chunk for _, _, chunk in fetch.requests()] == list(range(window))
+    assert [chunk for _, chunk in fetch.requests()] == list(range(window))
     fetch.present |= {0, 1, window}
-    assert [chunk for _, _, chunk in fetch.requests()] == [window + 1, window + 2]
+    assert [chunk for _, chunk in fetch.requests()] == [window + 1, window + 2]
 
 
 def test_sequential_reader_misses_only_its_first_chunk() -> None:
@@ -66,7 +66,7 @@ def test_sequential_reader_misses_only_its_first_chunk() -> None:
         if chunk not in fetch.present:
             misses.append(chunk)
         fetch.planner.record_read(range(chunk, chunk + 1), 0.0)
-        fetch.present |= {requested for _, _, requested in fetch.requests()}
+        fetch.present |= {requested for _, requested in fetch.requests()}
     assert misses == [0]
     assert max(fetch.present) == 199 + demand.READ_AHEAD_CHUNKS_MAX
 
@@ -78,19 +78,19 @@ def test_nearby_peer_that_has_the_piece_relieves_the_holder() -> None:
     fetch.present |= {1, 2, 101, 102}
     fetch.planner.record_read(range(1), 0.0)
     fetch.planner.record_read(range(100, 101), 0.0)
-    assert fetch.requests() == [("peer", True, 0), ("a", True, 100)]
+    assert fetch.requests() == [("peer", 0), ("a", 100)]
 
 
-def test_urgent_chunk_moves_to_another_node_when_one_is_silent_or_leaves() -> None:
+def test_awaited_chunk_moves_to_another_node_when_one_is_silent_or_leaves() -> None:
     fetch, late = Fetch(), demand.SILENT_SECONDS + 0.1
     fetch.present |= {1, 2}
     fetch.planner.record_read(range(1), 0.0)
-    assert fetch.requests() == [("a", True, 0)]
+    assert fetch.requests() == [("a", 0)]
     assert fetch.requests(late) == [], "the only source has been asked already"
     fetch.join("b")
-    assert fetch.requests(late) == [("b", True, 0)]
+    assert fetch.requests(late) == [("b", 0)]
     fetch.planner.leave("b")
-    assert fetch.requests(late) == [("b", True, 0)], "a new link has no requests"
+    assert fetch.requests(late) == [("b", 0)], "a new link has no requests"
 
 
 def test_fill_pauses_while_a_guest_waits_but_not_forever() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import socket
 from collections.abc import AsyncGenerator, Mapping, Sequence
 from typing import NoReturn
 
@@ -78,7 +77,7 @@ class _ForwardingMover:
     async def cancel(self, sha256: str) -> None:
         await self._peers.mover.cancel(sha256)
 
-    def stream(self, order: StreamOrder, listener: socket.socket) -> ImageStream:
+    def stream(self, order: StreamOrder, listener: int) -> ImageStream:
         return self._peers.mover.stream(order, listener)
 
 

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import asyncio
 import os
-import socket
 from collections import defaultdict
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import AsyncExitStack, aclosing, asynccontextmanager
@@ -35,7 +34,7 @@ from tests.support.clusters.in_process_node import InProcessNode
 class FakeStream:
     """An ImageStream that serves nothing. `check` succeeds while `is_readable` is set."""
 
-    def __init__(self, order: StreamOrder, listener: socket.socket) -> None:
+    def __init__(self, order: StreamOrder, listener: int) -> None:
         self.order = order
         self.is_readable = True
         self.trace: ChunkRuns = ()
@@ -53,7 +52,7 @@ class FakeStream:
         return self.trace
 
     async def close(self) -> None:
-        self._listener.close()
+        os.close(self._listener)
         self.closed.set()
 
 
@@ -136,7 +135,7 @@ class StoreMover:
     def transfers(self) -> tuple[Transfer, ...]:
         return tuple(self._running.values())
 
-    def stream(self, order: StreamOrder, listener: socket.socket) -> FakeStream:
+    def stream(self, order: StreamOrder, listener: int) -> FakeStream:
         self.streams.append(FakeStream(order, listener))
         return self.streams[-1]
 

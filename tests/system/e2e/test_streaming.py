@@ -135,7 +135,7 @@ async def streaming_guest(guest_image: Path, *conversion: str) -> AsyncIterator[
                     assert (await client.vm(NAME)).status.streaming
                     yield guest
                 finally:
-                    print(cluster.daemons["n1"].log())
+                    print(cluster.daemons["n1"].log)
         finally:
             remove_domains(root)
 
