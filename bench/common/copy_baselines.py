@@ -1,4 +1,4 @@
-"""Copies a file over loopback with rsync and scp, as baselines for image transfers."""
+"""Copies a file with rsync and scp, as baselines for image transfers."""
 
 from __future__ import annotations
 
@@ -15,6 +15,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from tests.support.ssh.sshd import sshd
+
+LOOPBACK = "127.0.0.1"
 
 
 class CopyCost(NamedTuple):
@@ -66,9 +68,9 @@ def rsync(home: Path) -> Iterator[Copy]:
 
 
 @contextmanager
-def scp(home: Path) -> Iterator[Copy]:
-    """Yield a function that copies with `scp`."""
-    with _ssh(home) as (options, login):
+def scp(home: Path, address: str = LOOPBACK) -> Iterator[Copy]:
+    """Yield a function that copies with `scp` from an sshd that listens on `address`."""
+    with _ssh(home, address) as (options, login):
 
         def copy(source: Path, target: Path) -> None:
             subprocess.run(["scp", *options, f"{login}:{source}", target], check=True)
@@ -91,16 +93,16 @@ def rsync_over_ssh(home: Path) -> Iterator[Copy]:
 
 
 @contextmanager
-def _ssh(home: Path) -> Iterator[tuple[list[str], str]]:
+def _ssh(home: Path, address: str = LOOPBACK) -> Iterator[tuple[list[str], str]]:
     """Run an sshd. Yield the options that ssh and scp need for it, and ``USER@HOST``."""
     keys = home / f"ssh-{time.monotonic_ns()}"
     keys.mkdir()
-    with sshd(keys) as server:
+    with sshd(keys, address=address) as server:
         known = keys / "known"
-        known.write_text(server.known_hosts_line())
+        known.write_text(server.known_hosts_line(host=address))
         options = ["-q", "-o", f"Port={server.port}", "-i", str(server.key_file)]
         options += ["-o", f"UserKnownHostsFile={known}", "-o", "BatchMode=yes", "-F", "none"]
-        yield options, f"{server.user}@127.0.0.1"
+        yield options, f"{server.user}@{address}"
 
 
 def versions() -> dict[str, str]:

@@ -26,13 +26,16 @@ MAC = "52:54:00:00:00:01"  # a user-mode network is private to its guest
 class PlainLibvirt:
     """Creates and removes VMs over one connection, from any thread.
 
-    :param base: the raw backing image of the overlays.
+    :param base: the backing image of the overlays.
+    :param qcow2_bytes: the virtual size of `base` if it is a qcow2 image; 0 if it is raw.
     :param prefix: the name prefix of all domains created here. `close` removes every domain with
         this prefix.
     :raises CannotMeasure: if libvirt or qemu-img is missing.
     """
 
-    def __init__(self, root: Path, base: Path, prefix: str, *, memory_mib: int) -> None:
+    def __init__(
+        self, root: Path, base: Path, prefix: str, *, memory_mib: int, qcow2_bytes: int = 0
+    ) -> None:
         self._libvirt = _bindings()
         _start_libvirt()
         try:
@@ -45,6 +48,7 @@ class PlainLibvirt:
         self._root = root
         self._prefix = prefix
         self._memory_mib = memory_mib
+        self._qcow2_bytes = qcow2_bytes
         self._seed = root / "seed.iso"
         root.mkdir(mode=0o711)
         self._seed.write_bytes(build_seed(_seed("any", self._seed)))
@@ -121,8 +125,8 @@ class PlainLibvirt:
             overlay=Overlay(
                 path=str(files.disk),
                 base_path=str(self.base),
-                base_format="raw",
-                size_bytes=self.base.stat().st_size,
+                base_format="qcow2" if self._qcow2_bytes else "raw",
+                size_bytes=self._qcow2_bytes or self.base.stat().st_size,
             ),
             seed=_seed(name, files.seed),
             nics=(Nic(mac=MAC),),

@@ -10,7 +10,7 @@ import contextlib
 import os
 import shutil
 import subprocess
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from bench.report import CannotMeasure, Progress
@@ -40,20 +40,7 @@ def build_images(directory: Path, *, small: bool, progress: Progress) -> None:
     """
     if (directory / "done").exists():
         return
-    for program in ("debootstrap", "mkfs.ext4", "qemu-img"):
-        if shutil.which(program) is None:
-            raise CannotMeasure(f"{program} is not installed")
-    shutil.rmtree(directory, ignore_errors=True)
-    directory.mkdir(parents=True)
-    root = directory / "root"
-    progress(f"installing Debian {RELEASE} below {directory}; takes minutes")
-    packages = _SMALL_PACKAGES if small else _CLOUD_IMAGE_PACKAGES
-    _run(
-        directory, "debootstrap", "--variant=minbase", f"--include={','.join(packages)}",
-        RELEASE, root, ARCHIVE,
-    )  # fmt: skip
-    _copy_network_settings(root)
-    _empty_caches(directory, root)
+    root = install_debian(directory, progress, small=small)
     _make_image(directory, root, "before", small=small)
     progress("upgrading its packages")
     _upgrade(directory, root)
@@ -62,7 +49,31 @@ def build_images(directory: Path, *, small: bool, progress: Progress) -> None:
     (directory / "done").touch()
 
 
-def _run(directory: Path, *command: str | Path) -> None:
+def install_debian(
+    directory: Path, progress: Progress, *, small: bool = False, extra_packages: Sequence[str] = ()
+) -> Path:
+    """Empty a directory, install Debian below it, and return the system's root.
+
+    :raises CannotMeasure: if a program is missing or fails.
+    """
+    for program in ("debootstrap", "mkfs.ext4", "qemu-img"):
+        if shutil.which(program) is None:
+            raise CannotMeasure(f"{program} is not installed")
+    shutil.rmtree(directory, ignore_errors=True)
+    directory.mkdir(parents=True)
+    root = directory / "root"
+    progress(f"installing Debian {RELEASE} below {directory}; takes minutes")
+    packages = [*(_SMALL_PACKAGES if small else _CLOUD_IMAGE_PACKAGES), *extra_packages]
+    run_logged(
+        directory, "debootstrap", "--variant=minbase", f"--include={','.join(packages)}",
+        RELEASE, root, ARCHIVE,
+    )  # fmt: skip
+    _copy_network_settings(root)
+    _empty_caches(directory, root)
+    return root
+
+
+def run_logged(directory: Path, *command: str | Path) -> None:
     """Run a program and append its output to the log."""
     log = directory / "log"
     with log.open("ab") as output:
@@ -89,8 +100,8 @@ def _upgrade(directory: Path, root: Path) -> None:
         f"{before}\ndeb {ARCHIVE} {RELEASE}-updates main\ndeb {SECURITY} {RELEASE}-security main\n"
     )
     with _mount_proc(root):
-        _run(directory, "chroot", root, "apt-get", "-q", "update")
-        _run(directory, "chroot", root, "apt-get", "-qy", "dist-upgrade")
+        run_logged(directory, "chroot", root, "apt-get", "-q", "update")
+        run_logged(directory, "chroot", root, "apt-get", "-qy", "dist-upgrade")
     sources.write_text(before)
     _empty_caches(directory, root)
 
@@ -105,17 +116,17 @@ def _mount_proc(root: Path) -> Iterator[None]:
 
 
 def _empty_caches(directory: Path, root: Path) -> None:
-    _run(directory, "chroot", root, "apt-get", "clean")
+    run_logged(directory, "chroot", root, "apt-get", "clean")
     shutil.rmtree(root / "var/lib/apt/lists")
     shutil.rmtree(root / "debootstrap", ignore_errors=True)
 
 
 def _make_image(directory: Path, root: Path, name: str, *, small: bool) -> None:
     raw = directory / f"{name}.raw"
-    _run(directory, "mkfs.ext4", "-q", "-d", root, raw, "1G" if small else "2G")
+    run_logged(directory, "mkfs.ext4", "-q", "-d", root, raw, "1G" if small else "2G")
     for form, options in FORMATS.items():
         if options:
-            _run(
+            run_logged(
                 directory, "qemu-img", "convert", *options, "-f", "raw", raw,
                 directory / f"{name}.{form}",
             )  # fmt: skip

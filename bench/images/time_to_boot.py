@@ -1,4 +1,7 @@
-"""Time from CreateVm on a node without the image to the prompt, compared with scp and libvirt.
+"""Time from CreateVm on a node without the image to the prompt, compared with copy and boot.
+
+`bench.images.streamed_start` describes the cases ``streaming`` and ``streaming_6``. The case
+``loopback`` runs without image streaming:
 
 - Blixard: CreateVm on the node of a two-node cluster that lacks the image, then WaitVm for the
   console prompt. Every byte is verified and synced before the guest starts.
@@ -16,10 +19,17 @@ import os
 import statistics
 import subprocess
 import time
+from collections.abc import Sequence
+from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
+from typing import cast
 
 from bench.common.copy_baselines import Copy, scp, versions
 from bench.common.plain_libvirt import PlainLibvirt
+from bench.images import streamed_start
+from bench.images.bootable_debian import build_image
+from bench.images.fanout import baseline_versions
 from bench.report import CannotMeasure, Progress, Report, Target
 from blixard.client.aio import AsyncClient
 from blixard.model.errors import BlixardError
@@ -34,47 +44,85 @@ MIB = 1 << 20
 PROMPT = ":/# "
 WAIT_SECONDS = 300.0
 GUEST = ROOT / ".cache" / "guest" / "tiny-debian.qcow2"
+DEBIAN_CACHE = ROOT / ".cache" / "bench" / "bootable-debian"
+STREAMING_CASES = {
+    "streaming": (1, (("baseline", "scp and virsh", 0.3), ("local", "a local image", 1.5))),
+    "streaming_6": (6, (("baseline", "libtorrent and virsh", 0.5),)),
+}
+"""The number of receivers, and the largest allowed ratio to each other side."""
+CASES = ("loopback", *STREAMING_CASES)
+
+_Outcome = tuple[dict[str, object], list[Target]]
 
 
-def run(*, quick: bool, progress: Progress) -> Report:
+def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Report:
     """Run the benchmark."""
-    data_mib, runs = (256, 2) if quick else (1024, 5)
-    prefix = f"bench-{os.getpid()}-"
+    runs = 1 if quick else 5
+    results: dict[str, object] = {}
+    targets: list[Target] = []
     try:
         with scratch_directory() as root:
-            image = _image(root / "guest.raw", data_mib, progress)
-            peer = PlainLibvirt(root / "plain", root / "copy.raw", prefix, memory_mib=MEMORY_MIB)
-            try:
-                blixard, baseline = asyncio.run(_measure(root, image, peer, prefix, runs, progress))
-                tools = peer.versions | versions()
-            finally:
-                peer.close()
-    except (OSError, subprocess.CalledProcessError) as error:
-        raise CannotMeasure(f"qemu-img, ssh and sshd are needed: {error}") from error
+            libvirt = PlainLibvirt(root / "plain", root, f"bench-{os.getpid()}-", memory_mib=0)
+            tools = (
+                libvirt.versions | versions() | {"libtorrent": baseline_versions()["libtorrent"]}
+            )
+            libvirt.close()
+        for case in cases:
+            run_case = _run_loopback if case == "loopback" else partial(_run_streaming, case)
+            figures, case_targets = run_case(quick, runs, progress)
+            results |= {f"{case}_{name}": value for name, value in figures.items()}
+            targets += case_targets
     except (BlixardError, DaemonFailed, TimeoutError) as error:
         raise CannotMeasure(str(error)) from error
+    except (OSError, subprocess.CalledProcessError) as error:
+        raise CannotMeasure(f"qemu-img, ssh and sshd are needed: {error}") from error
+    return Report(name="start", runs=runs, versions=tools, results=results, targets=tuple(targets))
+
+
+def _run_streaming(case: str, quick: bool, runs: int, progress: Progress) -> _Outcome:
+    receivers, limits = STREAMING_CASES[case]
+    if receivers > 1 and find_spec("libtorrent") is None:
+        raise CannotMeasure(f"the case {case} needs libtorrent: pip install libtorrent")
+    with scratch_directory() as root:
+        if quick:
+            raw, image = _image(root / "guest.raw", 64, progress), root / "guest.qcow2"
+            subprocess.run(["qemu-img", "convert", "-O", "qcow2", raw, image], check=True)
+            guest, receivers = streamed_start.Guest(image, PROMPT, MEMORY_MIB), min(receivers, 2)
+        else:
+            guest = streamed_start.Guest(build_image(DEBIAN_CACHE, progress), " login: ", 512)
+        figures = streamed_start.measure(guest, receivers, runs, progress)
+    return figures, [
+        Target(
+            what=f"{case}: time to the prompt, relative to {description}",
+            value=cast("float", figures[f"relative_to_{side}"]),
+            op="<=",
+            target=limit,
+        )
+        for side, description, limit in limits
+    ]
+
+
+def _run_loopback(quick: bool, runs: int, progress: Progress) -> _Outcome:
+    data_mib, prefix = 256 if quick else 1024, f"bench-{os.getpid()}-"
+    with scratch_directory() as root:
+        image = _image(root / "guest.raw", data_mib, progress)
+        peer = PlainLibvirt(root / "plain", root / "copy.raw", prefix, memory_mib=MEMORY_MIB)
+        try:
+            blixard, baseline = asyncio.run(_measure(root, image, peer, prefix, runs, progress))
+        finally:
+            peer.close()
     ours_seconds, theirs_seconds = statistics.median(blixard), statistics.median(map(sum, baseline))
-    return Report(
-        name="start",
-        runs=runs,
-        versions=tools,
-        results={
-            "data_mib": data_mib,
-            "ours_seconds_median": ours_seconds,
-            "ours_seconds_all": blixard,
-            "scp_virsh_seconds_median": theirs_seconds,
-            "scp_seconds_median": statistics.median(copy for copy, _ in baseline),
-            "boot_seconds_median": statistics.median(boot for _, boot in baseline),
-        },
-        targets=(
-            Target(
-                what="time to the prompt on a node without the image, relative to scp and virsh",
-                value=ours_seconds / theirs_seconds,
-                op="<=",
-                target=RATIO_MAX,
-            ),
-        ),
-    )
+    figures: dict[str, object] = {
+        "data_mib": data_mib,
+        "ours_seconds_median": ours_seconds,
+        "ours_seconds_all": blixard,
+        "scp_virsh_seconds_median": theirs_seconds,
+        "scp_seconds_median": statistics.median(copy for copy, _ in baseline),
+        "boot_seconds_median": statistics.median(boot for _, boot in baseline),
+    }
+    what = "loopback: time to the prompt, relative to scp and virsh"
+    ratio = ours_seconds / theirs_seconds
+    return figures, [Target(what=what, value=ratio, op="<=", target=RATIO_MAX)]
 
 
 def _image(path: Path, data_mib: int, progress: Progress) -> Path:

@@ -41,7 +41,9 @@ def make_key(path: Path, kind: str = "ed25519", passphrase: str = "") -> Path:
 
 
 @contextmanager
-def sshd(home: Path, *options: str, key_kind: str = "ed25519") -> Iterator[Sshd]:
+def sshd(
+    home: Path, *options: str, key_kind: str = "ed25519", address: str = "127.0.0.1"
+) -> Iterator[Sshd]:
     """Run sshd, with SFTP and no passwords."""
     home.chmod(0o700)
     host, user = make_key(home / "host", key_kind), make_key(home / "user")
@@ -52,7 +54,7 @@ def sshd(home: Path, *options: str, key_kind: str = "ed25519") -> Iterator[Sshd]
     lines = (
         *options,
         f"Port {port}",
-        "ListenAddress 127.0.0.1",
+        f"ListenAddress {address}",
         f"HostKey {host}",
         "PidFile none",
         f"AuthorizedKeysFile {user}.pub",
