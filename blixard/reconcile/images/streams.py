@@ -75,7 +75,7 @@ class ImageStreams:
     def ensure(self, vm: VmRecord) -> VmStream:
         """Return the stream of a VM, and start the stream if necessary.
 
-        A stream ends by itself when its domain no longer streams.
+        A stream ends automatically when its domain no longer streams.
         """
         self._streams = {uuid: known for uuid, known in self._streams.items() if known.is_running}
         if vm.uuid not in self._streams:
