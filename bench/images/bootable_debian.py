@@ -7,7 +7,7 @@ import shutil
 import struct
 from pathlib import Path
 
-from bench.images.debian_images import install_debian, run_logged
+from bench.images.debian_images import install_debian, mount_proc, run_logged
 from bench.report import Progress
 
 DATA_BYTES = 10**9
@@ -73,5 +73,6 @@ def _make_boot_partition(directory: Path, root: Path) -> Path:
     disk.write_bytes(code.ljust(446, b"\0") + table.ljust(64, b"\0") + b"\x55\xaa")
     os.truncate(disk, (1 + BOOT_MIB + ROOT_MIB) * MIB)
     (root / "boot/syslinux.cfg").write_text(_BOOT_CONFIG)
-    run_logged(directory, "chroot", root, "sh", "-ec", _INSTALL_BOOT_LOADER)
+    with mount_proc(root):  # syslinux passes the disk to mtools through /proc
+        run_logged(directory, "chroot", root, "sh", "-ec", _INSTALL_BOOT_LOADER)
     return disk

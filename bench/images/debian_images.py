@@ -99,7 +99,7 @@ def _upgrade(directory: Path, root: Path) -> None:
     sources.write_text(
         f"{before}\ndeb {ARCHIVE} {RELEASE}-updates main\ndeb {SECURITY} {RELEASE}-security main\n"
     )
-    with _mount_proc(root):
+    with mount_proc(root):
         run_logged(directory, "chroot", root, "apt-get", "-q", "update")
         run_logged(directory, "chroot", root, "apt-get", "-qy", "dist-upgrade")
     sources.write_text(before)
@@ -107,7 +107,8 @@ def _upgrade(directory: Path, root: Path) -> None:
 
 
 @contextlib.contextmanager
-def _mount_proc(root: Path) -> Iterator[None]:
+def mount_proc(root: Path) -> Iterator[None]:
+    """Mount /proc in a system's root for the duration of the block."""
     subprocess.run(["mount", "-t", "proc", "proc", root / "proc"], check=True)
     try:
         yield

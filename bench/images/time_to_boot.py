@@ -20,7 +20,6 @@ import statistics
 import subprocess
 import time
 from collections.abc import Sequence
-from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from typing import cast
@@ -45,7 +44,7 @@ PROMPT = ":/# "
 WAIT_SECONDS = 300.0
 GUEST = ROOT / ".cache" / "guest" / "tiny-debian.qcow2"
 DEBIAN_CACHE = ROOT / ".cache" / "bench" / "bootable-debian"
-STREAMING_CASES = {
+STREAMING_CASES: dict[str, tuple[int, tuple[tuple[str, str, float], ...]]] = {
     "streaming": (1, (("baseline", "scp and virsh", 0.3), ("local", "a local image", 1.5))),
     "streaming_6": (6, (("baseline", "libtorrent and virsh", 0.5),)),
 }
@@ -68,8 +67,10 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Rep
             )
             libvirt.close()
         for case in cases:
-            run_case = _run_loopback if case == "loopback" else partial(_run_streaming, case)
-            figures, case_targets = run_case(quick, runs, progress)
+            if case in STREAMING_CASES:
+                figures, case_targets = _run_streaming(case, quick, runs, progress)
+            else:
+                figures, case_targets = _run_loopback(quick, runs, progress)
             results |= {f"{case}_{name}": value for name, value in figures.items()}
             targets += case_targets
     except (BlixardError, DaemonFailed, TimeoutError) as error:
