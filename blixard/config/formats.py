@@ -22,7 +22,7 @@ _KEY_PREFIX = re.compile(r"(/[!-.0-~]+)+")
 # (dev_valid_name), and libvirt forbids further characters.
 _INTERFACE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,14}")
 _SUBNET_PREFIX_MAX = 29
-_MAX_PORT = 65535
+_MIN_UNPRIVILEGED_PORT, _MAX_PORT = 1024, 65535
 _MAX_LABEL_VALUE = 63
 
 
@@ -78,6 +78,25 @@ def parse_bind_address(text: str) -> tuple[str, int]:
 def _is_bind_address(text: str) -> bool:
     try:
         parse_bind_address(text)
+    except ValueError:
+        return False
+    return True
+
+
+def parse_port_range(text: str) -> range:
+    """Return the ports of ``FIRST-LAST``, which must be at least two ports from 1024 to 65535.
+
+    :raises ValueError: the text has another form.
+    """
+    found = re.fullmatch(r"([0-9]{4,5})-([0-9]{4,5})", text)
+    if found is None or not _MIN_UNPRIVILEGED_PORT <= int(found[1]) < int(found[2]) <= _MAX_PORT:
+        raise ValueError("expected a range of ports")
+    return range(int(found[1]), int(found[2]) + 1)
+
+
+def _is_port_range(text: str) -> bool:
+    try:
+        parse_port_range(text)
     except ValueError:
         return False
     return True
@@ -215,6 +234,9 @@ FORMATS = {
     "name?": _or_empty(_NAME),
     "path": _PATH,
     "path?": _or_empty(_PATH),
+    "ports": StringFormat(
+        _is_port_range, "a range like 7005-7020 of at least two ports from 1024 to 65535"
+    ),
     "prefix": StringFormat(
         lambda text: _KEY_PREFIX.fullmatch(text) is not None,
         "a path like /blixard of printable characters without spaces",

@@ -279,6 +279,32 @@ class Migration(msgspec.Struct, frozen=True, kw_only=True):
             form="bind_address",
         ),
     ] = "0.0.0.0:7004"
+    data_path: Annotated[
+        Literal["auto", "native", "tunnel"],
+        _meta(
+            "How live migrations send disks and memory. auto: directly between the QEMU processes "
+            "(native TLS) if that is possible and both nodes have QEMU 9.0, and otherwise through "
+            "the tunnel. native: like auto, but this node also sends with native TLS if a QEMU is "
+            "older. tunnel: migrations from and to this node always use the tunnel."
+        ),
+    ] = "auto"
+    native_ports: Annotated[
+        str,
+        _meta(
+            "TCP ports for incoming live migrations with native TLS, on the host address of "
+            "bind_address. Each migration uses two ports.",
+            form="ports",
+        ),
+    ] = "7005-7020"
+    channels: Annotated[
+        int,
+        _meta(
+            "Parallel connections (multifd) for the memory of a live migration with native TLS. "
+            "The lower value of the two nodes applies. Values above 1 need QEMU 9.0 on both nodes.",
+            ge=1,
+            le=64,
+        ),
+    ] = 4
     max_mib_per_second: Annotated[
         int,
         _meta(

@@ -52,6 +52,20 @@ class MigrationWay(StrEnum):
     RESTART = "restart"  # the VM is shut down, copied, and started on the target
 
 
+class DataPath(StrEnum):
+    """How a migration's disks and memory reach the target."""
+
+    NATIVE = "native"  # directly between the two QEMU processes, with QEMU's own TLS
+    TUNNEL = "tunnel"  # through the TLS tunnel between the two nodes
+
+
+class DataPathChoice(Value, frozen=True):
+    """The data path of a migration. `reason` says why native TLS is not used; '' if it is used."""
+
+    path: DataPath = DataPath.TUNNEL
+    reason: str = ""
+
+
 class Unmovable(StrEnum):
     """The drain policy for a VM that cannot migrate."""
 
@@ -159,6 +173,8 @@ class OperationRecord(Value, frozen=True):
     From feature level 13 (INTEGRITY_LEVEL) on, `sent_at_ms` is when the source last began to send.
     `overdue` describes a missed deadline. It is set if the leader could not end the migration when
     the deadline passed.
+
+    From DATA_PATH_LEVEL on, `data_path` is the data path of the latest attempt.
     """
 
     id: str
@@ -189,6 +205,7 @@ class OperationRecord(Value, frozen=True):
     part_of: str | UnsetType = UNSET
     sent_at_ms: int | UnsetType = UNSET
     overdue: str | UnsetType = UNSET
+    data_path: DataPathChoice | UnsetType = UNSET
 
     @property
     def owner(self) -> str:
@@ -234,6 +251,7 @@ class Operation(Value, frozen=True):
     `way` is the migration type. `steps` are set for an operation on several VMs. `part_of` is the
     ID of the parent operation. `waits_for` is the node that blocks a migration: until that node
     responds, the migration can neither continue nor end. `message` then names the remedy.
+    `data_path` is None for an operation on several VMs, and until the source has chosen the path.
     """
 
     id: str = ""
@@ -255,3 +273,4 @@ class Operation(Value, frozen=True):
     steps: tuple[OperationStep, ...] = ()
     part_of: str = ""
     waits_for: str = ""
+    data_path: DataPathChoice | None = None

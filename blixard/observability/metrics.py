@@ -16,7 +16,13 @@ from prometheus_client.exposition import generate_latest
 from prometheus_client.process_collector import ProcessCollector
 from prometheus_client.registry import Collector
 
-from blixard.model.operation import MigrationWay, OperationKind, OperationRecord, OperationState
+from blixard.model.operation import (
+    DataPath,
+    MigrationWay,
+    OperationKind,
+    OperationRecord,
+    OperationState,
+)
 from blixard.model.transfer import Carrier, Transfer, TransferPhase
 from blixard.model.vm import VmState
 from blixard.observability.backup_store_metrics import BackupStoreMetrics
@@ -321,6 +327,13 @@ class MigrationMetrics:
             ("result",),
             registry=registry,
         )
+        self.attempts = Counter(
+            "blixard_migration_attempts_total",
+            "Attempts to send a VM to another node, by data path: native (directly between the "
+            "QEMU processes) or tunnel.",
+            ("data_path",),
+            registry=registry,
+        )
         self.overdue = Gauge(
             "blixard_migrations_overdue",
             "Migrations in the cluster that have missed a deadline and wait for a node.",
@@ -340,8 +353,8 @@ class MigrationMetrics:
         )
         self.bytes = Counter(
             "blixard_migration_bytes_total",
-            "Bytes of live migration data and hypervisor control traffic sent to and received "
-            "from other nodes.",
+            "Bytes sent to and received from other nodes through migration tunnels. Disks and "
+            "memory that use native TLS are not counted.",
             ("direction",),
             registry=registry,
         )
@@ -373,6 +386,10 @@ class MigrationMetrics:
             self.seconds.observe((operation.since_ms - operation.created_at_ms) / 1000)
             if operation.way is MigrationWay.LIVE:
                 self.downtime_seconds.observe(operation.progress.downtime_ms / 1000)
+
+    def count_attempt(self, path: DataPath) -> None:
+        """Count an attempt to send a VM."""
+        self.attempts.labels(path.value).inc()
 
     def on_bytes_forwarded(self, sent: int, received: int) -> None:
         """Count bytes sent to and received from other nodes."""

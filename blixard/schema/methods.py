@@ -316,6 +316,8 @@ METHODS: tuple[Method, ...] = (
     _row(_OPERATION, r.CancelOperationRequest, r.OperationReply, "vm.write", _REPLICATED),
     _row(_OPERATION, r.ResolveOperationRequest, r.OperationReply, "member.write", _REPLICATED),
     _row(_OPERATION, r.AdmitMigrationRequest, r.AdmitMigrationReply, "cluster.migrate", _LOCAL),
+    _row(_OPERATION, r.ProbeMigrationRequest, r.ProbeMigrationReply, "cluster.migrate",
+         needs_quorum=False),
     _row(_OPERATION, r.MeasureVmRequest, r.MeasureVmReply, "cluster.migrate"),
     _row(_VM, r.RecoverVmRequest, r.RecoverVmReply, "member.write", _REPLICATED),
     _row(_OPERATION, r.CheckVmDisksRequest, r.CheckVmDisksReply, "cluster.migrate", _LOCAL),

@@ -206,6 +206,7 @@ NODE_ONLY_METHODS = {
     "OperationService/AdmitMigration",
     "OperationService/CheckVmDisks",
     "OperationService/MeasureVm",
+    "OperationService/ProbeMigration",
 }
 """Methods that only nodes and joining hosts call, with keys that no client has."""
 

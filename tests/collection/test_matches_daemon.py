@@ -150,7 +150,7 @@ WITHOUT_A_MODULE = {
     "called between daemons, or done automatically": (
         "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "
         "DropVmImageCopy GetMemberCertificate RenewMemberCertificate CheckVmDisks RenewLease "
-        "GetHardwareIds"
+        "GetHardwareIds ProbeMigration"
     ),
     "an operator should inspect an old disk before deleting it": "ListOldDisks DeleteOldDisk",
     "meant for interactive use": (

@@ -30,6 +30,8 @@ from blixard.model.governing import Amounts, BackupAmounts, QuotaRecord
 from blixard.model.hardware import GuestOs
 from blixard.model.image import ImageRules, ImageStreaming, Placing, SourceFile
 from blixard.model.operation import (
+    DataPath,
+    DataPathChoice,
     MigrationWay,
     OperationKind,
     OperationState,
@@ -297,6 +299,7 @@ async def migrations(node: InProcessNode) -> None:
     ):
         await node.propose(body)
     await begin_migration(node, "goer", "00000002")
+    native = DataPathChoice(path=DataPath.NATIVE)
     for proposer, *steps in (
         ("n1", state.PREPARING, state.TRANSFERRING),
         ("n5", state.PREPARING, state.TRANSFERRING),
@@ -308,7 +311,7 @@ async def migrations(node: InProcessNode) -> None:
         ("n5", state.COMPLETING, state.COMPLETED),
         ("n5", state.COMPLETED, state.FAILED),
     ):
-        await advance_migration(node, "00000001", proposer, *steps)
+        await advance_migration(node, "00000001", proposer, *steps, data_path=native)
     assert (node.vm("goer").node, node.vm("goer").epoch) == ("n5", 1)
     await begin_migration(node, "goer", "00000003", source="n5", target="n1")
     for seen in (state.TRANSFERRING, state.PREPARING):

@@ -21,7 +21,13 @@ from blixard.model.base import Value
 from blixard.model.disk_damage import ReportDiskDamage
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules, Placing
-from blixard.model.operation import OperationRecord, OperationState, Progress, StepRecord
+from blixard.model.operation import (
+    DataPathChoice,
+    OperationRecord,
+    OperationState,
+    Progress,
+    StepRecord,
+)
 from blixard.model.placement import PlacementRules, RoomRecord
 from blixard.model.platform import Platform
 from blixard.model.replicated import bmc, boot_traces, crashes, ha
@@ -140,6 +146,8 @@ HA_LEVEL = 15
 """Feature level that adds high availability: leases, armed VMs and automatic failover."""
 STREAMING_LEVEL = 16
 """Feature level that adds image streaming: its two settings, its VM status and boot traces."""
+DATA_PATH_LEVEL = STREAMING_LEVEL
+"""Feature level that adds live migration over native TLS, and records a migration's data path."""
 
 
 class Initialise(Value, frozen=True, tag="initialise"):
@@ -566,6 +574,7 @@ class AdvanceOperation(Value, frozen=True, tag="advance_operation"):
     `turn` is the value that the operation's transition counter had when the command was proposed.
     The command is stale if the counter has changed since. `sends` means that the source is about to
     send the guest. A command with `sends` invalidates earlier commands that are still in flight.
+    `data_path` is set only from DATA_PATH_LEVEL on; UNSET keeps the stored value.
     """
 
     id: str
@@ -576,6 +585,7 @@ class AdvanceOperation(Value, frozen=True, tag="advance_operation"):
     arrived: bool | None = None
     turn: int | UnsetType = UNSET
     sends: bool = False
+    data_path: DataPathChoice | UnsetType = UNSET
 
 
 class CancelOperation(Value, frozen=True, tag="cancel_operation"):

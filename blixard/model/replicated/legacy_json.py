@@ -8,6 +8,8 @@ same request.
 from __future__ import annotations
 
 _EMPTY_REQUEST_SUFFIXES = (
+    b',"native_tls":""}',
+    b',"probe_target":""}',
     b',"relays":[],"relay_connected":false}',
     b',"witness":false}',
     b',"root_disk":""}',

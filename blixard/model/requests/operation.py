@@ -71,9 +71,13 @@ class OperationReply(Value, frozen=True):
 
 
 class AdmitMigrationRequest(Value, frozen=True):
-    """Asks the target node to accept the source node's tunnel for the migration `id`."""
+    """Asks the target node to accept the source node's tunnel for the migration `id`.
+
+    `native_tls` is the source's request for native TLS; empty if the data goes through the tunnel.
+    """
 
     id: str = ""
+    native_tls: bytes = b""
 
 
 class AdmitMigrationReply(Value, frozen=True):
@@ -82,17 +86,33 @@ class AdmitMigrationReply(Value, frozen=True):
     offer: bytes = b""
 
 
+class ProbeMigrationRequest(Value, frozen=True):
+    """Asks a node to listen briefly on its ports for native TLS, for a probe by the caller."""
+
+
+class ProbeMigrationReply(Value, frozen=True):
+    """The ports on which the node listens, in a format that only daemons read."""
+
+    offer: bytes = b""
+
+
 class MeasureVmRequest(Value, frozen=True):
-    """Asks a VM's node for the VM's disk usage, and whether it can migrate live."""
+    """Asks a VM's node for the VM's disk usage, and whether it can migrate live.
+
+    If `probe_target` names a node, the VM's node also tests native TLS with that node.
+    """
 
     name: str = ""
+    probe_target: str = ""
 
 
 class MeasureVmReply(Value, frozen=True):
     """`disk_bytes` is the space used by the VM's files and volumes, excluding its base image.
 
     `why_not_live` explains why the VM cannot migrate live; '' if it can, or if it is stopped.
+    `why_not_native` explains why native TLS with `probe_target` is impossible; '' if it works.
     """
 
     disk_bytes: int = 0
     why_not_live: str = ""
+    why_not_native: str = ""

@@ -165,6 +165,8 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
         progress=old.progress if body.progress is None else body.progress,
         arrived=old.arrived if body.arrived is None else body.arrived or UNSET,
     )
+    if body.data_path is not UNSET and command.level >= c.DATA_PATH_LEVEL:
+        new = replace(new, data_path=body.data_path)
     if body.sends:
         new = replace(new, turn=old.turns + 1, sending=True, arrived=UNSET)
         if command.level >= c.INTEGRITY_LEVEL:
