@@ -91,22 +91,34 @@ def alternative_names(names: Sequence[str]) -> list[x509.GeneralName]:
 
 def new_ca(key: PrivateKey, *, cluster_id: str, now: datetime) -> x509.Certificate:
     """Create the cluster's self-signed CA, which can sign leaf certificates but no other CA."""
-    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, f"Blixard {cluster_id}"[:64])])
     identity = x509.SubjectAlternativeName(
         [x509.UniformResourceIdentifier(cluster_uri(cluster_id))]
     )
+    builder = _ca_builder(key, f"Blixard {cluster_id}"[:64], now - BACKDATE, now + CA_LIFETIME)
+    return builder.add_extension(identity, critical=False).sign(key, hashes.SHA256())
+
+
+def new_private_ca(
+    key: PrivateKey, subject: str, not_before: datetime, not_after: datetime
+) -> x509.Certificate:
+    """Create a self-signed CA that is not the CA of a cluster."""
+    return _ca_builder(key, subject, not_before, not_after).sign(key, hashes.SHA256())
+
+
+def _ca_builder(
+    key: PrivateKey, subject: str, not_before: datetime, not_after: datetime
+) -> x509.CertificateBuilder:
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, subject)])
     subject_key = x509.SubjectKeyIdentifier.from_public_key(key.public_key())
     return (
-        _builder(name, name, key.public_key(), now - BACKDATE, now + CA_LIFETIME)
+        _builder(name, name, key.public_key(), not_before, not_after)
         .add_extension(x509.BasicConstraints(ca=True, path_length=0), critical=True)
         .add_extension(_key_usage(key_cert_sign=True, crl_sign=True), critical=True)
-        .add_extension(identity, critical=False)
         .add_extension(subject_key, critical=False)
         .add_extension(
             x509.AuthorityKeyIdentifier.from_issuer_subject_key_identifier(subject_key),
             critical=False,
         )
-        .sign(key, hashes.SHA256())
     )
 
 
@@ -166,13 +178,27 @@ def new_relay_certificate(
     key: PublicKey, ca: x509.Certificate, ca_key: PrivateKey, *, names: Sequence[x509.GeneralName]
 ) -> x509.Certificate:
     """Create a relay's TLS server certificate. It is valid as long as the relay's private CA."""
+    use = ExtendedKeyUsageOID.SERVER_AUTH
+    return new_private_leaf(key, ca, ca_key, subject="Blixard relay", names=names, use=use)
+
+
+def new_private_leaf(
+    key: PublicKey,
+    ca: x509.Certificate,
+    ca_key: PrivateKey,
+    *,
+    subject: str,
+    names: Sequence[x509.GeneralName],
+    use: x509.ObjectIdentifier,
+) -> x509.Certificate:
+    """Create a TLS server or client certificate that is valid as long as its private CA."""
     return _new_leaf(
         key,
         ca,
         ca_key,
-        subject="Blixard relay",
+        subject=subject,
         names=x509.SubjectAlternativeName(names),
-        uses=(ExtendedKeyUsageOID.SERVER_AUTH,),
+        uses=(use,),
         not_before=ca.not_valid_before_utc,
         not_after=ca.not_valid_after_utc,
     )

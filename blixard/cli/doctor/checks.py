@@ -11,6 +11,7 @@ from blixard.cli.doctor.clocks import check_clock_skew, check_time_sync
 from blixard.cli.doctor.facts import Facts, Finding, Level, PathFacts
 from blixard.cli.doctor.guard import check_guard
 from blixard.cli.doctor.guest_logs import check_settings as check_log_settings
+from blixard.cli.doctor.native_tls import check_native_tls
 from blixard.cli.doctor.networks import check_networks
 from blixard.cli.doctor.relays import check_paths, check_relays
 from blixard.cli.doctor.scratch_space import check_scratch_space
@@ -46,6 +47,7 @@ def run_checks(facts: Facts) -> tuple[Finding, ...]:
         check_storage,
         check_direct_io,
         check_scratch_space,
+        check_native_tls,
         check_backup_stores,
         check_vm_damage,
         check_certificate,

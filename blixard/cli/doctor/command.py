@@ -83,7 +83,13 @@ def format_findings(findings: tuple[Finding, ...], *, quiet: bool = False) -> st
 
 async def gather_facts(session: Session, path: Path, *, probe: bool) -> Facts:
     """Gather all facts for the checks. The daemon does not have to be running."""
-    from blixard.cli.doctor import gather, guest_logs, listeners, scratch_space  # noqa: PLC0415
+    from blixard.cli.doctor import (  # noqa: PLC0415
+        gather,
+        guest_logs,
+        listeners,
+        native_tls,
+        scratch_space,
+    )
     from blixard.cli.doctor.networks import network_facts  # noqa: PLC0415 - slow to import
 
     config, settings = await asyncio.to_thread(gather.config, path)
@@ -118,6 +124,7 @@ async def gather_facts(session: Session, path: Path, *, probe: bool) -> Facts:
         guest_logs=await asyncio.to_thread(guest_logs.gather),
         networks=await asyncio.to_thread(network_facts, settings),
         scratch_free_bytes=await asyncio.to_thread(scratch_space.free_bytes),
+        native_tls=await asyncio.to_thread(native_tls.gather, settings),
         guard=await asyncio.to_thread(guard.gather, settings),
     )
 

@@ -185,6 +185,19 @@ class GuestLogs:
 
 
 @dataclass(frozen=True, kw_only=True)
+class NativeTlsFacts:
+    """The host's setup for live migration over native TLS.
+
+    `problem` is what is wrong with the setup or, if `checked` is false, why it was not checked.
+    """
+
+    enabled: bool = True
+    checked: bool = True
+    problem: str = ""
+    ports: str = ""
+
+
+@dataclass(frozen=True, kw_only=True)
 class NetworkFacts:
     """The prerequisites of VM networks.
 
@@ -226,4 +239,5 @@ class Facts:
     guest_logs: GuestLogs = GuestLogs()
     networks: NetworkFacts = NetworkFacts()
     scratch_free_bytes: int | None = None
+    native_tls: NativeTlsFacts | None = None
     guard: GuardFacts | None = None

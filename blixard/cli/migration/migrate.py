@@ -15,7 +15,12 @@ from blixard.cli.base.precheck import lookup_failures
 from blixard.cli.base.session import Session
 from blixard.cli.base.values import mib_per_second, seconds
 from blixard.cli.views.follow import watch_operations
-from blixard.cli.views.operations import dry_run_lines, format_outcome, started_line
+from blixard.cli.views.operations import (
+    dry_run_lines,
+    format_data_path,
+    format_outcome,
+    started_line,
+)
 from blixard.cli.vm.power import Names
 from blixard.model.errors import BlixardError
 from blixard.model.operation import Operation
@@ -114,7 +119,10 @@ async def migrate(
         with watch_operations(session, wait_timeout) as watch:
 
             async def migrate_and_wait(name: str) -> Operation:
-                return await watch.wait_completed(await start_migration(name))
+                operation = await watch.wait_completed(await start_migration(name))
+                if data_path := format_data_path(operation):
+                    session.print_note(f"{name}: data path: {data_path}")
+                return operation
 
             await _run_for_each(
                 session, names, migrate_and_wait, lambda operation: [format_outcome(operation)]

@@ -8,7 +8,14 @@ from blixard.cli.base.progress import format_bar
 from blixard.cli.base.tables import pairs, tenant_table
 from blixard.cli.views import drain as plan_views
 from blixard.cli.views.records import format_time
-from blixard.model.operation import ENDED, MigrationWay, Operation, OperationKind, OperationState
+from blixard.model.operation import (
+    ENDED,
+    DataPath,
+    MigrationWay,
+    Operation,
+    OperationKind,
+    OperationState,
+)
 from blixard.model.syntax.durations import roughly
 from blixard.model.syntax.sizes import format_bytes
 
@@ -62,6 +69,7 @@ def operation_details(operation: Operation) -> str:
             ("from", operation.source),
             ("to", operation.target),
             ("how", "" if is_multi_vm(operation) else _METHOD_TEXTS[operation.way]),
+            ("data path", format_data_path(operation)),
             ("part of", operation.part_of),
             ("state", format_state(operation)),
             ("waits for", operation.waits_for),
@@ -86,6 +94,15 @@ def format_state(operation: Operation) -> str:
         if operation.cancelling
         else operation.state.value
     )
+
+
+def format_data_path(operation: Operation) -> str:
+    """Format the data path of a live migration, and why it is the tunnel; '' if it is unknown."""
+    if operation.data_path is None or operation.way is not MigrationWay.LIVE:
+        return ""
+    if operation.data_path.path is DataPath.NATIVE:
+        return "native TLS"
+    return f"tunnel ({operation.data_path.reason})"
 
 
 def format_bytes_copied(operation: Operation) -> str:
@@ -144,7 +161,8 @@ def dry_run_lines(operation: Operation) -> list[str]:
         f"{operation.name} would migrate from {operation.source} to {operation.target}, "
         f"{_METHOD_TEXTS[operation.way]}{size}{time}"
     )
-    return [head, *(f"  {note}" for note in operation.notes)]
+    data_path = [f"data path: {text}"] if (text := format_data_path(operation)) else []
+    return [head, *(f"  {line}" for line in (*operation.notes, *data_path))]
 
 
 def started_line(operation: Operation) -> str:

@@ -1,1 +1,1 @@
-"""Connects migrations to the helper process that tunnels their streams between nodes."""
+"""Connects the two nodes of a migration: `tunnels` always, and `native_tls` where possible."""

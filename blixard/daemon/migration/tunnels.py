@@ -19,6 +19,7 @@ from blixard.daemon.host.channel_identity import (
     resolve_host,
 )
 from blixard.daemon.migration import sockets as tunnel_sockets
+from blixard.dataplane.channel.identity import TUNNEL_ALPN, Peer, TlsContexts
 from blixard.dataplane.tunnel import messages as m
 from blixard.dataplane.tunnel.client import (
     Observer,
@@ -67,6 +68,7 @@ class MigrationTunnels:
         self._vm_settings = settings.vm
         self._identity = identity
         self._credentials = channel_credentials(credentials)
+        self._contexts: TlsContexts | None = None
         self._member = member
         self._names: dict[int, str] = {}
         self.manager = TunnelManager(self._start_process, observer=observer, on_failure=on_failure)
@@ -88,8 +90,7 @@ class MigrationTunnels:
         self, peer: str, operation: str, connect_stream: StreamConnector
     ) -> TunnelOffer:
         """Like `admit`, but `connect_stream` connects each stream to its endpoint."""
-        identity = peer_identity(self._identity.cluster_id, self._require_member(peer))
-        port, ticket = await self.manager.admit(identity, operation, connect_stream)
+        port, ticket = await self.manager.admit(self.identity_of(peer), operation, connect_stream)
         return TunnelOffer(
             node=self._identity.name,
             operation=operation,
@@ -101,8 +102,7 @@ class MigrationTunnels:
     async def open(self, offer: TunnelOffer, sockets: MigrationSockets) -> TunnelEnd:
         """On the source, listen on `sockets` and tunnel their connections to the offering node."""
         offer.check()
-        member = self._require_member(offer.node)
-        host = await resolve_host(offer.host, member)
+        identity, host = self.identity_of(offer.node), await self.resolve(offer.node, offer.host)
         try:
             listening = tunnel_sockets.listen(sockets)
         except OSError as error:
@@ -111,7 +111,7 @@ class MigrationTunnels:
             ) from error
         try:
             return await self.manager.open(
-                peer_identity(self._identity.cluster_id, member),
+                identity,
                 host,
                 offer,
                 listening,
@@ -127,16 +127,27 @@ class MigrationTunnels:
     async def open_for_socket(self, offer: TunnelOffer, connected: socket.socket) -> TunnelEnd:
         """Tunnel one connected socket to the offering node. The caller must close `connected`."""
         offer.check()
-        member = self._require_member(offer.node)
-        identity, host = (
-            peer_identity(self._identity.cluster_id, member),
-            await resolve_host(offer.host, member),
-        )
+        identity, host = self.identity_of(offer.node), await self.resolve(offer.node, offer.host)
         return await self.manager.open(identity, host, offer, [connected], on_end=lambda: None)
+
+    def identity_of(self, node: str) -> Peer:
+        """Return the identity that a member must prove. Raises UNAVAILABLE for any other node."""
+        return peer_identity(self._identity.cluster_id, self._require_member(node))
+
+    async def resolve(self, node: str, advertised: str) -> str:
+        """Return the IP address at which a member accepts migrations. Raises UNAVAILABLE."""
+        return await resolve_host(advertised, self._require_member(node))
+
+    def tls_contexts(self) -> TlsContexts:
+        """Return TLS contexts that present this node's current certificate."""
+        if self._contexts is None:
+            self._contexts = TlsContexts(self._credentials, TUNNEL_ALPN)
+        return self._contexts
 
     async def update_credentials(self, credentials: NodeCredentials) -> None:
         """Present a new certificate on new data channels."""
         self._credentials = channel_credentials(credentials)
+        self._contexts = None
         await self.manager.supervisor.notify(m.Present(credentials=self._credentials))
 
     async def disconnect_member(self, member_id: int) -> None:

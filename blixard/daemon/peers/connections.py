@@ -24,12 +24,14 @@ from blixard.consensus.storage.raft.snapshot_file import SnapshotFile
 from blixard.daemon.host.member_address import member_address, watch_address_changes
 from blixard.daemon.images.sharing import DisabledMover, ImageSharing
 from blixard.daemon.images.transport import refuse_image_request
+from blixard.daemon.migration.native_tls import NativeTlsMigrations
 from blixard.daemon.migration.tunnels import MigrationTunnels
 from blixard.daemon.node import Node
 from blixard.daemon.peers.calls import PeerCalls
 from blixard.daemon.peers.relay import RelayTransport
 from blixard.daemon.peers.tcp_paths import watch_tcp_paths
 from blixard.daemon.replication.transport import TunnelReplicationTransport
+from blixard.hypervisor.contract.native_tls import NativeTls
 from blixard.hypervisor.contract.tunnels import Tunnels
 from blixard.images.ports import ImageMover
 from blixard.model.base import Value
@@ -171,6 +173,8 @@ class PeerConnections:
             on_failure=node.on_failure,
         )
         self.tunnels: Tunnels = self._tunnels
+        self._native_tls = NativeTlsMigrations(settings, self._tunnels, on_failure=node.on_failure)
+        self.native_tls: NativeTls | None = self._native_tls
         # Replication always uses the gRPC streams; Raft uses those that the strategy selects.
         replication = TunnelReplicationTransport(
             self._identity.name, self.grpc_network.streams, self._tunnels, lambda: node.state
@@ -206,6 +210,7 @@ class PeerConnections:
         :param new_listener: creates the listener for members that connect over the path layer.
         :raises BlixardError: FAILED_PRECONDITION if the address cannot be bound.
         """
+        self._native_tls.recover()
         await self.grpc_network.listen(self._settings.cluster.bind_address, self._node.engine)
         await self.relay.start(
             partial(new_listener, self.admission(), self.grpc_network.serve_stream)
@@ -327,6 +332,7 @@ class PeerConnections:
             task.cancel()
         await asyncio.gather(*self._tasks, return_exceptions=True)
         # Close the tunnels first, because a migrating guest may be paused until its tunnel ends.
+        await self._native_tls.close()
         await self._tunnels.close()
         if self._images is not None:
             await self._images.transfers.close()

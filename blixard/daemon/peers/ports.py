@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Protocol
 
+from blixard.hypervisor.contract.native_tls import NativeTls
 from blixard.hypervisor.contract.tunnels import Tunnels
 from blixard.images.ports import ImageMover
 from blixard.model.base import Value
@@ -19,6 +20,7 @@ class PeerPorts(PeerConnections, Protocol):
     address: str
     image_transfers: ImageMover
     tunnels: Tunnels
+    native_tls: NativeTls | None
     replication_transport: ReplicationTransport
 
     async def call_peer(self, node: str, request: Value) -> Value:

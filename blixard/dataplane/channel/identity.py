@@ -59,7 +59,7 @@ class TlsContexts:
         self.client = _context(ssl.PROTOCOL_TLS_CLIENT, credentials, alpn)
 
 
-def peer_uri(connection: ssl.SSLSocket) -> str:
+def peer_uri(connection: ssl.SSLSocket | ssl.SSLObject) -> str:
     """Return the node URI in the peer's verified certificate, or '' if the peer is not a node.
 
     A node certificate has exactly one URI.

@@ -146,6 +146,16 @@ class TunnelManager:
         )
         return process.port, answer.ticket
 
+    def admitted_end(self, operation: str) -> TunnelEnd:
+        """Return the end that the latest `admit` for the operation has created.
+
+        :raises BlixardError: UNAVAILABLE if that tunnel has already ended.
+        """
+        for end in reversed(self._ends.values()):
+            if end.operation == operation and end.connect_stream is not None:
+                return end
+        raise BlixardError(Code.UNAVAILABLE, "the tunnel is closed")
+
     async def open(
         self,
         peer: Peer,

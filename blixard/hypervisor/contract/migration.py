@@ -63,6 +63,24 @@ class MigrationSockets(msgspec.Struct, frozen=True, kw_only=True):
     files: str
 
 
+class NativeEndpoint(msgspec.Struct, frozen=True, kw_only=True):
+    """Where the source's QEMU connects if the disks and the memory use QEMU's native TLS.
+
+    The certificates must already be installed on both hosts: see
+    `blixard.hypervisor.contract.native_tls`.
+
+    :param address: the IP address on which the target's QEMU listens.
+    :param server_name: the name in the target's certificate.
+    :param channels: the number of parallel connections for the memory (multifd); 1 for no multifd.
+    """
+
+    address: str
+    disks_port: int
+    memory_port: int
+    server_name: str
+    channels: int = 1
+
+
 class MigrationStage(StrEnum):
     """The current phase of an outgoing migration."""
 
@@ -131,6 +149,8 @@ class MigrationBackend(Protocol):
         *,
         limits: MigrationLimits,
         on_progress: Callable[[MigrationProgress], None],
+        native: NativeEndpoint | None = None,
+        on_left: Callable[[], None] = lambda: None,
     ) -> bool:
         """Migrate a guest, live or offline as `layout` specifies. The source's files are kept.
 
@@ -140,6 +160,10 @@ class MigrationBackend(Protocol):
         Returns False if `abort_migration` aborted the migration. Cancelling the caller also aborts
         it. After an abort or any error, use `reclaim_guest` to find out where the guest is.
 
+        :param native: None sends the disks and the memory of a live migration through `sockets`.
+        :param on_left: may be called once during a live migration, as soon as the guest is complete
+            on the target and can never run here again. The guest has then left, even if `send`
+            fails afterwards. In that case a stopped domain can remain on this host.
         :raises BlixardError: FAILED_PRECONDITION if the guest cannot be live-migrated, UNAVAILABLE
             for retryable failures.
         """

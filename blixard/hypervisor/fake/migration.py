@@ -3,7 +3,8 @@
 The target backend registers itself under the path of the migration's control socket, and the source
 looks it up there. No socket is connected. Each stage is a fault injection point, such as
 ``send:disks``. At ``send:answered``, the target has the complete guest but the source does not know
-that yet. After a failure, ``Faults.state_after_failed_migration`` decides the guest's state on the
+that yet. At ``send:teardown``, the source has reported that the guest has left. After an earlier
+failure, ``Faults.state_after_failed_migration`` decides the guest's state on the
 source.
 """
 
@@ -11,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
+from functools import partial
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -21,6 +23,7 @@ from blixard.hypervisor.contract.migration import (
     MigrationProgress,
     MigrationSockets,
     MigrationStage,
+    NativeEndpoint,
     TargetLayout,
     already_running_error,
 )
@@ -75,6 +78,8 @@ class FakeMigration(FakeDomains):
         *,
         limits: MigrationLimits,
         on_progress: Callable[[MigrationProgress], None],
+        native: NativeEndpoint | None = None,
+        on_left: Callable[[], None] = lambda: None,
     ) -> bool:
         self._begin_call("send", check_uuid(uuid))
         self._aborted_migrations.discard(uuid)
@@ -82,7 +87,7 @@ class FakeMigration(FakeDomains):
         target = _targets_by_socket.get(sockets.control)
         if target is None or uuid not in target._incoming:
             raise BlixardError(Code.UNAVAILABLE, "no target is ready to receive the migration")
-        send = self._send_live if layout.live else self._send_offline
+        send = partial(self._send_live, on_left=on_left) if layout.live else self._send_offline
         sending = self._serial.run(uuid, send(uuid, target, on_progress))
         task = asyncio.get_running_loop().create_task(sending)
         try:
@@ -134,7 +139,12 @@ class FakeMigration(FakeDomains):
                 await asyncio.to_thread(fake_volumes.create_volume, path, volume_bytes[disk.name])
 
     async def _send_live(
-        self, uuid: str, target: FakeMigration, on_progress: Callable[[MigrationProgress], None]
+        self,
+        uuid: str,
+        target: FakeMigration,
+        on_progress: Callable[[MigrationProgress], None],
+        *,
+        on_left: Callable[[], None],
     ) -> bool:
         record = self._require_record(uuid)
         if record.state not in ACTIVE_STATES:
@@ -160,12 +170,27 @@ class FakeMigration(FakeDomains):
                 self._inject_fault("send:waiting", uuid)
                 if uuid in self._aborted_migrations:
                     return False
-            return await self._switch_over(record, target, expected, on_progress)
+            await self._switch_over(record, target, expected, on_progress)
         except BlixardError:
             await self._apply_failure_state(uuid)
             raise
         finally:
             del self._migration_limits[uuid]
+        await self._tear_down(uuid, on_left)
+        return True
+
+    async def _tear_down(self, uuid: str, on_left: Callable[[], None]) -> None:
+        """Remove the domain of a guest that has left. A fault leaves a crashed domain behind."""
+        on_left()
+        try:
+            self._inject_fault("send:teardown", uuid)
+        except BlixardError:
+            record = self._require_record(uuid)
+            await self._save(replace(record, state=DomainState.FAILED, reason="crashed"))
+            raise
+        await asyncio.to_thread(self._store.remove, uuid)
+        del self._records[uuid]
+        self._end_console(uuid)
 
     async def _switch_over(
         self,
@@ -173,7 +198,7 @@ class FakeMigration(FakeDomains):
         target: FakeMigration,
         expected: Domain,
         on_progress: Callable[[MigrationProgress], None],
-    ) -> bool:
+    ) -> None:
         uuid, total = record.domain.uuid, record.disk_bytes
         paused = replace(record, state=DomainState.PAUSED, reason=REASON_MIGRATING)
         if record.state is DomainState.RUNNING:
@@ -186,10 +211,6 @@ class FakeMigration(FakeDomains):
         await target._serial.run(uuid, target._accept_live(record, expected))
         await asyncio.sleep(self._stage_seconds)
         self._inject_fault("send:answered", uuid)
-        await asyncio.to_thread(self._store.remove, uuid)
-        del self._records[uuid]
-        self._end_console(uuid)
-        return True
 
     async def _apply_failure_state(self, uuid: str) -> None:
         """Simulate the hypervisor's automatic handling of a guest after a failed migration."""

@@ -21,9 +21,10 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationRecord, OperationState
 from blixard.model.replicated.commands import TidyOperation
 from blixard.model.replicated.records import VmRecord
+from blixard.reconcile.migration.data_path import probe_native
 from blixard.reconcile.migration.image_wait import wait_for_local_image
 from blixard.reconcile.migration.plan import Step, abort_reason, aborted_state, next_step
-from blixard.reconcile.migration.ports import MigrationPorts
+from blixard.reconcile.migration.ports import MigrationPorts, encode
 from blixard.reconcile.migration.source import MigrationSource
 from blixard.reconcile.migration.target import (
     MigrationTarget,
@@ -70,7 +71,7 @@ class MigrationLoop:
         for participant in self._participants.values():
             participant.on_domain_event(uuid)
 
-    async def admit(self, operation: OperationRecord) -> bytes:
+    async def admit(self, operation: OperationRecord, native_request: bytes = b"") -> bytes:
         """Allow the source of a migration to connect, and return the encoded `TargetOffer`.
 
         :raises BlixardError: if this node is not ready for the guest.
@@ -79,7 +80,22 @@ class MigrationLoop:
         if participant is None:
             why = f"node {operation.target} has not applied operation {operation.id} yet"
             raise BlixardError(Code.UNAVAILABLE, why, retry_after=0.5)
-        return await participant.target.admit(operation)
+        return await participant.target.admit(operation, native_request)
+
+    def answer_probe(self, source: str) -> bytes:
+        """Await a probe of the ports for native TLS, and return the encoded `ProbeOffer`.
+
+        :raises BlixardError: if this node cannot receive a migration with native TLS.
+        """
+        return encode(self._ports.require_native_tls().answer_probe(source))
+
+    async def native_blocker(self, target: str) -> str:
+        """Return why a migration to `target` could not use native TLS now; '' if it could."""
+        try:
+            await probe_native(self._ports, target)
+        except BlixardError as error:
+            return error.message
+        return ""
 
     async def _watch_state(self) -> None:
         table: HashTrieMap[str, OperationRecord] | None = None

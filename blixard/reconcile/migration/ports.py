@@ -2,17 +2,22 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Protocol
+from typing import Protocol, TypeVar
 
 import msgspec
 
 from blixard.hypervisor.contract.migration import MigrationBackend, MigrationSockets, TargetLayout
+from blixard.hypervisor.contract.native_tls import NativeOffer, NativeTls, unavailable_error
 from blixard.hypervisor.contract.tunnels import Tunnels
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
+from blixard.model.operation import DataPath, OperationRecord
 from blixard.model.tunnel import TunnelOffer
 from blixard.reconcile.ports import ReconcilePorts
+
+MessageT = TypeVar("MessageT", bound=msgspec.Struct)
 
 
 class Permits(Protocol):
@@ -43,6 +48,8 @@ class MigrationPorts:
     while `cluster_concurrency` older migrations are active in the cluster. `mib_per_second` limits
     the bandwidth. For `cluster_concurrency` and `mib_per_second`, 0 means unlimited.
     `stop_timeout_seconds` is how long a guest may take to shut down for a migration with restart.
+    `prefers_native_tls` selects native TLS even where the tunnel is faster. `on_attempt` is called
+    with the data path of each outgoing attempt.
     """
 
     vms: ReconcilePorts
@@ -54,6 +61,19 @@ class MigrationPorts:
     cluster_concurrency: int = 0
     stop_timeout_seconds: int = 60
     mib_per_second: int = 0
+    native_tls: NativeTls | None = None
+    prefers_native_tls: bool = False
+    on_attempt: Callable[[DataPath], None] = lambda _: None
+
+    def bandwidth_limit(self, operation: OperationRecord) -> int:
+        """Return the lower of the migration's and this node's limit in MiB/s; 0 for no limit."""
+        return min(filter(None, (operation.mib_per_second, self.mib_per_second)), default=0)
+
+    def require_native_tls(self) -> NativeTls:
+        """Return `native_tls`. :raises BlixardError: `unavailable_error` if the node has none."""
+        if self.native_tls is None:
+            raise unavailable_error(f"node {self.vms.node} does not support native TLS")
+        return self.native_tls
 
 
 class TargetOffer(msgspec.Struct, frozen=True, kw_only=True):
@@ -62,25 +82,22 @@ class TargetOffer(msgspec.Struct, frozen=True, kw_only=True):
     berth: TargetLayout
     sockets: MigrationSockets
     tunnel: TunnelOffer
+    native: NativeOffer | None = None
 
 
-_encoder = msgspec.msgpack.Encoder()
-_decoder = msgspec.msgpack.Decoder(TargetOffer)
+def encode(message: msgspec.Struct) -> bytes:
+    """Encode a message between the two nodes of a migration as msgpack."""
+    return msgspec.msgpack.encode(message)
 
 
-def encode_offer(offer: TargetOffer) -> bytes:
-    """Encode an offer as msgpack."""
-    return _encoder.encode(offer)
-
-
-def decode_offer(data: bytes) -> TargetOffer:
-    """Decode an offer.
+def decode(data: bytes, kind: type[MessageT]) -> MessageT:
+    """Decode a message from the other node of a migration.
 
     :raises BlixardError: UNAVAILABLE if the data is malformed.
     """
     try:
-        return _decoder.decode(data)
+        return msgspec.msgpack.decode(data, type=kind)
     except msgspec.MsgspecError as error:
         raise BlixardError(
-            Code.UNAVAILABLE, f"the migration target sent an invalid reply: {error}"
+            Code.UNAVAILABLE, f"the other node of the migration sent an invalid message: {error}"
         ) from error

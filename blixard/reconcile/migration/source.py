@@ -10,24 +10,33 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable, Coroutine
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from typing import Any
 
 import structlog
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from blixard.aiokit.tasks import cancel_and_wait_all, spawn
+from blixard.aiokit.tasks import cancel_and_wait, cancel_and_wait_all, spawn
 from blixard.hypervisor.contract.backend import DomainState
-from blixard.hypervisor.contract.migration import MigrationLimits, MigrationProgress, MigrationStage
+from blixard.hypervisor.contract.migration import MigrationLimits
 from blixard.hypervisor.contract.tunnels import Tunnel
 from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
-from blixard.model.operation import MigrationWay, OperationRecord, OperationState, Progress
+from blixard.model.operation import (
+    DataPathChoice,
+    MigrationWay,
+    OperationRecord,
+    OperationState,
+    Progress,
+)
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
+from blixard.reconcile.migration.data_path import Connection, connect
 from blixard.reconcile.migration.plan import abort_reason, aborted_state, is_forced_off
-from blixard.reconcile.migration.ports import MigrationPorts, TargetOffer, decode_offer
+from blixard.reconcile.migration.ports import MigrationPorts
+from blixard.reconcile.migration.progress import TransferProgress
 from blixard.reconcile.migration.shutdown import shut_down
 from blixard.reconcile.migration.source_lost import has_ended_after_transfer
 from blixard.reconcile.migration.target import advance_migration, remove_stale_sockets
@@ -57,12 +66,6 @@ ABORT_SECONDS = 5.0
 ABORT_RETRY_SECONDS = 0.2
 STALLED_SECONDS = 15.0
 """If no data is sent for this long, the operation's message reports a stall."""
-_STAGE_MESSAGES = {
-    MigrationStage.STARTING: "starting QEMU on the target",
-    MigrationStage.DISKS: "copying disks",
-    MigrationStage.MEMORY: "copying memory",
-    MigrationStage.SWITCHING: "",
-}
 
 
 class MigrationSource:
@@ -86,9 +89,10 @@ class MigrationSource:
         self._vm = vm
         self._wakeup = wakeup
         self._on_failure = on_failure
-        self._last_progress = MigrationProgress(stage=MigrationStage.STARTING)
-        self._paused_since = 0.0
-        self._rate = 0  # The last measured rate, used to estimate other migrations.
+        self._progress = TransferProgress()
+        self._data_path: DataPathChoice | UnsetType = UNSET
+        self._early_release: asyncio.Task[None] | None = None
+        self._has_released = False
 
     async def run(self) -> None:
         """Send the VM, or determine the result of an earlier attempt, and advance the migration."""
@@ -112,16 +116,13 @@ class MigrationSource:
             await self._release_permit()
             return
         if abort_reason(operation, vm):
-            if operation.way is MigrationWay.RESTART and operation.sending is True:
-                await self._try_shut_down()  # An earlier attempt may have pressed the power button.
-            await self._handle_abort()
+            await self._abort_before_sending()
             return
         # Record that sending begins, which makes all earlier commands for this migration stale.
         # Otherwise a delayed command could make the target prepare again, and that would destroy a
         # guest that has already arrived.
-        if not await advance_migration(self._ports, operation, operation.state, sending=True):
+        if not await self._invalidate_earlier_commands():
             return
-        self._operation = replace(operation, turn=operation.turns + 1, sending=True)
         try:
             # The migration drops the VM's replica on the target, which may be the last good copy.
             # So first check that the disks here are undamaged.
@@ -132,9 +133,11 @@ class MigrationSource:
                 if self._abort_reason():
                     await self._handle_abort()
                     return
-            sent = await self._send(await self._request_offer())
+            async with AsyncExitStack() as stack:
+                connection = await connect(self._ports, self._operation, stack, self._on_chosen)
+                sent = await self._send(connection)
         except BlixardError as error:
-            if not await self._has_domain():
+            if self._has_left or not await self._has_domain():
                 await self._release_permit()
                 return
             await self._handle_failure(error)
@@ -143,6 +146,25 @@ class MigrationSource:
             await self._release_permit()
         elif not sent:
             await self._handle_abort()
+
+    async def _invalidate_earlier_commands(self) -> bool:
+        """Record that this node is sending. Return False if the migration has changed meanwhile."""
+        operation = self._operation
+        if not await advance_migration(self._ports, operation, operation.state, sending=True):
+            return False
+        self._operation = replace(operation, turn=operation.turns + 1, sending=True)
+        return True
+
+    async def _abort_before_sending(self) -> None:
+        """End the migration without a new attempt, and undo the effects of an earlier attempt."""
+        if self._operation.sending is True:
+            if self._operation.way is MigrationWay.RESTART:
+                await self._try_shut_down()  # An earlier attempt may have pressed the power button.
+            # An earlier attempt may have killed QEMU and offered the run permit, in a proposal that
+            # is still in flight. That proposal must be stale before the guest restarts here.
+            elif await self._has_crashed() and not await self._invalidate_earlier_commands():
+                return
+        await self._handle_abort()
 
     async def _has_domain(self) -> bool:
         """Return whether the hypervisor still has the guest. Call this only with the tunnel closed.
@@ -160,11 +182,30 @@ class MigrationSource:
         await self._ports.vms.backend.destroy(uuid)
         return await self._ports.migration_backend.reclaim_guest(uuid)
 
-    async def _request_offer(self) -> TargetOffer:
-        request = r.AdmitMigrationRequest(id=self._operation.id)
-        reply = await self._ports.call_peer(self._operation.target, request)
-        assert isinstance(reply, r.AdmitMigrationReply)
-        return decode_offer(reply.offer)
+    @property
+    def _has_left(self) -> bool:
+        """Whether the hypervisor has reported that the guest has left, before `send` returned."""
+        return self._early_release is not None
+
+    def _on_chosen(self, choice: DataPathChoice) -> None:
+        self._data_path = choice
+        self._ports.on_attempt(choice.path)
+        _log.info(
+            "sending the VM", vm=self._vm.name, data_path=choice.path.value, reason=choice.reason
+        )
+
+    async def _advance(
+        self, state: OperationState, message: str = "", progress: Progress | None = None
+    ) -> bool:
+        """Propose the migration's progress, with the data path of this attempt."""
+        return await advance_migration(
+            self._ports,
+            self._latest_operation(),
+            state,
+            message,
+            progress=progress,
+            data_path=self._data_path,
+        )
 
     async def _shut_down(self) -> None:
         """Shut the guest down for a migration with restart.
@@ -196,37 +237,48 @@ class MigrationSource:
     def _abort_reason(self) -> str:
         return abort_reason(self._latest_operation(), self._latest_vm())
 
-    async def _send(self, offer: TargetOffer) -> bool:
-        """Send the VM through the offered tunnel, and report at once when the guest has left."""
+    async def _send(self, connection: Connection) -> bool:
+        """Send the VM, and report at once when the guest has left."""
         has_leader = await self._has_leader()
-        tunnel = await self._ports.tunnels.open(offer.tunnel, offer.sockets)
         limit = asyncio.timeout(None)
         background = [
             self._report_progress(),
-            self._abort_on_request(tunnel, limit),
+            self._abort_on_request(connection.tunnel, limit),
             self._watch_leader(has_leader),
         ]
         tasks = [self._spawn_helper(work) for work in background]
+
+        def on_left() -> None:
+            # The guest is paused until the report is applied, so report first and clean up later.
+            for task in tasks:
+                task.cancel()
+            self._early_release = self._spawn_helper(self._release_permit())
+
         try:
             sent = False
             with suppress(TimeoutError):
                 async with limit:
                     sent = await self._ports.migration_backend.send(
                         self._vm.uuid,
-                        offer.berth,
-                        offer.sockets,
+                        connection.offer.berth,
+                        connection.offer.sockets,
                         limits=self._limits(may_switch=has_leader),
-                        on_progress=self._on_progress,
+                        on_progress=self._progress.update,
+                        native=connection.native,
+                        on_left=on_left,
                     )
-            # The guest is paused until the report is applied, so report first and clean up later.
-            if sent:
-                for task in tasks:
-                    task.cancel()
-                await self._release_permit()
-            return sent
+            if sent and not self._has_left:
+                on_left()
+        except asyncio.CancelledError:
+            await cancel_and_wait(self._early_release)
+            raise
         finally:
             await cancel_and_wait_all(tasks)
-            await tunnel.close()
+            if self._early_release is not None:
+                await asyncio.wait({self._early_release})
+        if self._has_left:
+            await self._release_permit()  # in case the first proposal has failed
+        return self._has_left
 
     def _spawn_helper(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         async def run_and_log_errors() -> None:
@@ -243,33 +295,32 @@ class MigrationSource:
             on_failure=self._on_failure,
         )
 
-    def _on_progress(self, progress: MigrationProgress) -> None:
-        if progress.stage is MigrationStage.SWITCHING and not self._paused_since:
-            self._paused_since = time.monotonic()
-        self._rate = progress.bytes_per_second or self._rate
-        self._last_progress = progress
-
     async def _report_progress(self) -> None:
         """Report the migration's progress periodically."""
         reported, reported_stalled = Progress(), False
         done, done_at = 0, time.monotonic()
         while True:
             await asyncio.sleep(REPORT_SECONDS)
-            report = self._progress_report()
-            switching = self._last_progress.stage is MigrationStage.SWITCHING
+            report = self._progress.current()
+            switching = self._progress.is_switching
             state = OperationState.SWITCHING if switching else self._operation.state
             if report.bytes_done != done:
                 done, done_at = report.bytes_done, time.monotonic()
             stalled = not switching and time.monotonic() - done_at >= STALLED_SECONDS
             if (report, stalled) == (reported, reported_stalled) and state is self._operation.state:
                 continue
-            message = _STAGE_MESSAGES[self._last_progress.stage]
+            message = self._progress.message
             if stalled:
                 message += (
                     f"; no data was sent to {self._operation.target} for over {STALLED_SECONDS:g} s"
                 )
             if await advance_migration(
-                self._ports, self._operation, state, message, progress=report
+                self._ports,
+                self._operation,
+                state,
+                message,
+                progress=report,
+                data_path=self._data_path,
             ):
                 reported, reported_stalled = report, stalled
                 self._operation = self._latest_operation()
@@ -329,37 +380,24 @@ class MigrationSource:
         return True
 
     def _limits(self, *, may_switch: bool) -> MigrationLimits:
-        limits = filter(None, (self._operation.mib_per_second, self._ports.mib_per_second))
         return MigrationLimits(
-            mib_per_second=min(limits, default=0), downtime_ms=DOWNTIME_MS if may_switch else 0
-        )
-
-    def _progress_report(self) -> Progress:
-        progress = self._last_progress
-        return Progress(
-            bytes_done=progress.bytes_done,
-            bytes_total=progress.bytes_total,
-            bytes_per_second=progress.bytes_per_second,
-            downtime_ms=progress.downtime_ms,
+            mib_per_second=self._ports.bandwidth_limit(self._operation),
+            downtime_ms=DOWNTIME_MS if may_switch else 0,
         )
 
     async def _release_permit(self) -> None:
         """Give up the run permit after the guest has left. The VM's files here are now obsolete."""
+        if self._has_released:
+            return
         self._ports.permits.revoke(self._vm.uuid)
-        downtime_ms = (
-            round((time.monotonic() - self._paused_since) * 1000) if self._paused_since else 0
-        )
-        total = max(self._last_progress.bytes_total, self._last_progress.bytes_done)
-        progress = Progress(
-            bytes_done=total,
-            bytes_total=total,
-            bytes_per_second=self._rate,
-            downtime_ms=downtime_ms,
-        )
+        # After a proposal that got no response, the migration may already be past this step.
         operation = self._latest_operation()
-        if await advance_migration(
-            self._ports, operation, OperationState.COMPLETING, progress=progress
-        ):
+        if operation.ended or operation.state is OperationState.COMPLETING:
+            return
+        self._has_released = await self._advance(
+            OperationState.COMPLETING, progress=self._progress.final()
+        )
+        if self._has_released:
             # The guest is paused until the target learns that it has the permit. Make the target
             # catch up with the log now, instead of at the leader's next message.
             self._spawn_helper(self._wake_target())
@@ -386,8 +424,7 @@ class MigrationSource:
         if self._operation.way is MigrationWay.RESTART:
             retry = False  # The guest is off and should run, so restart it here without delay.
         if retry and not await self._has_crashed():
-            message = f"retrying: {error.message}"
-            await advance_migration(self._ports, operation, OperationState.PREPARING, message)
+            await self._advance(OperationState.PREPARING, f"retrying: {error.message}")
             return
         await self._end_on_source(OperationState.FAILED, error.message)
 
@@ -412,11 +449,13 @@ class MigrationSource:
                         f"{error.message}"
                     )
                 else:
+                    # `_release_permit` may have revoked the permit without transferring it.
+                    self._ports.permits.grant(vm.uuid, vm.permit_epoch)
                     await self._ports.vms.backend.start(vm.uuid)
                     reason = f"{reason}; the guest's process had exited and was restarted"
             elif self._operation.way is MigrationWay.RESTART:
                 await self._ports.vms.backend.start(vm.uuid)
-        await advance_migration(self._ports, self._latest_operation(), state, reason)
+        await self._advance(state, reason)
 
     async def _has_crashed(self) -> bool:
         observed = await self._ports.vms.backend.observe(self._vm.uuid)

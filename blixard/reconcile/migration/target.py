@@ -10,22 +10,30 @@ import time
 from contextlib import AsyncExitStack, suppress
 
 import structlog
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Disk
 from blixard.hypervisor.contract.migration import TargetLayout
+from blixard.hypervisor.contract.native_tls import NativeRequest
 from blixard.hypervisor.host import migration_sockets
 from blixard.hypervisor.host.migration_sockets import socket_paths
 from blixard.model.errors import BlixardError, Code
-from blixard.model.operation import MigrationWay, OperationRecord, OperationState, Progress
-from blixard.model.replicated.commands import AdvanceOperation
+from blixard.model.operation import (
+    DataPathChoice,
+    MigrationWay,
+    OperationRecord,
+    OperationState,
+    Progress,
+)
+from blixard.model.replicated.commands import DATA_PATH_LEVEL, AdvanceOperation
 from blixard.model.replicated.records import VmRecord
 from blixard.model.transfer import Priority, Transfer
 from blixard.model.volume import MIB
 from blixard.reconcile.images.progress import PROGRESS_SECONDS, describe_transfer
 from blixard.reconcile.images.replicas import TransferCallback
 from blixard.reconcile.migration.plan import should_run_on_target
-from blixard.reconcile.migration.ports import MigrationPorts, TargetOffer, encode_offer
+from blixard.reconcile.migration.ports import MigrationPorts, TargetOffer, decode, encode
 from blixard.reconcile.vm.desired import desired_domain
 from blixard.reconcile.vm.domain_names import available_name
 from blixard.state.vm.addresses import drop_unusable_addresses
@@ -79,22 +87,31 @@ class MigrationTarget:
         )
         await advance_migration(self._ports, operation, OperationState.TRANSFERRING)
 
-    async def admit(self, operation: OperationRecord) -> bytes:
+    async def admit(self, operation: OperationRecord, native_request: bytes = b"") -> bytes:
         """Return the encoded offer, which tells the source where and how to send the VM.
 
         Each preparation is offered only once. If a second attempt reused the prepared disks, data
         from the first attempt would remain visible in them.
 
-        :raises BlixardError: UNAVAILABLE if this node must prepare again.
+        :param native_request: an encoded `NativeRequest`; empty if the data uses the tunnel.
+        :raises BlixardError: UNAVAILABLE if this node must prepare again. If native TLS is refused,
+            the preparation stays available for the tunnel.
         """
-        layout, self._layout = self._layout, None
-        if layout is None:
-            why = f"node {operation.target} must prepare for the migration again"
-            raise BlixardError(Code.UNAVAILABLE, why, retry_after=1.0)
+        if (layout := self._layout) is None:
+            raise _prepare_again_error(operation)
         # The paths contain the domain's name, because AppArmor grants QEMU access by that name.
         sockets = socket_paths(layout.name, operation.id)
-        tunnel = await self._ports.tunnels.admit(operation.source, operation.id, sockets)
-        return encode_offer(TargetOffer(berth=layout, sockets=sockets, tunnel=tunnel))
+        native = None
+        if native_request:
+            tunnel, native = await self._ports.require_native_tls().admit(
+                operation.source, operation.id, sockets, decode(native_request, NativeRequest)
+            )
+        else:
+            tunnel = await self._ports.tunnels.admit(operation.source, operation.id, sockets)
+        if self._layout is not layout:  # withdrawn or offered during the wait
+            raise _prepare_again_error(operation)
+        self._layout = None
+        return encode(TargetOffer(berth=layout, sockets=sockets, tunnel=tunnel, native=native))
 
     async def report_arrival(self, operation: OperationRecord) -> None:
         """Report that the guest has fully arrived, if its run permit does not follow promptly."""
@@ -154,6 +171,11 @@ class MigrationTarget:
         return on_progress
 
 
+def _prepare_again_error(operation: OperationRecord) -> BlixardError:
+    why = f"node {operation.target} must prepare for the migration again"
+    return BlixardError(Code.UNAVAILABLE, why, retry_after=1.0)
+
+
 def remove_stale_sockets(operation: OperationRecord) -> None:
     """Remove the migration's sockets on this host, which a killed daemon may have left behind."""
     migration_sockets.remove(socket_paths(operation.name, operation.id))
@@ -168,6 +190,7 @@ async def advance_migration(
     progress: Progress | None = None,
     arrived: bool | None = None,
     sending: bool = False,
+    data_path: DataPathChoice | UnsetType = UNSET,
 ) -> bool:
     """Propose a migration's progress.
 
@@ -182,6 +205,7 @@ async def advance_migration(
         arrived=arrived,
         turn=operation.turn,
         sends=sending,
+        data_path=data_path if ports.vms.state().level >= DATA_PATH_LEVEL else UNSET,
     )
     outcome = await ports.vms.propose(body)
     if outcome.code is None:

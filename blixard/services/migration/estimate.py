@@ -14,9 +14,16 @@ from msgspec.structs import replace
 from blixard.hypervisor.contract.migration import UNRESPONSIVE_FIELD
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.operation import MigrationWay, OperationRecord, Progress
+from blixard.model.operation import (
+    DataPath,
+    DataPathChoice,
+    MigrationWay,
+    OperationRecord,
+    Progress,
+)
 from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.migration import estimate as migration_estimate
+from blixard.scheduler.migration.data_path import tunnel_reason
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.state.cluster import ClusterState
@@ -68,7 +75,24 @@ async def measure_for_batch(node_ctx: NodeContext, vm: VmRecord) -> r.MeasureVmR
     return replace(measurement, why_not_live=f"{measurement.why_not_live} ({remedy})")
 
 
-async def _request_measurement(node_ctx: NodeContext, vm: VmRecord) -> r.MeasureVmReply | None:
+async def with_data_path(node_ctx: NodeContext, migration: OperationRecord) -> OperationRecord:
+    """Return a planned migration with the data path that it would use now.
+
+    The data path stays unknown if the VM's node does not respond.
+    """
+    if not (reason := tunnel_reason(node_ctx.state, migration)):
+        vm = node_ctx.state.vms.get(migration.vm)
+        reply = None if vm is None else await _request_measurement(node_ctx, vm, migration.target)
+        if reply is None:
+            return migration
+        reason = reply.why_not_native
+    path = DataPath.TUNNEL if reason else DataPath.NATIVE
+    return replace(migration, data_path=DataPathChoice(path=path, reason=reason))
+
+
+async def _request_measurement(
+    node_ctx: NodeContext, vm: VmRecord, probe_target: str = ""
+) -> r.MeasureVmReply | None:
     """Query the VM's node.
 
     :raises BlixardError: only if the guest's QEMU process hangs.
@@ -76,8 +100,9 @@ async def _request_measurement(node_ctx: NodeContext, vm: VmRecord) -> r.Measure
     try:
         async with asyncio.timeout(MEASURE_TIMEOUT_SECONDS):
             if vm.node == node_ctx.node:
-                return await _measure_local_vm(node_ctx, vm)
-            reply = await node_ctx.call_peer(vm.node, r.MeasureVmRequest(name=vm.name))
+                return await _measure_local_vm(node_ctx, vm, probe_target)
+            request = r.MeasureVmRequest(name=vm.name, probe_target=probe_target)
+            reply = await node_ctx.call_peer(vm.node, request)
             assert isinstance(reply, r.MeasureVmReply)
             return reply
     except BlixardError as error:
@@ -111,17 +136,23 @@ async def measure_vm(ctx: CallContext, request: r.MeasureVmRequest) -> r.Measure
     node_ctx, vm = ctx.node_ctx, ctx.node_ctx.vm(request.name)
     if vm.node != node_ctx.node:
         raise BlixardError(Code.UNAVAILABLE, f"VM {vm.name} is on node {vm.node}")
-    return await _measure_local_vm(node_ctx, vm)
+    return await _measure_local_vm(node_ctx, vm, request.probe_target)
 
 
-async def _measure_local_vm(node_ctx: NodeContext, vm: VmRecord) -> r.MeasureVmReply:
+async def _measure_local_vm(
+    node_ctx: NodeContext, vm: VmRecord, probe_target: str
+) -> r.MeasureVmReply:
     volumes = [
         node_ctx.files.volume(node_ctx.state.volumes[disk.volume].uuid) for disk in vm.spec.disks
     ]
     size = await asyncio.to_thread(_allocated_bytes, node_ctx.files.vm(vm.uuid).directory, volumes)
-    return r.MeasureVmReply(
+    reply = r.MeasureVmReply(
         disk_bytes=size, why_not_live=await node_ctx.hypervisor().live_migration_blocker(vm.uuid)
     )
+    if not probe_target:
+        return reply
+    reason = await node_ctx.guest_ports().migrations.native_blocker(probe_target)
+    return replace(reply, why_not_native=reason)
 
 
 def _allocated_bytes(directory: Path, volumes: Iterable[Path]) -> int:

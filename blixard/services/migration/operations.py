@@ -21,7 +21,7 @@ from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.pages import paginate
 from blixard.services.base.resources import resource_of
-from blixard.services.migration.estimate import measure_for_migration, with_estimate
+from blixard.services.migration.estimate import measure_for_migration, with_data_path, with_estimate
 from blixard.services.views.operations import operation_view
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
@@ -54,6 +54,7 @@ async def migrate_vm(ctx: CallContext, request: r.MigrateVmRequest) -> r.Migrate
             planned = _plan_with_disk_space(ctx.node_ctx.state, migration_request, disk_bytes)
         if request.dry_run:
             expected, seconds = with_estimate(ctx.node_ctx.state, planned.operation, measurement)
+            expected = await with_data_path(ctx.node_ctx, expected)
             return r.MigrateVmReply(
                 operation=replace(
                     operation_view(expected, ctx.node_ctx.state), seconds_left=seconds
@@ -198,7 +199,16 @@ async def admit_migration(
             f"{record.target}, and only the source may call the target",
             field="id",
         )
-    return r.AdmitMigrationReply(offer=await ctx.node_ctx.guest_ports().migrations.admit(record))
+    migrations = ctx.node_ctx.guest_ports().migrations
+    return r.AdmitMigrationReply(offer=await migrations.admit(record, request.native_tls))
+
+
+async def probe_migration(
+    ctx: CallContext, request: r.ProbeMigrationRequest
+) -> r.ProbeMigrationReply:
+    """Listen briefly on the ports for native TLS, for a probe by the calling node."""
+    migrations = ctx.node_ctx.guest_ports().migrations
+    return r.ProbeMigrationReply(offer=migrations.answer_probe(ctx.call.entry_node))
 
 
 async def _wait_for_cleanup(node_ctx: NodeContext, request: r.MigrateVmRequest) -> None:

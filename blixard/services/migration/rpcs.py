@@ -93,5 +93,6 @@ RPCS = (
         level=c.MOVING_LEVEL,
     ),
     Rpc(r.AdmitMigrationRequest, operations.admit_migration, _OPERATION),
-    Rpc(r.MeasureVmRequest, estimate.measure_vm, NAME),
+    Rpc(r.ProbeMigrationRequest, operations.probe_migration),
+    Rpc(r.MeasureVmRequest, estimate.measure_vm, {**NAME, "probe_target": optional(VM_NAME)}),
 )

@@ -8,6 +8,8 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.operation import (
+    DataPath,
+    DataPathChoice,
     Operation,
     OperationRecord,
     OperationStep,
@@ -17,6 +19,7 @@ from blixard.model.operation import (
 )
 from blixard.reconcile.migration.deadlines import awaited_node, wait_message
 from blixard.scheduler.migration import estimate as migration_estimate
+from blixard.scheduler.migration.data_path import tunnel_reason
 from blixard.state.cluster import ClusterState
 
 
@@ -24,6 +27,7 @@ def operation_view(record: OperationRecord, state: ClusterState) -> Operation:
     """Return the view of an operation. A multi-VM operation includes its migrations' progress."""
     operation = _base_view(record)
     if record.plan is UNSET:
+        operation = replace(operation, data_path=_data_path(record, state))
         if not (waiting := wait_message(state, record)):
             return operation
         return replace(
@@ -64,6 +68,14 @@ def _base_view(record: OperationRecord) -> Operation:
         tenant=record.owner,
         part_of=record.part_of or "",
     )
+
+
+def _data_path(record: OperationRecord, state: ClusterState) -> DataPathChoice | None:
+    """Return the recorded data path. A cluster with older nodes cannot record the path."""
+    if record.data_path is not UNSET:
+        return record.data_path
+    reason = tunnel_reason(state, record)
+    return DataPathChoice(path=DataPath.TUNNEL, reason=reason) if reason else None
 
 
 def _step_view(step: StepRecord, state: ClusterState) -> OperationStep:

@@ -18,6 +18,7 @@ from blixard.cli.doctor.facts import (
     Finding,
     Kvm,
     Level,
+    NativeTlsFacts,
     NetworkFacts,
     PathFacts,
     Port,
@@ -80,6 +81,7 @@ GOOD = Facts(
         apparmor=True,
         selinux_enforcing=False,
     ),
+    native_tls=NativeTlsFacts(ports="7005-7020"),
     networks=NetworkFacts(
         dnsmasq="/usr/sbin/dnsmasq", nat_subnet="192.168.147.0/24", bridges={"lan": "br0"}
     ),
@@ -274,6 +276,13 @@ def test_healthy_host_has_no_findings() -> None:
             "WARN",
             "powers off the guests",
             "ON_SHUTDOWN=shutdown",
+        ),
+        (
+            changed("native_tls", problem="/etc/pki/qemu/blixard does not exist"),
+            "migration",
+            "WARN",
+            "cannot use native TLS",
+            "live-migration.md",
         ),
     ],
 )

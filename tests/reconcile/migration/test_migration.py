@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections.abc import AsyncIterator
 from pathlib import Path
+from typing import Any
 
 import pytest
 from msgspec import UNSET
@@ -16,7 +17,7 @@ from blixard.hypervisor.host import migration_sockets
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import MigrationWay, OperationState
 from blixard.model.replicated.commands import ChangeVm
-from blixard.reconcile.migration.ports import decode_offer
+from blixard.reconcile.migration.ports import TargetOffer, decode
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from tests.support.clusters.in_process_hosts import Hosts
 
@@ -169,7 +170,7 @@ async def test_source_that_lost_power_keeps_the_vm_only_if_its_disk_is_newer(
     await source.migration_loop.close()
     key = hosts.migrate("web1", "n2")
     await hosts.until(lambda: hosts.state.operations[key].state is OperationState.TRANSFERRING)
-    offer = decode_offer(await hosts["n2"].migration_loop.admit(hosts.state.operations[key]))
+    offer = decode(await hosts["n2"].migration_loop.admit(hosts.state.operations[key]), TargetOffer)
     lost = BlixardError(Code.UNAVAILABLE, "no power")
     source.faults.failure = lambda call, _: lost if call == "send:answered" else None
     source.faults.state_after_failed_migration = lambda _: DomainState.FAILED
@@ -195,3 +196,31 @@ async def test_source_that_lost_power_keeps_the_vm_only_if_its_disk_is_newer(
         else (OperationState.COMPLETED, "n2")
     )
     assert (operation.state, *await hosts.running(vm.uuid)) == wanted
+
+
+async def test_guest_resumes_before_the_source_has_finished_its_teardown(
+    hosts: Hosts, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    vm = await hosts.vm()
+    backend, send = hosts["n1"].backend, hosts["n1"].backend.send
+
+    async def send_and_linger(*arguments: Any, **options: Any) -> bool:
+        sent = await send(*arguments, **options)
+        await hosts.until(lambda: hosts.state.operations[key].ended)
+        return sent
+
+    monkeypatch.setattr(backend, "send", send_and_linger)
+    key = hosts.migrate("web1", "n2")
+    assert (await hosts.wait_finished(key)).state is OperationState.COMPLETED
+    assert await hosts.domain_states(vm.uuid) == {"n2": DomainState.RUNNING}
+
+
+async def test_failure_in_the_teardown_does_not_restart_the_guest_on_the_source(
+    hosts: Hosts,
+) -> None:
+    vm = await hosts.vm()
+    lost = BlixardError(Code.UNAVAILABLE, "libvirtd has exited")
+    hosts["n1"].faults.failure = lambda call, _: lost if call == "send:teardown" else None
+    operation = await hosts.wait_finished(hosts.migrate("web1", "n2"))
+    assert (operation.state, operation.attempts) == (OperationState.COMPLETED, UNSET)
+    assert await hosts.domain_states(vm.uuid) == {"n2": DomainState.RUNNING}

@@ -23,6 +23,8 @@ from blixard.consensus.core.messages import ConfState
 from blixard.consensus.raft.membership import Membership, RaftStatus
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.contract.migration import MigrationSockets
+from blixard.hypervisor.contract.native_tls import NativeTls
+from blixard.hypervisor.contract.tunnels import Tunnels
 from blixard.hypervisor.fake import FakeBackend, Faults
 from blixard.hypervisor.fake.domains import FACTS
 from blixard.hypervisor.host.layout import Layout
@@ -196,6 +198,9 @@ class Host:
         self.timeout_seconds = 60
         self.cluster_concurrency = 0
         self.tunnels = FakeTunnels()
+        self.native_tls: tuple[Tunnels, NativeTls] | None = None
+        """Native TLS, and the real tunnels that it needs in place of `tunnels`."""
+        self.prefers_native_tls = False
         self.replica_transport = InProcessReplicaTransport(self)
         self.sent: list[tuple[int, bool]] = []
         self.scrub_interval_seconds = 3600.0
@@ -228,11 +233,14 @@ class Host:
         )
         self.replicas = ports.replicas
         self.vm_locks = ports.vm_locks
+        tunnels, native_tls = self.native_tls or (self.tunnels, None)
         moving = MigrationPorts(
             vms=ports,
             migration_backend=self.backend,
             call_peer=self.ask,
-            tunnels=self.tunnels,
+            tunnels=tunnels,
+            native_tls=native_tls,
+            prefers_native_tls=self.prefers_native_tls,
             permits=self.permits,
             stop_timeout_seconds=self.timeout_seconds,
             cluster_concurrency=self.cluster_concurrency,
@@ -298,9 +306,14 @@ class Host:
 
     async def ask(self, node: str, request: Value) -> Value:
         await asyncio.sleep(0)
+        migrations = self.hosts[node].migration_loop
         if isinstance(request, r.AdmitMigrationRequest):
-            one = self.log.state.operations[request.id]
-            return r.AdmitMigrationReply(offer=await self.hosts[node].migration_loop.admit(one))
+            operation = self.log.state.operations[request.id]
+            return r.AdmitMigrationReply(
+                offer=await migrations.admit(operation, request.native_tls)
+            )
+        if isinstance(request, r.ProbeMigrationRequest):
+            return r.ProbeMigrationReply(offer=migrations.answer_probe(self.name))
         return r.OperationReply()
 
     async def domain_state(self, uuid: str) -> DomainState | None:

@@ -6,6 +6,7 @@ from collections.abc import AsyncGenerator, Mapping, Sequence
 from typing import NoReturn
 
 from blixard.daemon.images.sharing import DisabledMover
+from blixard.hypervisor.contract.native_tls import NativeTls
 from blixard.hypervisor.contract.tunnels import Tunnels
 from blixard.images.ports import FetchOrder, ImageMover, ImageStream, StreamOrder
 from blixard.model.base import Value
@@ -25,6 +26,7 @@ class NoPeers:
         self.mover: ImageMover = DisabledMover()
         self.image_transfers: ImageMover = _ForwardingMover(self)
         self.tunnels: Tunnels = _NoDataChannels()
+        self.native_tls: NativeTls | None = None
         self.replication_transport: ReplicationTransport = _NoDataChannels()
 
     async def call_peer(self, node: str, request: Value) -> Value:

@@ -19,15 +19,17 @@ from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
 from blixard.state.migration import operations
 from blixard.state.migration.operations import RuleResult
-from tests.system.sim.moves import daemons, events, programs
+from tests.system.sim.moves import daemons, events, hypervisor, programs
 from tests.system.sim.moves.cluster import States
 from tests.system.sim.moves.daemons import Daemons
 from tests.system.sim.moves.programs import Do, Program, StepContext, advance
 from tests.system.sim.moves.search import Search
-from tests.system.sim.moves.world import Budget, World
+from tests.system.sim.moves.world import Budget, Guest, World
 from tests.system.sim.planted_model import ModelDefect
 
 _EVENTS = Budget(all=2, migrations=2, faults=1)
+TEARDOWN_EVENTS = Budget(all=4, migrations=1, late=1, faults=1, requests=1)
+"""Enough to delay the permit's transfer, interrupt the source's teardown, and then cancel."""
 
 
 @dataclass(frozen=True)
@@ -128,6 +130,12 @@ def _end_without_leftovers(state: ClusterState, operation: OperationRecord) -> C
     return operations.put(state, replace(state.operations[operation.id], left_on=UNSET))
 
 
+def _confirm_without_kill(world: World, source: int) -> World:
+    """The source reports that the guest has left, although its QEMU could still be resumed."""
+    return _confirmed(world, source).with_guest(source, Guest.SENT)
+
+
+_confirmed = hypervisor.confirmed
 _migration_blocker, _end_operation = operations.migration_blocker, operations._end_operation
 
 MIGRATION_DEFECTS = (
@@ -138,6 +146,16 @@ MIGRATION_DEFECTS = (
     MigrationDefect(
         "permit_moves_before_the_guest",
         ((daemons, "PROGRAMS", _replace_program(Step.SEND, _treat_error_as_success)),),
+    ),
+    MigrationDefect(
+        "permit_moves_while_the_source_can_resume",
+        ((hypervisor, "confirmed", _confirm_without_kill),),
+        budget=Budget(all=3, migrations=1, late=1, faults=1),
+    ),
+    MigrationDefect(
+        "source_restarts_while_its_permit_transfer_is_in_flight",
+        ((programs, "may_have_offered_permit", lambda operation: False),),
+        budget=TEARDOWN_EVENTS,
     ),
     MigrationDefect("step_on_an_old_state", ((Daemons, "readable_states", _any_earlier_state),)),
     MigrationDefect("leftovers_ignored", ((operations, "migration_blocker", _ignore_leftovers),)),

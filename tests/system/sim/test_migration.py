@@ -8,7 +8,7 @@ from tests.system.sim.moves.__main__ import main
 from tests.system.sim.moves.search import Search
 from tests.system.sim.moves.world import Budget
 from tests.system.sim.planted import find_defect
-from tests.system.sim.planted_migration import MIGRATION_DEFECTS, MigrationDefect
+from tests.system.sim.planted_migration import MIGRATION_DEFECTS, TEARDOWN_EVENTS, MigrationDefect
 
 
 def test_invariants_hold_for_any_two_events() -> None:
@@ -26,6 +26,12 @@ def test_invariants_hold_for_any_three_events() -> None:
 
 def test_invariants_hold_for_a_failover_during_a_migration() -> None:
     found = Search(Budget(all=3, migrations=1, powered_off=1, recoveries=1)).run(depth=1000)
+    assert found.exhaustive
+    assert found.worlds > 1000
+
+
+def test_invariants_hold_if_the_teardown_on_the_source_is_interrupted() -> None:
+    found = Search(TEARDOWN_EVENTS).run(depth=1000)
     assert found.exhaustive
     assert found.worlds > 1000
 

@@ -16,6 +16,7 @@ import libvirt_qemu
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.contract.migration import (
     MigrationSockets,
+    NativeEndpoint,
     TargetLayout,
     already_running_error,
     unresponsive_error,
@@ -70,22 +71,22 @@ def migrate(
     owner: str,
     layout: TargetLayout,
     sockets: MigrationSockets,
+    native: NativeEndpoint | None,
 ) -> None:
     """Migrate a guest. Return when it is gone from this host and paused on the target."""
     domain = require_managed(connect, uuid, owner)
     live = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_MIGRATABLE)
     persistent = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_INACTIVE)
-    parameters = {
+    parameters, flags = data_path_options(sockets, native)
+    parameters |= {
         libvirt.VIR_MIGRATE_PARAM_DEST_NAME: layout.name,
-        libvirt.VIR_MIGRATE_PARAM_URI: f"unix:{sockets.memory}",
-        libvirt.VIR_MIGRATE_PARAM_DISKS_URI: f"unix:{sockets.disks}",
         libvirt.VIR_MIGRATE_PARAM_DEST_XML: relocate_domain(live, layout),
         libvirt.VIR_MIGRATE_PARAM_PERSIST_XML: relocate_domain(persistent, layout),
     }
     migration_limits.apply(domain, limits)
     target = f"qemu+unix:///system?socket={sockets.control}"
     try:
-        domain.migrateToURI3(target, parameters, FLAGS)
+        domain.migrateToURI3(target, parameters, FLAGS | flags)
     except libvirt.libvirtError as error:
         if _STILL_PAUSED_TEXT not in str(error):
             raise
@@ -98,6 +99,29 @@ def migrate(
             f"domain {uuid} was still marked as paused by an earlier migration attempt: try again",
             retry_after=RETRY_AFTER_SECONDS,
         ) from error
+
+
+def data_path_options(
+    sockets: MigrationSockets, native: NativeEndpoint | None
+) -> tuple[dict[str, str | int], int]:
+    """Return the parameters and flags that tell QEMU where to send the disks and the memory."""
+    if native is None:
+        return {
+            libvirt.VIR_MIGRATE_PARAM_URI: f"unix:{sockets.memory}",
+            libvirt.VIR_MIGRATE_PARAM_DISKS_URI: f"unix:{sockets.disks}",
+        }, 0
+    host = f"[{native.address}]" if ":" in native.address else native.address
+    parameters: dict[str, str | int] = {
+        libvirt.VIR_MIGRATE_PARAM_URI: f"tcp://{host}:{native.memory_port}",
+        # Not DISKS_PORT: libvirt never releases such a port, and refuses it the second time.
+        libvirt.VIR_MIGRATE_PARAM_DISKS_URI: f"tcp://{host}:{native.disks_port}",
+        libvirt.VIR_MIGRATE_PARAM_LISTEN_ADDRESS: native.address,
+        libvirt.VIR_MIGRATE_PARAM_TLS_DESTINATION: native.server_name,
+    }
+    if native.channels <= 1:
+        return parameters, libvirt.VIR_MIGRATE_TLS
+    parameters[libvirt.VIR_MIGRATE_PARAM_PARALLEL_CONNECTIONS] = native.channels
+    return parameters, libvirt.VIR_MIGRATE_TLS | libvirt.VIR_MIGRATE_PARALLEL
 
 
 def change_limits(connect: Any, /, *, uuid: str, limits: QemuLimits) -> None:
@@ -228,6 +252,11 @@ def console_log(connect: Any, /, *, uuid: str, owner: str) -> str:
     root = parse_xml(require_managed(connect, uuid, owner).XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
     log = root.find("devices/serial/log")
     return "" if log is None else log.get("file", "")
+
+
+def domain_name(connect: Any, /, *, uuid: str, owner: str) -> str:
+    """Return the domain's name on this host."""
+    return str(require_managed(connect, uuid, owner).name())
 
 
 def process_owner(connect: Any, /) -> tuple[int, int]:

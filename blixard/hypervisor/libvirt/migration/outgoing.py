@@ -14,6 +14,7 @@ from blixard.hypervisor.contract.migration import (
     MigrationLimits,
     MigrationProgress,
     MigrationSockets,
+    NativeEndpoint,
     TargetLayout,
     unresponsive_error,
 )
@@ -21,7 +22,7 @@ from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import unresponsive as hung
-from blixard.hypervisor.libvirt.migration import console_history, offline_files
+from blixard.hypervisor.libvirt.migration import confirmation, console_history, offline_files
 from blixard.hypervisor.libvirt.migration import limits as migration_limits
 from blixard.hypervisor.libvirt.migration import live as migration
 from blixard.hypervisor.libvirt.migration.offline_transfer import OfflineSender
@@ -49,6 +50,8 @@ class OutgoingMigrations:
         *,
         limits: MigrationLimits,
         on_progress: Callable[[MigrationProgress], None],
+        native: NativeEndpoint | None = None,
+        on_left: Callable[[], None] = lambda: None,
     ) -> bool:
         check_uuid(uuid)
 
@@ -56,7 +59,9 @@ class OutgoingMigrations:
             await self._check_responsive(uuid)
             await self._exports.before_disk_change(uuid, "the domain is migrating to another host")
             if layout.live:
-                return await self._send_live(uuid, layout, sockets, limits, on_progress)
+                return await self._send_live(
+                    uuid, layout, sockets, limits, on_progress, native=native, on_left=on_left
+                )
             offline_sender = OfflineSender(limits, on_progress)
             files = self._send_files(uuid, layout, sockets, offline_sender)
             return await self._track_outgoing(uuid, offline_sender, files)
@@ -97,6 +102,9 @@ class OutgoingMigrations:
         sockets: MigrationSockets,
         limits: MigrationLimits,
         on_progress: Callable[[MigrationProgress], None],
+        *,
+        native: NativeEndpoint | None,
+        on_left: Callable[[], None],
     ) -> bool:
         find_volumes = partial(offline_files.read_only_volumes, uuid=uuid, owner=self._client.owner)
         if volumes := await self._client.guest_pool.call(
@@ -112,6 +120,8 @@ class OutgoingMigrations:
         workload = await self._client.guest_pool.call(
             f"inspect the disks of domain {uuid}", inspect
         )
+        find_name = partial(migration.domain_name, uuid=uuid, owner=self._client.owner)
+        name = await self._client.connection.call(f"look up domain {uuid}", find_name)
         sender = LiveSender(
             self._client.uri,
             uuid,
@@ -121,11 +131,14 @@ class OutgoingMigrations:
                 owner=self._client.owner,
                 layout=layout,
                 sockets=sockets,
+                native=native,
             ),
             limits,
             on_progress,
             workload=workload,
             on_switchover=partial(console_history.send, Path(log), sockets),
+            wait_until_left=partial(confirmation.kill_when_confirmed, name, uuid),
+            on_left=on_left,
             unresponsive_reason=partial(self._unresponsive_reason, uuid),
             timeout_seconds=self._client.timeout_seconds,
         )

@@ -83,6 +83,9 @@ class LiveSender:
         returns when the guest has left.
     :param on_progress: receives progress reports.
     :param on_switchover: runs concurrently with the switchover, once the guest is paused.
+    :param wait_until_left: runs during the switchover. Returns True as soon as the guest has left
+        for good, which is before `migrate` returns. Returns False if it cannot tell.
+    :param on_left: called after `wait_until_left` has returned True.
     :param unresponsive_reason: why the guest's QEMU hangs; '' if it does not. Never waits for QEMU.
     :param timeout_seconds: the timeout for monitoring calls. The migration itself has no timeout
         while those calls succeed.
@@ -98,6 +101,8 @@ class LiveSender:
         *,
         workload: Workload,
         on_switchover: Callable[[], Coroutine[Any, Any, None]],
+        wait_until_left: Callable[[], Awaitable[bool]],
+        on_left: Callable[[], None],
         unresponsive_reason: Callable[[], Awaitable[str]],
         timeout_seconds: float,
     ) -> None:
@@ -105,6 +110,10 @@ class LiveSender:
         self._on_switchover = on_switchover
         self._unresponsive_reason = unresponsive_reason
         self._switchover_task: asyncio.Task[None] | None = None
+        self._wait_until_left = wait_until_left
+        self._on_left = on_left
+        self._left_task: asyncio.Task[None] | None = None
+        self._has_returned = False
         self._uuid = uuid
         self._migrate = migrate
         self._downtime_policy = DowntimePolicy(requested_limits=limits, workload=workload)
@@ -153,8 +162,10 @@ class LiveSender:
                 await asyncio.wait({self._start_switchover_task()}, timeout=SWITCHOVER_TASK_SECONDS)
             return migrated
         finally:
-            if self._switchover_task is not None:
-                self._switchover_task.cancel()
+            self._has_returned = True
+            for task in (self._switchover_task, self._left_task):
+                if task is not None:
+                    task.cancel()
             if self._handle is not None:
                 self._threads.submit(self._handle.close)
             self._threads.stop()
@@ -220,9 +231,20 @@ class LiveSender:
 
         Polling could miss the switchover, because the guest may have left before the next poll.
         """
-        if self._switchover_task is None:
+        if self._switchover_task is None and not self._has_returned:
             self._start_switchover_task()
             self._on_progress(replace(self._progress, stage=MigrationStage.SWITCHING))
+            self._left_task = spawn(
+                self._report_left(),
+                name=f"confirmation of domain {self._uuid}",
+                on_failure=_log_unexpected_error,
+            )
+
+    async def _report_left(self) -> None:
+        """Report that the guest has left, without waiting for libvirt to clean up."""
+        if await self._wait_until_left():
+            await asyncio.wait({self._start_switchover_task()}, timeout=SWITCHOVER_TASK_SECONDS)
+            self._on_left()
 
     def _start_switchover_task(self) -> asyncio.Task[None]:
         if self._switchover_task is None:

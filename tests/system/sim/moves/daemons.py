@@ -226,7 +226,7 @@ class Daemons:
     def aborts(self, world: World) -> Iterator[Transition]:
         """Yield the transitions in which a source aborts a transfer before it is too late."""
         for source, job in enumerate(world.jobs):
-            if job is None or job.phase is Phase.ANSWERING:
+            if job is None or job.phase >= Phase.ANSWERING:
                 continue
             for task in world.tasks:
                 if task.node == source and task.answers and task.answers[-1] == "sending":

@@ -16,7 +16,7 @@ def progress(world: World) -> Iterator[Transition]:
     for source, job in enumerate(world.jobs):
         if job is None or world.powered_off[source]:
             continue
-        if job.phase is not Phase.ANSWERING and world.guests[job.target] is not Guest.INCOMING:
+        if job.phase < Phase.ANSWERING and world.guests[job.target] is not Guest.INCOMING:
             yield "the target does not take the guest", interrupted(world, source, FAILED)
         elif job.phase is Phase.COPYING:
             paused = world.with_guest(source, Guest.SENT)
@@ -31,6 +31,17 @@ def progress(world: World) -> Iterator[Transition]:
                 "the guest is gone at the source",
                 finished(world.with_guest(source, Guest.NONE), source, SENT),
             )
+            if job.phase is Phase.ANSWERING:
+                yield "the source confirms the transfer", confirmed(world, source)
+
+
+def confirmed(world: World, source: int) -> World:
+    """Kill the source's QEMU, and tell the waiting task that the guest has left.
+
+    The job continues. Until it has removed the domain, the domain looks like one that has crashed.
+    """
+    world = _with_phase(world.with_guest(source, Guest.CRASHED), source, Phase.TEARDOWN)
+    return _answer_sender(world, source, SENT)
 
 
 def failures(world: World) -> Iterator[Transition]:
@@ -41,7 +52,9 @@ def failures(world: World) -> Iterator[Transition]:
     for source, job in enumerate(world.jobs):
         if job is None or world.powered_off[source]:
             continue
-        if job.phase is Phase.ANSWERING:
+        if job.phase is Phase.TEARDOWN:
+            yield "libvirtd dies before it removes the domain", finished(spent, source, FAILED)
+        elif job.phase is Phase.ANSWERING:
             yield (
                 "the response is lost, and the source resumes",
                 finished(spent.runs(source), source, FAILED),
@@ -71,7 +84,10 @@ def interrupted(world: World, source: int, answer: object) -> World:
 
 def finished(world: World, source: int, answer: object) -> World:
     """End a job and give its result to the waiting task."""
-    world = world._replace(jobs=put(world.jobs, source, None))
+    return _answer_sender(world._replace(jobs=put(world.jobs, source, None)), source, answer)
+
+
+def _answer_sender(world: World, source: int, answer: object) -> World:
     for task in world.tasks:
         if task.node == source and task.answers and task.answers[-1] == "sending":
             return world.answered(task, answer)

@@ -70,6 +70,10 @@ def send(context: StepContext) -> Program:
         yield advance(operation, state_for_missing_guest(operation))
         return
     if abort_reason(operation, vm):
+        if may_have_offered_permit(operation) and (yield Do("observe")) is Guest.CRASHED:
+            if not (yield advance(operation, operation.state, sends=True)):
+                return
+            operation = replace(operation, turn=operation.turns + 1)
         yield from _keep_on_source(operation, vm, aborted_state(operation, vm))
         return
     if not (yield advance(operation, operation.state, sends=True)):
@@ -86,6 +90,11 @@ def send(context: StepContext) -> Program:
         yield from _keep_on_source(operation, vm, _S.FAILED)
     else:
         yield advance(operation, _S.PREPARING)
+
+
+def may_have_offered_permit(operation: OperationRecord) -> bool:
+    """Return whether a proposal of an earlier attempt to transfer the permit may be in flight."""
+    return operation.sending is True
 
 
 def state_for_missing_guest(operation: OperationRecord) -> OperationState:

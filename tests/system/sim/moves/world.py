@@ -41,6 +41,7 @@ class Phase(IntEnum):
     COPYING = 0
     SWITCHING = 1  # the guest is paused on the source
     ANSWERING = 2  # the target has the guest, but the source does not know yet
+    TEARDOWN = 3  # the source has confirmed the transfer and killed its QEMU; its domain remains
 
 
 class Job(NamedTuple):

@@ -1,0 +1,73 @@
+"""Checks that this host is set up for live migration over QEMU's native TLS."""
+
+from __future__ import annotations
+
+import grp
+import stat
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from blixard.cli.doctor.facts import Facts, Finding, Level, NativeTlsFacts
+from blixard.hypervisor.host.migration_tls import CertificateDirectory
+
+if TYPE_CHECKING:
+    from blixard.config.settings import Settings
+
+_CHECK = "migration"
+_GROUP_ACCESS = stat.S_IRGRP | stat.S_IXGRP
+
+
+def gather(settings: Settings, directory: CertificateDirectory | None = None) -> NativeTlsFacts:
+    """Inspect libvirt's settings and the certificate directory. Blocking."""
+    directory = directory or CertificateDirectory()
+    if settings.migration.data_path == "tunnel":
+        return NativeTlsFacts(enabled=False)
+    try:
+        problem = directory.setup_problem() or _permission_problem(directory)
+    except OSError as error:
+        return NativeTlsFacts(problem=str(error), checked=False)
+    return NativeTlsFacts(problem=problem, ports=settings.migration.native_ports)
+
+
+def _permission_problem(directory: CertificateDirectory) -> str:
+    """QEMU reads its key as a member of the directory's group, and nobody else may replace it."""
+    status = directory.path.stat()
+    if status.st_uid != 0 or status.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
+        return f"users other than root can write to {directory.path}"
+    if status.st_mode & _GROUP_ACCESS != _GROUP_ACCESS or status.st_gid != _qemu_gid(status.st_gid):
+        return f"QEMU's group cannot read {directory.path}"
+    return ""
+
+
+def _qemu_gid(default: int) -> int:
+    try:
+        return grp.getgrnam("libvirt-qemu").gr_gid
+    except KeyError:
+        return default  # other distributions use other names
+
+
+def check_native_tls(facts: Facts) -> Iterator[Finding]:
+    """Report which data path live migrations from and to this host can use."""
+    found = facts.native_tls
+    if found is None or facts.requirements.backend != "libvirt" or facts.requirements.witness:
+        return
+    if not found.enabled:
+        message = 'live migrations use the tunnel: migration.data_path is "tunnel"'
+        yield Finding(check=_CHECK, level=Level.OK, message=message)
+    elif not found.checked:
+        yield Finding(
+            check=_CHECK,
+            level=Level.WARN,
+            message=f"not checked: {found.problem}",
+            remedy="run blixard doctor as root",
+        )
+    elif found.problem:
+        yield Finding(
+            check=_CHECK,
+            level=Level.WARN,
+            message=f"live migrations cannot use native TLS, and use the tunnel: {found.problem}",
+            remedy="set up the host as in docs/guides/live-migration.md, section Data paths",
+        )
+    else:
+        message = f"libvirt is set up for native TLS, on TCP ports {found.ports}"
+        yield Finding(check=_CHECK, level=Level.OK, message=message)

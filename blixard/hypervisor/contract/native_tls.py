@@ -1,0 +1,112 @@
+"""Defines how two nodes set up a live migration over QEMU's native TLS.
+
+With native TLS, the two QEMU processes connect to each other directly. The tunnel then carries only
+the heartbeat, libvirt's control connection, and the files that libvirt does not migrate.
+
+The calls are made in this order: `check_ready` on the source, `answer_probe` on the target, `probe`
+on the source, `admit` on the target, and `OutgoingAttempt.start` on the source. Each call raises
+`unavailable_error` if the migration has to use the tunnel instead.
+"""
+
+from __future__ import annotations
+
+from typing import Annotated, NamedTuple, Protocol
+
+import msgspec
+
+from blixard.hypervisor.contract.migration import MigrationSockets, NativeEndpoint
+from blixard.hypervisor.contract.tunnels import Tunnel
+from blixard.model.errors import BlixardError, Code
+from blixard.model.tunnel import TunnelOffer
+
+NATIVE_FIELD = "native_tls"
+"""The `field` of the errors that rule out native TLS, but not the tunnel."""
+BUSY_SECONDS = 20.0
+"""How long a migration waits for other migrations to start, before it gives up native TLS."""
+
+Port = Annotated[int, msgspec.Meta(ge=1, le=65535)]
+
+
+class PortPair(NamedTuple):
+    """The TCP ports on which the target's QEMU receives the disks and the memory."""
+
+    disks: Port
+    memory: Port
+
+
+class ProbeOffer(msgspec.Struct, frozen=True, kw_only=True):
+    """Where the target awaits a probe. `host` is empty for the target's own address."""
+
+    host: str
+    ports: PortPair
+
+
+class NativeRequest(msgspec.Struct, frozen=True, kw_only=True):
+    """The source's request: the ports that it has probed, and its key for this attempt (PEM)."""
+
+    ports: PortPair
+    public_key: bytes
+
+
+class NativeOffer(msgspec.Struct, frozen=True, kw_only=True):
+    """The target's reply to a `NativeRequest`. See `NativeEndpoint`. Certificates are PEM."""
+
+    server_name: str
+    ca: bytes
+    client_certificate: bytes
+    channels: int
+
+
+class OutgoingAttempt(Protocol):
+    """The source's side of one attempt. Must be closed after `lock` or `start`."""
+
+    request: NativeRequest
+
+    async def lock(self) -> None:
+        """Take this host's certificate directory now, instead of in `start`.
+
+        Each host has one such directory. An attempt holds the directory until QEMU has loaded the
+        certificates, which takes about a second.
+
+        :raises BlixardError: `busy_error` after `BUSY_SECONDS`.
+        """
+
+    async def start(self, offer: NativeOffer, tunnel: Tunnel) -> NativeEndpoint:
+        """Install the certificates for QEMU. QEMU's connections are reset when `tunnel` ends."""
+
+    async def close(self) -> None:
+        """Reset QEMU's connections and remove the certificates. Idempotent."""
+
+
+class NativeTls(Protocol):
+    """Native TLS on one node."""
+
+    def check_ready(self) -> None:
+        """Check that this node's settings and host allow native TLS."""
+
+    def answer_probe(self, source: str) -> ProbeOffer:
+        """On the target: listen on two free ports for a few seconds, for a probe by `source`."""
+
+    async def probe(self, target: str, offer: ProbeOffer) -> OutgoingAttempt:
+        """On the source: test that the target's ports are reachable, and return a new attempt."""
+
+    async def admit(
+        self, source: str, operation: str, sockets: MigrationSockets, request: NativeRequest
+    ) -> tuple[TunnelOffer, NativeOffer]:
+        """On the target: like `Tunnels.admit`, and also install the certificates for QEMU.
+
+        QEMU's connections are reset when the tunnel ends.
+
+        :raises BlixardError: `busy_error` if the call should be repeated.
+        """
+
+
+def unavailable_error(reason: str) -> BlixardError:
+    """Return the error for a migration that cannot use native TLS."""
+    return BlixardError(Code.UNAVAILABLE, reason, field=NATIVE_FIELD)
+
+
+def busy_error(node: str) -> BlixardError:
+    """Return the error for a certificate directory that other migrations are using."""
+    message = f"other migrations are still starting on node {node}"
+    return BlixardError(Code.CONFLICT, message, field=NATIVE_FIELD)

@@ -1,0 +1,60 @@
+"""Decides what the cluster state says about the data path of a migration. Pure.
+
+The data path is native TLS (directly between the two QEMU processes) or the tunnel between the two
+nodes. If nothing here rules out native TLS, the source probes the target.
+"""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+
+from blixard.model.operation import DataPath, MigrationWay, OperationRecord
+from blixard.model.replicated.commands import DATA_PATH_LEVEL
+from blixard.scheduler.migration.emulated import qemu_major_version
+from blixard.state.cluster import ClusterState
+
+NATIVE_ATTEMPTS_MAX = 2
+"""After this many failed attempts, a migration that was using native TLS tries the tunnel."""
+_CHANNELS_SINCE_VERSION = 9
+"""An older QEMU can crash, and so lose its guest, if a parallel migration with TLS fails early."""
+_CHANNEL_MIB_PER_SECOND = 256
+"""About the rate that one core can send with QEMU's TLS."""
+
+
+def tunnel_reason(state: ClusterState, migration: OperationRecord) -> str:
+    """Return why the migration's next attempt must use the tunnel; '' if it may use native TLS."""
+    if migration.way is not MigrationWay.LIVE:
+        return "native TLS is only for live migrations"
+    if state.level < DATA_PATH_LEVEL:
+        return "not all nodes of the cluster run a version that supports native TLS"
+    previous = migration.data_path
+    if previous is UNSET or (migration.attempts or 0) < NATIVE_ATTEMPTS_MAX:
+        return ""
+    if previous.path is DataPath.TUNNEL:
+        return previous.reason
+    return (
+        f"{NATIVE_ATTEMPTS_MAX} attempts failed before; the log of node {migration.source} has "
+        "the errors"
+    )
+
+
+def limit_channels(channels: int, mib_per_second: int) -> int:
+    """Return how many of the connections a migration with this bandwidth limit may use.
+
+    Each parallel connection lets QEMU exceed its limit by about 5 MiB/s.
+
+    :param mib_per_second: 0 for no limit.
+    """
+    return min(channels, -(-mib_per_second // _CHANNEL_MIB_PER_SECOND) or channels)
+
+
+def channels_blocker(state: ClusterState, source: str, target: str) -> str:
+    """Return why the memory cannot be sent over parallel connections with native TLS, or ''."""
+    for name in (source, target):
+        node = state.nodes.get(name)
+        if node is None or qemu_major_version(node) < _CHANNELS_SINCE_VERSION:
+            return (
+                f"node {name} has no QEMU {_CHANNELS_SINCE_VERSION}.0, and without parallel "
+                "connections native TLS is slower than the tunnel"
+            )
+    return ""
