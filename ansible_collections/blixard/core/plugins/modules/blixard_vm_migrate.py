@@ -130,6 +130,23 @@ operation:
         shut down for the migration.
       type: str
       sample: live
+    data_path:
+      description:
+        - How the disks and the memory reach the target.
+        - In check mode, the path that a migration would use now.
+      returned: once the source node has chosen the path
+      type: dict
+      contains:
+        path:
+          description: >-
+            V(native) for QEMU's native TLS, directly between the two QEMU processes, or V(tunnel)
+            for the tunnel between the two nodes.
+          type: str
+          sample: native
+        reason:
+          description: Why native TLS is not used. Empty if it is used.
+          type: str
+          sample: ""
     message:
       description: What the operation is waiting for, or why it failed.
       type: str

@@ -27,6 +27,10 @@
   ansible.builtin.include_tasks: hook.yml
   when: not blixard_witness | bool
 
+- name: Set up libvirt for live migration with native TLS
+  ansible.builtin.include_tasks: migration.yml
+  when: not blixard_witness | bool
+
 - name: Configure how guests shut down with the host
   ansible.builtin.include_tasks: shutdown.yml
   when: not blixard_witness | bool

@@ -59,7 +59,11 @@ blixard_all_settings: >-
   {{ (blixard_with_relay if blixard_relay_urls else {})
      | combine(blixard_settings, blixard_on_etcd if blixard_consensus == 'etcd' else {},
                {'node': {'witness': true}} if blixard_witness | bool else {}, recursive=true) }}
-blixard_all_ports: "{{ blixard_ports + ([2379, 2380] if blixard_consensus == 'etcd' else []) }}"
+blixard_uses_native_tls: >-
+  {{ not blixard_witness | bool and blixard_settings.migration.data_path | default('auto') != 'tunnel' }}
+blixard_all_ports: >-
+  {{ blixard_ports + ([2379, 2380] if blixard_consensus == 'etcd' else [])
+     + ([blixard_settings.migration.native_ports | default('7005-7020')] if blixard_uses_native_tls | bool else []) }}
 blixard_nat_bridge: "{{ blixard_settings.vm.nat_network | default('blixard-nat') }}"
 
 # The requested consensus engine, and the engines whose data is on the host.
@@ -83,6 +87,8 @@ blixard_host_files:
   completions/blixard.bash: /usr/share/bash-completion/completions/blixard
 
 blixard_hook: /etc/libvirt/hooks/qemu.d/blixard
+blixard_qemu_conf: /etc/libvirt/qemu.conf
+blixard_migration_certificates: /etc/pki/qemu/blixard
 blixard_libvirt_guests: /etc/default/libvirt-guests
 
 blixard_guard_unit: /etc/systemd/system/blixard-guard.service

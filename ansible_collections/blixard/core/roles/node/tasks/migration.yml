@@ -1,0 +1,42 @@
+---
+# libvirtd does not start if qemu.conf names a directory that does not exist, so the directory comes first.
+- name: Create the parent of the directory for migration certificates
+  ansible.builtin.command:
+    argv: [install, --directory, --mode=0755, "{{ blixard_migration_certificates | dirname }}"]
+    creates: "{{ blixard_migration_certificates | dirname }}"
+
+- name: Create the directory for migration certificates
+  ansible.builtin.file:
+    path: "{{ blixard_migration_certificates }}"
+    state: directory
+    owner: root
+    group: libvirt-qemu
+    mode: "0750"
+
+- name: Look for the operator's own settings for migration with TLS
+  ansible.builtin.command:
+    argv:
+      - sed
+      - --quiet
+      - /^# BEGIN blixard/,/^# END blixard/d; /^\s*migrate_tls_x509_\(cert_dir\|verify\)\s*=/p
+      - "{{ blixard_qemu_conf }}"
+  register: blixard_own_tls_settings
+  changed_when: false
+  check_mode: false
+
+- name: Point libvirt to the directory for migration certificates
+  ansible.builtin.blockinfile:
+    path: "{{ blixard_qemu_conf }}"
+    marker: "# {mark} blixard"
+    block: |
+      migrate_tls_x509_cert_dir = "{{ blixard_migration_certificates }}"
+      migrate_tls_x509_verify = 1
+    state: "{{ 'present' if blixard_uses_native_tls | bool and not blixard_own_tls_settings.stdout else 'absent' }}"
+  register: blixard_qemu_conf_written
+
+# libvirtd reads qemu.conf only when it starts. Guests keep running.
+- name: Restart libvirtd
+  ansible.builtin.command:
+    argv: [systemctl, try-restart, libvirtd.service]
+  changed_when: true
+  when: blixard_qemu_conf_written is changed and not ansible_check_mode
