@@ -175,7 +175,7 @@ fill_debs() {
 }
 
 fill_code() {
-    local binds
+    local base binds
     binds="/opt $(layer python "$2")/opt"$'\n'"/srv $PWD"$'\n'"/mnt $1"
     mkdir -p "$1"/{usr/bin,etc/systemd/system/multi-user.target.wants}
     run_in_base "$2" "$binds" env PYTHONPATH=/opt/build /opt/blixard/bin/pip --disable-pip-version-check -q \
@@ -183,6 +183,12 @@ fill_code() {
     ln -s /opt/blixard/bin/blixard{,d,-guard} "$1/usr/bin/"
     install -m 644 packaging/systemd/{blixardd,blixard-guard}.service "$1/etc/systemd/system/"
     install -D packaging/libvirt/hooks/qemu.d/blixard "$1/etc/libvirt/hooks/qemu.d/blixard"
+    # Set up native TLS for live migration, as docs/getting-started/install.md does.
+    base=$(layer base "$2")
+    install -d -m 755 "$1"/etc/pki{,/qemu}
+    install -d -m 750 -g "$(sed -n 's/^libvirt-qemu:x:\([0-9]*\):.*/\1/p' "$base/etc/group")" "$1/etc/pki/qemu/blixard"
+    install -m 600 "$base/etc/libvirt/qemu.conf" "$1/etc/libvirt/"
+    printf '%s\n' 'migrate_tls_x509_cert_dir = "/etc/pki/qemu/blixard"' 'migrate_tls_x509_verify = 1' >>"$1/etc/libvirt/qemu.conf"
     ln -s ../{blixardd,blixard-guard}.service "$1/etc/systemd/system/multi-user.target.wants/"
 }
 

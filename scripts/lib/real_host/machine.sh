@@ -9,19 +9,21 @@ readonly BOOT_SECONDS=3600 # a boot takes two minutes of CPU time, and the machi
 # The CPU is emulated with AMD's virtualization extensions, so the host has a working KVM on any machine.
 # A Linux guest on that KVM panics if it uses XSAVE, so the CPU has neither XSAVE nor what depends on it.
 # With -icount, the host's clock counts instructions, so no timeout inside the host expires because this machine
-# is busy. The drawback is that the host's clock falls behind.
+# is busy. The drawback is that the host's clock falls behind. REAL_CLOCK=yes turns that off.
+# KERNEL_OPTIONS extends the kernel's command line.
 start_qemu() {
-    local disk
+    local disk clock=(-icount 'shift=0,sleep=on')
+    if [ "${REAL_CLOCK:-no}" = yes ]; then clock=(); fi
     disk=$(layer disk "$RELEASE")
     rm -f "$STATE"/monitor.{in,out}
     mkfifo "$STATE"/monitor.{in,out}
     (
         cd "$STATE" || exit
         exec setsid qemu-system-x86_64 -name blixard-real-host -nodefaults -no-user-config -display none \
-            -machine q35 -accel tcg,tb-size=1024 -icount shift=0,sleep=on -smp 1 -m 3072 \
+            -machine q35 -accel tcg,tb-size=1024 "${clock[@]}" -smp 1 -m 3072 \
             -cpu EPYC,+svm,+npt,-xsave,-xsaveopt,-xsavec,-xgetbv1,-avx,-avx2,-fma,-f16c \
             -kernel "$disk/vmlinuz" -initrd "$disk/initrd" \
-            -append 'root=LABEL=root rw console=ttyS0 quiet no_timer_check mitigations=off cryptomgr.notests' \
+            -append "root=LABEL=root rw console=ttyS0 quiet no_timer_check mitigations=off cryptomgr.notests ${KERNEL_OPTIONS:-}" \
             -drive file=root.qcow2,if=virtio,cache=unsafe -drive file=opt.raw,format=raw,if=virtio,cache=unsafe \
             -device virtio-rng-pci -device i6300esb -action watchdog=reset \
             -netdev user,id=uplink,restrict=on,hostfwd=tcp:127.0.0.1:0-10.0.2.15:22 -device virtio-net-pci,netdev=uplink,romfile= \

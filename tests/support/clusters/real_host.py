@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 
 from blixard.client import Client
@@ -14,12 +15,21 @@ TIMEOUT_SECONDS = 3600
 
 
 class RealHost:
-    """Runs scripts/real-host."""
+    """Runs scripts/real-host.
+
+    :param number: 1 or 2 for a host of a cluster, which has a `name` and an `address`.
+    """
+
+    def __init__(self, number: int = 0) -> None:
+        self._number = str(number or "")
+        self.name = f"host{number}"
+        self.address = f"10.0.3.{number}"
 
     def __call__(self, *arguments: str) -> str:
         """Run the script and return its standard output. A failure raises with the output."""
         done = subprocess.run(
             [ROOT / "scripts" / "real-host", *arguments],
+            env=os.environ | {"REAL_HOST_NUMBER": self._number},
             stdin=subprocess.DEVNULL,
             capture_output=True,
             text=True,
@@ -35,7 +45,14 @@ class RealHost:
 
     def client(self) -> Client:
         """Return a local API client, because the CLI is slow to start on the emulated host."""
-        return Client(f"unix://{STATE}/api.sock", timeout=TIMEOUT_SECONDS)
+        return Client(f"unix://{STATE}{self._number}/api.sock", timeout=TIMEOUT_SECONDS)
+
+
+def denials(host: RealHost) -> list[str]:
+    """Return AppArmor's denials from all boots of the host."""
+    lines = host.run("journalctl --quiet --output cat _TRANSPORT=kernel _TRANSPORT=audit")
+    assert 'apparmor="STATUS"' in lines, "AppArmor's messages do not reach the journal"
+    return [line for line in lines.splitlines() if 'apparmor="DENIED"' in line]
 
 
 def await_guest(client: Client, name: str) -> None:

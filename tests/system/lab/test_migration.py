@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from blixard.model.operation import DataPath
 from tests.system.lab.moves import __main__ as command
 from tests.system.lab.moves.attempt import attempt
 from tests.system.lab.moves.cluster import LabEnvironment, lab_environment
@@ -18,7 +19,7 @@ SAMPLE = select_cells(["target-daemon/kill/answer", "connection/cut/switching", 
 
 @pytest.fixture(scope="module")
 def env() -> Iterator[LabEnvironment]:
-    with lab_environment("sample") as created:
+    with lab_environment("sample", data_path=DataPath.NATIVE) as created:
         yield created
 
 
@@ -35,6 +36,15 @@ def test_vm_runs_exactly_once_after_a_sample_of_faults(env: LabEnvironment, cell
 @pytest.mark.timeout(3 * 3600)
 def test_vm_runs_exactly_once_after_all_other_faults(env: LabEnvironment) -> None:
     problems = command.run(env, (cell for cell in CELLS if cell not in SAMPLE))
+    assert not any(problems.values()), command.table(problems)
+
+
+@pytest.mark.long
+@pytest.mark.slow
+@pytest.mark.timeout(3 * 3600)
+def test_vm_runs_exactly_once_after_all_faults_of_a_tunnel_migration() -> None:
+    with lab_environment("tunnel", data_path=DataPath.TUNNEL) as tunnel_env:
+        problems = command.run(tunnel_env, CELLS)
     assert not any(problems.values()), command.table(problems)
 
 

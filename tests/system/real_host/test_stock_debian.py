@@ -9,7 +9,13 @@ import pytest
 
 from blixard.client import Client
 from blixard.model.vm import WaitCondition
-from tests.support.clusters.real_host import TIMEOUT_SECONDS, RealHost, await_guest, in_guest
+from tests.support.clusters.real_host import (
+    TIMEOUT_SECONDS,
+    RealHost,
+    await_guest,
+    denials,
+    in_guest,
+)
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_SECONDS)]
 
@@ -29,13 +35,6 @@ def assert_confined_on_kvm(host: RealHost, name: str) -> None:
     profile = host.run(f"cat {process}/attr/apparmor/current")
     assert profile.startswith("libvirt-")
     assert profile.endswith("(enforce)")
-
-
-def denials(host: RealHost) -> list[str]:
-    """Return AppArmor's denials from all boots of the host."""
-    lines = host.run("journalctl --quiet --output cat _TRANSPORT=kernel _TRANSPORT=audit")
-    assert 'apparmor="STATUS"' in lines, "AppArmor's messages do not reach the journal"
-    return [line for line in lines.splitlines() if 'apparmor="DENIED"' in line]
 
 
 def test_a_vm_runs_on_kvm_under_apparmor(host: RealHost, client: Client, vm: str) -> None:

@@ -2,6 +2,7 @@
 
     python -m tests.system.lab.moves     # all cells, in one to two hours
     python -m tests.system.lab.moves source-daemon kill/switching
+    python -m tests.system.lab.moves --data-path tunnel --release trixie,bookworm
     python -m tests.system.lab.moves --list
 
 An argument selects cells by component, fault and phase. Each result is printed at once, and a table
@@ -18,7 +19,7 @@ import time
 from collections.abc import Iterable
 
 from tests.system.lab.moves.attempt import attempt
-from tests.system.lab.moves.cluster import LabEnvironment, lab_environment
+from tests.system.lab.moves.cluster import LabEnvironment, add_lab_options, lab_environment
 from tests.system.lab.moves.matrix import Cell, Component, Fault, Phase, select_cells
 
 WIDTH = 16
@@ -35,7 +36,9 @@ def main(arguments: list[str] | None = None) -> int:
     if options.list:
         print(*cells, sep="\n")
         return 0
-    with lab_environment("moves", options.lab) as env:
+    with lab_environment(
+        "moves", options.lab, release=options.release, data_path=options.data_path
+    ) as env:
         problems = run(env, cells)
     print(table(problems))
     return 1 if any(problems.values()) else 0
@@ -82,6 +85,7 @@ def _parser() -> argparse.ArgumentParser:
         "only", nargs="*", metavar="COMPONENT|FAULT|PHASE", help="combine them with /"
     )
     parser.add_argument("--lab", default="", help="use and keep this running lab")
+    add_lab_options(parser)
     parser.add_argument("--list", action="store_true", help="list the cells and exit")
     return parser
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import argparse
 import json
 import random
 import time
@@ -14,7 +15,7 @@ from typing import Any
 from blixard.client.blocking import Client
 from blixard.model.cluster import MemberState
 from blixard.model.errors import BlixardError
-from blixard.model.operation import Operation
+from blixard.model.operation import DataPath, Operation
 from blixard.model.vm import Power, Vm, VmSpec, WaitCondition
 from tests.support.clusters.lab import Lab
 from tests.support.clusters.lab_cluster import LabCluster
@@ -46,11 +47,18 @@ def until(condition: Callable[[], object], what: str, seconds: float = TIMEOUT_S
 
 
 class LabEnvironment:
-    """A context manager for a running lab. Joins the hosts into a cluster if necessary."""
+    """A context manager for a running lab. Joins the hosts into a cluster if necessary.
 
-    def __init__(self, lab: Lab, directory: Path) -> None:
+    :param data_path: the data path that migrations must use; None to leave the settings alone.
+    """
+
+    def __init__(self, lab: Lab, directory: Path, data_path: DataPath | None = None) -> None:
         self.lab = lab
         self.hosts = {name: Host(lab, name) for name in NAMES}
+        self._data_path = data_path
+        if data_path is not None:
+            for host in self.hosts.values():
+                host.set_data_path(data_path)
         self.breakpoint_filter = PacketFilter(lab, "holds")
         self.fault_filter = PacketFilter(lab, "cuts")
         status = json.loads(self.first.run("blixard", "cluster", "status", "-o", "json"))
@@ -113,7 +121,15 @@ class LabEnvironment:
         ended = self.client().wait_operation(operation.id, timeout_seconds=TIMEOUT_SECONDS)
         migrated = self.client().vm(vm.spec.name)
         assert migrated.node == target, f"the migration failed: {ended.state}: {ended.message}"
+        self.check_data_path(ended)
         return operation.id
+
+    def check_data_path(self, operation: Operation) -> None:
+        """Assert that a migration has used the required data path, and has not fallen back."""
+        if self._data_path is not None:
+            choice = operation.data_path
+            assert choice is not None, f"operation {operation.id} has no data path"
+            assert choice.path is self._data_path, f"expected {self._data_path}, but got {choice}"
 
     def reset(self, vm: Vm | None) -> None:
         """Undo all faults, and delete the VM if one is given."""
@@ -151,17 +167,35 @@ class LabEnvironment:
         return len(ready) == len(NAMES)
 
 
+def add_lab_options(parser: argparse.ArgumentParser) -> None:
+    """Add the options for the arguments `data_path` and `release` of `lab_environment`."""
+    parser.add_argument(
+        "--data-path",
+        type=DataPath,
+        choices=list(DataPath),
+        default=DataPath.NATIVE,
+        help="the data path of the migrations (default: native)",
+    )
+    parser.add_argument(
+        "--release",
+        default=RELEASE,
+        help=f"as for scripts/lab, such as trixie,bookworm for mixed hosts (default: {RELEASE})",
+    )
+
+
 @contextmanager
 def lab_environment(
     name: str,
     existing: str = "",
     *,
     release: str = RELEASE,
+    data_path: DataPath | None = None,
     prepare: Callable[[Host], None] = lambda _host: None,
 ) -> Iterator[LabEnvironment]:
     """Create a lab with this name and a cluster on it, and remove the lab afterwards.
 
     :param existing: a running lab to use instead, which is not removed.
+    :param data_path: see `LabEnvironment`.
     :param prepare: called for each host before it joins the cluster.
     """
     lab = Lab(existing or name)
@@ -171,7 +205,10 @@ def lab_environment(
             lab("up", "--hosts", str(len(NAMES)), "--release", release)
         for host in NAMES:
             prepare(Host(lab, host))
-        with TemporaryDirectory() as directory, LabEnvironment(lab, Path(directory)) as env:
+        with (
+            TemporaryDirectory() as directory,
+            LabEnvironment(lab, Path(directory), data_path) as env,
+        ):
             yield env
     finally:
         if not existing:

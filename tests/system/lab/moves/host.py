@@ -7,6 +7,7 @@ frozen.
 from __future__ import annotations
 
 import os
+import re
 import signal
 import subprocess
 from collections import Counter
@@ -63,6 +64,16 @@ class Host:
         )
         assert not check or result.returncode == 0, f"{self.name}: {command}: {result.stderr}"
         return result.stdout
+
+    def set_data_path(self, data_path: str) -> None:
+        """Set `migration.data_path`, and restart the daemon if that changes the setting."""
+        settings = self.path("/etc/blixard/blixard.toml")
+        old = settings.read_text()
+        new, count = re.subn(r"(?m)^#?data_path = .*", f'data_path = "{data_path}"', old)
+        assert count == 1, f"{settings} has no line for migration.data_path"
+        if new != old:
+            settings.write_text(new)
+            self.run("systemctl", "restart", "blixardd", seconds=5 * COMMAND_SECONDS)
 
     def kill(self, *words: str) -> None:
         """Kill the processes whose command lines contain all these words."""

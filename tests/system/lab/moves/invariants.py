@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from blixard.hypervisor.host import migration_tls
 from blixard.hypervisor.host.migration_sockets import socket_paths
 from blixard.model.errors import BlixardError
 from blixard.model.operation import ENDED
@@ -44,6 +45,9 @@ def problems(env: LabEnvironment, name: str, operation: str) -> Iterator[str]:
         directory = Path(socket_paths(name, operation).control).parent
         if host.path(str(directory)).exists():
             yield f"{host.name}: sockets are left in {directory}"
+        for left in (str(migration_tls.DIRECTORY), "/run/blixard/migrations"):
+            if names := [path.name for path in host.path(left).glob("*")]:
+                yield f"{host.name}: {', '.join(names)} left in {left}"
 
 
 def placement_problems(env: LabEnvironment, *names: str) -> Iterator[str]:

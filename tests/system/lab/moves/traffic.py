@@ -1,29 +1,34 @@
 """Packet filter rules that observe and drop the migration traffic between lab hosts.
 
-A migration has four connections from the source to the target's migration port. The source opens
-them in this order: heartbeat, libvirt, disks, memory.
+The source of a migration opens its connections in this order: heartbeat, libvirt, disks, memory.
+All of them go to the tunnel's port, except that the disks and the memory have their own ports with
+native TLS. The source then first probes those ports.
 """
 
 from __future__ import annotations
 
 import re
 import subprocess
+from itertools import dropwhile
 
 from tests.support.clusters.lab import Lab
 from tests.system.lab.moves.host import Host
 
 PORT = 7004
+ALL_PORTS = "7004-7020"
+"""The tunnel's port and the ports for native TLS."""
 HEARTBEAT, LIBVIRT = 0, 1
+_SYN = "tcp flags & (syn | ack) == syn"
 _RULES = f"""\
 table bridge NAME {{
-    set opened {{ typeof ip saddr . tcp sport; flags dynamic, timeout; timeout 1h; }}
+    set opened {{ typeof ip saddr . tcp sport . tcp dport; flags dynamic, timeout; timeout 1h; }}
     chain forward {{
         type filter hook forward priority 1;
-        tcp dport {PORT} tcp flags & (syn | ack) == syn add @opened {{ ip saddr . tcp sport }}
+        tcp dport {ALL_PORTS} {_SYN} add @opened {{ ip saddr . tcp sport . tcp dport }}
     }}
 }}
 """
-_ELEMENT = re.compile(r"([\d.]+) \. (\d+) .*expires (\w+)")
+_ELEMENT = re.compile(r"([\d.]+) \. (\d+) \. (\d+) .*expires (\w+)")
 
 
 class PacketFilter:
@@ -42,18 +47,21 @@ class PacketFilter:
         )
 
     def ports(self, source: Host) -> list[int]:
-        """Return the ports of the source's migration connections since `heal`, in order."""
+        """Return the ports of the source's migration connections since `heal`, in order.
+
+        The probes are left out.
+        """
         found = []
         for line in self._nft(f"list set {self._table} opened").replace(",", "\n").splitlines():
             if match := _ELEMENT.search(line):
-                address, port, left = match.groups()
+                address, port, target_port, left = match.groups()
                 if address == source.address:
-                    found.append((_milliseconds(left), int(port)))
-        return [port for _, port in sorted(found)]
+                    found.append((_milliseconds(left), int(port), int(target_port)))
+        return [port for _, port, _ in dropwhile(lambda row: row[2] != PORT, sorted(found))]
 
     def drop_new_connections(self, source: Host) -> None:
         """Drop new migration connections from the source."""
-        self._drop(f"ip saddr {source.address} tcp dport {PORT} tcp flags & (syn | ack) == syn")
+        self._drop(f"ip saddr {source.address} tcp dport {ALL_PORTS} {_SYN}")
 
     def drop_sent(self, source: Host, port: int) -> None:
         """Drop what the source sends on its connection from `port`."""
@@ -65,12 +73,12 @@ class PacketFilter:
 
     def drop_data_channels(self, source: Host, target: Host) -> None:
         """Drop the migration and replication traffic from the source to one host."""
-        self._drop(f"ip saddr {source.address} ip daddr {target.address} tcp dport {PORT}")
+        self._drop(f"ip saddr {source.address} ip daddr {target.address} tcp dport {ALL_PORTS}")
 
     def drop_cluster_traffic(self, host: Host) -> None:
         """Drop all traffic between a host and the other hosts, except for migrations."""
         for end in ("saddr", "daddr"):
-            self._drop(f"ip {end} {host.address} tcp dport != {PORT} tcp sport != {PORT}")
+            self._drop(f"ip {end} {host.address} tcp dport != {ALL_PORTS} tcp sport != {ALL_PORTS}")
 
     def _drop(self, what: str) -> None:
         # Match only traffic between hosts, so that this machine can still reach them.

@@ -17,9 +17,14 @@ import sys
 import time
 from typing import NamedTuple
 
-from blixard.client.blocking import Client
-from blixard.model.operation import OperationState
-from tests.system.lab.moves.cluster import NAMES, lab_environment
+from blixard.model.operation import DataPath, OperationState
+from tests.system.lab.moves.cluster import (
+    NAMES,
+    RELEASE,
+    LabEnvironment,
+    add_lab_options,
+    lab_environment,
+)
 from tests.system.lab.road.bridge import make_bridge
 from tests.system.lab.road.guest import NAME, PORT, check_writes, make_guest
 from tests.system.lab.road.writer import Writer
@@ -59,25 +64,43 @@ def main(arguments: list[str] | None = None) -> int:
         metavar="N",
         help="start no migration after that time",
     )
+    add_lab_options(parser)
     options = parser.parse_args(arguments)
-    print(run_migrations(options.moves, options.lab, minutes=options.minutes))
+    report = run_migrations(
+        options.moves,
+        options.lab,
+        minutes=options.minutes,
+        release=options.release,
+        data_path=options.data_path,
+    )
+    print(report)
     return 0
 
 
-def run_migrations(moves: int, name: str = "", *, minutes: float = math.inf) -> Report:
+def run_migrations(
+    moves: int,
+    name: str = "",
+    *,
+    minutes: float = math.inf,
+    release: str = RELEASE,
+    data_path: DataPath = DataPath.NATIVE,
+) -> Report:
     """Run the migrations on a new lab, or on the existing lab `name`.
 
     :raises AssertionError: if a migration fails or a write is lost.
     """
-    with lab_environment("road", name, prepare=make_bridge) as env:
+    with lab_environment(
+        "road", name, release=release, data_path=data_path, prepare=make_bridge
+    ) as env:
         client, address = env.client(), f"{env.first.address.rpartition('.')[0]}.200"
         make_guest(client, address)
-        report = _migrate_repeatedly(client, address, moves, minutes * 60)
+        report = _migrate_repeatedly(env, address, moves, minutes * 60)
         client.delete_vm(NAME, force=True)
         return report
 
 
-def _migrate_repeatedly(client: Client, address: str, moves: int, seconds: float) -> Report:
+def _migrate_repeatedly(env: LabEnvironment, address: str, moves: int, seconds: float) -> Report:
+    client = env.client()
     downtimes, client_waits = list[float](), list[float]()
     with Writer(address, PORT) as writer:
         writer.wait_for_writes()
@@ -91,6 +114,7 @@ def _migrate_repeatedly(client: Client, address: str, moves: int, seconds: float
             operation = client.migrate_vm(NAME, target)
             ended = client.wait_operation(operation.id, timeout_seconds=MIGRATION_SECONDS)
             assert ended.state is OperationState.COMPLETED, f"migration {number}: {ended.message}"
+            env.check_data_path(ended)
             writer.wait_for_writes()
             downtimes.append(ended.progress.downtime_ms / 1000)
             client_waits.append(writer.longest)

@@ -1,0 +1,91 @@
+"""Live migration with native TLS between two stock Debian 13 hosts, under enforcing AppArmor."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from blixard.client import Client
+from blixard.model.cluster import MemberState
+from blixard.model.operation import DataPath, DataPathChoice, OperationState
+from blixard.model.vm import Power, VmSpec, WaitCondition
+from tests.support.clusters.real_host import TIMEOUT_SECONDS, RealHost, denials
+from tests.system.lab.moves.guest import boot_sector, boots, counts
+
+pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_SECONDS)]
+
+NAME = "counter"
+MIGRATIONS_MAX = 4
+"""On these slow hosts, a timeout can make a migration fall back to the tunnel."""
+# The guest is emulated, because the hosts' own emulated KVM is not what this test is about.
+SETTINGS = """
+[cluster]
+advertise_address = "{address}:7002"
+
+[vm]
+accelerator = "tcg"
+"""
+
+
+@pytest.fixture
+def hosts(tmp_path: Path) -> Iterator[dict[str, RealHost]]:
+    """Two hosts in one cluster, by node name."""
+    first, second = RealHost(1), RealHost(2)
+    with ExitStack() as running:
+        for host in (first, second):
+            settings = tmp_path / f"{host.name}.toml"
+            settings.write_text(SETTINGS.format(address=host.address))
+            running.callback(host, "down")
+            host("up", str(settings))
+        token = first.run("blixard cluster token create")
+        second.run(f"echo '{token}' | blixard cluster join {first.address}:8001 --token-file -")
+        yield {first.name: first, second.name: second}
+        for host in (first, second):
+            print(host.run("journalctl --quiet --no-pager --lines 200 --unit blixardd"))
+
+
+def wait_for_members(client: Client, count: int) -> None:
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while [member.state for member in client.members().members] != [MemberState.READY] * count:
+        assert time.monotonic() < deadline, client.members()
+        time.sleep(1)
+
+
+def wait_for_count(host: RealHost, uuid: str) -> str:
+    """Return the guest's console log on a host, once the guest has counted there."""
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while len(counts(log := host.run(f"cat /var/lib/blixard/vms/{uuid}/console.log"))) < 2:
+        assert time.monotonic() < deadline, log
+        time.sleep(1)
+    return log
+
+
+def test_a_vm_migrates_with_native_tls_under_apparmor(
+    hosts: dict[str, RealHost], tmp_path: Path
+) -> None:
+    image = tmp_path / "counting.img"
+    image.write_bytes(boot_sector())
+    with hosts["host1"].client() as client:
+        wait_for_members(client, len(hosts))
+        client.upload_image(image, "counting", "1")
+        client.create_vm(VmSpec(name=NAME, image="counting", memory_mib=64), power=Power.RUNNING)
+        client.wait_vm(NAME, [WaitCondition.RUNNING], timeout_seconds=900)
+        vm, native = client.vm(NAME), DataPathChoice(path=DataPath.NATIVE)
+        wait_for_count(hosts[vm.node], vm.uuid)
+        for _ in range(MIGRATIONS_MAX):
+            operation = client.wait_operation(client.migrate_vm(NAME).id, timeout_seconds=900)
+            assert operation.state is OperationState.COMPLETED, operation.message
+            if operation.data_path == native:
+                break
+    assert operation.data_path == native
+    target = hosts[operation.target]
+    assert boots([wait_for_count(target, vm.uuid)]) == 0, "the guest has kept its memory"
+    profile = target.run(f"cat /proc/$(cat /run/libvirt/qemu/{NAME}.pid)/attr/apparmor/current")
+    assert profile == f"libvirt-{vm.uuid} (enforce)"
+    for host in hosts.values():
+        assert host.run("ls /etc/pki/qemu/blixard") == ""
+        assert denials(host) == []
