@@ -29,6 +29,7 @@ BENCHMARKS: Mapping[str, str] = {
     "convert": "bench.images.convert",
     "daemon": "bench.services.startup",
     "delta": "bench.images.delta",
+    "downtime": "bench.migration.downtime",
     "drain": "bench.migration.drain",
     "failover": "bench.data_protection.failover",
     "fallback": "bench.transport.fallback",

@@ -7,12 +7,16 @@ from __future__ import annotations
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import UTC, datetime
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from bench.migration.guest import boot_sector
 from bench.report import Progress
 from blixard.client.blocking import Client
+from blixard.hypervisor.host import migration_tls
+from blixard.model.operation import Operation
+from blixard.security import certificates, migration_certificates
 from tests.support.clusters.lab import Lab
 from tests.support.clusters.lab_cluster import LabCluster
 from tests.system.lab.moves.host import Host
@@ -42,8 +46,12 @@ class Hosts:
         first = self.hosts[NAMES[0]]
         for host in self.hosts.values():
             host.run("sh", "-c", _OPEN_LIBVIRT)
+            if data_path := os.environ.get("BENCH_DATA_PATH"):
+                host.set_data_path(data_path)
         LabCluster(lab, NAMES, directory)
         token = first.run("blixard", "token", "create", "--quiet", "--role=admin", "--name=bench")
+        self.data_paths: set[str] = set()
+        """The data paths that Blixard's migrations have used."""
         self.client = Client(
             f"https://{first.address}:8001",
             token=token.strip(),
@@ -57,6 +65,12 @@ class Hosts:
 
     def __exit__(self, *_exc: object) -> None:
         self.client.close()
+
+    def record_data_path(self, migration: Operation) -> None:
+        """Record a migration's data path. Fail if the figures would mix two paths."""
+        assert migration.data_path is not None, f"operation {migration.id} has no data path"
+        self.data_paths.add(migration.data_path.path)
+        assert len(self.data_paths) == 1, f"the data path has changed to {migration.data_path}"
 
     def other(self, host: Host) -> Host:
         """Return the other host."""
@@ -73,19 +87,45 @@ class Hosts:
         }
 
 
+def install_certificates(source: Host, target: Host) -> None:
+    """Give the two hosts the certificates for ``virsh migrate --tls``.
+
+    They are like Blixard's own, so both sides use the same keys, cipher and DH parameters. Each
+    migration by Blixard removes them again, because libvirt has only one directory for them.
+    """
+    key = certificates.new_key()
+    public_key = migration_certificates.public_key_pem(key)
+    issued = migration_certificates.issue(public_key, now=datetime.now(UTC))
+    on_source, on_target = (
+        migration_tls.CertificateDirectory(host.path(str(migration_tls.DIRECTORY)))
+        for host in (source, target)
+    )
+    on_source.write(
+        "client", ca=issued.ca, certificate=issued.client, key=certificates.key_pem(key)
+    )
+    on_target.write("server", ca=issued.ca, certificate=issued.server, key=issued.server_key)
+
+
 @contextmanager
-def two_hosts(progress: Progress, image_mb: int) -> Iterator[Hosts]:
-    """Create a temporary lab and upload the guests' image to one of its hosts."""
+def two_hosts(progress: Progress, image_mb: int, *, dirtying: bool = True) -> Iterator[Hosts]:
+    """Create a temporary lab and upload the guests' image to one of its hosts.
+
+    Two environment variables change the defaults: BENCH_RELEASE is passed to
+    ``scripts/lab up --release``, and BENCH_DATA_PATH becomes the setting ``migration.data_path``.
+
+    :param dirtying: see `boot_sector`.
+    """
+    release = ("--release", name) if (name := os.environ.get("BENCH_RELEASE")) else ()
     lab = Lab(f"bench-{os.getpid()}")
     with TemporaryDirectory() as directory:
         try:
             progress("creating two hosts")
-            lab("up", "--hosts", str(len(NAMES)))
+            lab("up", "--hosts", str(len(NAMES)), *release)
             with Hosts(lab, Path(directory)) as hosts:
                 progress(f"uploading an image of {image_mb} MB")
                 image = Path(directory) / "image.raw"
                 with image.open("wb") as file:
-                    file.write(boot_sector())
+                    file.write(boot_sector(dirtying=dirtying))
                     file.writelines(os.urandom(MB) for _ in range(image_mb - 1))
                     file.truncate(image_mb * MB)
                 hosts.client.upload_image(image, *IMAGE.split(":"))

@@ -1,25 +1,26 @@
-"""The two sides of bench.migration.live: a guest that Blixard migrates, and a twin that virsh
-migrates.
-"""
+"""The sides of the migration benchmarks: a guest that Blixard migrates, and a twin for virsh."""
 
 from __future__ import annotations
 
 import os
 import shutil
+import statistics
 import threading
 import time
 import uuid
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol
+from typing import NamedTuple
 from xml.etree.ElementTree import fromstring, tostring
 
 from bench.migration.guest import DOT
-from bench.migration.hosts import IMAGE, Hosts, sent_bytes
+from bench.migration.hosts import IMAGE, MB, Hosts, install_certificates, sent_bytes
+from bench.report import Progress
 from blixard.model.operation import OperationState
 from blixard.model.vm import Power, VmSpec, WaitCondition
+from blixard.security.migration_certificates import SERVER_NAME
 from tests.system.lab.moves.host import Host
 
 WAIT_SECONDS = 300.0
@@ -27,10 +28,37 @@ POLL_SECONDS = 0.002
 BLOCK_BYTES = 512
 DISK, LOG = "root.qcow2", "console.log"
 INCREMENTAL, FULL = "--copy-storage-inc", "--copy-storage-all"
-FLAGS = (
-    "--live", "--p2p", "--suspend", "--persistent", "--undefinesource", "--abort-on-error",
-    "--auto-converge",
-)  # fmt: skip
+OURS = "ours"
+
+
+class VirshMethod(NamedTuple):
+    """A way to migrate with virsh. The connection between the libvirt daemons is never encrypted.
+
+    :param tls: whether the disks and the memory are encrypted.
+    :param suspend: whether the guest arrives paused, as with Blixard, and ``virsh resume`` follows.
+    """
+
+    tls: bool
+    suspend: bool
+
+    @property
+    def flags(self) -> tuple[str, ...]:
+        """The flags of ``virsh migrate``, without the one that copies the disks."""
+        return (
+            "--live", "--p2p", "--persistent", "--undefinesource", "--abort-on-error",
+            "--auto-converge",
+            *(("--suspend",) if self.suspend else ()),
+            *(("--tls", f"--tls-destination={SERVER_NAME}") if self.tls else ()),
+        )  # fmt: skip
+
+
+BASELINE = "virsh_tls"
+"""The method that the targets refer to. The other methods are only reported."""
+VIRSH_METHODS: Mapping[str, VirshMethod] = {
+    BASELINE: VirshMethod(tls=True, suspend=True),
+    "virsh_tls_no_suspend": VirshMethod(tls=True, suspend=False),
+    "virsh_unencrypted": VirshMethod(tls=False, suspend=True),
+}
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -44,15 +72,7 @@ class MigrationCost:
     seconds: float
     downtime_seconds: float
     sent_bytes: int
-    prepare_seconds: float
-
-
-class MigratableGuest(Protocol):
-    """A guest and the tool that migrates it."""
-
-    def move(self) -> MigrationCost:
-        """Migrate the guest to the other host."""
-        ...
+    prepare_seconds: float = 0.0
 
 
 class BlixardGuest:
@@ -70,7 +90,7 @@ class BlixardGuest:
         _wait_for_initial_writes(self.host.path(self.directory))
 
     def move(self) -> MigrationCost:
-        """See Side."""
+        """Migrate the guest to the other host."""
         source, target = self.host, self._hosts.other(self.host)
         client, seen = self._hosts.client, dict[OperationState, float]()
         before = sent_bytes(source)
@@ -82,6 +102,7 @@ class BlixardGuest:
                 operation = update
         if operation.state is not OperationState.COMPLETED:
             raise TimeoutError(f"VM {self.name} was not migrated: {operation.message}")
+        self._hosts.record_data_path(operation)
         ready = min(at for state, at in seen.items() if state is not OperationState.PREPARING)
         self.host = target
         _wait_until(
@@ -97,6 +118,11 @@ class BlixardGuest:
     def disk_bytes(self) -> int:
         """Return the bytes allocated to the VM's overlay."""
         return (self.host.path(self.directory) / DISK).stat().st_blocks * BLOCK_BYTES
+
+    def power_off(self) -> None:
+        """Free the guest's memory."""
+        self._hosts.client.stop_vm(self.name, force=True)
+        self._hosts.client.wait_vm(self.name, [WaitCondition.STOPPED], timeout_seconds=WAIT_SECONDS)
 
     def close(self) -> None:
         """Delete the VM."""
@@ -128,17 +154,20 @@ class VirshGuest:
         self.host.run("virsh", "start", self.name)
         _wait_for_initial_writes(self.host.path(self.directory))
 
-    def move(self, storage: str = INCREMENTAL) -> MigrationCost:
-        """See Side."""
+    def move(self, method: VirshMethod, storage: str = INCREMENTAL) -> MigrationCost:
+        """Migrate the guest to the other host."""
         source, target = self.host, self._hosts.other(self.host)
         begun = time.perf_counter()
         self.prepare_target(target)
+        install_certificates(source, target)
         ready = time.perf_counter()
         before = sent_bytes(source)
         with measure_downtime(source, target, [self.directory]) as still:
             uri = f"qemu+tcp://{target.name}/system"
-            source.run("virsh", "migrate", *FLAGS, storage, self.name, uri)
-            target.run("virsh", "resume", self.name)
+            command = ("virsh", "migrate", *method.flags, storage, self.name, uri)
+            source.run(*command, seconds=WAIT_SECONDS)
+            if method.suspend:
+                target.run("virsh", "resume", self.name)
             ended = time.perf_counter()
         self.host = target
         return MigrationCost(
@@ -168,14 +197,47 @@ class VirshGuest:
 
 
 def run_rounds(
-    sides: Sequence[MigratableGuest],
-    rounds: int,
-    on_migrated: Callable[[int, int, MigrationCost], None],
-) -> None:
-    """Migrate each side once per round."""
-    for number in range(rounds):
-        for place, side in enumerate(sides):
-            on_migrated(number, place, side.move())
+    title: str, sides: Mapping[str, Callable[[], MigrationCost]], rounds: int, progress: Progress
+) -> dict[str, list[MigrationCost]]:
+    """Run each side once per round, and return the costs by side.
+
+    An additional first round is not counted, because it transfers the image to the second host.
+    """
+    costs: dict[str, list[MigrationCost]] = {side: [] for side in sides}
+    for number in range(1 + rounds):
+        for side, migrate in sides.items():
+            cost = migrate()
+            costs[side] += [cost] if number else []
+            progress(
+                f"{title}, round {number}, {side}: {cost.seconds:.2f} s, "
+                f"downtime {cost.downtime_seconds * 1000:.0f} ms, {cost.sent_bytes / MB:.1f} MB"
+            )
+    return costs
+
+
+def figures(prefix: str, costs: Mapping[str, Sequence[MigrationCost]]) -> dict[str, object]:
+    """Return the median, the range and all values of each side's duration and downtime."""
+    results: dict[str, object] = {}
+    for side, rounds in costs.items():
+        for unit, values in (
+            ("seconds", [cost.seconds for cost in rounds]),
+            ("downtime_ms", [cost.downtime_seconds * 1000 for cost in rounds]),
+        ):
+            results[f"{prefix}{side}_{unit}_median"] = statistics.median(values)
+            results[f"{prefix}{side}_{unit}_range"] = [min(values), max(values)]
+            results[f"{prefix}{side}_{unit}_all"] = values
+        results[f"{prefix}{side}_sent_mb_median"] = median(rounds, "sent_bytes") / MB
+    return results
+
+
+def median(costs: Sequence[MigrationCost], field: str) -> float:
+    """Return the median of one field of the costs."""
+    return float(statistics.median(getattr(cost, field) for cost in costs))
+
+
+def ratio(costs: Mapping[str, Sequence[MigrationCost]], field: str, side: str = BASELINE) -> float:
+    """Return Blixard's median relative to that of another side."""
+    return median(costs[OURS], field) / median(costs[side], field)
 
 
 @contextmanager
