@@ -152,7 +152,7 @@ WITHOUT_A_MODULE = {
     "called between daemons, or done automatically": (
         "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "
         "GetMemberCertificate RenewMemberCertificate CheckVmDisks RenewLease GetHardwareIds "
-        "GetLocalUsage ListLocalUsage"
+        "GetLocalUsage ListLocalUsage ProbeMigration"
     ),
     "meant for interactive use": (
         "ReadVmConsole OpenVmConsole OpenVmDisplay ResetVm StartVmAlone GetTransportStatus "

@@ -20,8 +20,9 @@ from blixard.images.mover import messages as m
 from blixard.images.mover.order import TrackedFetch
 from blixard.images.mover.ports import ImageTransport, ReverseChannel
 from blixard.images.mover.process import MoverProcess
+from blixard.images.mover.streams import MoverStream
 from blixard.images.mover.supervisor import MoverSupervisor
-from blixard.images.ports import FetchOrder
+from blixard.images.ports import FetchOrder, StreamOrder
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Transfer
 
@@ -113,6 +114,10 @@ class MoverClient:
         with suppress(BlixardError):
             async for _ in order.follow():
                 pass
+
+    def stream(self, order: StreamOrder, listener: int) -> MoverStream:
+        """Return an NBD export of an image on a listening socket."""
+        return MoverStream(self.supervisor, order, listener)
 
     async def close(self) -> None:
         """Stop all transfers, keeping the received data."""

@@ -21,10 +21,16 @@ from blixard.model.base import Value
 from blixard.model.disk_damage import ReportDiskDamage
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules, Placing
-from blixard.model.operation import OperationRecord, OperationState, Progress, StepRecord
+from blixard.model.operation import (
+    DataPathChoice,
+    OperationRecord,
+    OperationState,
+    Progress,
+    StepRecord,
+)
 from blixard.model.placement import PlacementRules, RoomRecord
 from blixard.model.platform import Platform
-from blixard.model.replicated import bmc, crashes, ha, sessions
+from blixard.model.replicated import bmc, boot_traces, crashes, ha, sessions
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.members import EnrolmentRecord, MemberPaths, MemberRecord, MemberRole
 from blixard.model.replicated.records import (
@@ -36,7 +42,7 @@ from blixard.model.replicated.records import (
 )
 from blixard.model.replicated.secret import Sealed
 from blixard.model.replicated.snapshots import SnapshotRecord
-from blixard.model.replicated.stored_spec import stored, stored_spec
+from blixard.model.replicated.stored_spec import stored, stored_rules, stored_spec
 from blixard.model.schedule import BeginRun, DropSchedule, EndRun, PutSchedule
 from blixard.model.standby import LoseStandby, ReportStandbys
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec
@@ -49,7 +55,7 @@ from blixard.model.vm_recovery import (
 )
 from blixard.model.volume import VolumeRecord, VolumeReport
 
-FEATURE_LEVEL = 16
+FEATURE_LEVEL = 17
 """The newest feature level that this version supports. A level's rules never change."""
 RELAY_LEVEL = 15
 """Feature level from which a member's record has its peer ID and relays."""
@@ -140,6 +146,10 @@ HA_LEVEL = 15
 """Feature level that adds high availability: leases, armed VMs and automatic failover."""
 SESSIONS_LEVEL = 16
 """Feature level that adds the browser sessions and sign-in links of the web UI."""
+STREAMING_LEVEL = 17
+"""Feature level that adds image streaming: its two settings, its VM status and boot traces."""
+DATA_PATH_LEVEL = STREAMING_LEVEL
+"""Feature level that adds live migration over native TLS, and records a migration's data path."""
 
 
 class Initialise(Value, frozen=True, tag="initialise"):
@@ -566,6 +576,7 @@ class AdvanceOperation(Value, frozen=True, tag="advance_operation"):
     `turn` is the value that the operation's transition counter had when the command was proposed.
     The command is stale if the counter has changed since. `sends` means that the source is about to
     send the guest. A command with `sends` invalidates earlier commands that are still in flight.
+    `data_path` is set only from DATA_PATH_LEVEL on; UNSET keeps the stored value.
     """
 
     id: str
@@ -576,6 +587,7 @@ class AdvanceOperation(Value, frozen=True, tag="advance_operation"):
     arrived: bool | None = None
     turn: int | UnsetType = UNSET
     sends: bool = False
+    data_path: DataPathChoice | UnsetType = UNSET
 
 
 class CancelOperation(Value, frozen=True, tag="cancel_operation"):
@@ -758,6 +770,7 @@ Body = (
     | sessions.CreateSession
     | sessions.RedeemSignInLink
     | sessions.EndSession
+    | boot_traces.RecordBootTrace
 )
 
 
@@ -802,6 +815,8 @@ def encode(command: Command) -> bytes:
         command = replace(command, body=replace(body, vm=stored(body.vm)))
     elif isinstance(body, ChangeVm):
         command = replace(command, body=replace(body, spec=stored_spec(body.spec)))
+    elif isinstance(body, SetImageRules):
+        command = replace(command, body=replace(body, rules=stored_rules(body.rules)))
     return _encoder.encode(command)
 
 

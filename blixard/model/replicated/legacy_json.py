@@ -9,6 +9,8 @@ from __future__ import annotations
 
 _EMPTY_REQUEST_SUFFIXES = (
     b',"newest_first":false,"limit":0}',
+    b',"native_tls":""}',
+    b',"probe_target":""}',
     b',"relays":[],"relay_connected":false}',
     b',"witness":false}',
     b',"root_disk":""}',
@@ -40,6 +42,8 @@ _EMPTY_REQUEST_SUFFIXES = (
 Newer fields are always encoded last.
 """
 _EMPTY_SPEC_SUFFIXES = (
+    b',"streaming":false}',
+    b',"image_streaming":"inherit"}',
     b',"ha":"none","max_loss_seconds":0,"on_crash":"stop"}',
     b',"quiesce_replicas":"never","quiesce_backups":"auto"}',
     b',"protect":{"copies":0,"every_seconds":0}}',
@@ -49,7 +53,7 @@ _EMPTY_SPEC_SUFFIXES = (
     b'"node_labels":{}}}',
     b',"autostart":"previous","autostart_order":0,"autostart_delay_seconds":0}',
 )
-"""The endings of an encoded VM spec whose newer fields are empty, newest first.
+"""The endings of encoded VM specs and image rules whose newer fields are empty, newest first.
 
 These byte sequences cannot occur inside a string value, because JSON escapes quotes in strings.
 """

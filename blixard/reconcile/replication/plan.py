@@ -40,9 +40,14 @@ def is_replication_paused(state: ClusterState, vm: VmRecord) -> bool:
 
 
 def should_stop_before_host(state: ClusterState, vm: VmRecord) -> bool:
-    """Return whether the daemon stops the guest before a host shutdown, to send its last writes."""
+    """Return whether the daemon stops the guest before a host shutdown.
+
+    A replicated guest needs the daemon to send its last writes, and a streaming guest needs the
+    daemon to read its image while it shuts down.
+    """
     has_replica = any(replica.is_whole for replica in vm.kept_standbys)
-    return has_replica and not vm.rest and not is_replication_paused(state, vm)
+    needs_daemon = has_replica or vm.report.streaming is True
+    return needs_daemon and not vm.rest and not is_replication_paused(state, vm)
 
 
 def is_current(vm: VmRecord, replica: StandbyRecord) -> bool:
@@ -57,9 +62,10 @@ def is_update_suspended(state: ClusterState, vm: VmRecord, replica: StandbyRecor
     """Return whether updates of a replica are suspended.
 
     Updates are suspended in three cases: the replica is current; the VM's disks are damaged, so an
-    update would copy the damage; or the replica node still lacks the base image.
+    update would copy the damage; or the VM's node or the replica node still lacks the base image.
     """
-    return is_current(vm, replica) or bool(known_damage(vm)) or lacks_image(state, vm, replica.node)
+    awaits_image = vm.report.streaming is True or lacks_image(state, vm, replica.node)
+    return is_current(vm, replica) or bool(known_damage(vm)) or awaits_image
 
 
 def replica_error_after(replica: StandbyRecord, failure: str) -> str:

@@ -6,8 +6,9 @@ from collections.abc import AsyncGenerator, Mapping, Sequence
 from typing import NoReturn
 
 from blixard.daemon.images.sharing import DisabledMover
+from blixard.hypervisor.contract.native_tls import NativeTls
 from blixard.hypervisor.contract.tunnels import Tunnels
-from blixard.images.ports import FetchOrder, ImageMover
+from blixard.images.ports import FetchOrder, ImageMover, ImageStream, StreamOrder
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Transfer
@@ -25,6 +26,7 @@ class NoPeers:
         self.mover: ImageMover = DisabledMover()
         self.image_transfers: ImageMover = _ForwardingMover(self)
         self.tunnels: Tunnels = _NoDataChannels()
+        self.native_tls: NativeTls | None = None
         self.replication_transport: ReplicationTransport = _NoDataChannels()
 
     async def call_peer(self, node: str, request: Value) -> Value:
@@ -76,6 +78,9 @@ class _ForwardingMover:
 
     async def cancel(self, sha256: str) -> None:
         await self._peers.mover.cancel(sha256)
+
+    def stream(self, order: StreamOrder, listener: int) -> ImageStream:
+        return self._peers.mover.stream(order, listener)
 
 
 class _NoDataChannels:

@@ -117,9 +117,11 @@ releases:
       minor_changes:
       - blixard_cluster - add the option ``moves``.
       - blixard_node - add the option ``all_vms``.
+      - blixard_cluster - add the option ``images.streaming``.
       - blixard_node_info - add the option ``include_witness``.
       - blixard_token - add the option ``session``, which ends a browser session.
       - blixard_vm, blixard_vms - add the options ``ha``, ``max_loss`` and ``on_crash``.
+      - blixard_vm, blixard_vms - add the option ``image_streaming``, and return ``status.streaming``.
       - blixard_vm_info - return ``status.ha`` and ``status.crash_restarts``.
       - blixard_vm_info, blixard_node_info - add the option ``usage``.
       - bootstrap playbook - set up a relay on each host of the optional inventory

@@ -1,0 +1,31 @@
+"""Names and removes the Unix socket from which a guest's QEMU reads a streamed image.
+
+libvirt adds no rule for a disk's NBD socket to the guest's AppArmor profile. The path therefore
+matches the rule that `blixard.hypervisor.host.migration_sockets` uses, and is no longer than the
+paths there.
+"""
+
+from __future__ import annotations
+
+import shutil
+from contextlib import suppress
+from hashlib import sha256
+from pathlib import Path
+
+from blixard.hypervisor.host import migration_sockets
+from blixard.hypervisor.host.files import file_errors
+
+
+def socket_path(uuid: str, name: str) -> Path:
+    """Return the path of the socket of the domain with this UUID and name. No I/O."""
+    return _directory(uuid) / f"i.tunnelmigrate.dest.{name}"
+
+
+def remove(uuid: str) -> None:
+    """Remove a domain's socket and its directory, if they exist. Blocking."""
+    with file_errors(f"removing {_directory(uuid)}"), suppress(FileNotFoundError):
+        shutil.rmtree(_directory(uuid))
+
+
+def _directory(uuid: str) -> Path:
+    return migration_sockets.ROOT / f"i{sha256(uuid.encode()).hexdigest()[:8]}"
