@@ -2,10 +2,9 @@
 
 - Blixard: DrainNode, from the call until the operation completes. This includes choosing targets,
   creating the files and certificates there, and removing the old files.
-- virsh: for each guest, ``virsh migrate --live --p2p --copy-storage-inc --suspend --tls``, then
-  ``virsh resume`` on the target. Disks, seeds and certificates are prepared beforehand, and that
-  time is not counted.
-- Only reported: the loop without ``--tls``, and the loop without ``--suspend``.
+- virsh: for each guest, ``virsh migrate --live --p2p --copy-storage-inc --tls``. Disks, seeds and
+  certificates are prepared beforehand, and that time is not counted.
+- Only reported: the loop without ``--tls``, and the loop with ``--parallel``.
 
 The sides alternate with identical guests. A guest writes a dot to its console every 5 ms. Its
 downtime is the gap between the last dot on the source and the first dot on the target. The downtime
@@ -119,10 +118,8 @@ def _drain_with_virsh(hosts: Hosts, twins: list[VirshGuest], method: VirshMethod
         twin.prepare_target(target)
     install_certificates(source, target)
     uri = f"qemu+tcp://{target.name}/system"
-    commands = f"virsh migrate {' '.join(method.flags)} {INCREMENTAL} $name {uri}"
-    if method.suspend:
-        commands += f" && virsh -c {uri} resume $name"
-    loop = f"for name in {' '.join(twin.name for twin in twins)}; do {commands} || exit; done"
+    command = f"virsh migrate {' '.join(method.flags)} {INCREMENTAL} $name {uri}"
+    loop = f"for name in {' '.join(twin.name for twin in twins)}; do {command} || exit; done"
     before = sent_bytes(source)
     with measure_downtime(source, target, [twin.directory for twin in twins]) as downtimes:
         begun = time.perf_counter()

@@ -2,10 +2,10 @@
 
 - Blixard: MigrateVm, from when the target is prepared until the operation completes. This includes
   the probe of the ports and the creation of the certificates.
-- virsh: ``virsh migrate --live --p2p --copy-storage-inc --suspend --tls``, then ``virsh resume`` on
-  the target. Nothing is recorded, and nothing prevents split brain. Disk, image, seed and
-  certificates are prepared beforehand.
-- Only reported: virsh without ``--tls``, and virsh without ``--suspend``.
+- virsh: ``virsh migrate --live --p2p --copy-storage-inc --tls``. Nothing is recorded, and nothing
+  prevents split brain. Disk, image, seed and certificates are prepared beforehand.
+- Only reported: virsh without ``--tls``, virsh with ``--parallel``, and the duration including each
+  side's preparation.
 
 The sides alternate with identical guests. A guest writes a dot to its console every 5 ms. Its
 downtime is the gap between the last dot on the source and the first dot on the target.
@@ -79,6 +79,7 @@ def _measure(
         full_copy_bytes = twin.move(VIRSH_METHODS[BASELINE], FULL).sent_bytes
     results = figures(f"{case}_", costs) | {
         f"{case}_ours_ready_seconds_median": median(costs[OURS], "prepare_seconds"),
+        f"{case}_duration_with_preparation_relative_to_{BASELINE}": ratio(costs, "total_seconds"),
         f"{case}_overlay_and_memory_mb": least_bytes / MB,
         f"{case}_copy_storage_all_mb": full_copy_bytes / MB,
     }

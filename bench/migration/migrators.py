@@ -35,19 +35,20 @@ class VirshMethod(NamedTuple):
     """A way to migrate with virsh. The connection between the libvirt daemons is never encrypted.
 
     :param tls: whether the disks and the memory are encrypted.
-    :param suspend: whether the guest arrives paused, as with Blixard, and ``virsh resume`` follows.
+    :param channels: the number of parallel connections for the memory.
     """
 
     tls: bool
-    suspend: bool
+    channels: int = 1
 
     @property
     def flags(self) -> tuple[str, ...]:
         """The flags of ``virsh migrate``, without the one that copies the disks."""
+        parallel = ("--parallel", f"--parallel-connections={self.channels}")
         return (
             "--live", "--p2p", "--persistent", "--undefinesource", "--abort-on-error",
             "--auto-converge",
-            *(("--suspend",) if self.suspend else ()),
+            *(parallel if self.channels > 1 else ()),
             *(("--tls", f"--tls-destination={SERVER_NAME}") if self.tls else ()),
         )  # fmt: skip
 
@@ -55,9 +56,9 @@ class VirshMethod(NamedTuple):
 BASELINE = "virsh_tls"
 """The method that the targets refer to. The other methods are only reported."""
 VIRSH_METHODS: Mapping[str, VirshMethod] = {
-    BASELINE: VirshMethod(tls=True, suspend=True),
-    "virsh_tls_no_suspend": VirshMethod(tls=True, suspend=False),
-    "virsh_unencrypted": VirshMethod(tls=False, suspend=True),
+    BASELINE: VirshMethod(tls=True),
+    "virsh_tls_parallel": VirshMethod(tls=True, channels=4),
+    "virsh_unencrypted": VirshMethod(tls=False),
 }
 
 
@@ -73,6 +74,11 @@ class MigrationCost:
     downtime_seconds: float
     sent_bytes: int
     prepare_seconds: float = 0.0
+
+    @property
+    def total_seconds(self) -> float:
+        """The duration including the preparation."""
+        return self.prepare_seconds + self.seconds
 
 
 class BlixardGuest:
@@ -166,8 +172,6 @@ class VirshGuest:
             uri = f"qemu+tcp://{target.name}/system"
             command = ("virsh", "migrate", *method.flags, storage, self.name, uri)
             source.run(*command, seconds=WAIT_SECONDS)
-            if method.suspend:
-                target.run("virsh", "resume", self.name)
             ended = time.perf_counter()
         self.host = target
         return MigrationCost(
