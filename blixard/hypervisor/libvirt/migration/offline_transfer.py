@@ -76,7 +76,11 @@ class OfflineSender:
                 self._stopped = False
                 return True
         finally:
-            self._finished.set()
+            self.close()
+
+    def close(self) -> None:
+        """Let `stop` return. Call this if `run` may never be called. Idempotent."""
+        self._finished.set()
 
     async def stop(self) -> bool:
         """Abort the transfer. Return False if it was too late."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Coroutine
+from contextlib import closing
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -62,9 +63,10 @@ class OutgoingMigrations:
                 return await self._send_live(
                     uuid, layout, sockets, limits, on_progress, native=native, on_left=on_left
                 )
-            offline_sender = OfflineSender(limits, on_progress)
-            files = self._send_files(uuid, layout, sockets, offline_sender)
-            return await self._track_outgoing(uuid, offline_sender, files)
+            # Collecting the files can fail before the sender runs, while an abort waits for it.
+            with closing(OfflineSender(limits, on_progress)) as offline_sender:
+                files = self._send_files(uuid, layout, sockets, offline_sender)
+                return await self._track_outgoing(uuid, offline_sender, files)
 
         return await self._client.serial.run(uuid, send_locked(), cancellable=True)
 
