@@ -4,7 +4,7 @@
   creating the files and certificates there, and removing the old files.
 - virsh: for each guest, ``virsh migrate --live --p2p --copy-storage-inc --tls``. Disks, seeds and
   certificates are prepared beforehand, and that time is not counted.
-- Only reported: the loop without ``--tls``, and the loop with ``--parallel``.
+- Only reported, and omitted by ``--quick``: the loop without ``--tls``, and with ``--parallel``.
 
 The sides alternate with identical guests. A guest writes a dot to its console every 5 ms. Its
 downtime is the gap between the last dot on the source and the first dot on the target. The downtime
@@ -20,6 +20,7 @@ from functools import partial
 
 from bench.migration.hosts import NAMES, Hosts, install_certificates, sent_bytes, two_hosts
 from bench.migration.migrators import (
+    BASELINE,
     INCREMENTAL,
     OURS,
     VIRSH_METHODS,
@@ -51,13 +52,14 @@ RATIOS_MAX = {
 def run(*, quick: bool, progress: Progress) -> Report:
     """Run the benchmark."""
     rounds = 5 if quick else 8
+    methods = {BASELINE: VIRSH_METHODS[BASELINE]} if quick else VIRSH_METHODS
     try:
         with two_hosts(progress, IMAGE_MB) as hosts, ExitStack() as made:
             versions = hosts.versions
             progress(f"starting {GUESTS} guests, and as many for virsh")
             vms, twins = _start_guests(hosts, made)
             sides: dict[str, Callable[[], MigrationCost]] = {OURS: partial(_drain, hosts, vms)}
-            for side, method in VIRSH_METHODS.items():
+            for side, method in methods.items():
                 sides[side] = partial(_drain_with_virsh, hosts, twins, method)
             costs = run_rounds("drain", sides, rounds, progress)
     except (AssertionError, OSError, BlixardError) as error:  # lab failures are AssertionErrors
@@ -68,7 +70,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
         "data_path": min(hosts.data_paths),
     }
     results |= figures("", costs)
-    for side in VIRSH_METHODS:
+    for side in methods:
         results[f"duration_relative_to_{side}"] = ratio(costs, "seconds", side)
     targets = tuple(
         Target(
