@@ -25,6 +25,16 @@ export const STEP_NAMES = {
   leave: "Stays on its host",
 };
 
+/**
+ * Returns the row of `Facts` that names a live migration's data path, once the path is known.
+ * @param {Schema<"Operation">} operation
+ */
+export function dataPathFact({ way, data_path }) {
+  if (way !== "live" || !data_path) return false;
+  if (data_path.path === "native") return ["Data path", "Native TLS"];
+  return ["Data path", html`Tunnel<div class="muted small">${errorText({ message: data_path.reason })}</div>`];
+}
+
 /** @param {{items: {icon?: string, tone?: string, text: Children}[]}} props */
 export function PlanList({ items }) {
   if (!items.length) return null;
@@ -53,6 +63,7 @@ function OperationPlan({ operation }) {
   const facts = [
     migration && ["Method", STEP_NAMES[operation.way] ?? words(operation.way)],
     migration && ["Route", `${source} → ${target}`],
+    migration && dataPathFact(operation),
     progress.bytes_total > 0 && ["Data to copy", bytes(progress.bytes_total)],
     seconds_left > 0 && ["Estimated time", duration(seconds_left)],
   ];

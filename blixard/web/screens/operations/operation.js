@@ -3,6 +3,7 @@ import { href } from "../../app/router.js";
 import {
   Button,
   Card,
+  dataPathFact,
   ErrorState,
   errorText,
   Facts,
@@ -74,6 +75,7 @@ function Details({ operation }) {
     migration && ["Method", STEP_NAMES[operation.way]],
     migration && ["From", html`<${HostLink} name=${operation.source} />`],
     migration && ["To", html`<${HostLink} name=${operation.target} />`],
+    migration && dataPathFact(operation),
     !migration && operation.source && ["Host", html`<${HostLink} name=${operation.source} />`],
     part_of && ["Part of", html`<a class="mono" href=${href("operations", part_of)}>${part_of}</a>`],
     ["Started", dateTime(operation.created_at_ms)],
