@@ -18,6 +18,8 @@ PORT = 7004
 ALL_PORTS = "7004-7020"
 """The tunnel's port and the ports for native TLS."""
 HEARTBEAT, LIBVIRT = 0, 1
+_ACK_BYTES_MAX = 80
+"""The IP and TCP headers with all options."""
 _SYN = "tcp flags & (syn | ack) == syn"
 _RULES = f"""\
 table bridge NAME {{
@@ -68,8 +70,13 @@ class PacketFilter:
         self._drop(f"ip saddr {source.address} tcp dport {PORT} tcp sport {port}")
 
     def drop_replies(self, source: Host, port: int) -> None:
-        """Drop what the source receives on its connection from `port`."""
-        self._drop(f"ip daddr {source.address} tcp sport {PORT} tcp dport {port}")
+        """Drop the data that the source receives on its connection from `port`.
+
+        Bare acknowledgements pass. Otherwise an unacknowledged keepalive of libvirt would block
+        the source's later requests too.
+        """
+        connection = f"ip daddr {source.address} tcp sport {PORT} tcp dport {port}"
+        self._drop(f"{connection} ip length > {_ACK_BYTES_MAX}")
 
     def drop_data_channels(self, source: Host, target: Host) -> None:
         """Drop the migration and replication traffic from the source to one host."""
