@@ -6,7 +6,8 @@ waits for. This planner requests chunks instead, in this order:
 
 1. Chunks that a read is waiting for.
 2. Chunks that follow a read (read-ahead).
-3. The chunks of the image's boot trace.
+3. The chunks of the image's boot trace, which `blixard.images.swarm.trace_sharing` divides among
+   the nodes that boot at the same time.
 
 All of these requests are sent as urgent, because a neighbour delays every other request for a while
 after an urgent one. The fill pauses meanwhile, because an urgent chunk cannot overtake data that is
@@ -23,11 +24,14 @@ from typing import NamedTuple
 from blixard.images.formats.bitmap import Bitmap
 from blixard.images.swarm.pieces import PieceLayout
 from blixard.images.swarm.planner import NeighbourState
+from blixard.images.swarm.trace_sharing import TraceSharing
 
 AWAITED_CHUNKS_MAX = 256
 """No further chunk that a read awaits is requested while this many chunks are outstanding."""
 PREFETCH_CHUNKS_MAX = 16
 """The same for read-ahead and the boot trace. A read may have to wait behind these chunks."""
+TRACE_LOOKAHEAD_CHUNKS = 256
+"""How many chunks of the trace that are left to other nodes a node skips to find its own."""
 READ_AHEAD_CHUNKS_MIN = 2
 READ_AHEAD_CHUNKS_MAX = 32
 """Read-ahead grows with the length of a sequential read, up to this many chunks."""
@@ -53,13 +57,21 @@ class DemandPlanner:
     :param is_present: returns whether a chunk has arrived.
     """
 
-    def __init__(self, layout: PieceLayout, is_present: Callable[[int], bool], now: float) -> None:
+    def __init__(
+        self,
+        layout: PieceLayout,
+        sharing: TraceSharing,
+        is_present: Callable[[int], bool],
+        now: float,
+    ) -> None:
+        self._sharing = sharing
         self._layout = layout
         self._is_present = is_present
         self._read = Bitmap(layout.chunk_count)
         self._awaited: dict[int, None] = {}  # an ordered set
         self._read_ahead: deque[int] = deque(maxlen=4 * READ_AHEAD_CHUNKS_MAX)
         self._trace: deque[int] = deque()
+        self._traced: set[int] = set()
         self._outstanding: dict[str, set[int]] = {}
         self._answered_at: dict[str, float] = {}
         self._needed_at = -math.inf
@@ -68,6 +80,7 @@ class DemandPlanner:
     def prefetch(self, chunks: Iterable[int]) -> None:
         """Queue the chunks of a boot trace. Chunks outside the image are ignored."""
         self._trace.extend(chunk for chunk in chunks if 0 <= chunk < self._layout.chunk_count)
+        self._traced.update(self._trace)
 
     def record_read(self, chunks: range, now: float) -> bool:
         """Record that a guest reads these chunks. Return whether any chunk is newly needed."""
@@ -119,7 +132,10 @@ class DemandPlanner:
 
         def request(chunk: int, *, is_awaited: bool) -> bool:
             piece, position = divmod(chunk, self._layout.chunks_per_piece)
-            node = self._choose_source(chunk, neighbours, silent)
+            is_deferred = (
+                not is_awaited and chunk in self._traced and self._sharing.defers(chunk, now)
+            )
+            node = self._choose_source(chunk, neighbours, silent, spare_holders=is_deferred)
             if node is None or (node in silent and not is_awaited):
                 return False
             outstanding = self._outstanding.setdefault(node, set())
@@ -135,12 +151,20 @@ class DemandPlanner:
                 break
             if chunk not in expected:
                 request(chunk, is_awaited=True)
-        for queue in (self._read_ahead, self._trace):
-            while queue and len(expected) < PREFETCH_CHUNKS_MAX:
-                is_settled = queue[0] in expected or self._is_present(queue[0])
-                if not is_settled and not request(queue[0], is_awaited=False):
-                    break
-                queue.popleft()
+        # Refill a half-empty window, because requests for several chunks of a piece cost less CPU.
+        queues = (self._read_ahead, self._trace) if len(expected) <= PREFETCH_CHUNKS_MAX / 2 else ()
+        for queue in queues:
+            skipped: list[int] = []
+            while (
+                queue
+                and len(expected) < PREFETCH_CHUNKS_MAX
+                and len(skipped) < TRACE_LOOKAHEAD_CHUNKS
+            ):
+                chunk = queue.popleft()
+                is_settled = chunk in expected or self._is_present(chunk)
+                if not is_settled and not request(chunk, is_awaited=False):
+                    skipped.append(chunk)
+            queue.extendleft(reversed(skipped))
         return [ChunkRequest(*key, chunks) for key, chunks in masks.items()]
 
     def _forget_arrived(self, now: float) -> None:
@@ -152,7 +176,12 @@ class DemandPlanner:
             del self._awaited[chunk]
 
     def _choose_source(
-        self, chunk: int, neighbours: Mapping[str, NeighbourState], silent: set[str]
+        self,
+        chunk: int,
+        neighbours: Mapping[str, NeighbourState],
+        silent: set[str],
+        *,
+        spare_holders: bool,
     ) -> str | None:
         """Return the best neighbour that has a chunk and has not been asked for it, or None."""
         piece = chunk // self._layout.chunks_per_piece
@@ -160,7 +189,12 @@ class DemandPlanner:
         candidates = [
             node
             for node, neighbour in neighbours.items()
-            if (neighbour.is_super_seeding or neighbour.available_pieces >> piece & 1)
+            if not (spare_holders and (neighbour.is_holder or neighbour.is_distant))
+            and (
+                neighbour.is_super_seeding
+                or neighbour.available_pieces >> piece & 1
+                or self._sharing.has(node, chunk)
+            )
             and chunk not in self._outstanding.get(node, ())
         ]
         return min(

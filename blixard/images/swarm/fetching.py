@@ -32,6 +32,7 @@ from blixard.images.swarm.progress import ProgressTracker
 from blixard.images.swarm.regions import RegionPlan, locality_of
 from blixard.images.swarm.shared import SharedImage
 from blixard.images.swarm.token_bucket import TokenBucket
+from blixard.images.swarm.trace_sharing import TraceSharing
 from blixard.model.errors import BlixardError, Code
 from blixard.model.transfer import Priority, Transfer, TransferPhase
 
@@ -59,6 +60,7 @@ class _FetchState(NamedTuple):
 
     intake: PieceReceiver
     planner: RequestPlanner
+    sharing: TraceSharing
 
 
 class ImageFetch:
@@ -292,6 +294,7 @@ class ImageFetch:
                 self._disconnect_reasons.pop(node, None)
                 if self._neighbours.pop(node, None) is not None and self._state is not None:
                     self._state.planner.leave(node)
+                    self._state.sharing.leave(node)
                 if self._on_demand is not None:
                     self._on_demand.planner.leave(node)
         with self._changed:
@@ -368,7 +371,7 @@ class ImageFetch:
             ),
             probe_first=has_bases,
         )
-        state = _FetchState(intake, planner)
+        state = _FetchState(intake, planner, TraceSharing(self._node, intake.shared.pieces))
         with self._changed:
             self._state = state
             self._progress.phase = TransferPhase.FETCHING
@@ -389,7 +392,7 @@ class ImageFetch:
             match m.decode_from_server(frame[0]):
                 case m.PieceData(news=news) | m.Patches(news=news) as message:
                     self._store_chunks(state, node, message, frame[1])
-                case m.HavePieces(news, partly, claimed):
+                case m.HavePieces(news, partly, claimed, chunks):
                     neighbour.wants_updates |= partly
                     with self._changed:
                         if partly:
@@ -397,6 +400,8 @@ class ImageFetch:
                         if claimed:
                             pieces = piece_set(claimed, state.intake.shared.pieces.count)
                             state.planner.region.record_claims(pieces, time.monotonic())
+                        if chunks:
+                            state.sharing.record_offer(node, chunks, time.monotonic())
                 case m.Refuse() as refusal:
                     raise LinkBrokenError(refusal.printable_reason)
                 case m.Readers(nodes):
@@ -420,7 +425,7 @@ class ImageFetch:
         new_bytes = state.intake.store(message, body)
         piece = message.piece
         if self._on_demand is not None:
-            self._on_demand.on_data(node)
+            self._on_demand.on_data(node, piece, message.chunks)
         with self._changed:
             self._progress.record_received(node, len(body))
             state.planner.refund(state.intake.saved_pieces(message, len(body)))

@@ -108,11 +108,14 @@ class HavePieces(Message, tag=5, frozen=True):
         more as the fetching side reports received pieces in `RequestPieces`.
     :param claimed: the pieces that the sender has requested from another region; see
         `blixard.images.swarm.regions`. Older versions ignore this field.
+    :param chunks: the chunks that the sender has fetched for a guest, as in `RequestPieces`. They
+        can be requested although their piece is incomplete. Older versions ignore this field.
     """
 
     pieces: tuple[int, ...]
     partly: bool = False
     claimed: tuple[int, ...] = ()
+    chunks: tuple[tuple[int, int], ...] = ()
 
 
 class PatchBases(Message, tag=7, frozen=True):

@@ -11,6 +11,7 @@ from blixard.images.swarm.demand import DemandPlanner
 from blixard.images.swarm.intake import PieceReceiver
 from blixard.images.swarm.neighbour import NeighbourLink
 from blixard.images.swarm.planner import RequestPlanner
+from blixard.images.swarm.trace_sharing import TraceSharing
 from blixard.model.replicated.boot_traces import ChunkRuns
 
 
@@ -19,7 +20,7 @@ class OnDemand:
 
     `planner` may be used only while holding `changed`.
 
-    :param changed: the fetch's condition, which guards `fill` and `links`.
+    :param changed: the fetch's condition, which guards `fill`, `sharing` and `links`.
     :param fill: the fetch's planner, which knows the pieces that each neighbour has.
     :param links: the fetch's links, by neighbour.
     """
@@ -29,9 +30,12 @@ class OnDemand:
         changed: threading.Condition,
         intake: PieceReceiver,
         fill: RequestPlanner,
+        sharing: TraceSharing,
         links: Mapping[str, NeighbourLink],
     ) -> None:
-        self.planner = DemandPlanner(intake.shared.pieces, intake.incoming.has, time.monotonic())
+        self.planner = DemandPlanner(
+            intake.shared.pieces, sharing, intake.incoming.has, time.monotonic()
+        )
         self._changed = changed
         self._intake = intake
         self._fill = fill
@@ -72,10 +76,14 @@ class OnDemand:
             raise OSError(f"image {self._intake.manifest.sha256} was truncated")
         return data
 
-    def on_data(self, node: str) -> None:
-        """Wake the waiting reads, because a neighbour's chunks have been verified and written."""
+    def on_data(self, node: str, piece: int, chunks: int) -> None:
+        """Pass a neighbour's verified and written chunks on to the waiting reads and to peers."""
         with self._changed:
-            self.planner.record_answer(node, time.monotonic())
+            now = time.monotonic()
+            self.planner.record_answer(node, now)
+            # The fill's pieces are announced as pieces.
+            if self.planner.pauses_fill(now) or self._intake.missing_chunks(piece):
+                self._intake.shared.add_chunks(piece, chunks)
             self._changed.notify_all()
 
     def send_requests(self) -> None:

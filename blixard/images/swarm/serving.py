@@ -46,6 +46,7 @@ class ReaderSession:
         self._announced_count = 0
         self._introduced_count = 0
         self._claim_count = 0
+        self._chunk_count = 0
         self._is_distant = False
         self._requests: deque[tuple[int, int]] = deque()
         self._urgent_requests: deque[tuple[int, int]] = deque()
@@ -112,6 +113,7 @@ class ReaderSession:
             while not self._ended:
                 self._announce_readers()
                 self._announce_claims()
+                self._announce_chunks()
                 request, announcements = self._next_request(), self._take_announcements()
                 if request is not None:
                     self._send_piece(*request, announcements, buffer)
@@ -137,6 +139,12 @@ class ReaderSession:
             self._claim_count += len(claimed)
             if pending := tuple(piece for piece in claimed if not self._shared.has(piece)):
                 self._link.send(m.encode(m.HavePieces((), claimed=pending)))
+
+    def _announce_chunks(self) -> None:
+        """Tell a reader in this region which chunks this node has fetched for a guest."""
+        if not self._is_distant and (chunks := self._shared.chunks_since(self._chunk_count)):
+            self._chunk_count += len(chunks)
+            self._link.send(m.encode(m.HavePieces((), chunks=tuple(chunks))))
 
     def _take_announcements(self) -> tuple[int, ...]:
         announcements = self._shared.pieces_to_announce(self._reader, self._announced_count)
@@ -170,7 +178,7 @@ class ReaderSession:
         self, piece: int, chunks: int, announced: tuple[int, ...], buffer: memoryview
     ) -> None:
         if (
-            not self._shared.has(piece)
+            not self._shared.has_chunks(piece, chunks)
             or not 0 < chunks < 1 << self._shared.pieces.chunks_per_piece
         ):
             send_refusal(self._link, f"the peer does not have piece {piece}")

@@ -46,6 +46,8 @@ class SharedImage:
         self._present = Bitmap.full(self.pieces.count) if is_complete else Bitmap(self.pieces.count)
         self._arrived: list[int] = []  # pieces in order of arrival; append-only
         self._claimed: list[int] = []  # pieces requested from other regions; append-only
+        self._chunk_masks: dict[int, int] = {}  # by piece, the chunks fetched for a guest
+        self._chunk_arrivals: list[tuple[int, int]] = []  # the same in order; append-only
         self._announced = 0
         self._nodes: list[str] = []  # every node that has asked for the image, in order
         self._wakeups: dict[str, Callable[[], None]] = {}
@@ -68,6 +70,21 @@ class SharedImage:
         """
         return tuple(self._arrived[known_count : known_count + ANNOUNCED_PIECES_MAX])
 
+    def add_chunks(self, piece: int, chunks: int) -> None:
+        """Record that these chunks can be served, even if their piece is incomplete."""
+        known = self._chunk_masks.get(piece, 0)
+        if new := chunks & ~known & (1 << self.pieces.chunks_per_piece) - 1:
+            self._chunk_masks[piece] = known | new
+            self._chunk_arrivals.append((piece, new))
+
+    def chunks_since(self, known_count: int) -> list[tuple[int, int]]:
+        """Return what `add_chunks` has recorded after its first ``known_count`` records."""
+        return self._chunk_arrivals[known_count : known_count + ANNOUNCED_PIECES_MAX]
+
+    def has_chunks(self, piece: int, chunks: int) -> bool:
+        """Return whether the chunks that a bit mask selects in a piece can be served."""
+        return self.has(piece) or not chunks & ~self._chunk_masks.get(piece, 0)
+
     def claim(self, pieces: Iterable[int]) -> None:
         """Record that this node has requested these pieces from another region."""
         self._claimed.extend(pieces)
@@ -82,7 +99,8 @@ class SharedImage:
 
     def announce(self) -> None:
         """Wake the serving threads if there is news. Call this a few times per second."""
-        if self._announced == (count := len(self._arrived) + len(self._claimed)):
+        count = len(self._arrived) + len(self._claimed) + len(self._chunk_arrivals)
+        if self._announced == count:
             return
         self._announced = count
         with self._lock:

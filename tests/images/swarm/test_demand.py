@@ -7,6 +7,7 @@ from blixard.images.swarm import demand
 from blixard.images.swarm.demand import DemandPlanner
 from blixard.images.swarm.pieces import PieceLayout
 from blixard.images.swarm.planner import NeighbourState
+from blixard.images.swarm.trace_sharing import WAIT_SECONDS, TraceSharing
 
 CHUNKS = 8192
 LAYOUT = PieceLayout(
@@ -22,9 +23,10 @@ LAYOUT = PieceLayout(
 class Fetch:
     """A planner with one holder, `a`."""
 
-    def __init__(self) -> None:
+    def __init__(self, node: str = "local") -> None:
         self.present: set[int] = set()
-        self.planner = DemandPlanner(LAYOUT, self.present.__contains__, 0.0)
+        self.sharing = TraceSharing(node, LAYOUT)
+        self.planner = DemandPlanner(LAYOUT, self.sharing, self.present.__contains__, 0.0)
         self.neighbours: dict[str, NeighbourState] = {}
         self.join("a")
 
@@ -57,7 +59,46 @@ def test_trace_is_requested_in_a_small_window() -> None:
     fetch.planner.prefetch(range(1000))
     assert [chunk for _, chunk in fetch.requests()] == list(range(window))
     fetch.present |= {0, 1, window}
-    assert [chunk for _, chunk in fetch.requests()] == [window + 1, window + 2]
+    assert fetch.requests() == []
+    fetch.present |= set(range(window // 2))
+    assert [chunk for _, chunk in fetch.requests()] == [window + 1 + n for n in range(window // 2)]
+
+
+def test_nodes_that_boot_together_fetch_each_traced_chunk_from_the_holder_once() -> None:
+    trace, fetches = range(0, 3000, 3), {node: Fetch(node) for node in "uvwxyz"}
+    for node, fetch in fetches.items():
+        fetch.planner.prefetch(trace)
+        for peer in fetches.keys() - {node}:
+            fetch.join(peer, 0)
+            fetch.sharing.record_offer(peer, (), 0.0)
+    from_holder = []
+    for _ in trace:
+        for node, fetch in fetches.items():
+            for source, chunk in fetch.requests():
+                assert source == "a" or chunk in fetches[source].present
+                from_holder += [chunk] * (source == "a")
+                fetch.present.add(chunk)
+                piece, position = divmod(chunk, LAYOUT.chunks_per_piece)
+                for peer in fetches.keys() - {node}:
+                    fetches[peer].sharing.record_offer(node, [(piece, 1 << position)], 0.0)
+    assert all(fetch.present == set(trace) for fetch in fetches.values())
+    assert sorted(from_holder) == list(trace)
+
+
+def test_chunk_left_to_a_peer_comes_from_the_holder_when_it_is_read_or_late() -> None:
+    fetch, trace = Fetch(), set(range(0, 160, 10))
+    fetch.join("peer", 0)
+    fetch.sharing.record_offer("peer", (), 0.0)
+    fetch.planner.prefetch(sorted(trace))
+    fetch.present |= {chunk for _, chunk in fetch.requests()}
+    read, *others = sorted(trace - fetch.present)
+    fetch.present |= {read + 1, read + 2}
+    fetch.planner.record_read(range(read, read + 1), 0.0)
+    assert fetch.requests() == [("a", read)]
+    fetch.present.add(read)
+    fetch.sharing.record_offer("peer", (), WAIT_SECONDS)
+    assert others
+    assert fetch.requests(WAIT_SECONDS) == [("a", chunk) for chunk in others]
 
 
 def test_sequential_reader_misses_only_its_first_chunk() -> None:

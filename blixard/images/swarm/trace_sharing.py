@@ -1,0 +1,68 @@
+"""Divides a boot trace among the nodes that boot an image at the same time. No I/O.
+
+Without this, each node would fetch the same chunks from a holder (a node that has the complete
+image), and would get only a fraction of the holder's bandwidth. Instead, each piece is assigned to
+one node by rendezvous hashing. That node fetches the piece's traced chunks from a holder, and the
+other nodes fetch them from that node. The nodes need not agree on who takes part: a disagreement
+only causes a duplicate request or a short delay.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from functools import lru_cache
+from hashlib import blake2s
+
+from blixard.images.swarm.pieces import PieceLayout
+
+WAIT_SECONDS = 2.0
+"""How long a chunk is left to another node, and how long a node takes part after its last news."""
+
+
+class TraceSharing:
+    """The chunks that neighbours have of incomplete pieces. Times are monotonic seconds.
+
+    :param node: this node's name.
+    """
+
+    def __init__(self, node: str, layout: PieceLayout) -> None:
+        self._node = node
+        self._layout = layout
+        self._chunks: dict[str, dict[int, int]] = {}  # neighbour -> piece -> chunk mask
+        self._announced_at: dict[str, float] = {}
+        self._deferred_at: dict[int, float] = {}
+
+    def record_offer(self, node: str, offers: Iterable[tuple[int, int]], now: float) -> None:
+        """Record that a nearby neighbour has these pairs of a piece and a chunk mask."""
+        known = self._chunks.setdefault(node, {})
+        for piece, chunks in offers:
+            if 0 <= piece < self._layout.count:
+                known[piece] = known.get(piece, 0) | chunks
+        self._announced_at[node] = now
+
+    def leave(self, node: str) -> None:
+        """Forget a neighbour whose link has ended."""
+        self._chunks.pop(node, None)
+        self._announced_at.pop(node, None)
+
+    def has(self, node: str, chunk: int) -> bool:
+        """Return whether a neighbour has announced a chunk."""
+        piece, position = divmod(chunk, self._layout.chunks_per_piece)
+        return node in self._chunks and bool(self._chunks[node].get(piece, 0) >> position & 1)
+
+    def defers(self, chunk: int, now: float) -> bool:
+        """Return whether another node is expected to fetch a traced chunk from a holder soon."""
+        piece = chunk // self._layout.chunks_per_piece
+        own_weight = _weight(self._node, piece)
+        is_assigned_elsewhere = any(
+            now - announced_at < WAIT_SECONDS and _weight(node, piece) > own_weight
+            for node, announced_at in self._announced_at.items()
+        )
+        return (
+            is_assigned_elsewhere and now - self._deferred_at.setdefault(chunk, now) < WAIT_SECONDS
+        )
+
+
+@lru_cache(maxsize=4096)
+def _weight(node: str, piece: int) -> bytes:
+    return blake2s(f"{node}/{piece}".encode()).digest()
