@@ -42,12 +42,15 @@ class StreamOrder(Value, frozen=True):
     """A request to serve an image over NBD while the image is being fetched.
 
     :param boot_trace: the chunks to fetch before the rest of the image, in order.
+    :param trusted_manifest: the digest of the only manifest whose chunks may be served before two
+        nodes have confirmed it.
     """
 
     sha256: str
     size_bytes: int
     format: ImageFormat
     boot_trace: ChunkRuns = ()
+    trusted_manifest: str = ""
 
 
 class ImageStream(Protocol):

@@ -9,7 +9,7 @@ from collections import deque
 from contextlib import suppress
 
 from blixard.images.formats.detect import HEADER_BYTES, probe
-from blixard.images.ports import StreamOrder
+from blixard.images.ports import FetchOrder, StreamOrder
 from blixard.images.streaming.trace import TraceRecorder
 from blixard.images.swarm.engine import Swarm
 from blixard.images.swarm.on_demand import OnDemand
@@ -120,7 +120,7 @@ class StreamReader:
     def _try_read(self, offset: int, length: int, seconds: float) -> bytes | None:
         """Read from the transfer, or from the stored file if no transfer is running."""
         if self._stored is None and (fetch := self._swarm.find_fetch(self._order.sha256)):
-            if (on_demand := fetch.on_demand()) is None:
+            if not self._trusts(fetch.order) or (on_demand := fetch.on_demand()) is None:
                 return None
             if on_demand is not self._on_demand:
                 self._on_demand = on_demand
@@ -135,6 +135,15 @@ class StreamReader:
         if len(data) < length:
             raise OSError(f"image {self._order.sha256} was truncated")
         return data
+
+    def _trusts(self, fetch: FetchOrder) -> bool:
+        """Return whether the transfer's chunks may be served before the complete file is hashed.
+
+        Any node can record the image's SHA-256 under another name, with a forged manifest, and a
+        transfer may choose that manifest.
+        """
+        digest = fetch.manifest_digest
+        return bool(digest) and (fetch.is_confirmed or digest == self._order.trusted_manifest)
 
     def _acquire_stored(self) -> SharedImage | None:
         """Return the stored image with a reference for the caller, or None if there is none."""

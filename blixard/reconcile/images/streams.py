@@ -261,9 +261,11 @@ def _stream_order(state: ClusterState, vm: VmRecord) -> StreamOrder:
     if image is None:
         raise BlixardError(Code.NOT_FOUND, f"there is no image with sha256 {vm.image_sha256}")
     trace = state.boot_traces.get(image.sha256)
+    own_record = state.images.get(vm.image)
     return StreamOrder(
         sha256=image.sha256,
         size_bytes=image.size_bytes,
         format=vm.image_format,
         boot_trace=() if trace is None else trace.runs,
+        trusted_manifest=str(own_record.manifest or "") if own_record else "",
     )

@@ -22,6 +22,7 @@ from blixard.reconcile.vm.plan import is_disk_too_small
 from blixard.state.cluster import ClusterState
 from blixard.state.images.replicas import records_with_sha256
 from blixard.state.images.sources import source_nodes
+from blixard.state.images.witnesses import is_confirmed
 
 _log = structlog.get_logger(__name__)
 
@@ -36,8 +37,13 @@ def may_stream(state: ClusterState, vm: VmRecord) -> bool:
     ):
         return False
     records, node = records_with_sha256(state, vm.image_sha256), state.nodes.get(vm.node)
-    # Without a manifest in the cluster state, a chunk cannot be verified when it arrives.
-    can_verify = any(image.manifest for image in records)
+    # A chunk is verified against the manifest that the transfer uses. Until that manifest is
+    # confirmed, the guest trusts only the node that imported the VM's own image.
+    manifests = {str(image.manifest) for image in records if image.manifest}
+    own_record = state.images.get(vm.image)
+    can_verify = any(is_confirmed(records, manifest) for manifest in manifests) or (
+        own_record is not None and manifests == {own_record.manifest}
+    )
     can_fetch = node is not None and node.shares_images and bool(source_nodes(records) - {vm.node})
     return can_verify and can_fetch
 

@@ -40,7 +40,12 @@ async def test_export_traces_reads_and_survives_a_killed_mover(
         await anext(updates)
     socket = tmp_path / "nbd"
     stream = node.mover.stream(
-        StreamOrder(sha256=image.sha256, size_bytes=image.size_bytes, format=image.format),
+        StreamOrder(
+            sha256=image.sha256,
+            size_bytes=image.size_bytes,
+            format=image.format,
+            trusted_manifest=image.manifest_digest,
+        ),
         listen(socket),
     )
     await stream.check(60)

@@ -17,6 +17,7 @@ from blixard.images.formats.manifest import CHUNK_BYTES
 from blixard.images.ports import StreamOrder
 from blixard.images.streaming import reader as readers
 from blixard.images.streaming.reader import StreamReader
+from blixard.images.swarm import pieces
 from blixard.images.swarm.engine import Swarm
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageFormat
@@ -35,8 +36,10 @@ def patient_reads(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @contextmanager
-def held_back_fetch(lab: Lab, swarm: Swarm, *holders: str) -> Iterator[None]:
-    order = replace(lab.order(*holders), max_bytes_per_second=1)
+def held_back_fetch(
+    lab: Lab, swarm: Swarm, *holders: str, others: tuple[str, ...] = ()
+) -> Iterator[None]:
+    order = replace(lab.order(*holders, others=others), max_bytes_per_second=1)
     with ThreadPoolExecutor(1) as pool:
         fetch = pool.submit(swarm.fetch, order, lambda _: None)
         try:
@@ -51,7 +54,11 @@ def open_reader(
     lab: Lab, swarm: Swarm, trace: ChunkRuns = (), format_: ImageFormat = ImageFormat.RAW
 ) -> StreamReader:
     order = StreamOrder(
-        sha256=lab.manifest.sha256, size_bytes=len(lab.content), format=format_, boot_trace=trace
+        sha256=lab.manifest.sha256,
+        size_bytes=len(lab.content),
+        format=format_,
+        boot_trace=trace,
+        trusted_manifest=lab.manifest.digest,
     )
     return StreamReader(swarm, order)
 
@@ -85,6 +92,18 @@ def test_trace_is_fetched_unasked_and_is_readable_later_without_any_source(lab: 
     del lab.network.swarms["a"]
     with held_back_fetch(lab, swarm, "a"):
         assert_reads(lab, reader, 390 * CHUNK_BYTES, 4 * CHUNK_BYTES)
+
+
+def test_peer_serves_the_chunks_of_an_incomplete_piece(
+    lab: Lab, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(pieces, "TARGET_PIECE_COUNT", 8)
+    seed, first, second = lab.add_seed("a"), lab.add("b"), lab.add("c")
+    with held_back_fetch(lab, first, "a"):
+        assert_reads(lab, open_reader(lab, first), LATE)
+        seed.close()
+        with held_back_fetch(lab, second, "a", others=("b",)):
+            assert_reads(lab, open_reader(lab, second), LATE)
 
 
 def test_read_fails_without_a_source_and_check_waits_for_its_return(
@@ -121,6 +140,25 @@ def test_corrupt_chunk_never_reaches_the_reader(lab: Lab, monkeypatch: pytest.Mo
             reader.read(LATE, 100)
     with held_back_fetch(lab, swarm, "c"):
         assert_reads(lab, reader, LATE)
+
+
+def test_unconfirmed_manifest_of_another_importer_is_not_trusted(lab: Lab) -> None:
+    lab.add_seed("a")
+    trusting = open_reader(lab, swarm := lab.add("b"))
+    order = StreamOrder(
+        sha256=lab.manifest.sha256,
+        size_bytes=len(lab.content),
+        format=ImageFormat.RAW,
+        trusted_manifest="blake3:" + "0" * 64,
+    )
+    reader = StreamReader(swarm, order)
+    with held_back_fetch(lab, swarm, "a"):
+        trusting.check(60)
+        with pytest.raises(BlixardError, match="has not arrived"):
+            reader.check(0.0)
+    swarm.fetch(lab.order("a"), lambda _: None)
+    assert_reads(lab, reader, LATE)
+    reader.close()
 
 
 def test_content_that_contradicts_the_recorded_format_is_not_served(lab: Lab) -> None:

@@ -10,12 +10,14 @@ from msgspec.structs import replace
 
 from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.contract.backend import DomainState
+from blixard.images.download.prefix import PrefixHash
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageRules, ImageStreaming
 from blixard.model.operation import OperationState
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.boot_traces import BootTrace, RecordBootTrace
+from blixard.model.replicated.records import ImageRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import DesiredState, SnapshotState, VmState, WaitCondition
 from blixard.reconcile.images import streams
@@ -88,6 +90,34 @@ async def test_vm_setting_overrides_the_cluster_rule(
     await create(node, image_streaming=setting)
     await wait_for_message(node, "image tiny:1")
     assert node.vm("web1").state is expected
+
+
+async def test_unconfirmed_manifest_must_be_the_only_one(node: InProcessNode) -> None:
+    await start_streaming(node)
+    own, vm = node.state.images["tiny:1"], node.vm("web1")
+    assert mover(node).streams[0].order.trusted_manifest == own.manifest
+    rival = replace(own, name="rival", manifest="0" * 64, witnesses=("n3",))
+
+    def may_stream(*records: ImageRecord) -> bool:
+        images = node.state.images.update({record.key: record for record in records})
+        return streaming.may_stream(replace(node.state, images=images), vm)
+
+    assert may_stream(replace(own, witnesses=("n2",)))
+    assert not may_stream(replace(own, witnesses=("n2",)), rival)
+    assert may_stream(replace(own, witnesses=("n2", "n4")), rival)
+
+
+async def test_export_is_closed_if_the_complete_file_has_the_wrong_hash(
+    node: InProcessNode, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(streams, "PROGRESS_SECONDS", 0.0)
+    await start_streaming(node)
+    monkeypatch.setattr(PrefixHash, "hexdigest", lambda _: "0" * 64)
+    mover(node).gate.set()
+    await wait_for_message(node, "the streamed data is not image tiny:1")
+    (export,) = mover(node).streams
+    assert export.closed.is_set()
+    assert not await node.images.is_intact(SHA)
 
 
 async def test_both_settings_need_the_feature_level(node: InProcessNode) -> None:
