@@ -4,21 +4,27 @@ One origin and the receivers are network namespaces with links of 100 Mbit/s. Ea
 and all guests run on this machine's libvirt. A round's time is that of its slowest guest.
 
 - Blixard: CreateVm with image streaming on every receiver at once, until the login prompt.
-- Local: the same, after the image has arrived.
+- Local: the same on the origin, which has the image. Measured only with one receiver.
 - Baseline: the image is copied with ``scp`` to one receiver, or with libtorrent to several. Each
   guest starts through libvirt-python as soon as its own copy is complete.
 
-Blixard's first start records the image's boot trace. That start is reported separately.
+``scp`` waits for its link and needs little CPU time. To shorten a round, it copies between two
+other hosts while Blixard's guests boot. Its guest boots afterwards, and the times are added.
+
+Blixard's first start records the image's boot trace, and is reported separately. Only that start
+waits for the complete image. The later rounds cancel the transfer and delete the received data.
 """
 
 from __future__ import annotations
 
 import asyncio
 import json
+import math
 import os
 import shutil
 import statistics
 import subprocess
+import threading
 import time
 from collections.abc import AsyncIterator, Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -32,6 +38,8 @@ from bench.images import fanout_distributors
 from bench.images.network_namespaces import NetHost, hosts
 from bench.report import Progress
 from blixard.client.aio import AsyncClient
+from blixard.images.blobs import incoming_files
+from blixard.images.blobs.layout import Layout
 from blixard.model.image import ImageRules
 from blixard.model.replicated.members import MemberRole
 from blixard.model.vm import Power, VmSpec, WaitCondition
@@ -39,6 +47,7 @@ from tests.support.programs.daemon import DaemonProcess, scratch_directory
 
 MBITS = 100
 WAIT_SECONDS = 900.0
+_BOOTING = {"vm.backend": "libvirt", "vm.accelerator": "tcg"}
 
 _ENTER_NAMESPACE = """
 import ctypes
@@ -61,24 +70,24 @@ def measure(guest: Guest, receivers: int, rounds: int, progress: Progress) -> di
     prefix = f"bench-{os.getpid()}-"
     with (
         scratch_directory() as root,
-        hosts([MBITS] * (1 + receivers)) as nets,
+        hosts([MBITS] * (4 if receivers == 1 else 1 + receivers)) as all_nets,
         ExitStack() as stack,
     ):
-        baseline = _Baseline(root / "baseline", nets, guest, prefix, stack)
+        nets, baseline_nets = all_nets[: 1 + receivers], all_nets[-1 - receivers :]
+        baseline = _Baseline(root / "baseline", baseline_nets, guest, prefix, stack)
         first, measured = asyncio.run(_measure(root, nets, guest, baseline, rounds, progress))
     results: dict[str, object] = {
         "image_mb": guest.image.stat().st_size // 10**6,
         "receivers": receivers,
-        "ours_seconds_without_trace": first,
+        **first,
     }
-    for side, seconds in measured.items():
-        results[f"{side}_seconds_median"] = statistics.median(seconds)
-        results[f"{side}_seconds_range"] = min(seconds), max(seconds)
-    for side in ("baseline", "local"):
-        ratios = [
-            ours / other for ours, other in zip(measured["ours"], measured[side], strict=True)
-        ]
-        medians = statistics.median(measured["ours"]), statistics.median(measured[side])
+    for name, values in measured.items():
+        results[f"{name}_median"] = statistics.median(values)
+        results[f"{name}_range"] = min(values), max(values)
+    for side in ("baseline", "local") if receivers == 1 else ("baseline",):
+        ours, other = measured["ours_seconds"], measured[f"{side}_seconds"]
+        ratios = [mine / theirs for mine, theirs in zip(ours, other, strict=True)]
+        medians = statistics.median(ours), statistics.median(other)
         results[f"relative_to_{side}"] = medians[0] / medians[1]
         results[f"relative_to_{side}_range"] = min(ratios), max(ratios)
     return results
@@ -91,24 +100,58 @@ async def _measure(
     baseline: _Baseline,
     rounds: int,
     progress: Progress,
-) -> tuple[float, dict[str, list[float]]]:
-    measured: dict[str, list[float]] = {"ours": [], "local": [], "baseline": []}
+) -> tuple[dict[str, float], dict[str, list[float]]]:
+    """Return the figures of the first start, and the figures of each round."""
+    measured: dict[str, list[float]] = {}
     async with _cluster(root, nets) as client:
         # Without prediction, because the nodes would prefetch the image after two starts.
         rules = ImageRules(predict=False, streaming=True)
         await client.set_image_rules(rules, ["predict", "streaming"])
         await client.upload_image(guest.image, "guest", "1")
-        ours = _Blixard(client, guest, baseline.prefix, [f"n{at}" for at in range(1, len(nets))])
-        first = await ours.time_start()
-        progress(f"without a boot trace: Blixard {first:.1f} s")
+        ours = _Blixard(client, guest, baseline.prefix, root)
+        receivers = [f"n{at}" for at in range(1, len(nets))]
+        prompt_seconds = await ours.time_start(receivers)
+        first = {
+            "first_start_seconds": prompt_seconds,
+            "first_switch_seconds": prompt_seconds + await ours.time_switch(receivers),
+        }
+        progress(f"without a boot trace: {_format(first)}")
+        await ours.reset(receivers)
         for number in range(rounds):
-            await ours.drop_image()
-            measured["ours"].append(await ours.time_start())
-            measured["local"].append(await ours.time_start())
-            measured["baseline"].append(await asyncio.to_thread(baseline.time_start))
-            times = ", ".join(f"{side} {seconds[-1]:.1f} s" for side, seconds in measured.items())
-            progress(f"round {number}: {times}")
+            figures = await _run_round(ours, baseline, nets[0], receivers)
+            progress(f"round {number}: {_format(figures)}")
+            for name, value in figures.items():
+                measured.setdefault(name, []).append(value)
     return first, measured
+
+
+async def _run_round(
+    ours: _Blixard, baseline: _Baseline, origin: NetHost, receivers: Sequence[str]
+) -> dict[str, float]:
+    is_idle = threading.Event()
+    theirs = asyncio.get_running_loop().run_in_executor(None, baseline.time_start, is_idle)
+    try:
+        sent_bytes = origin.sent_bytes()
+        figures = {"ours_seconds": await ours.time_start(receivers)}
+        figures["ours_origin_mb"] = (origin.sent_bytes() - sent_bytes) / 10**6
+        await ours.reset(receivers)
+        if len(receivers) == 1:
+            figures["local_seconds"] = await ours.time_start(["n0"])
+            await ours.delete_vm("n0")
+    except BaseException:
+        baseline.is_cancelled = True
+        raise
+    finally:
+        is_idle.set()
+    copy_seconds, boot_seconds = await theirs
+    return figures | {
+        "baseline_seconds": copy_seconds + boot_seconds,
+        "baseline_boot_seconds": boot_seconds,
+    }
+
+
+def _format(figures: dict[str, float]) -> str:
+    return ", ".join(f"{name} {value:.1f}" for name, value in figures.items())
 
 
 @asynccontextmanager
@@ -131,7 +174,7 @@ async def _cluster(root: Path, nets: Sequence[NetHost]) -> AsyncIterator[AsyncCl
             await asyncio.to_thread(daemon.start)
             return daemon
 
-        origin = await start(0, {})
+        origin = await start(0, _BOOTING)
         client = await stack.enter_async_context(AsyncClient(origin.endpoint, timeout=WAIT_SECONDS))
         for number in range(1, len(nets)):
             token_file = root / f"n{number}.token"
@@ -141,7 +184,7 @@ async def _cluster(root: Path, nets: Sequence[NetHost]) -> AsyncIterator[AsyncCl
                 "cluster.join": origin.ready["grpc"],
                 "cluster.join_token_file": str(token_file),
             }
-            await start(number, joining | {"vm.backend": "libvirt", "vm.accelerator": "tcg"})
+            await start(number, joining | _BOOTING)
         yield client
 
 
@@ -150,20 +193,35 @@ class _Blixard:
     client: AsyncClient
     guest: Guest
     prefix: str
-    nodes: Sequence[str]
+    root: Path
 
-    async def time_start(self) -> float:
-        """Start a guest on each node. Delete the guests once their disks are local."""
+    async def time_start(self, nodes: Sequence[str]) -> float:
+        """Start a guest on each node, and return the seconds until the last prompt."""
         begun = time.perf_counter()
-        await asyncio.gather(*map(self._boot, self.nodes))
-        seconds = time.perf_counter() - begun
-        await asyncio.gather(*map(self._delete, self.nodes))
-        return seconds
+        await asyncio.gather(*map(self._boot, nodes))
+        return time.perf_counter() - begun
 
-    async def drop_image(self) -> None:
-        """Remove the image from the receivers."""
-        for node in self.nodes:
-            await self.client.drop_image_copy("guest", "1", node=node)
+    async def time_switch(self, nodes: Sequence[str]) -> float:
+        """Return the seconds until the guests of all these nodes use their local image."""
+        begun = time.perf_counter()
+        async with asyncio.timeout(WAIT_SECONDS):
+            for node in nodes:
+                while (await self.client.vm(self.prefix + node)).status.streaming:
+                    await asyncio.sleep(0.5)  # no wait condition covers this
+        return time.perf_counter() - begun
+
+    async def reset(self, nodes: Sequence[str]) -> None:
+        """Remove the guests of these nodes, and all that the nodes have received of the image."""
+        await asyncio.gather(*map(self.delete_vm, nodes))
+        for node in nodes:
+            await self.client.cancel_image_transfer("guest", "1", node=node)
+        await asyncio.gather(*map(self._remove_image, nodes))
+
+    async def delete_vm(self, node: str) -> None:
+        """Delete the guest of a node."""
+        name = self.prefix + node
+        await self.client.delete_vm(name, force=True)
+        await self.client.wait_vm(name, [WaitCondition.ABSENT], timeout_seconds=WAIT_SECONDS)
 
     async def _boot(self, node: str) -> None:
         spec = VmSpec(name=self.prefix + node, image="guest:1", memory_mib=self.guest.memory_mib)
@@ -175,13 +233,15 @@ class _Blixard:
             timeout_seconds=WAIT_SECONDS,
         )
 
-    async def _delete(self, node: str) -> None:
-        name = self.prefix + node
+    async def _remove_image(self, node: str) -> None:
+        layout = Layout(self.root / node / "data" / "images")
         async with asyncio.timeout(WAIT_SECONDS):
-            while (await self.client.vm(name)).status.streaming:
-                await asyncio.sleep(1)  # no wait condition covers this, and it is not timed
-        await self.client.delete_vm(name, force=True)
-        await self.client.wait_vm(name, [WaitCondition.ABSENT], timeout_seconds=WAIT_SECONDS)
+            while any(layout.incoming.iterdir()):
+                # This skips the file until the cancelled transfer has closed it.
+                incoming_files.remove_expired(layout, now=math.inf)
+                await asyncio.sleep(0.2)
+        if (await self.client.image_copies(node=node)).copies:
+            await self.client.drop_image_copy("guest", "1", node=node)
 
 
 class _Baseline:
@@ -191,6 +251,7 @@ class _Baseline:
         self, root: Path, nets: Sequence[NetHost], guest: Guest, prefix: str, stack: ExitStack
     ) -> None:
         self.prefix = prefix
+        self.is_cancelled = False
         self._nets, self._guest = nets, guest
         self._copies = root / "copies"
         self._image = root / "origin" / guest.image.name
@@ -208,19 +269,28 @@ class _Baseline:
             stack.callback(peer.close)
             self._peers.append(peer)
 
-    def time_start(self) -> float:
-        """Return the seconds until the last guest has shown its prompt."""
+    def time_start(self, is_idle: threading.Event) -> tuple[float, float]:
+        """Return the seconds of the copy and of the boot, for the guest that is ready last.
+
+        :param is_idle: set once Blixard's guests have ended. Only ``scp`` runs before that.
+        """
         for peer in self._peers:
             peer.base.parent.mkdir(parents=True)
         try:
-            return self._with_scp() if len(self._peers) == 1 else self._with_libtorrent()
+            copy_seconds = self._time_scp() if len(self._peers) == 1 else None
+            is_idle.wait()
+            if self.is_cancelled:
+                return math.nan, math.nan
+            return (
+                self._with_libtorrent() if copy_seconds is None else (copy_seconds, self._boot(0))
+            )
         finally:
             for at, peer in enumerate(self._peers):
                 if self._name(at) in peer.names():
                     peer.destroy_and_remove(self._name(at))
             shutil.rmtree(self._copies)
 
-    def _with_scp(self) -> float:
+    def _time_scp(self) -> float:
         origin, receiver = self._nets
         with ExitStack() as stack:
             with origin.enter_namespace():
@@ -228,10 +298,9 @@ class _Baseline:
             begun = time.perf_counter()
             with receiver.enter_namespace():
                 copy(self._image, self._peers[0].base)
-            self._boot(0)
             return time.perf_counter() - begun
 
-    def _with_libtorrent(self) -> float:
+    def _with_libtorrent(self) -> tuple[float, float]:
         count = len(self._peers)
         with ThreadPoolExecutor(count + 1) as threads:
             downloading = threads.submit(
@@ -244,7 +313,7 @@ class _Baseline:
                 return self._boot(at) if marker.exists() else 0.0
 
             boots = list(threads.map(boot_when_complete, range(count)))
-            return max(map(sum, zip(downloading.result().seconds, boots, strict=True)))
+            return max(zip(downloading.result().seconds, boots, strict=True), key=sum)
 
     def _boot(self, at: int) -> float:
         begun, peer = time.perf_counter(), self._peers[at]
