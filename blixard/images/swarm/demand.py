@@ -11,7 +11,8 @@ waits for. This planner requests chunks instead, in this order:
 
 All of these requests are sent as urgent, because a neighbour delays every other request for a while
 after an urgent one. The fill pauses meanwhile, because an urgent chunk cannot overtake data that is
-already in a socket.
+already in a socket. While a guest follows the boot trace, the fill only trickles, because
+compressing and verifying it would take CPU time from the boot.
 """
 
 from __future__ import annotations
@@ -39,8 +40,13 @@ SILENT_SECONDS = 1.5
 """After this long without an answer from a neighbour, awaited chunks are requested elsewhere."""
 FILL_PAUSE_SECONDS = 2.0
 """The fill pauses for this long after a guest has last needed a missing chunk."""
+BOOTED_FRACTION = 0.9
+BOOT_IDLE_SECONDS = 20.0
+"""A boot is over when it has read `BOOTED_FRACTION` of the trace, or none of it for this long."""
+TRICKLE_SECONDS = 2.0
+"""During a boot, pieces are requested at this interval, so that the transfer shows progress."""
 FILL_PRIORITY_SECONDS = 120.0
-"""The fill pauses only this long after the first read, so that no guest can starve the fill."""
+"""The fill yields only this long after the first read, so that no guest can starve the fill."""
 
 
 class ChunkRequest(NamedTuple):
@@ -74,7 +80,8 @@ class DemandPlanner:
         self._traced: set[int] = set()
         self._outstanding: dict[str, set[int]] = {}
         self._answered_at: dict[str, float] = {}
-        self._needed_at = -math.inf
+        self._needed_at = self._boot_read_at = self._filled_at = -math.inf
+        self._boot_read_count = 0
         self._priority_ends_at = now + FILL_PRIORITY_SECONDS
 
     def prefetch(self, chunks: Iterable[int]) -> None:
@@ -88,9 +95,13 @@ class DemandPlanner:
         if missing:
             self._awaited.update(dict.fromkeys(missing))
             self._needed_at = now
-        if chunks.stop - 1 in self._read:
-            return bool(missing)  # an earlier read has queued the read-ahead
+        if traced := sum(chunk in self._traced and chunk not in self._read for chunk in chunks):
+            self._boot_read_count += traced
+            self._boot_read_at = now
+        is_repeated = chunks.stop - 1 in self._read
         self._read.add_all(chunks)
+        if is_repeated:
+            return bool(missing)  # an earlier read has queued the read-ahead
         before = range(max(0, chunks.start - READ_AHEAD_CHUNKS_MAX), chunks.start)
         unread = self._read.mask(before) ^ (1 << len(before)) - 1
         sequential = len(before) - unread.bit_length()
@@ -108,9 +119,20 @@ class DemandPlanner:
         """Forget the requests to a neighbour whose link has ended."""
         self._trace.extendleft(sorted(self._outstanding.pop(node, ()), reverse=True))
 
+    def record_fill(self, now: float) -> None:
+        """Record that the fill has requested pieces."""
+        self._filled_at = now
+
     def pauses_fill(self, now: float) -> bool:
         """Return whether no pieces should be requested now."""
-        return now < min(self._needed_at + FILL_PAUSE_SECONDS, self._priority_ends_at)
+        is_booting = (
+            self._boot_read_count < BOOTED_FRACTION * len(self._traced)
+            and now < self._boot_read_at + BOOT_IDLE_SECONDS
+        )
+        return now < self._priority_ends_at and (
+            now < self._needed_at + FILL_PAUSE_SECONDS
+            or (is_booting and now < self._filled_at + TRICKLE_SECONDS)
+        )
 
     def next_requests(
         self, neighbours: Mapping[str, NeighbourState], now: float

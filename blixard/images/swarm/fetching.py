@@ -473,6 +473,8 @@ class ImageFetch:
                 if is_stalled or is_paused
                 else planner.next_requests(node, now, retry_overdue=retry_overdue)
             )
+            if pieces and self._on_demand is not None:
+                self._on_demand.planner.record_fill(now)
             # Another thread may just have written a piece's last chunk. The neighbour would refuse
             # a request for no chunks.
             masks = ((piece, state.intake.missing_chunks(piece)) for piece in pieces)

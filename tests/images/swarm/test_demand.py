@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from blixard.images.formats.manifest import CHUNK_BYTES, DIGEST_BYTES, Manifest
 from blixard.images.swarm import demand
 from blixard.images.swarm.demand import DemandPlanner
@@ -142,3 +144,19 @@ def test_fill_pauses_while_a_guest_waits_but_not_forever() -> None:
     assert not planner.pauses_fill(10.0 + demand.FILL_PAUSE_SECONDS)
     planner.record_read(range(5, 6), demand.FILL_PRIORITY_SECONDS)
     assert not planner.pauses_fill(demand.FILL_PRIORITY_SECONDS)
+
+
+@pytest.mark.parametrize(("chunks", "seconds"), [(90, 0.0), (1, demand.BOOT_IDLE_SECONDS)])
+def test_fill_trickles_until_the_boot_is_over(chunks: int, seconds: float) -> None:
+    fetch = Fetch()
+    planner = fetch.planner
+    fetch.present |= set(range(200))
+    planner.prefetch(range(100))
+    planner.record_read(range(1), 0.0)
+    assert not planner.pauses_fill(0.0)
+    planner.record_fill(0.0)
+    assert planner.pauses_fill(0.0)
+    assert not planner.pauses_fill(demand.TRICKLE_SECONDS)
+    planner.record_read(range(chunks), 0.0)
+    planner.record_fill(seconds)
+    assert not planner.pauses_fill(seconds)
