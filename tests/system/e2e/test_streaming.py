@@ -18,6 +18,7 @@ from blixard.client.aio import AsyncClient
 from blixard.model.image import ImageRules
 from blixard.model.vm import Power, VmSpec, VmState, VmStatus, WaitCondition
 from tests.support.clusters.daemons import Cluster
+from tests.support.images.held_back import hold_back_fill
 from tests.support.programs.daemon import scratch_directory
 from tests.support.programs.stale_domains import remove_domains, virsh
 
@@ -28,17 +29,6 @@ SECONDS = 900.0
 MIB = 1 << 20
 PADDING = random.Random(3).randbytes(16 * MIB)
 """Follows the guest's partitions, so that only the test reads it."""
-
-# The rate limit applies only to the fill, so the guest gets exactly the chunks that it asks for.
-HOLD_BACK = """
-import os
-from msgspec.structs import replace
-from blixard.reconcile.images import steps
-build = steps.build_fetch_request
-steps.build_fetch_request = lambda *arguments: replace(
-    build(*arguments), max_bytes_per_second=1 if os.path.exists({flag!r}) else None
-)
-"""
 
 
 class Guest:
@@ -120,7 +110,7 @@ async def streaming_guest(guest_image: Path, *conversion: str) -> AsyncIterator[
                     size=1,
                     agents=1,
                     member_settings={"n1": {"vm.backend": "libvirt", "vm.accelerator": "tcg"}},
-                    prelude=HOLD_BACK.format(flag=str(flag)),
+                    prelude=hold_back_fill(flag),
                 ) as cluster,
                 AsyncClient(cluster.endpoint("n1"), timeout=SECONDS) as client,
             ):
