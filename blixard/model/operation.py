@@ -14,6 +14,7 @@ from enum import StrEnum
 from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
+from blixard.model.standby import StandbyRecord
 from blixard.model.tenant import named
 
 
@@ -64,6 +65,33 @@ class DataPathChoice(Value, frozen=True):
 
     path: DataPath = DataPath.TUNNEL
     reason: str = ""
+
+
+class ReplicaUse(Value, frozen=True):
+    """Whether a migration sends only the blocks that the replica on its target lacks.
+
+    `changed_bytes` is the size of those blocks; 0 until the source has measured it. If the replica
+    is not used, `reason` says why the complete disks are copied.
+    """
+
+    used: bool = False
+    reason: str = ""
+    changed_bytes: int = 0
+
+
+class ReplicaPlan(Value, frozen=True):
+    """How a migration attempt uses the replica on its target. `reason` says why it does not.
+
+    :param since: the checkpoint of the replica on the target.
+    :param checkpoint: the name of the checkpoint at which the source's disks become a replica.
+    :param reversed: that replica, once the source has stored it.
+    """
+
+    reason: str = ""
+    since: str = ""
+    checkpoint: str = ""
+    changed_bytes: int = 0
+    reversed: StandbyRecord | None = None
 
 
 class Unmovable(StrEnum):
@@ -174,7 +202,8 @@ class OperationRecord(Value, frozen=True):
     `overdue` describes a missed deadline. It is set if the leader could not end the migration when
     the deadline passed.
 
-    From DATA_PATH_LEVEL on, `data_path` is the data path of the latest attempt.
+    From DATA_PATH_LEVEL on, `data_path` is the data path of the latest attempt. From
+    ONTO_REPLICA_LEVEL on, `replica` is set if the target has a replica of the VM.
     """
 
     id: str
@@ -206,6 +235,7 @@ class OperationRecord(Value, frozen=True):
     sent_at_ms: int | UnsetType = UNSET
     overdue: str | UnsetType = UNSET
     data_path: DataPathChoice | UnsetType = UNSET
+    replica: ReplicaPlan | UnsetType = UNSET
 
     @property
     def owner(self) -> str:
@@ -252,6 +282,7 @@ class Operation(Value, frozen=True):
     ID of the parent operation. `waits_for` is the node that blocks a migration: until that node
     responds, the migration can neither continue nor end. `message` then names the remedy.
     `data_path` is None for an operation on several VMs, and until the source has chosen the path.
+    `replica` is None if the target has no replica of the VM, and until the target has prepared.
     """
 
     id: str = ""
@@ -274,3 +305,4 @@ class Operation(Value, frozen=True):
     part_of: str = ""
     waits_for: str = ""
     data_path: DataPathChoice | None = None
+    replica: ReplicaUse | None = None

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from functools import cache, partial
 from itertools import product
 
+from msgspec import UNSET
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram, Info
 from prometheus_client.core import GaugeMetricFamily, Metric, UnknownMetricFamily
 from prometheus_client.exposition import generate_latest
@@ -337,6 +338,13 @@ class MigrationMetrics:
             ("data_path",),
             registry=registry,
         )
+        self.to_replica_node = Counter(
+            "blixard_migrations_to_replica_total",
+            "Completed migrations to a node that had a replica of the VM, by what was sent: "
+            "changes (only the changed blocks) or full.",
+            ("copy",),
+            registry=registry,
+        )
         self.overdue = Gauge(
             "blixard_migrations_overdue",
             "Migrations in the cluster that have missed a deadline and wait for a node.",
@@ -387,6 +395,8 @@ class MigrationMetrics:
         self.finished.labels(operation.state.value).inc()
         if operation.state is OperationState.COMPLETED:
             self.seconds.observe((operation.since_ms - operation.created_at_ms) / 1000)
+            if operation.replica is not UNSET:
+                self.to_replica_node.labels("changes" if operation.replica.since else "full").inc()
             if operation.way is MigrationWay.LIVE:
                 self.downtime_seconds.observe(operation.progress.downtime_ms / 1000)
 

@@ -25,6 +25,7 @@ from pathlib import Path
 
 import msgspec
 from blake3 import blake3
+from msgspec import UNSET, UnsetType
 
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.checkpoints import Extent
@@ -115,7 +116,8 @@ class ReplicaIndex(Value, frozen=True):
 
     When a failover claims the replica, `sealed` is set to the epoch of a run permit. Senders with
     that epoch or an older epoch may no longer write. `handed` means that the failover has moved all
-    files into place as the VM's disks.
+    files into place as the VM's disks. `lent` lists the disk files that a migration may have
+    written; see `blixard.replication.lending`.
     """
 
     whole: ReplicaCheckpoint | None = None
@@ -123,6 +125,7 @@ class ReplicaIndex(Value, frozen=True):
     arriving: PartialCheckpoint | None = None
     sealed: int | None = None
     handed: bool = False
+    lent: tuple[str, ...] | UnsetType = UNSET
 
     @property
     def newest(self) -> ReplicaCheckpoint | None:

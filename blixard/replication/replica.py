@@ -234,7 +234,7 @@ class Replica:
                 partial(_pending_extents, plan, checkpoint_writer.written_extents)
             )
             if written := {point.disks[key].file for key in point.disks.keys() - delta_disks}:
-                await in_thread(partial(self._record_stamps, written))
+                await in_thread(partial(self.record_stamps, written))
             await self.save(
                 _index_after(index, PartialCheckpoint(point=point, delta=delta, owed=missing))
             )
@@ -273,15 +273,18 @@ class Replica:
                     file, piece, data, offset = await in_thread(read)
                     if file in files:  # otherwise the disk has since been replaced or removed
                         await disks.write(piece, data)
-        await in_thread(partial(self._record_stamps, files))
+        await in_thread(partial(self.record_stamps, files))
         if index.deltas:
             await self.save(replace(index, deltas=()))
 
     def _stamps(self, files: set[str]) -> dict[str, FileStamp]:
         return {name: file_stamp(self.directory / name) for name in files}
 
-    def _record_stamps(self, files: set[str]) -> None:
-        """Record the length and modification time of disk files that were just written."""
+    def record_stamps(self, files: set[str]) -> None:
+        """Record the length and modification time of disk files that were just written.
+
+        Blocking.
+        """
         health, recorded = self.health, self.index.disk_files
         stamps = {name: stamp for name, stamp in health.stamps.items() if name in recorded}
         self._write_health(

@@ -11,18 +11,19 @@ from __future__ import annotations
 import asyncio
 import errno
 import math
-from collections.abc import AsyncIterator, Callable, Collection
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
 from weakref import WeakValueDictionary
 
 import structlog
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.fileio.sync import sync_directory
-from blixard.hypervisor.contract.checkpoints import CheckpointBackend
+from blixard.hypervisor.contract.backend import Backend
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.files import (
     MEDIA_ERRORS,
@@ -36,7 +37,7 @@ from blixard.hypervisor.host.files import (
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
-from blixard.replication import boot
+from blixard.replication import boot, lending
 from blixard.replication import health as health_file
 from blixard.replication import index as index_file
 from blixard.replication.disks import ReplicaDisks
@@ -65,9 +66,7 @@ class ReplicaStore:
     :param image_path: maps an image's SHA-256 to its file. A root disk needs its base image there.
     """
 
-    def __init__(
-        self, layout: Layout, backend: CheckpointBackend, image_path: Callable[[str], Path]
-    ) -> None:
+    def __init__(self, layout: Layout, backend: Backend, image_path: Callable[[str], Path]) -> None:
         self._layout = layout
         self._backend = backend
         self._image_path = image_path
@@ -129,7 +128,7 @@ class ReplicaStore:
             raise
 
     async def load(self, replica: Replica) -> None:
-        """Load an open replica.
+        """Load an open replica, and undo the writes of a migration that has not committed.
 
         :raises ReplicaDamagedError: if the replica is damaged, or was marked as damaged earlier.
         """
@@ -137,6 +136,49 @@ class ReplicaStore:
             await in_thread(replica.load)
             if replica.index.sealed is None:
                 self._raise_if_marked(replica.directory, replica.health)
+                await lending.take_back(replica, self._backend)
+
+    async def lend(
+        self, vm: VmRecord, sizes: Mapping[str, int], writable: Collection[str]
+    ) -> tuple[str, dict[str, Path]]:
+        """Let a migration write to the replica. Return its checkpoint, and its files by disk key.
+
+        :param sizes: the virtual size that each disk must have, by key.
+        :param writable: the keys of the disks that the migration will write.
+        :raises BlixardError: with the reason why the replica cannot be used.
+        """
+        async with self.open_replica(vm.uuid) as replica, self.mark_if_damaged(replica):
+            await self.load(replica)
+            point = replica.index.whole
+            if point is None or replica.index.sealed is not None or point.image != vm.image_sha256:
+                raise BlixardError(Code.FAILED_PRECONDITION, "the replica is not complete")
+            if {key: disk.size_bytes for key, disk in point.disks.items()} != sizes:
+                why = "the VM's disks were resized or replaced after the replica's checkpoint"
+                raise BlixardError(Code.FAILED_PRECONDITION, why)
+            await lending.lend(replica, self._backend, point, writable)
+            files = {key: replica.directory / disk.file for key, disk in point.disks.items()}
+            return point.checkpoint, files
+
+    async def take_back(self, uuid: str) -> None:
+        """Undo the writes of a failed migration to the replica, if the replica was lent."""
+        if await self._is_lent(uuid):
+            async with self.open_replica(uuid) as replica:
+                await self.load(replica)
+
+    async def create_from_disks(
+        self, uuid: str, point: ReplicaCheckpoint, files: Mapping[str, Path], boot_state: bytes
+    ) -> int:
+        """Store unchanging disk files as the VM's replica, and return the replica's size."""
+        async with self.open_replica(uuid) as replica:
+            await self.discard(replica)
+            await lending.create_from_disks(replica, point, files, boot_state)
+            return await in_thread(replica.size_bytes)
+
+    async def _is_lent(self, uuid: str) -> bool:
+        with suppress(ReplicaDamagedError), file_errors("reading the replica"):
+            index = await in_thread(partial(index_file.read, self._layout.replicas / uuid))
+            return index.lent is not UNSET
+        return False
 
     async def discard(self, replica: Replica) -> None:
         """Empty an open replica, which also removes its damage mark."""
@@ -150,7 +192,7 @@ class ReplicaStore:
         def read() -> ReplicaHealth | None:
             index, health = index_file.read(directory), health_file.read(directory)
             usable = index.whole is not None and index.sealed is None and health.damage is None
-            return health if usable else None
+            return health if usable and index.lent is UNSET else None
 
         with suppress(ReplicaDamagedError), file_errors("reading the replica"):
             return None if uuid in self._damage else await in_thread(read)
@@ -160,6 +202,8 @@ class ReplicaStore:
         """Check the files and the structure of a replica, but not the data in its disks."""
         with suppress(ReplicaDamagedError):
             async with self.open_replica(uuid) as replica, self.mark_if_damaged(replica):
+                if await self._is_lent(uuid):
+                    return
                 await self.load(replica)
                 if replica.index.whole is not None and replica.index.sealed is None:
                     await replica.check_structure(math.inf)
@@ -170,6 +214,8 @@ class ReplicaStore:
         """Verify about `budget_bytes` more of a replica, and return the number of bytes read."""
         with suppress(ReplicaDamagedError):
             async with self.open_replica(uuid) as replica, self.mark_if_damaged(replica):
+                if await self._is_lent(uuid):
+                    return 0
                 await self.load(replica)
                 if replica.index.whole is not None and replica.index.sealed is None:
                     return await scrub_step(replica, replica.index.whole, budget_bytes)
@@ -224,6 +270,7 @@ class ReplicaStore:
         async with self.open_replica(vm.uuid) as replica:
             async with self.mark_if_damaged(replica):
                 await in_thread(replica.load)
+                await lending.take_back(replica, self._backend)
             if (point := replica.index.whole) is None:
                 why = f"this node has no complete replica of VM {vm.name}"
                 raise BlixardError(Code.FAILED_PRECONDITION, why)

@@ -19,6 +19,7 @@ from blixard.cli.views.operations import (
     dry_run_lines,
     format_data_path,
     format_outcome,
+    format_replica_use,
     started_line,
 )
 from blixard.cli.vm.power import Names
@@ -122,6 +123,8 @@ async def migrate(
                 operation = await watch.wait_completed(await start_migration(name))
                 if data_path := format_data_path(operation):
                     session.print_note(f"{name}: data path: {data_path}")
+                if replica := format_replica_use(operation):
+                    session.print_note(f"{name}: replica: {replica}")
                 return operation
 
             await _run_for_each(

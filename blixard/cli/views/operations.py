@@ -70,6 +70,7 @@ def operation_details(operation: Operation) -> str:
             ("to", operation.target),
             ("how", "" if is_multi_vm(operation) else _METHOD_TEXTS[operation.way]),
             ("data path", format_data_path(operation)),
+            ("replica", format_replica_use(operation)),
             ("part of", operation.part_of),
             ("state", format_state(operation)),
             ("waits for", operation.waits_for),
@@ -103,6 +104,18 @@ def format_data_path(operation: Operation) -> str:
     if operation.data_path.path is DataPath.NATIVE:
         return "native TLS"
     return f"tunnel ({operation.data_path.reason})"
+
+
+def format_replica_use(operation: Operation) -> str:
+    """Format how a migration uses the replica on its target; '' if the target has none."""
+    if (replica := operation.replica) is None:
+        return ""
+    if not replica.used:
+        return f"not used, so the complete disks are copied ({replica.reason})"
+    return (
+        f"used, with {format_bytes(replica.changed_bytes)} of changed blocks; "
+        f"the disks on {operation.source} become the replica"
+    )
 
 
 def format_bytes_copied(operation: Operation) -> str:
@@ -162,7 +175,8 @@ def dry_run_lines(operation: Operation) -> list[str]:
         f"{_METHOD_TEXTS[operation.way]}{size}{time}"
     )
     data_path = [f"data path: {text}"] if (text := format_data_path(operation)) else []
-    return [head, *(f"  {line}" for line in (*operation.notes, *data_path))]
+    replica = [f"replica: {text}"] if (text := format_replica_use(operation)) else []
+    return [head, *(f"  {line}" for line in (*operation.notes, *data_path, *replica))]
 
 
 def started_line(operation: Operation) -> str:

@@ -110,6 +110,7 @@ class VmLoops:
                 native_tls=peers.native_tls,
                 prefers_native_tls=limits.data_path == "native",
                 on_attempt=node.metrics.migrations.count_attempt,
+                now_ms=node.clocks.now_ms,
                 permits=ports.permits,
                 concurrency=limits.at_once,
                 cluster_concurrency=limits.cluster_at_once,

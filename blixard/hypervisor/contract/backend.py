@@ -15,6 +15,7 @@ import msgspec
 
 from blixard.hypervisor.contract.adoption import AdoptionBackend
 from blixard.hypervisor.contract.agent import GuestAgentBackend
+from blixard.hypervisor.contract.changes import ChangesBackend
 from blixard.hypervisor.contract.checkpoints import CheckpointBackend
 from blixard.hypervisor.contract.clone_source import CloneSource
 from blixard.hypervisor.contract.display import DisplayBackend
@@ -198,6 +199,7 @@ class Backend(
     VolumeBackend,
     AdoptionBackend,
     MigrationBackend,
+    ChangesBackend,
     CheckpointBackend,
     UsageBackend,
     StreamingBackend,

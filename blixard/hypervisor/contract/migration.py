@@ -35,6 +35,8 @@ class TargetLayout(msgspec.Struct, frozen=True, kw_only=True):
     :param direct_io: whether the disks can be opened with O_DIRECT.
     :param name: the domain's name, which may be newer than the running guest's name on the source.
     :param live: True for a live migration, False for an offline migration.
+    :param since: the checkpoint of the replica that the target uses as the disks; '' if the disks
+        are empty. See `blixard.hypervisor.contract.changes`.
     """
 
     name: str
@@ -47,6 +49,7 @@ class TargetLayout(msgspec.Struct, frozen=True, kw_only=True):
     direct_io: bool = True
     live: bool = True
     drivers_path: str = ""
+    since: str = ""
 
 
 class MigrationSockets(msgspec.Struct, frozen=True, kw_only=True):

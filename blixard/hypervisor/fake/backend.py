@@ -13,6 +13,7 @@ from blixard.hypervisor.contract.adoption import OrphanPredicate, require_discar
 from blixard.hypervisor.contract.backend import ACTIVE_STATES, Domain, DomainState, Event
 from blixard.hypervisor.contract.events import EventQueue
 from blixard.hypervisor.fake import volumes as fake_volumes
+from blixard.hypervisor.fake.changes import FakeChanges
 from blixard.hypervisor.fake.checkpoints import FakeCheckpoints
 from blixard.hypervisor.fake.clones import FakeClones
 from blixard.hypervisor.fake.disks import FakeDisks
@@ -48,6 +49,7 @@ class FakeBackend(
     FakeGuests,
     FakeSnapshots,
     FakeMigration,
+    FakeChanges,
     FakeCheckpoints,
     FakeStreaming,
 ):

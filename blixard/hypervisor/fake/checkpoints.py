@@ -168,7 +168,7 @@ class FakeCheckpoints(FakeDomains):
         has_agent = record.state is DomainState.RUNNING and not self.faults.lacks_agent(uuid)
         freezes = quiesce and has_agent
         failure = self.faults.failure("checkpoint:freeze", uuid) if freezes else None
-        state = await asyncio.to_thread(_read_boot_state, domain)
+        state = await asyncio.to_thread(read_boot_state, domain)
         self.reader_lock.begin(uuid, hold)
         return OpenCheckpoint(
             checkpoint=name,
@@ -190,7 +190,8 @@ class FakeCheckpoints(FakeDomains):
         await self._save_silently(replace(record, checkpoints=kept))
 
 
-def _read_boot_state(domain: Domain) -> BootState:
+def read_boot_state(domain: Domain) -> BootState:
+    """Return a domain's firmware variables and TPM state. Blocks."""
     files = VmFiles(Path(domain.directory))
     return BootState(
         variables=nvram_tpm.read(files.uefi_variables(secure_boot=domain.secure_boot)),

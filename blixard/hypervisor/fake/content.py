@@ -19,6 +19,7 @@ from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent
 from blixard.hypervisor.disks import extents
 from blixard.hypervisor.fake.volumes import require_size
 from blixard.hypervisor.host.files import file_errors, translate_os_error
+from blixard.model.errors import BlixardError, Code
 
 _MAGIC = b"\0\xfewrite\0"
 _RECORD = struct.Struct(">8sQQ?")  # magic, offset, length, zeros; then the data
@@ -75,7 +76,7 @@ class DiskContent:
         """Return the blocks written after `since`, or all written blocks if `since` is None."""
         written: list[Extent] = []
         for logged_write in self._writes:
-            if since is None or logged_write.end > since.length:
+            if logged_write.extent.length and (since is None or logged_write.end > since.length):
                 written = extents.union(written, [logged_write.extent])
         return extents.align_to_blocks(written, self.size_bytes)
 
@@ -153,6 +154,14 @@ def truncate_torn_record(path: Path | str) -> None:
     """Truncate the incomplete record that a killed process left at the end of the file."""
     if torn := DiskContent(path).torn_bytes:
         os.truncate(path, Path(path).stat().st_size - torn)
+
+
+def truncate_after_empty_record(path: Path | str) -> None:
+    """Drop the writes that follow the last write of zero bytes."""
+    record = _RECORD.pack(_MAGIC, 0, 0, True)
+    if (position := Path(path).read_bytes().rfind(record)) < 0:
+        raise BlixardError(Code.FAILED_PRECONDITION, f"{path} has no rollback point")
+    os.truncate(path, position + len(record))
 
 
 def _append(path: Path | str, record: bytes) -> None:

@@ -28,6 +28,7 @@ from blixard.hypervisor.contract.migration import (
     already_running_error,
 )
 from blixard.hypervisor.fake import volumes as fake_volumes
+from blixard.hypervisor.fake.changes import copy_changes
 from blixard.hypervisor.fake.domains import FakeDomains
 from blixard.hypervisor.fake.overlay import make_placeholder
 from blixard.hypervisor.fake.snapshot_files import StoredSnapshot
@@ -35,6 +36,7 @@ from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host.check import check_domain, check_uuid
 from blixard.hypervisor.host.domain_dir import prepare_storage, remove_storage
 from blixard.hypervisor.host.keyed_queue import run_uninterrupted
+from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.errors import BlixardError, Code
 
 REASON_MIGRATING = "migrating to another host"
@@ -228,7 +230,7 @@ class FakeMigration(FakeDomains):
         del self._incoming[domain.uuid]
         booted = record.booted or record.domain
         running = replace(domain, vcpus=booted.vcpus, memory_mib=booted.memory_mib)
-        await asyncio.to_thread(_copy_disks, record.domain, domain)
+        record = await asyncio.to_thread(_transfer_disks, record, domain)
         await self._save(
             replace(
                 record,
@@ -273,7 +275,7 @@ class FakeMigration(FakeDomains):
         self, record: DomainRecord, snapshots: Mapping[str, StoredSnapshot]
     ) -> None:
         domain = self._incoming.pop(record.domain.uuid)
-        await asyncio.to_thread(_copy_disks, record.domain, domain)
+        record = await asyncio.to_thread(_transfer_disks, record, domain)
         for snapshot in snapshots.values():
             relocated = relocate_snapshot(snapshot, domain)
             await asyncio.to_thread(self._snapshot_files.save, domain.uuid, relocated)
@@ -318,6 +320,14 @@ def relocate_snapshot(snapshot: StoredSnapshot, target: Domain) -> StoredSnapsho
 
 async def _wait(task: asyncio.Task[bool]) -> None:
     await asyncio.wait({task})
+
+
+def _transfer_disks(record: DomainRecord, target: Domain) -> DomainRecord:
+    """Send the disks, or only their changes if they are split. Return the record to store."""
+    if VmFiles(Path(record.domain.directory)).split_files():
+        return copy_changes(record, target)
+    _copy_disks(record.domain, target)
+    return record
 
 
 def _copy_disks(source_domain: Domain, target_domain: Domain) -> None:

@@ -8,6 +8,10 @@
           root.qcow2           the root disk: an overlay on the image
           streaming.qcow2      the root disk while its image arrives, and ``switch.*`` while it
                                switches; see blixard.hypervisor.host.streaming_disk
+          overlay-<disk>       a disk's changes while the VM migrates onto a replica, and
+                               ``changes-<disk>`` if the guest is off; ``merge.note`` while the
+                               overlays are merged; see blixard.hypervisor.contract.changes
+          rollback.note        the disks may still have the rollback points of such a migration
           seed.iso             the cloud-init seed
           console.log          the serial log, rotated to ``console.log.0`` and so on;
                                see blixard.services.guest.console_log
@@ -26,6 +30,13 @@ from __future__ import annotations
 
 from pathlib import Path
 
+_OVERLAY_PREFIX, _CHANGES_PREFIX = "overlay-", "changes-"
+
+
+def is_overlay(path: Path) -> bool:
+    """Return whether a path is that of a temporary overlay; see `VmFiles.overlay`."""
+    return path.name.startswith(_OVERLAY_PREFIX)
+
 
 class VmFiles:
     """The paths of one VM's files, which need not exist."""
@@ -36,10 +47,33 @@ class VmFiles:
         self.streaming_disk = directory / "streaming.qcow2"
         self.switch_note = directory / "switch.note"
         self.switch_scratch = directory / "switch.scratch"
+        self.merge_note = directory / "merge.note"
+        self.rollback_note = directory / "rollback.note"
         self.seed = directory / "seed.iso"
         self.console_log = directory / "console.log"
         self.nvram = directory / "nvram.fd"
         self.tpm_state = directory / "tpm.state"
+
+    def overlay(self, disk: Path) -> Path:
+        """Return the path of the temporary overlay on a running guest's root disk or volume."""
+        return self.directory / f"{_OVERLAY_PREFIX}{disk.name}"
+
+    def changes(self, disk: Path) -> Path:
+        """Return the path of the copy of the changed blocks of a stopped guest's disk."""
+        return self.directory / f"{_CHANGES_PREFIX}{disk.name}"
+
+    def overlays(self) -> list[Path]:
+        """Return the temporary overlays that exist. Blocks."""
+        return list(filter(is_overlay, self.split_files()))
+
+    def split_files(self) -> list[Path]:
+        """Return the existing files that `ChangesBackend.merge_changes` removes. Blocks."""
+        prefixes = (_OVERLAY_PREFIX, _CHANGES_PREFIX, self.merge_note.name)
+        return sorted(path for path in self.directory.glob("*") if path.name.startswith(prefixes))
+
+    def has_migration_files(self) -> bool:
+        """Return whether a migration onto a replica has left unfinished work. Blocks."""
+        return bool(self.split_files()) or self.rollback_note.exists()
 
     def uefi_variables(self, *, secure_boot: bool) -> Path:
         """Return the path of the UEFI variables.

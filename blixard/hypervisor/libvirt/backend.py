@@ -20,6 +20,7 @@ from blixard.hypervisor.libvirt.domain import tpm_state
 from blixard.hypervisor.libvirt.domain_calls import DomainCalls
 from blixard.hypervisor.libvirt.guest.agents import LibvirtAgents
 from blixard.hypervisor.libvirt.host_calls import HostCalls
+from blixard.hypervisor.libvirt.migration.changes import ChangesCalls
 from blixard.hypervisor.libvirt.migration.incoming import IncomingMigrations
 from blixard.hypervisor.libvirt.migration.listeners import MigrationListeners
 from blixard.hypervisor.libvirt.migration.outgoing import OutgoingMigrations
@@ -100,6 +101,7 @@ class LibvirtBackend:
         self._bind_snapshots(SnapshotCalls(client, self.jobs, exports, networks))
         self._bind_checkpoints(CheckpointCalls(exports))
         self._bind_streaming(StreamingCalls(client, self.jobs))
+        self._bind_changes(ChangesCalls(client, exports, directory))
         self._bind_migration(
             OutgoingMigrations(client, exports),
             IncomingMigrations(
@@ -212,6 +214,16 @@ class LibvirtBackend:
     def _bind_streaming(self, streaming: StreamingCalls) -> None:
         self.listen_for_image = streaming.listen_for_image
         self.end_streaming = streaming.end_streaming
+
+    def _bind_changes(self, changes: ChangesCalls) -> None:
+        self.inspect_changes = changes.inspect_changes
+        self.split_changes = changes.split_changes
+        self.merge_changes = changes.merge_changes
+        self.create_rollback_point = changes.create_rollback_point
+        self.roll_back = changes.roll_back
+        self.delete_rollback_point = changes.delete_rollback_point
+        self.use_replica = changes.use_replica
+        self.keep_replica = changes.keep_replica
 
     def _bind_migration(self, outgoing: OutgoingMigrations, incoming: IncomingMigrations) -> None:
         self.send = outgoing.send

@@ -26,6 +26,7 @@ from blixard.model.operation import (
     OperationRecord,
     OperationState,
     Progress,
+    ReplicaPlan,
     StepRecord,
 )
 from blixard.model.placement import PlacementRules, RoomRecord
@@ -150,6 +151,8 @@ STREAMING_LEVEL = 17
 """Feature level that adds image streaming: its two settings, its VM status and boot traces."""
 DATA_PATH_LEVEL = STREAMING_LEVEL
 """Feature level that adds live migration over native TLS, and records a migration's data path."""
+ONTO_REPLICA_LEVEL = STREAMING_LEVEL
+"""Feature level that adds migration onto a replica, after which the replication is reversed."""
 
 
 class Initialise(Value, frozen=True, tag="initialise"):
@@ -576,7 +579,8 @@ class AdvanceOperation(Value, frozen=True, tag="advance_operation"):
     `turn` is the value that the operation's transition counter had when the command was proposed.
     The command is stale if the counter has changed since. `sends` means that the source is about to
     send the guest. A command with `sends` invalidates earlier commands that are still in flight.
-    `data_path` is set only from DATA_PATH_LEVEL on; UNSET keeps the stored value.
+    `data_path` is set only from DATA_PATH_LEVEL on, and `replica` from ONTO_REPLICA_LEVEL on. For
+    both, UNSET keeps the stored value.
     """
 
     id: str
@@ -588,6 +592,7 @@ class AdvanceOperation(Value, frozen=True, tag="advance_operation"):
     turn: int | UnsetType = UNSET
     sends: bool = False
     data_path: DataPathChoice | UnsetType = UNSET
+    replica: ReplicaPlan | UnsetType = UNSET
 
 
 class CancelOperation(Value, frozen=True, tag="cancel_operation"):

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
 from blixard.model.base import Value
-from blixard.model.operation import Operation
+from blixard.model.operation import Operation, ReplicaUse
 
 
 class MigrateVmRequest(Value, frozen=True):
@@ -111,8 +113,15 @@ class MeasureVmReply(Value, frozen=True):
 
     `why_not_live` explains why the VM cannot migrate live; '' if it can, or if it is stopped.
     `why_not_native` explains why native TLS with `probe_target` is impossible; '' if it works.
+    `replicas` says how a migration could use each complete replica, by the replica's node.
     """
 
     disk_bytes: int = 0
     why_not_live: str = ""
     why_not_native: str = ""
+    replicas: Mapping[str, ReplicaUse] = {}
+
+    def bytes_to(self, node: str) -> int:
+        """Return the bytes of the disks that a migration to `node` sends."""
+        use = self.replicas.get(node, ReplicaUse())
+        return use.changed_bytes if use.used else self.disk_bytes

@@ -23,6 +23,7 @@ from blixard.model.replicated.commands import TidyOperation
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.migration.data_path import probe_native
 from blixard.reconcile.migration.image_wait import wait_for_local_image
+from blixard.reconcile.migration.onto_replica import take_back_replica
 from blixard.reconcile.migration.plan import Step, abort_reason, aborted_state, next_step
 from blixard.reconcile.migration.ports import MigrationPorts, encode
 from blixard.reconcile.migration.source import MigrationSource
@@ -338,6 +339,7 @@ class _Participant:
             for uuid in operation.volumes if isinstance(operation.volumes, tuple) else ():
                 if known.get(uuid) != vms.node or failing_over:
                     await vms.volumes.discard(uuid)
+            await take_back_replica(vms, operation.vm)
         await vms.propose(TidyOperation(id=operation.id, node=vms.node))
         self._release_slot()
 

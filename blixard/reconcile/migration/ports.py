@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Protocol, TypeVar
@@ -49,7 +50,7 @@ class MigrationPorts:
     the bandwidth. For `cluster_concurrency` and `mib_per_second`, 0 means unlimited.
     `stop_timeout_seconds` is how long a guest may take to shut down for a migration with restart.
     `prefers_native_tls` selects native TLS even where the tunnel is faster. `on_attempt` is called
-    with the data path of each outgoing attempt.
+    with the data path of each outgoing attempt. `now_ms` returns Unix time.
     """
 
     vms: ReconcilePorts
@@ -64,6 +65,7 @@ class MigrationPorts:
     native_tls: NativeTls | None = None
     prefers_native_tls: bool = False
     on_attempt: Callable[[DataPath], None] = lambda _: None
+    now_ms: Callable[[], int] = lambda: time.time_ns() // 1_000_000
 
     def bandwidth_limit(self, operation: OperationRecord) -> int:
         """Return the lower of the migration's and this node's limit in MiB/s; 0 for no limit."""

@@ -30,9 +30,11 @@ from blixard.model.operation import (
     OperationRecord,
     OperationState,
     Progress,
+    ReplicaPlan,
 )
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
+from blixard.reconcile.migration import onto_replica
 from blixard.reconcile.migration.data_path import Connection, connect
 from blixard.reconcile.migration.plan import abort_reason, aborted_state, is_forced_off
 from blixard.reconcile.migration.ports import MigrationPorts
@@ -93,6 +95,7 @@ class MigrationSource:
         self._data_path: DataPathChoice | UnsetType = UNSET
         self._early_release: asyncio.Task[None] | None = None
         self._has_released = False
+        self._replica_plan: ReplicaPlan | None = None
 
     async def run(self) -> None:
         """Send the VM, or determine the result of an earlier attempt, and advance the migration."""
@@ -124,7 +127,10 @@ class MigrationSource:
         if not await self._invalidate_earlier_commands():
             return
         try:
-            # The migration drops the VM's replica on the target, which may be the last good copy.
+            await onto_replica.restore_source(self._ports.vms, vm)  # after an earlier attempt
+            if not await self._check_changes():
+                return
+            # The migration uses up the VM's replica on the target, which may be the last good copy.
             # So first check that the disks here are undamaged.
             if operation.way is MigrationWay.OFFLINE and has_replica_on(vm, operation.target):
                 await check_before_start(self._ports.vms, vm)
@@ -133,6 +139,8 @@ class MigrationSource:
                 if self._abort_reason():
                     await self._handle_abort()
                     return
+            if not await self._split_changes():
+                return
             async with AsyncExitStack() as stack:
                 connection = await connect(self._ports, self._operation, stack, self._on_chosen)
                 sent = await self._send(connection)
@@ -154,6 +162,48 @@ class MigrationSource:
             return False
         self._operation = replace(operation, turn=operation.turns + 1, sending=True)
         return True
+
+    async def _check_changes(self) -> bool:
+        """Check that the replica can be used as planned. Return False if this attempt has ended."""
+        plan, vms = self._operation.replica, self._ports.vms
+        if plan is UNSET or not plan.since:
+            return True
+        try:
+            size = await onto_replica.measure_changes(
+                vms.backend, vms.state(), self._vm, plan.since
+            )
+        except BlixardError as error:
+            await self._change_to_full_copy(error)
+            return False
+        self._replica_plan = replace(plan, changed_bytes=size)
+        return True
+
+    async def _split_changes(self) -> bool:
+        """Prepare to send only the changes, if planned. Return False if this attempt has ended."""
+        plan, vms = self._replica_plan, self._ports.vms
+        if plan is None:
+            return True
+        try:
+            plan = await onto_replica.split_source(vms, self._vm, plan, self._ports.now_ms())
+        except BlixardError as error:
+            if self._operation.way is MigrationWay.RESTART:
+                raise  # The guest is off, and must not wait for another attempt.
+            await self._change_to_full_copy(error)
+            return False
+        # Commit the new replica before sending, because the leader too can transfer the run permit.
+        operation = self._latest_operation()
+        return await advance_migration(self._ports, operation, operation.state, replica=plan)
+
+    async def _change_to_full_copy(self, error: BlixardError) -> None:
+        """Have the target prepare empty disks, unless the error is transient."""
+        if error.code in {Code.UNAVAILABLE, Code.CONFLICT}:
+            raise error
+        _log.warning("cannot migrate onto the replica", vm=self._vm.name, error=error.message)
+        await onto_replica.restore_source(self._ports.vms, self._vm)
+        plan = ReplicaPlan(reason=error.message)
+        await advance_migration(
+            self._ports, self._latest_operation(), OperationState.PREPARING, replica=plan
+        )
 
     async def _abort_before_sending(self) -> None:
         """End the migration without a new attempt, and undo the effects of an earlier attempt."""
@@ -423,7 +473,7 @@ class MigrationSource:
         retry = error.code in {Code.UNAVAILABLE, Code.CONFLICT} and attempts + 1 < ATTEMPTS_MAX
         if self._operation.way is MigrationWay.RESTART:
             retry = False  # The guest is off and should run, so restart it here without delay.
-        if retry and not await self._has_crashed():
+        if retry and not await self._has_crashed() and await self._restore_disks():
             await self._advance(OperationState.PREPARING, f"retrying: {error.message}")
             return
         await self._end_on_source(OperationState.FAILED, error.message)
@@ -439,7 +489,7 @@ class MigrationSource:
         If the migration attempt stopped the guest, the guest is started again.
         """
         vm = self._latest_vm()
-        if not vm.deleting and vm.power is Power.RUNNING:
+        if await self._restore_disks() and not vm.deleting and vm.power is Power.RUNNING:
             if await self._has_crashed():
                 try:
                     await check_before_start(self._ports.vms, vm)
@@ -456,6 +506,17 @@ class MigrationSource:
             elif self._operation.way is MigrationWay.RESTART:
                 await self._ports.vms.backend.start(vm.uuid)
         await self._advance(state, reason)
+
+    async def _restore_disks(self) -> bool:
+        """Undo a split of the disks. Return False if that is left to the VM's worker."""
+        try:
+            await onto_replica.restore_source(self._ports.vms, self._vm)
+        except BlixardError as error:
+            if error.code is Code.UNAVAILABLE and await self._has_crashed():
+                raise  # Only this migration would restart the guest.
+            _log.warning("failed to merge the disks", vm=self._vm.name, error=error.message)
+            return False
+        return True
 
     async def _has_crashed(self) -> bool:
         observed = await self._ports.vms.backend.observe(self._vm.uuid)

@@ -37,6 +37,7 @@ async def has_ended_after_transfer(
         Path(ports.volumes.disk(volumes[disk.volume], read_only=disk.read_only).path)
         for disk in vm.spec.disks
     )
+    disks += await asyncio.to_thread(ports.files(vm.uuid).overlays)
     return await asyncio.to_thread(_last_write_ms, disks) < operation.since_ms
 
 

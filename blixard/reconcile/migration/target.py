@@ -25,6 +25,7 @@ from blixard.model.operation import (
     OperationRecord,
     OperationState,
     Progress,
+    ReplicaPlan,
 )
 from blixard.model.replicated.commands import DATA_PATH_LEVEL, AdvanceOperation
 from blixard.model.replicated.records import VmRecord
@@ -32,6 +33,7 @@ from blixard.model.transfer import Priority, Transfer
 from blixard.model.volume import MIB
 from blixard.reconcile.images.progress import PROGRESS_SECONDS, describe_transfer
 from blixard.reconcile.images.replicas import TransferCallback
+from blixard.reconcile.migration import onto_replica
 from blixard.reconcile.migration.plan import should_run_on_target
 from blixard.reconcile.migration.ports import MigrationPorts, TargetOffer, decode, encode
 from blixard.reconcile.vm.desired import desired_domain
@@ -82,10 +84,10 @@ class MigrationTarget:
         self._ports.permits.add_migration_ticket(vm.uuid, operation.id)
         domain = replace(domain, name=await available_name(vms.backend, vm))
         sockets, live = socket_paths(domain.name, operation.id), operation.way is MigrationWay.LIVE
-        self._layout = await self._ports.migration_backend.receive(
-            domain, sizes, sockets, live=live
-        )
-        await advance_migration(self._ports, operation, OperationState.TRANSFERRING)
+        layout = await self._ports.migration_backend.receive(domain, sizes, sockets, live=live)
+        plan = await onto_replica.prepare_target(vms, operation, vm, domain)
+        self._layout = layout if plan is UNSET else replace(layout, since=plan.since)
+        await advance_migration(self._ports, operation, OperationState.TRANSFERRING, replica=plan)
 
     async def admit(self, operation: OperationRecord, native_request: bytes = b"") -> bytes:
         """Return the encoded offer, which tells the source where and how to send the VM.
@@ -140,6 +142,7 @@ class MigrationTarget:
         downtime_ms = operation.progress.downtime_ms + round((time.monotonic() - started_at) * 1000)
         self._ports.permits.remove_migration_ticket(vm.uuid, operation.id)
         remove_stale_sockets(operation)
+        await onto_replica.keep_replica(self._ports.vms, vm)
         total = operation.progress.bytes_total
         progress = replace(operation.progress, bytes_done=total, downtime_ms=downtime_ms)
         await advance_migration(self._ports, operation, OperationState.COMPLETED, progress=progress)
@@ -191,6 +194,7 @@ async def advance_migration(
     arrived: bool | None = None,
     sending: bool = False,
     data_path: DataPathChoice | UnsetType = UNSET,
+    replica: ReplicaPlan | UnsetType = UNSET,
 ) -> bool:
     """Propose a migration's progress.
 
@@ -206,6 +210,7 @@ async def advance_migration(
         turn=operation.turn,
         sends=sending,
         data_path=data_path if ports.vms.state().level >= DATA_PATH_LEVEL else UNSET,
+        replica=replica,
     )
     outcome = await ports.vms.propose(body)
     if outcome.code is None:

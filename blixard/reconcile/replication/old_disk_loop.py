@@ -22,7 +22,7 @@ from blixard.aiokit.tasks import spawn
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.disks import old_disks
 from blixard.hypervisor.host.layout import Layout
-from blixard.model.errors import BlixardError
+from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.model.vm_recovery import OldDiskRecord, ReportOldDisk, ReportSplitBrain
 from blixard.reconcile.ports import ReconcilePorts
@@ -93,6 +93,19 @@ class OldDiskLoop:
             del self._disk_tasks[key]
             self._found_running.discard(key)
 
+    async def _merge_changes(self, old_disk: OldDiskRecord) -> None:
+        """Merge the overlays of an interrupted migration, so that each old disk is one file."""
+        ports, uuid = self._ports, old_disk.vm
+        if not await in_thread(ports.files(uuid).split_files):
+            return
+        await ports.replicas.remove(uuid)  # It shares its files with the disks.
+        try:
+            await ports.backend.merge_changes(uuid, str(ports.files(uuid).directory))
+        except BlixardError as error:
+            if error.code is Code.UNAVAILABLE:
+                raise
+            _log.warning("keeping the overlays of old disks", vm=old_disk.name, error=str(error))
+
     async def _set_aside(self, old_disk: OldDiskRecord) -> None:
         """Stop the guest and set its disks aside.
 
@@ -108,6 +121,7 @@ class OldDiskLoop:
         await self._destroy_guest(old_disk)
         async with ports.vm_locks.lock(old_disk.vm):
             await self._destroy_guest(old_disk)
+            await self._merge_changes(old_disk)
             work = partial(
                 old_disks.set_aside, self._layout, old_disk.id, old_disk.vm, old_disk.volumes
             )

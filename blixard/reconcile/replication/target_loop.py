@@ -94,6 +94,16 @@ class ReplicationTargetLoop:
         if not self._is_assigned(uuid):
             why = f"node {self._ports.node} is not a replica node of VM {vm.name}"
             raise BlixardError(Code.FAILED_PRECONDITION, why)
+        migration = self._ports.state().operations.get(vm.moving or "")
+        if migration is not None and migration.target == self._ports.node:
+            # A delayed transfer would take the replica back from the migration.
+            raise BlixardError(Code.CONFLICT, f"VM {vm.name} is migrating to this node")
+
+    def _is_needed(self, uuid: str) -> bool:
+        """Return whether a replica is assigned, or will be when its VM has migrated away."""
+        vm = self._ports.state().vms.get(uuid)
+        is_leaving = vm is not None and vm.node == self._ports.node and bool(vm.moving)
+        return is_leaving or self._is_assigned(uuid)
 
     def _is_assigned(self, uuid: str) -> bool:
         return uuid in self._ports.state().replicas_by_node.get(self._ports.node, ())
@@ -160,15 +170,15 @@ class ReplicationTargetLoop:
 
     async def _remove_obsolete_replicas(self) -> None:
         store = self._ports.replicas
-        unassigned = [uuid for uuid in await store.uuids() if not self._is_assigned(uuid)]
+        unassigned = [uuid for uuid in await store.uuids() if not self._is_needed(uuid)]
         if unassigned:
             # Catch up with the log before removing replicas. While the log is being replayed, the
             # state may not list a needed replica yet.
             await self._catch_up()
         for uuid in unassigned:
-            if not self._is_assigned(uuid):
+            if not self._is_needed(uuid):
                 _log.info("removing obsolete replica", uuid=uuid)
-                await store.remove(uuid, unless=partial(self._is_assigned, uuid))
+                await store.remove(uuid, unless=partial(self._is_needed, uuid))
 
     async def _report_lost_replicas(self) -> None:
         node, state = self._ports.node, self._ports.state()

@@ -27,6 +27,7 @@ from blixard.model.replicated.commands import (
 )
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import VmState
+from blixard.reconcile.migration.onto_replica import finish_interrupted_work
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.addresses import plan_addresses
 from blixard.reconcile.vm.clone import clone_disks
@@ -177,6 +178,7 @@ class VmWorker:
     async def _run_round(self, record: VmRecord) -> NextRound:
         """Observe the domain once and execute at most one step."""
         self._has_no_domain = False  # Unknown if the observation fails.
+        await finish_interrupted_work(self._ports, record)
         observed = await self._ports.backend.observe(self._uuid)
         self._has_no_domain = observed is None
         if observed is None or is_off(observed):

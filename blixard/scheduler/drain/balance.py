@@ -21,7 +21,7 @@ from blixard.model.taken import taken_of_host
 from blixard.model.vm import Power
 from blixard.scheduler.migration.plan import choose_target, migration_objections
 from blixard.scheduler.placement.filters import placement_violation
-from blixard.scheduler.placement.replica_warnings import has_replica_on
+from blixard.scheduler.placement.replica_warnings import drops_replica
 from blixard.scheduler.placement.scores import soft_affinity_counts
 from blixard.scheduler.placement.tcp_paths import can_connect
 from blixard.scheduler.vm.update import effective_power
@@ -167,8 +167,8 @@ def _best_migration(
         for target in emptiest:
             after = max(fullest.percent_after_adding(-mib), target.percent_after_adding(mib))
             if after < fullest.percent and target.name not in excluded_nodes.get(vm.uuid, ()):
-                drops_replica = has_replica_on(vm, target.name)
-                candidates.append(_Candidate(drops_replica, after, target, vm.disk_bytes, vm.uuid))
+                drops = drops_replica(state, vm, target.name)
+                candidates.append(_Candidate(drops, after, target, vm.disk_bytes, vm.uuid))
     for candidate in sorted(candidates):
         vm = state.vms[candidate.uuid]
         soft_rules = soft_affinity_counts(state, vm)

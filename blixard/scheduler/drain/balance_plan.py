@@ -37,7 +37,7 @@ def plan_rebalance(
         replace(
             step,
             barred=tuple(sorted(options.excluded_nodes.get(step.vm, ()))) or UNSET,
-            bytes=migration_bytes(state.vms[step.vm], options),
+            bytes=migration_bytes(state.vms[step.vm], step.target, options),
         )
         for step in select_rebalance_steps(
             state,

@@ -28,6 +28,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.syntax.sizes import format_bytes, format_mib
 from blixard.model.taken import taken
 from blixard.model.volume import MIB
+from blixard.scheduler.migration.onto_replica import uses_replica
 from blixard.scheduler.migration.plan import MigrationRequest, choose_target, plan_migration
 from blixard.scheduler.placement.filters import FORBIDDEN_BY_POLICY
 from blixard.scheduler.what_if import PLANNED_OPERATION_ID, with_vm_on
@@ -45,11 +46,16 @@ class VmMeasurement(NamedTuple):
     """Facts that a VM's node reports about the VM.
 
     `bytes` is the disk usage. `live_blocker` is the reason why live migration is impossible, or ''
-    if it is possible.
+    if it is possible. `changed_bytes` is what a migration onto each replica would send, by node.
     """
 
     bytes: int = 0
     live_blocker: str = ""
+    changed_bytes: Mapping[str, int] = {}
+
+    def bytes_to(self, node: str) -> int:
+        """Return the bytes of the disks that a migration to `node` sends."""
+        return self.changed_bytes.get(node, self.bytes)
 
 
 class BatchPlan(NamedTuple):
@@ -112,7 +118,7 @@ def plan_migration_step(
     :raises BlixardError: if the VM cannot migrate.
     """
     measured = options.measurements.get(vm.uuid, VmMeasurement())
-    excluded = _excluded_nodes(state, vm, options, measured.bytes)
+    excluded = _excluded_nodes(state, vm, options, measured)
     if target in excluded:
         why = f"VM {vm.name} cannot migrate to node {target}: {excluded[target]}"
         raise BlixardError(Code.FAILED_PRECONDITION, why)
@@ -141,13 +147,14 @@ def plan_migration_step(
         target=migration.target,
         reason="; ".join((_target_reason(state, vm, migration.target), *migration.notes, *others)),
         barred=tuple(sorted(options.excluded_nodes.get(vm.uuid, ()))) or UNSET,
-        bytes=migration_bytes(vm, options),
+        bytes=migration_bytes(vm, migration.target, options),
     )
-    return step, with_vm_on(state, vm, migration.target, disk_bytes=measured.bytes)
+    disk_bytes = measured.bytes_to(migration.target)
+    return step, with_vm_on(state, vm, migration.target, disk_bytes=disk_bytes)
 
 
 def _excluded_nodes(
-    state: ClusterState, vm: VmRecord, options: BatchOptions, disk_bytes: int
+    state: ClusterState, vm: VmRecord, options: BatchOptions, measured: VmMeasurement
 ) -> Mapping[str, str]:
     """Return the nodes excluded by policy or by measured disk size, with the reasons.
 
@@ -156,7 +163,8 @@ def _excluded_nodes(
     """
     excluded = dict.fromkeys(options.excluded_nodes.get(vm.uuid, ()), FORBIDDEN_BY_POLICY)
     per_mille = state.placement_rules.free_disk_per_mille
-    for node, disk_space in state.rooms.items() if disk_bytes else ():
+    for node, disk_space in state.rooms.items() if measured.bytes else ():
+        disk_bytes = measured.bytes_to(node)
         free_mib = max(0, disk_space.free_mib - disk_space.disk_mib * per_mille // 1000)
         if free_mib * MIB < disk_bytes:
             excluded[node] = (
@@ -166,17 +174,19 @@ def _excluded_nodes(
     return excluded
 
 
-def migration_bytes(vm: VmRecord, options: BatchOptions) -> int | UnsetType:
-    """Return the bytes that a migration copies: disk usage, plus memory if the guest is on."""
+def migration_bytes(vm: VmRecord, target: str, options: BatchOptions) -> int | UnsetType:
+    """Return the bytes that a migration copies: of the disks, and of an active guest's memory."""
     measured = options.measurements.get(vm.uuid)
     if measured is None:
         return UNSET
-    return measured.bytes + (taken(vm).memory_mib * MIB if is_on(vm) else 0)
+    return measured.bytes_to(target) + (taken(vm).memory_mib * MIB if is_on(vm) else 0)
 
 
 def _target_reason(state: ClusterState, vm: VmRecord, node: str) -> str:
     if vm.home == node:
-        return "home node"
+        return "home node, onto its replica" if uses_replica(state, vm, node) else "home node"
+    if uses_replica(state, vm, node):
+        return "onto its replica"
     usage = node_capacity(state, node)
     return (
         f"{format_mib(max(0, usage.most_memory_mib - usage.memory_mib))} of memory free on the "

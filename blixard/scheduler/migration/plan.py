@@ -101,7 +101,7 @@ def _side_effect_notes(
 ) -> Iterator[str]:
     """Yield notes on the side effects of the migration."""
     yield from _network_verdict(state, vm, target, mode).notes
-    yield from replica_warnings.migration_warnings(vm, target)
+    yield from replica_warnings.migration_warnings(state, vm, target)
     yield from tcp_paths.one_way_warnings(state, vm.node, target)
     if mode is MigrationWay.LIVE and (risk := lost_writes_warning(state.nodes[vm.node])):
         yield risk

@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from blixard.model.operation import StepRecord
 from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.model.replicated.records import VmRecord
+from blixard.scheduler.migration.onto_replica import uses_replica
 from blixard.state.cluster import ClusterState
 from blixard.state.replication.last_copies import vms_replicated_on, vms_with_last_replica_on
 
@@ -55,9 +56,9 @@ def removal_warnings(state: ClusterState, node: str) -> Iterator[str]:
         )
 
 
-def migration_warnings(vm: VmRecord, target: str) -> Iterator[str]:
-    """Yield a warning if the migration target stores a replica of the same VM."""
-    if has_replica_on(vm, target):
+def migration_warnings(state: ClusterState, vm: VmRecord, target: str) -> Iterator[str]:
+    """Yield a warning if the migration target stores a replica that the migration cannot use."""
+    if drops_replica(state, vm, target):
         left = "no replica" if _is_only_replica(vm, target) else "one replica fewer"
         yield (
             f"the migration drops the replica on node {target}: VM {vm.name} has {left} until its "
@@ -66,8 +67,9 @@ def migration_warnings(vm: VmRecord, target: str) -> Iterator[str]:
 
 
 def plan_warnings(state: ClusterState, steps: Iterable[StepRecord]) -> Iterator[str]:
-    """Yield one warning for all steps whose migration target stores a replica of the step's VM."""
-    if names := [step.name for step in steps if has_replica_on(state.vms[step.vm], step.target)]:
+    """Yield one warning for all steps whose migration cannot use the replica on its target."""
+    names = [step.name for step in steps if drops_replica(state, state.vms[step.vm], step.target)]
+    if names:
         yield (
             f"the migration target of {format_vm_names(names)} stores the VM's replica. The "
             "migration drops that replica, and all disks are replicated again"
@@ -88,6 +90,11 @@ def has_replica_on(vm: VmRecord, node: str) -> bool:
     """Return whether the node stores a complete replica of the VM."""
     replica = vm.standby_on(node)
     return replica is not None and replica.is_whole
+
+
+def drops_replica(state: ClusterState, vm: VmRecord, target: str) -> bool:
+    """Return whether a migration to `target` would discard a complete replica."""
+    return has_replica_on(vm, target) and not uses_replica(state, vm, target)
 
 
 def _is_only_replica(vm: VmRecord, node: str) -> bool:

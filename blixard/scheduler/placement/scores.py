@@ -17,7 +17,8 @@ from blixard.model.placement import PlacementSpec, Strategy
 from blixard.model.replicated.records import VmRecord
 from blixard.model.syntax.sizes import format_bytes, format_mib
 from blixard.model.taken import taken_of_host
-from blixard.scheduler.placement.replica_warnings import has_replica_on
+from blixard.scheduler.migration.onto_replica import uses_replica
+from blixard.scheduler.placement.replica_warnings import drops_replica
 from blixard.scheduler.placement.tcp_paths import can_connect
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of
@@ -33,8 +34,10 @@ RESIDENT_VM_COST = 10
 
 _ONE_WAY_COST = 2_500
 """Cost of migrating to a node from which the VM cannot migrate back. Outweighs all memory costs."""
+_FULL_COPY_COST = 2_000
+"""Cost that a migration onto the VM's replica saves. Outweighs all memory costs."""
 _REPLICA_DROP_COST = 5_000
-"""Cost of migrating to a node that stores the VM's replica. The migration drops that replica.
+"""Cost of migrating to a node with a replica that the migration cannot use, and therefore drops.
 
 This outweighs all memory costs, but not `_SOFT_AFFINITY_COST`.
 """
@@ -149,6 +152,7 @@ def _node_scores(
         *_image_locality_costs(state, vm),
         *_constraint_costs(state, vm, nodes, migrating_vms),
         *_one_way_costs(state, vm),
+        *_replica_costs(state, vm),
     ):
         if name in positions:
             scores[positions[name]] += cost
@@ -162,7 +166,7 @@ def _node_scores(
 def _last_resort_nodes(
     state: ClusterState, vm: VmRecord, nodes: _NodeTable, percents: Sequence[int]
 ) -> Iterator[int]:
-    """Yield the indexes of nodes that store a replica of the VM or lack capacity for the VM.
+    """Yield the indexes of nodes that would lose a replica of the VM or lack capacity for it.
 
     Both kinds of node get the same cost. If only replica nodes had that cost, a forced migration
     would overload a full node just to keep a replica.
@@ -171,8 +175,17 @@ def _last_resort_nodes(
     """
     for position, name in enumerate(nodes.names):
         may_be_full = percents[position] >= nodes.limit_percent[position]
-        if has_replica_on(vm, name) or (may_be_full and capacity.capacity_blocker(state, name, vm)):
+        if drops_replica(state, vm, name) or (
+            may_be_full and capacity.capacity_blocker(state, name, vm)
+        ):
             yield position
+
+
+def _replica_costs(state: ClusterState, vm: VmRecord) -> Iterator[tuple[str, int]]:
+    """Yield a negative cost for each node to which a migration sends only the changed blocks."""
+    for replica in vm.kept_standbys:
+        if uses_replica(state, vm, replica.node):
+            yield replica.node, -_FULL_COPY_COST
 
 
 def _image_locality_costs(state: ClusterState, vm: VmRecord) -> Iterator[tuple[str, int]]:

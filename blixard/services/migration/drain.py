@@ -222,7 +222,9 @@ async def _batch_options(
             measurement = await measure_for_batch(node_ctx, node_ctx.state.vms.get(vm.uuid, vm))
         if measurement is not None:
             measurements[vm.uuid] = VmMeasurement(
-                bytes=measurement.disk_bytes, live_blocker=measurement.why_not_live
+                bytes=measurement.disk_bytes,
+                live_blocker=measurement.why_not_live,
+                changed_bytes={node: measurement.bytes_to(node) for node in measurement.replicas},
             )
 
     for _ in range(ROUNDS_MAX):

@@ -20,10 +20,13 @@ from blixard.model.operation import (
     MigrationWay,
     OperationRecord,
     Progress,
+    ReplicaUse,
 )
 from blixard.model.replicated.records import VmRecord
+from blixard.reconcile.migration.onto_replica import measure_changes
 from blixard.scheduler.migration import estimate as migration_estimate
 from blixard.scheduler.migration.data_path import tunnel_reason
+from blixard.scheduler.migration.onto_replica import replica_blocker, uses_replica
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.state.cluster import ClusterState
@@ -124,11 +127,25 @@ def with_estimate(
     """
     progress, expected = Progress(), migration_estimate.MigrationEstimate()
     if measurement is not None:
-        total = measurement.disk_bytes + migration_estimate.memory_bytes(state, migration)
+        disk_bytes = measurement.bytes_to(migration.target)
+        total = disk_bytes + migration_estimate.memory_bytes(state, migration)
         expected = migration_estimate.estimate_migration(state, migration, total)
         progress = Progress(bytes_total=total, bytes_per_second=expected.bytes_per_second)
     notes = (*migration.notes, *migration_estimate.image_fetch_notes(state, migration))
     return replace(migration, progress=progress, notes=notes), expected.seconds
+
+
+def expected_replica_use(
+    state: ClusterState, migration: OperationRecord, measurement: r.MeasureVmReply | None
+) -> ReplicaUse | None:
+    """Return how a planned migration would use the replica on its target; None without one."""
+    vm = state.vms.get(migration.vm)
+    if vm is None or vm.standby_on(migration.target) is None:
+        return None
+    if reason := replica_blocker(state, vm, migration.target):
+        return ReplicaUse(reason=reason)
+    measured = {} if measurement is None else measurement.replicas
+    return measured.get(migration.target, ReplicaUse(used=True))
 
 
 async def measure_vm(ctx: CallContext, request: r.MeasureVmRequest) -> r.MeasureVmReply:
@@ -147,12 +164,26 @@ async def _measure_local_vm(
     ]
     size = await asyncio.to_thread(_allocated_bytes, node_ctx.files.vm(vm.uuid).directory, volumes)
     reply = r.MeasureVmReply(
-        disk_bytes=size, why_not_live=await node_ctx.hypervisor().live_migration_blocker(vm.uuid)
+        disk_bytes=size,
+        why_not_live=await node_ctx.hypervisor().live_migration_blocker(vm.uuid),
+        replicas={
+            replica.node: await _measure_changes(node_ctx, vm, replica.checkpoint)
+            for replica in vm.kept_standbys
+            if uses_replica(node_ctx.state, vm, replica.node)
+        },
     )
     if not probe_target:
         return reply
     reason = await node_ctx.guest_ports().migrations.native_blocker(probe_target)
     return replace(reply, why_not_native=reason)
+
+
+async def _measure_changes(node_ctx: NodeContext, vm: VmRecord, since: str) -> ReplicaUse:
+    try:
+        size = await measure_changes(node_ctx.hypervisor(), node_ctx.state, vm, since)
+    except BlixardError as error:
+        return ReplicaUse(reason=error.message)
+    return ReplicaUse(used=True, changed_bytes=size)
 
 
 def _allocated_bytes(directory: Path, volumes: Iterable[Path]) -> int:

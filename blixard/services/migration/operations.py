@@ -21,7 +21,12 @@ from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.node_context import NodeContext
 from blixard.services.base.pages import paginate
 from blixard.services.base.resources import resource_of
-from blixard.services.migration.estimate import measure_for_migration, with_data_path, with_estimate
+from blixard.services.migration.estimate import (
+    expected_replica_use,
+    measure_for_migration,
+    with_data_path,
+    with_estimate,
+)
 from blixard.services.views.operations import operation_view
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason
@@ -45,23 +50,20 @@ async def migrate_vm(ctx: CallContext, request: r.MigrateVmRequest) -> r.Migrate
         if vm is None or request.target_node_id
         else forbidden_targets(ctx, vm),
     )
-    disk_bytes = 0
+    measurement = None
     if request.dry_run or ctx.stored_outcome() is None:
         planned = plan_migration(ctx.node_ctx.state, migration_request)
         ctx.dry_run(planned)
         if measurement := await measure_for_migration(ctx.node_ctx, planned.operation):
-            disk_bytes = measurement.disk_bytes
-            planned = _plan_with_disk_space(ctx.node_ctx.state, migration_request, disk_bytes)
+            planned = _plan_with_disk_space(ctx.node_ctx.state, migration_request, measurement)
         if request.dry_run:
             expected, seconds = with_estimate(ctx.node_ctx.state, planned.operation, measurement)
             expected = await with_data_path(ctx.node_ctx, expected)
-            return r.MigrateVmReply(
-                operation=replace(
-                    operation_view(expected, ctx.node_ctx.state), seconds_left=seconds
-                )
-            )
+            replica = expected_replica_use(ctx.node_ctx.state, expected, measurement)
+            view = operation_view(expected, ctx.node_ctx.state)
+            return r.MigrateVmReply(operation=replace(view, seconds_left=seconds, replica=replica))
     outcome = await ctx.commit(
-        lambda state: Decision(body=_plan_with_disk_space(state, migration_request, disk_bytes))
+        lambda state: Decision(body=_plan_with_disk_space(state, migration_request, measurement))
     )
     assert outcome is not None, "a migration always proposes a command"
     record = ctx.node_ctx.state.operations.get(outcome.key)
@@ -71,16 +73,17 @@ async def migrate_vm(ctx: CallContext, request: r.MigrateVmRequest) -> r.Migrate
 
 
 def _plan_with_disk_space(
-    state: ClusterState, migration_request: MigrationRequest, disk_bytes: int
+    state: ClusterState, migration_request: MigrationRequest, measurement: r.MeasureVmReply | None
 ) -> c.BeginMigration:
-    """Return the command for a migration to a node with disk space for `disk_bytes` bytes.
+    """Return the command for a migration to a node with disk space for the measured disks.
 
     :raises BlixardError: if the VM cannot migrate, or the requested target lacks the disk space.
     """
     vm = state.vm(migration_request.vm)
-    if vm is not None and disk_bytes and state.placement_rules.enforced:
+    measured = measurement or r.MeasureVmReply()
+    if vm is not None and measured.disk_bytes and state.placement_rules.enforced:
         space_blockers = {
-            node: capacity.disk_space_blocker(state, node, vm, extra_bytes=disk_bytes)
+            node: capacity.disk_space_blocker(state, node, vm, extra_bytes=measured.bytes_to(node))
             for node in state.rooms
         }
         space_blockers = {node: blocker for node, blocker in space_blockers.items() if blocker}
@@ -93,9 +96,8 @@ def _plan_with_disk_space(
             | space_blockers,
         )
     body = plan_migration(state, migration_request)
-    return replace(
-        body, operation=replace(body.operation, progress=Progress(bytes_total=disk_bytes))
-    )
+    progress = Progress(bytes_total=measured.bytes_to(body.operation.target))
+    return replace(body, operation=replace(body.operation, progress=progress))
 
 
 async def list_operations(

@@ -14,6 +14,7 @@ from blixard.model.operation import (
     OperationRecord,
     OperationStep,
     Progress,
+    ReplicaUse,
     StepRecord,
     StepState,
 )
@@ -27,7 +28,9 @@ def operation_view(record: OperationRecord, state: ClusterState) -> Operation:
     """Return the view of an operation. A multi-VM operation includes its migrations' progress."""
     operation = _base_view(record)
     if record.plan is UNSET:
-        operation = replace(operation, data_path=_data_path(record, state))
+        operation = replace(
+            operation, data_path=_data_path(record, state), replica=_replica_use(record)
+        )
         if not (waiting := wait_message(state, record)):
             return operation
         return replace(
@@ -68,6 +71,12 @@ def _base_view(record: OperationRecord) -> Operation:
         tenant=record.owner,
         part_of=record.part_of or "",
     )
+
+
+def _replica_use(record: OperationRecord) -> ReplicaUse | None:
+    if (plan := record.replica) is UNSET:
+        return None
+    return ReplicaUse(used=bool(plan.since), reason=plan.reason, changed_bytes=plan.changed_bytes)
 
 
 def _data_path(record: OperationRecord, state: ClusterState) -> DataPathChoice | None:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.model.errors import Code, Reason
@@ -20,6 +20,7 @@ from blixard.model.operation import (
     ENDED,
     OperationRecord,
     OperationState,
+    ReplicaPlan,
 )
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
@@ -167,6 +168,8 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
     )
     if body.data_path is not UNSET and command.level >= c.DATA_PATH_LEVEL:
         new = replace(new, data_path=body.data_path)
+    if command.level >= c.ONTO_REPLICA_LEVEL:
+        new = replace(new, replica=_replica_plan_after(old, body))
     if body.sends:
         new = replace(new, turn=old.turns + 1, sending=True, arrived=UNSET)
         if command.level >= c.INTEGRITY_LEVEL:
@@ -177,7 +180,10 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
         new = replace(new, turn=old.turns + 1)
     if body.state is _S.PREPARING and old.state is not _S.PREPARING:
         attempts = 0 if old.attempts is UNSET else old.attempts
-        new = replace(new, attempts=attempts + 1, arrived=UNSET, sending=UNSET)
+        # A change from the replica to a full copy is not a failed attempt.
+        if body.replica is UNSET or command.level < c.ONTO_REPLICA_LEVEL:
+            new = replace(new, attempts=attempts + 1)
+        new = replace(new, arrived=UNSET, sending=UNSET)
     if body.state is _S.COMPLETING:
         return (
             _transfer_to_target(state, new)
@@ -187,6 +193,17 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
     if body.state in ENDED:
         return _end_operation(state, new), new.id
     return put(state, new), new.id
+
+
+def _replica_plan_after(old: OperationRecord, body: c.AdvanceOperation) -> ReplicaPlan | UnsetType:
+    """Return a migration's plan for the replica. A new attempt keeps only a decision against it."""
+    if body.replica is not UNSET:
+        return body.replica
+    if old.replica is UNSET or old.replica.reason:
+        return old.replica
+    if body.state is _S.PREPARING:
+        return UNSET
+    return replace(old.replica, reversed=None) if body.sends else old.replica
 
 
 def cancel(state: ClusterState, command: c.Command, body: c.CancelOperation) -> RuleResult:
@@ -352,6 +369,10 @@ def _transfer_to_target(state: ClusterState, operation: OperationRecord) -> Rule
     moved = replace(vm, node=operation.target, epoch=operation.epoch + 1, revision=vm.revision + 1)
     # A replica on the VM's own node protects nothing.
     moved = replica_rules.without_replica(moved, operation.target)
+    reversed_replica = None if operation.replica is UNSET else operation.replica.reversed
+    if reversed_replica is not None and reversed_replica.node == operation.source:
+        others = replica_rules.without_replica(moved, operation.source).kept_standbys
+        moved = replace(moved, standbys=(reversed_replica, *others))
     state = vm_table.put(
         replace(state, volumes=volumes), addresses.drop_unusable_addresses(state, moved)
     )

@@ -17,7 +17,7 @@ from blixard.model.errors import BlixardError
 
 _ZERO_CHECK_BYTES_MIN = 1 << 20
 """Shorter extents are not checked for zeros, because reading them is about as fast."""
-_STAMP_FILE = "read-only.json"
+STAMP_FILE = "read-only.json"
 
 
 class ExtentSelection(Enum):
@@ -109,16 +109,13 @@ def find_unchanged_files(
     This is for read-only volumes, which cannot store a bitmap. Their inode, size and modification
     time are compared instead, and are recorded for the new `checkpoint`.
     """
-    file = directory / _STAMP_FILE
+    file = directory / STAMP_FILE
     with file_errors(f"writing to {directory}"):
         if not paths:
             file.unlink(missing_ok=True)
             return set()
         recorded = json.loads(file.read_bytes()) if file.exists() else {}
-        stats = {path: Path(path).stat() for path in paths}
-        current_stamps = {
-            path: [stat.st_ino, stat.st_size, stat.st_mtime_ns] for path, stat in stats.items()
-        }
+        current_stamps = {path: _stamp(path) for path in paths}
         chain = chain_of(checkpoint)
         kept = {
             name: stamps
@@ -127,3 +124,16 @@ def find_unchanged_files(
         }
         write_private(file, json.dumps(kept | {checkpoint: current_stamps}).encode())
     return {path for path in paths if recorded.get(since, {}).get(path) == current_stamps[path]}
+
+
+def is_unchanged(directory: Path, path: str, since: str) -> bool:
+    """Return whether `find_unchanged_files` would find this file, but record nothing. Blocks."""
+    file = directory / STAMP_FILE
+    with file_errors(f"reading {file}"):
+        recorded = json.loads(file.read_bytes()) if file.exists() else {}
+        return bool(recorded.get(since, {}).get(path) == _stamp(path))
+
+
+def _stamp(path: str) -> list[int]:
+    stat = Path(path).stat()
+    return [stat.st_ino, stat.st_size, stat.st_mtime_ns]

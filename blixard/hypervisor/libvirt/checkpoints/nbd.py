@@ -121,6 +121,10 @@ class NbdClient:
         for start in range(offset, end, _SPAN_BYTES_MAX):
             await self._request(nbd.CMD_WRITE_ZEROES, start, min(end - start, _SPAN_BYTES_MAX))
 
+    async def cache(self, offset: int, length: int) -> None:
+        """Make QEMU copy a range from the export's backing files into its top layer."""
+        await self._request(nbd.CMD_CACHE, offset, length)
+
     async def flush(self) -> None:
         """Flush all writes to stable storage."""
         await self._request(nbd.CMD_FLUSH, 0, 0)

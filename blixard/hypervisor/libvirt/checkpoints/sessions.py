@@ -28,6 +28,7 @@ from blixard.hypervisor.disks.copy import PROBLEM_SAVED, cannot_copy_error
 from blixard.hypervisor.disks.reader_lock import ReaderHold
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
+from blixard.hypervisor.host.layout import is_overlay
 from blixard.hypervisor.libvirt.checkpoints import backup_job, bitmaps, nbd, pull_job, qemu_nbd
 from blixard.hypervisor.libvirt.checkpoints.bitmaps import DomainDisks, ObservedDisk
 from blixard.hypervisor.libvirt.checkpoints.disk_readers import (
@@ -40,7 +41,7 @@ from blixard.hypervisor.libvirt.checkpoints.nbd import NbdClient
 from blixard.hypervisor.libvirt.checkpoints.scratch import make_scratch_files, wait_until_full
 from blixard.hypervisor.libvirt.connection.dedicated import DedicatedPool
 from blixard.model.boot_state import BootState
-from blixard.model.errors import BlixardError
+from blixard.model.errors import BlixardError, Code
 
 _log = structlog.get_logger(__name__)
 
@@ -125,6 +126,10 @@ class CheckpointExports:
         await self._jobs.interrupt(uuid, reason)
         await self._drop_bitmaps(uuid, bitmap_files.is_inconsistent)
 
+    async def end_readers(self, uuid: str, reason: str) -> None:
+        """End the domain's read session. The caller must hold the domain's lock in `serial`."""
+        await self._jobs.interrupt(uuid, reason)
+
     async def before_revert(self, uuid: str, snapshot: str) -> None:
         """Drop all checkpoint bitmaps, because they do not record a revert's changes.
 
@@ -202,6 +207,9 @@ class CheckpointExports:
             domain_disks = await self._drop_bitmaps(
                 uuid, bitmap_files.is_inconsistent, partial(_check_stopped_disks, since)
             )
+            if any(is_overlay(Path(disk.path)) for disk in domain_disks.disks):
+                message = f"the disks of domain {uuid} are being merged after a migration attempt"
+                raise BlixardError(Code.CONFLICT, message)
             if domain_disks.saved:
                 raise cannot_copy_error(uuid, PROBLEM_SAVED)
             selections = await asyncio.to_thread(_choose_selections, domain_disks, since, name)
@@ -216,7 +224,7 @@ class CheckpointExports:
                 )
                 # Drop the old bitmaps only now, so that a failed export leaves the chain intact.
                 await self._drop_bitmaps(uuid, is_outdated)
-            state = await asyncio.to_thread(self._read_boot_state, uuid, domain_disks)
+            state = await asyncio.to_thread(self.read_boot_state, uuid, domain_disks)
         except BaseException:
             # Clean up before releasing the domain's lock.
             await hold.end("the checkpoint export failed to start")
@@ -323,7 +331,8 @@ class CheckpointExports:
             readers.append(NbdReader(data, status_connection, selection, hold))
         return freeze_result, readers
 
-    def _read_boot_state(self, uuid: str, domain_disks: DomainDisks) -> BootState:
+    def read_boot_state(self, uuid: str, domain_disks: DomainDisks) -> BootState:
+        """Return a domain's firmware variables and TPM state. Blocks."""
         variables = nvram_tpm.read(
             Path(domain_disks.nvram_path) if domain_disks.nvram_path else None
         )

@@ -29,6 +29,7 @@ from blixard.hypervisor.libvirt.domain import tpm_state
 from blixard.hypervisor.libvirt.domain.managed_save import save_path
 from blixard.hypervisor.libvirt.migration import console_history, offline_files
 from blixard.hypervisor.libvirt.migration import live as migration
+from blixard.hypervisor.libvirt.migration.changes import apply_received_changes
 from blixard.hypervisor.libvirt.migration.listeners import MigrationListeners
 from blixard.hypervisor.libvirt.migration.offline_transfer import OfflineReceiver
 from blixard.hypervisor.libvirt.monitor import DomainMonitor
@@ -195,6 +196,7 @@ class IncomingMigrations:
             raise BlixardError(
                 Code.INVALID_ARGUMENT, f"the received domain metadata is invalid: {error}"
             ) from error
+        await apply_received_changes(domain)
         await _rebase_root_disk(domain.overlay)
         try:
             await self._restore_snapshots_and_memory(domain, layout, metadata)

@@ -16,6 +16,7 @@ import msgspec
 from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.contract.migration import TargetLayout
 from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.libvirt.checkpoints.disk_readers import STAMP_FILE
 from blixard.hypervisor.libvirt.domain import tpm_state
 from blixard.hypervisor.libvirt.domain.lifecycle import UNDEFINE_KEEP_FILES
 from blixard.hypervisor.libvirt.domain.lookup import require_managed
@@ -66,10 +67,26 @@ def collect_domain(
     root = parse_xml(xml)
     files = {f"{_DOMAIN_FILE_PREFIX}{path.name}": path for path in _domain_files(root)}
     files |= {VOLUME_PREFIX + volume_name(disk): Path(path) for path, disk in volumes(root)}
+    if layout.since:
+        files = _without_disks(files, Path(root_disk_path(root)))
     memory = save_path(domain.name(), save_directory)
     if memory.exists():
         files[MEMORY_FILE] = memory
     return DomainMetadata(definition=xml, snapshots=snapshot_xmls, current=current), files
+
+
+def _without_disks(files: dict[str, Path], root_disk: Path) -> dict[str, Path]:
+    """Return the files to send to a target that has a replica of the disks."""
+    own_files = VmFiles(root_disk.parent)
+    if own_files.changes(root_disk) not in files.values():
+        message = f"the changes of {root_disk} have not been separated for the migration"
+        raise BlixardError(Code.FAILED_PRECONDITION, message)
+    omitted = {root_disk, own_files.directory / STAMP_FILE}
+    return {
+        name: path
+        for name, path in files.items()
+        if path not in omitted and not name.startswith(VOLUME_PREFIX)
+    }
 
 
 def tpm_files(uuid: str, state_directory: Path) -> dict[str, Path]:

@@ -8,10 +8,11 @@ would otherwise be lost silently.
 from __future__ import annotations
 
 from functools import partial
-from pathlib import PurePosixPath
+from pathlib import Path, PurePosixPath
 from xml.etree.ElementTree import Element
 
 from blixard.hypervisor.contract.migration import TargetLayout
+from blixard.hypervisor.host.layout import is_overlay
 from blixard.hypervisor.libvirt.xml.disks import CDROM, DRIVERS, is_volume, target, volume_name
 from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, CacheMode
 from blixard.hypervisor.libvirt.xml.metadata import NAMESPACE
@@ -30,8 +31,24 @@ def relocate_domain(xml: str, layout: TargetLayout) -> str:
     FAILED_PRECONDITION, naming the resource, if the target has no equivalent.
     """
     root = from_xml(xml)
+    if layout.live and remove_overlays(root) != bool(layout.since):
+        # With the wrong disks on the target, the guest would arrive with parts of its data missing.
+        raise _not_migratable_error("the disks on the source and on the target do not match")
     _relocate(root, layout)
     return to_xml(root)
+
+
+def remove_overlays(root: Element) -> bool:
+    """Replace each temporary overlay with the disk below it. Return whether there was one."""
+    found = False
+    for disk in root.iterfind("devices/disk"):
+        source, below = disk.find("source"), disk.find("backingStore")
+        if source is not None and below is not None and is_overlay(Path(source.get("file", ""))):
+            disk.remove(source)
+            disk.remove(below)
+            disk.extend(part for part in below if part.tag in {"source", "backingStore"})
+            found = True
+    return found
 
 
 def relocate_snapshot(xml: str, layout: TargetLayout) -> str:

@@ -7,6 +7,7 @@ hosts indicate a split brain. A counter that restarts indicates a reboot.
 from __future__ import annotations
 
 import os
+import struct
 import threading
 from collections.abc import Iterable
 from pathlib import Path
@@ -15,14 +16,19 @@ from tests.system.lab.moves.host import Host
 
 POLL_SECONDS = 0.05
 _DIGITS = "ABCDEFGHIJKLMNOP"
+SECTOR_BYTES = 512
+_SECTORS_APART = 16
 _MAX_REPEATS = 1
 """A number that is being printed during the switchover can appear on both hosts."""
 
 
-def boot_sector() -> bytes:
+def boot_sector(*, writing: bool = False) -> bytes:
     """Return a guest that counts about four times per second until its power button is pressed.
 
     The power button uses the same ports as in tests.hypervisor.hosts.
+
+    :param writing: whether the guest writes each number to its disk, at `offset_of`, before it
+        prints the number.
     """
     code = bytearray(b"\x31\xc0\x8e\xd8")  # xor ax, ax; mov ds, ax
     code += b"\xc7\x06\x00\x7e\x00\x00\xfb"  # mov word [0x7e00], 0; sti
@@ -30,7 +36,11 @@ def boot_sector() -> bytes:
     again = len(code)
     code += b"\xb1\x04"  # mov cl, 4
     code += b"\xf4\xfe\xc9\x75\xfb"  # hlt; dec cl; jnz hlt
-    code += b"\xff\x06\x00\x7e\xa1\x00\x7e"  # inc word [0x7e00]; mov ax, [0x7e00]
+    code += b"\xff\x06\x00\x7e"  # inc word [0x7e00]
+    if writing:
+        code += b"\x66\x83\x06\x08\x7d" + bytes((_SECTORS_APART,))  # add dword [0x7d08], n
+        code += b"\xb8\x00\x43\xb2\x80\xbe\x00\x7d\xcd\x13"  # write as 0x7d00 describes
+    code += b"\xa1\x00\x7e"  # mov ax, [0x7e00]
     code += b"\xba\xf8\x03\xb1\x04"  # mov dx, 0x3f8; mov cl, 4
     digit = len(code)
     code += b"\xc1\xc0\x04\x50\x24\x0f\x04\x41\xee\x58"  # rol ax, 4; push; its last 4 bits; pop
@@ -41,7 +51,13 @@ def boot_sector() -> bytes:
     code += bytes((0x74, (again - len(code) - 2) & 0xFF))  # jz again
     code += b"\xba\x04\x06\xb8\x00\x20\xef"  # out 0x604, 0x2000: off
     code += bytes((0xEB, (again - len(code) - 2) & 0xFF))  # jmp again
-    return bytes(code).ljust(510, b"\0") + b"\x55\xaa"
+    request = struct.pack("<HHIQ", 16, 1, 0x7E00, 0)  # one sector from 0x7e00, and its address
+    return (bytes(code).ljust(256, b"\0") + request).ljust(510, b"\0") + b"\x55\xaa"
+
+
+def offset_of(number: int) -> int:
+    """Return the offset of the sector that begins with a number of the writing guest."""
+    return number * _SECTORS_APART * SECTOR_BYTES
 
 
 def counts(log: str) -> list[int]:

@@ -1,0 +1,105 @@
+"""Defines the backend calls that migrate only the blocks that changed since a checkpoint.
+
+The target has a replica of the disks at the checkpoint `since`. The caller keeps this order:
+
+1. Target: `receive`, `create_rollback_point` for each writable file of the replica, and
+   `use_replica`.
+2. Source: `split_changes`, and `send` with a `TargetLayout` that names `since`.
+3. After a success, target: `keep_replica`. After a failure, source: `merge_changes`, and target:
+   `undefine` and `roll_back`.
+
+See docs/development/decisions/098-migration-onto-replica.md for the reasons.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple, Protocol
+
+from blixard.hypervisor.contract.domain import Domain
+from blixard.model.boot_state import BootState
+from blixard.model.errors import BlixardError, Code
+
+
+class DiskChanges(NamedTuple):
+    """A disk's virtual size, and the size of the blocks that changed since a checkpoint."""
+
+    size_bytes: int
+    changed_bytes: int
+
+
+class SplitDisks(NamedTuple):
+    """A domain at the moment of `split_changes`.
+
+    `files` maps the path of each disk to a file that has the disk's content at that moment, and
+    that does not change before `merge_changes`.
+    """
+
+    files: Mapping[str, str]
+    boot_state: BootState
+
+
+class ChangesBackend(Protocol):
+    """The part of `Backend` for a migration onto a replica. The common rules apply here."""
+
+    async def inspect_changes(self, uuid: str, since: str) -> Mapping[str, DiskChanges]:
+        """Return the changes of the root disk and of each attached volume, by path.
+
+        Raises FAILED_PRECONDITION with the reason if the changes cannot be migrated separately.
+        """
+
+    async def split_changes(self, uuid: str, since: str, checkpoint: str) -> SplitDisks:
+        """Separate the blocks that changed since `since` from the disks, so that `send` sends them.
+
+        A running guest keeps running, and its later writes are added to the changes. Until
+        `merge_changes`, the only allowed calls are those for migration, `destroy` and `undefine`.
+        Call `merge_changes` after an error too.
+
+        :param checkpoint: the name of a new checkpoint, which is taken at or before the split and
+            migrates with the domain's other checkpoints.
+        """
+
+    async def merge_changes(self, uuid: str, directory: str) -> None:
+        """Undo `split_changes`, keeping all writes. Does nothing if the disks are not split.
+
+        :param directory: the domain's directory.
+        """
+
+    async def create_rollback_point(self, path: str) -> None:
+        """Durably record the content of an unattached disk, and drop the disk's checkpoints."""
+
+    async def roll_back(self, path: str) -> None:
+        """Durably return an unattached disk to its rollback point. The rollback point is kept.
+
+        Raises FAILED_PRECONDITION if the disk has no rollback point.
+        """
+
+    async def delete_rollback_point(self, path: str) -> None:
+        """Delete the rollback point of an unattached disk, if the disk has one."""
+
+    async def use_replica(self, domain: Domain, files: Mapping[str, str], checkpoint: str) -> None:
+        """Make a replica's files the disks of a domain that `receive` has prepared.
+
+        :param files: the replica's file for the path of each disk. The disk becomes a hard link to
+            that file, or a copy if it is on another file system.
+        :param checkpoint: the name that the source will pass to `split_changes`.
+        """
+
+    async def keep_replica(self, uuid: str, directory: str) -> bool:
+        """Delete the rollback points of a domain that has arrived, if it has any.
+
+        Returns False if that is impossible before the guest has run.
+        """
+
+
+def untracked_error(disk: str) -> BlixardError:
+    """Return the error for a disk that has no reliable record of its changes."""
+    return BlixardError(
+        Code.FAILED_PRECONDITION,
+        f"the changes of disk {disk} since the replica's checkpoint are unknown",
+    )
+
+
+def paused_error() -> BlixardError:
+    """Return the error for a paused guest, whose disks QEMU may not have activated yet."""
+    return BlixardError(Code.FAILED_PRECONDITION, "the guest is paused")

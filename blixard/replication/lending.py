@@ -1,0 +1,99 @@
+"""Lends a replica's disks to an incoming migration, and makes a VM's former disks a replica.
+
+A lent disk is written by the migration, but has a rollback point. The replica therefore stays valid
+until the migration has committed. See docs/development/decisions/098-migration-onto-replica.md.
+"""
+
+from __future__ import annotations
+
+import math
+import secrets
+import time
+from collections.abc import Collection, Mapping
+from functools import partial
+from pathlib import Path
+
+from msgspec import UNSET
+from msgspec.structs import replace
+
+from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.contract.changes import ChangesBackend
+from blixard.hypervisor.host.files import write_private
+from blixard.hypervisor.host.shared_files import link_or_copy, unshare
+from blixard.model.errors import BlixardError, Code
+from blixard.replication.health import ReplicaHealth, file_stamp
+from blixard.replication.index import (
+    DiskFile,
+    ReplicaCheckpoint,
+    ReplicaDamagedError,
+    ReplicaIndex,
+)
+from blixard.replication.replica import Replica
+from blixard.replication.verifying import verify_all
+
+
+async def lend(
+    replica: Replica, backend: ChangesBackend, point: ReplicaCheckpoint, writable: Collection[str]
+) -> None:
+    """Check a loaded replica that is complete at `point`, and let a migration write to its disks.
+
+    :param writable: the keys of the disks that the migration will write.
+    :raises ReplicaDamagedError: if the replica is damaged.
+    """
+    if replica.index.deltas:
+        await replica.merge(math.inf)
+    else:
+        await replica.check_structure(math.inf)
+    # Reading all data would take as long as a local copy. It is therefore done only if the files
+    # have changed unexpectedly, or a scrub is pending for another reason.
+    if not replica.health.verified_at:
+        await verify_all(replica, point)
+    files = tuple(point.disks[key].file for key in sorted(writable))
+    for file in files:
+        await backend.create_rollback_point(str(replica.directory / file))
+    await replica.save(replace(replica.index, lent=files))
+
+
+async def take_back(replica: Replica, backend: ChangesBackend) -> None:
+    """Undo the writes of a migration to a loaded replica, if its disks are lent. Idempotent.
+
+    :raises ReplicaDamagedError: if a disk cannot be rolled back.
+    """
+    if (files := replica.index.lent) is UNSET:
+        return
+    paths = [replica.directory / file for file in files]
+    for path in paths:
+        # Another link to the file may be a disk that was kept after a failover.
+        await in_thread(partial(unshare, path))
+        try:
+            await backend.roll_back(str(path))
+        except BlixardError as error:
+            if error.code is not Code.FAILED_PRECONDITION:
+                raise
+            raise ReplicaDamagedError(path, f"cannot be rolled back ({error.message})") from error
+    await replica.save(replace(replica.index, lent=UNSET))
+    for path in paths:
+        await backend.delete_rollback_point(str(path))
+    await in_thread(partial(replica.record_stamps, set(files)))
+
+
+async def create_from_disks(
+    replica: Replica, point: ReplicaCheckpoint, files: Mapping[str, Path], boot_state: bytes
+) -> None:
+    """Fill an empty replica with links to unchanging disk files, which are given by disk key."""
+    disks = {
+        key: DiskFile(file=f"disk-{secrets.token_hex(8)}.qcow2", size_bytes=disk.size_bytes)
+        for key, disk in point.disks.items()
+    }
+
+    def link() -> ReplicaHealth:
+        write_private(replica.directory / point.boot_file, boot_state)
+        for key, disk in disks.items():
+            link_or_copy(files[key], replica.directory / disk.file)
+        stamps = {disk.file: file_stamp(replica.directory / disk.file) for disk in disks.values()}
+        # A guest has just used these files, so they count as verified. They have no checksums yet,
+        # which the scrub that `position` starts will add.
+        return ReplicaHealth(stamps=stamps, verified_at=time.time(), position=("", 0))
+
+    await replica.save_health(await in_thread(link))
+    await replica.save(ReplicaIndex(whole=replace(point, disks=disks)))

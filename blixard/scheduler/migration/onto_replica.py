@@ -1,0 +1,38 @@
+"""Decides from the cluster state whether a migration can use the replica on its target. Pure.
+
+The two nodes check the rest when the migration runs: the replica's files and the dirty bitmaps.
+"""
+
+from __future__ import annotations
+
+from blixard.model.replicated.commands import ONTO_REPLICA_LEVEL
+from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import VmState
+from blixard.state.cluster import ClusterState
+from blixard.state.vm.disk_damage import known_damage
+
+
+def replica_blocker(state: ClusterState, vm: VmRecord, target: str) -> str:
+    """Return why a migration to `target` must copy the complete disks; '' if it need not."""
+    replica = vm.standby_on(target)
+    if replica is None:
+        return f"node {target} has no replica"
+    if state.level < ONTO_REPLICA_LEVEL:
+        return "a node of the cluster runs an older version"
+    if not replica.is_whole:
+        return "the replica is damaged" if replica.is_damaged else "the replica is not complete"
+    if vm.kept_snapshots:
+        return "the replica lacks the VM's snapshots"
+    if known_damage(vm):
+        return "the VM's disks are damaged"
+    if vm.report.state is VmState.PAUSED:
+        return "the guest is paused"
+    volumes = (state.volumes.get(disk.volume) for disk in vm.spec.disks)
+    if set(replica.volumes) != {volume.uuid for volume in volumes if volume is not None}:
+        return "the replica has other volumes than the VM"
+    return ""
+
+
+def uses_replica(state: ClusterState, vm: VmRecord, target: str) -> bool:
+    """Return whether a migration to `target` is expected to send only the changed blocks."""
+    return not replica_blocker(state, vm, target)
