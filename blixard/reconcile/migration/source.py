@@ -190,7 +190,7 @@ class MigrationSource:
                 raise  # The guest is off, and must not wait for another attempt.
             await self._change_to_full_copy(error)
             return False
-        # Commit the new replica before sending, because the leader too can transfer the run permit.
+        # Commit the new replica before sending, because a restarted daemon may release the permit.
         operation = self._latest_operation()
         return await advance_migration(self._ports, operation, operation.state, replica=plan)
 

@@ -284,6 +284,9 @@ def resolve(state: ClusterState, command: c.Command, body: c.ResolveOperation) -
     )
     if body.expired_renewal is not UNSET:
         message = f"the lease of {operation.source} has expired"
+    if operation.replica is not UNSET:
+        # The source may have begun to merge its disks again before its host failed.
+        operation = replace(operation, replica=replace(operation.replica, reversed=None))
     return _transfer_to_target(
         state, replace(operation, state=_S.COMPLETING, since_ms=state.clock_ms, message=message)
     )

@@ -19,7 +19,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
 from blixard.state.migration import operations
 from blixard.state.migration.operations import RuleResult
-from tests.system.sim.moves import daemons, events, hypervisor, programs
+from tests.system.sim.moves import daemons, events, hypervisor, programs, replicas
 from tests.system.sim.moves.cluster import States
 from tests.system.sim.moves.daemons import Daemons
 from tests.system.sim.moves.programs import Do, Program, StepContext, advance
@@ -227,5 +227,15 @@ MIGRATION_DEFECTS = (
         "replica_promoted_over_old_files",
         ((promote_replica, "has_old_files", lambda state, uuid, node: False),),
         budget=Budget(all=3, recoveries=1, powered_off=1, migrations=1),
+    ),
+    MigrationDefect(
+        "reversed_replica_removed_as_obsolete",
+        ((replicas, "is_needed", lambda vm, node: vm.standby_on(node) is not None),),
+        budget=Budget(all=1, recoveries=1, migrations=1),
+    ),
+    MigrationDefect(
+        "guest_restarted_without_a_merge",
+        ((replicas, "STEPS", {**replicas.STEPS, "restore": lambda world, node: world}),),
+        budget=Budget(all=2, recoveries=1, migrations=1, faults=1),
     ),
 )

@@ -9,7 +9,7 @@ from typing import Any
 from blixard.model.operation import OperationState
 from blixard.reconcile.migration.plan import Step, abort_reason, next_step
 from tests.system.sim.model_check import InvariantError
-from tests.system.sim.moves import hypervisor
+from tests.system.sim.moves import hypervisor, replicas
 from tests.system.sim.moves.cluster import NODES, States
 from tests.system.sim.moves.hypervisor import Transition
 from tests.system.sim.moves.programs import PROGRAMS, Propose, StepContext, has_work
@@ -34,6 +34,7 @@ class Daemons:
                 yield f"n{node + 1} catches up with the log", updated
             if self.may_begin(world, node):
                 yield from self._begin(world, node)
+        yield from replicas.removals(world, self._states.vm(world.log))
         for task in world.tasks:
             yield from self._next_steps(world, task)
 
@@ -114,6 +115,9 @@ class Daemons:
             if (spent := world.spend("late")) is not None:
                 late = spent._replace(delayed=(*spent.delayed, (task.node, step.body)))
                 yield f"{name} gets no response to {_describe(step)}", late.without(task)
+        elif step.what in replicas.STEPS:
+            after = replicas.STEPS[step.what](world, task.node)
+            yield f"{name}: {step.what}", self._answered(after, task, None)
         else:
             done = getattr(self, f"_{step.what}")(world, task)
             if done is not None:
@@ -177,6 +181,8 @@ class Daemons:
             return self._answered(world, task, None)
         if guest in {Guest.NONE, Guest.INCOMING} or world.disks[task.node] is Disk.NONE:
             return world.without(task)
+        if world.split[task.node] and not world.false_fencing:
+            raise InvariantError(f"the guest boots on n{task.node + 1} without its overlay")
         return self._answered(world.runs(task.node), task, None)
 
     def _destroy(self, world: World, task: Task) -> World:

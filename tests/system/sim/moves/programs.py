@@ -10,12 +10,14 @@ from __future__ import annotations
 from collections.abc import Callable, Generator, Mapping
 from typing import Any, NamedTuple
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import DomainState, Observation
-from blixard.model.operation import OperationRecord, OperationState
+from blixard.model.operation import OperationRecord, OperationState, ReplicaPlan
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
+from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power
 from blixard.reconcile.migration.plan import Step, abort_reason, aborted_state, should_run_on_target
 from blixard.reconcile.migration.source import ATTEMPTS_MAX
@@ -79,6 +81,13 @@ def send(context: StepContext) -> Program:
     if not (yield advance(operation, operation.state, sends=True)):
         return
     operation = replace(operation, turn=operation.turns + 1)
+    yield from _restore(vm)
+    if (plan := operation.replica) is not UNSET:
+        yield Do("split")
+        reversed_replica = StandbyRecord(node=context.node, checkpoint="c")
+        plan = replace(plan, reversed=reversed_replica)
+        if not (yield advance(operation, operation.state, replica=plan)):
+            return
     sent: object = FAILED
     if (yield Do("ask")):
         sent = yield Do("send")
@@ -89,7 +98,13 @@ def send(context: StepContext) -> Program:
     elif operation.attempts in LAST_ATTEMPTS or (yield Do("observe")) is Guest.CRASHED:
         yield from _keep_on_source(operation, vm, _S.FAILED)
     else:
+        yield from _restore(vm)
         yield advance(operation, _S.PREPARING)
+
+
+def _restore(vm: VmRecord) -> Program:
+    if vm.has_copy:
+        yield Do("restore")
 
 
 def may_have_offered_permit(operation: OperationRecord) -> bool:
@@ -103,6 +118,7 @@ def state_for_missing_guest(operation: OperationRecord) -> OperationState:
 
 
 def _keep_on_source(operation: OperationRecord, vm: VmRecord, state: OperationState) -> Program:
+    yield from _restore(vm)
     runs = vm.power is Power.RUNNING and not vm.deleting
     if runs and (yield Do("observe")) is Guest.CRASHED:
         yield Do("start")
@@ -119,8 +135,13 @@ def give_up(context: StepContext) -> Program:
 def receive(context: StepContext) -> Program:
     """Models `MigrationTarget.prepare`."""
     assert context.operation is not None
+    assert context.vm is not None
     yield Do("receive")
-    yield advance(context.operation, _S.TRANSFERRING)
+    if context.vm.standby_on(context.node) is None:
+        yield advance(context.operation, _S.TRANSFERRING)
+    else:
+        yield Do("lend")
+        yield advance(context.operation, _S.TRANSFERRING, replica=ReplicaPlan(since="c"))
 
 
 def watch(context: StepContext) -> Program:
@@ -136,6 +157,8 @@ def resume(context: StepContext) -> Program:
     assert vm is not None
     if should_run_on_target(operation, vm):
         yield Do("start")
+    if operation.replica is not UNSET:
+        yield Do("keep")
     yield advance(operation, _S.COMPLETED)
 
 
@@ -145,6 +168,8 @@ def clean_up(context: StepContext) -> Program:
     assert operation is not None
     if vm is None or vm.node != context.node or vm.recovering:
         yield Do("undefine")
+        if vm is not None and vm.has_copy:
+            yield Do("take_back")
     yield Propose(c.TidyOperation(id=operation.id, node=context.node))
 
 
@@ -169,6 +194,7 @@ def work(context: StepContext) -> Program:
 def set_aside(context: StepContext) -> Program:
     """Models `OldDiskLoop._set_aside`."""
     yield Do("destroy")
+    yield Do("restore")
     yield Do("set_aside")
     yield Do("undefine")
     yield Propose(c.ReportOldDisk(id=context.old_disk, paths=("root",)))

@@ -11,11 +11,11 @@ from blixard.model.vm import Power
 from blixard.reconcile.migration.deadlines import wait_message
 from blixard.state.cluster import ClusterState
 from tests.system.sim.model_check import ModelCheck
-from tests.system.sim.moves import hypervisor
+from tests.system.sim.moves import hypervisor, replicas
 from tests.system.sim.moves.cluster import NODES, VM, States, first_state
 from tests.system.sim.moves.daemons import Daemons
 from tests.system.sim.moves.events import ExternalEvents
-from tests.system.sim.moves.world import Budget, Disk, Guest, World
+from tests.system.sim.moves.world import Budget, Disk, Guest, Replica, World
 
 
 class Search(ModelCheck[World]):
@@ -37,6 +37,7 @@ class Search(ModelCheck[World]):
                 disks=(Disk.NEWEST, Disk.NONE, Disk.NONE),
                 jobs=(None,) * 3,
                 budget=budget,
+                replicas=(Replica.NONE, *(Replica(bool(budget.recoveries)),) * 2),
             )
         )
 
@@ -63,7 +64,7 @@ class Search(ModelCheck[World]):
             return "the only current disk is removed"
         if vm.moving is UNSET and world.disks[NODES.index(vm.node)] is not Disk.NEWEST:
             return "the VM's node has an outdated disk"
-        return ""
+        return replicas.violation(world, vm)
 
     def is_terminal(self, world: World) -> bool:
         state = self._states[world.log]

@@ -35,6 +35,14 @@ class Disk(IntEnum):
     NEWEST = 4
 
 
+class Replica(IntEnum):
+    """The state of the VM's replica on a host."""
+
+    NONE = 0
+    VALID = 1
+    LENT = 2  # a migration may write to it, and it has a rollback point
+
+
 class Phase(IntEnum):
     """The progress of an outgoing transfer."""
 
@@ -108,6 +116,7 @@ class World(NamedTuple):
     :param cut: a host fault stopped the guest, and the guest does not have to be restarted.
     :param old: the nodes that had the VM's disk at a failover and have not set it aside yet.
     :param lost: the host that never returns, or -1.
+    :param split: the nodes on which the disk's changes are in an overlay.
     """
 
     log: int
@@ -124,6 +133,8 @@ class World(NamedTuple):
     cut: bool = False
     old: tuple[bool, ...] = (False, False, False)
     lost: int = -1
+    replicas: tuple[Replica, ...] = (Replica.NONE,) * 3
+    split: tuple[bool, ...] = (False, False, False)
 
     def spend(self, kind: str) -> World | None:
         """Spend one event of a kind. Return None if the budget does not allow it."""
@@ -177,6 +188,7 @@ class World(NamedTuple):
             guests=put(self.guests, node, Guest.NONE),
             disks=put(self.disks, node, Disk.NONE),
             jobs=put(self.jobs, node, None),
+            split=put(self.split, node, False),
         )
 
 
