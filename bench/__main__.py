@@ -52,6 +52,7 @@ BENCHMARKS: Mapping[str, str] = {
     "regions": "bench.images.regions",
     "relay": "bench.transport.relay",
     "released": "bench.services.cpu_regression",
+    "rolling": "bench.migration.rolling",
     "rpc": "bench.transport.rpc",
     "start": "bench.images.time_to_boot",
     "stress": "bench.services.stress",

@@ -17,6 +17,7 @@ from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import partial
 
+from bench.migration import replica
 from bench.migration.hosts import MB, Hosts, two_hosts
 from bench.migration.migrators import (
     BASELINE,
@@ -36,8 +37,11 @@ from blixard.model.errors import BlixardError
 
 RATIO_MAX = 1.0
 BYTES_RATIO_MAX = 1.02
-CASES = {"small": 128, "writing": 1024}
-"""The memory of each guest in MiB. The larger guest keeps dirtying its memory."""
+CASES = {"small": 128, "writing": 1024, "replica": 128}
+"""The memory of each guest in MiB. The larger guest keeps dirtying its memory.
+
+The case ``replica`` limits the bandwidth, so it runs last: see bench.migration.replica.
+"""
 IMAGE_MB = 1000
 MIB = 1 << 20
 _FIELDS = {"duration": "seconds", "downtime": "downtime_seconds"}
@@ -51,8 +55,12 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = tuple(CASES))
     try:
         with two_hosts(progress, IMAGE_MB) as hosts:
             versions = hosts.versions
-            for case in cases:
-                case_results, case_targets = _measure(hosts, case, rounds, progress)
+            for case in filter(cases.__contains__, CASES):
+                case_results, case_targets = (
+                    replica.measure(hosts, CASES[case], progress)
+                    if case == "replica"
+                    else _measure(hosts, case, rounds, progress)
+                )
                 results |= case_results
                 targets += case_targets
             results["data_path"] = min(hosts.data_paths)

@@ -135,7 +135,7 @@ async def test_a_failed_migration_leaves_disks_and_replica_as_they_were(guest: G
     replicated, replica = guest.disks(), guest.replica
     guest.write(0, b"b" * MIB)
     disks = guest.disks()
-    guest.hosts["n1"].replica_transport.tamper = lambda _, end: (end.close(), end)[1]
+    guest.hosts[replica.node].replica_transport.admit = None  # No update follows the migration.
     fail_at(guest, "n1", "send:answered", Code.INTERNAL)
     assert (await migrate(guest)).state is OperationState.FAILED
     assert (guest.disks(), guest.replica.checkpoint) == (disks, replica.checkpoint)

@@ -37,6 +37,7 @@ from blixard.model.operation import (
     OperationState,
     PlannedWay,
     PlanRecord,
+    ReplicaPlan,
     StepRecord,
     StepState,
 )
@@ -561,6 +562,40 @@ async def vm_replicas(node: InProcessNode) -> None:
         await node.propose(body, proposer)
 
 
+async def migration_onto_replica(node: InProcessNode) -> None:
+    """Migrate a VM onto its replica, after one attempt that has changed to a full copy."""
+    template, state = node.state.vms_sorted()[0], OperationState
+    vm = VmRecord(
+        name="swapped",
+        uuid="00000000-0000-4000-8000-000000000098",
+        spec=VmSpec(name="swapped", image=template.image, vcpus=1, memory_mib=64),
+        node="n9",
+        image=template.image,
+        image_sha256=template.image_sha256,
+        image_format=template.image_format,
+        disk_bytes=template.disk_bytes,
+        standbys=(StandbyRecord(node="n4", checkpoint="one"),),
+    )
+    await node.propose(c.CreateVm(vm=vm))
+    await node.propose(c.ReportVm(uuid=vm.uuid, report=VmReport(state=VmState.STOPPED)), "n9")
+    await begin_migration(node, vm.name, "00000098", source="n9", target="n4")
+    plan = ReplicaPlan(since="one", checkpoint="two")
+    split = replace(plan, changed_bytes=1, reversed=StandbyRecord(node="n9", checkpoint="two"))
+    for proposer, replica, *steps in (
+        ("n4", plan, state.PREPARING, state.TRANSFERRING),
+        ("n9", ReplicaPlan(reason="no bitmap"), state.TRANSFERRING, state.PREPARING),
+        ("n4", plan, state.PREPARING, state.TRANSFERRING),
+        ("n9", split, state.TRANSFERRING, state.TRANSFERRING),
+        ("n9", UNSET, state.TRANSFERRING, state.COMPLETING),
+        ("n4", UNSET, state.COMPLETING, state.COMPLETED),
+    ):
+        await advance_migration(node, "00000098", proposer, *steps, replica=replica)
+    assert node.vm(vm.name).kept_standbys == (split.reversed,)
+    await node.propose(c.TidyOperation(id="00000098", node="n9"), "n9")
+    await node.propose(c.DeleteVm(uuid=vm.uuid, stop_force=True, stop_timeout_seconds=0))
+    await node.propose(c.RemoveVm(uuid=vm.uuid), "n4")
+
+
 async def failovers(node: InProcessNode) -> None:
     """Fail over a VM of an unreachable host. A second VM fails over when the host is removed."""
     template = node.state.vms_sorted()[0]
@@ -620,6 +655,7 @@ async def membership(node: InProcessNode) -> None:
     await invalid_proposals(node)
     await image_replicas(node)
     await vm_replicas(node)
+    await migration_onto_replica(node)
     await failovers(node)
     volume = replace(node.state.volumes_sorted()[0], name="far", uuid="far", node="n9")
     volume = replace(volume, report=VolumeReport(), deleting=False)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-
 from blixard.model.base import Value
 from blixard.model.operation import Operation, ReplicaUse
 
@@ -108,20 +106,31 @@ class MeasureVmRequest(Value, frozen=True):
     probe_target: str = ""
 
 
+class ReplicaMeasurement(Value, frozen=True):
+    """How a migration to `node` would use the VM's replica there."""
+
+    node: str = ""
+    use: ReplicaUse = ReplicaUse()
+
+
 class MeasureVmReply(Value, frozen=True):
     """`disk_bytes` is the space used by the VM's files and volumes, excluding its base image.
 
     `why_not_live` explains why the VM cannot migrate live; '' if it can, or if it is stopped.
     `why_not_native` explains why native TLS with `probe_target` is impossible; '' if it works.
-    `replicas` says how a migration could use each complete replica, by the replica's node.
+    `replicas` lists the replicas that a migration might use.
     """
 
     disk_bytes: int = 0
     why_not_live: str = ""
     why_not_native: str = ""
-    replicas: Mapping[str, ReplicaUse] = {}
+    replicas: tuple[ReplicaMeasurement, ...] = ()
+
+    def replica_use(self, node: str) -> ReplicaUse | None:
+        """Return how a migration to `node` would use the replica there; None if not measured."""
+        return next((replica.use for replica in self.replicas if replica.node == node), None)
 
     def bytes_to(self, node: str) -> int:
         """Return the bytes of the disks that a migration to `node` sends."""
-        use = self.replicas.get(node, ReplicaUse())
-        return use.changed_bytes if use.used else self.disk_bytes
+        use = self.replica_use(node)
+        return use.changed_bytes if use is not None and use.used else self.disk_bytes

@@ -224,7 +224,10 @@ async def _batch_options(
             measurements[vm.uuid] = VmMeasurement(
                 bytes=measurement.disk_bytes,
                 live_blocker=measurement.why_not_live,
-                changed_bytes={node: measurement.bytes_to(node) for node in measurement.replicas},
+                changed_bytes={
+                    replica.node: measurement.bytes_to(replica.node)
+                    for replica in measurement.replicas
+                },
             )
 
     for _ in range(ROUNDS_MAX):

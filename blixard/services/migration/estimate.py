@@ -23,6 +23,7 @@ from blixard.model.operation import (
     ReplicaUse,
 )
 from blixard.model.replicated.records import VmRecord
+from blixard.model.requests.operation import ReplicaMeasurement
 from blixard.reconcile.migration.onto_replica import measure_changes
 from blixard.scheduler.migration import estimate as migration_estimate
 from blixard.scheduler.migration.data_path import tunnel_reason
@@ -144,8 +145,8 @@ def expected_replica_use(
         return None
     if reason := replica_blocker(state, vm, migration.target):
         return ReplicaUse(reason=reason)
-    measured = {} if measurement is None else measurement.replicas
-    return measured.get(migration.target, ReplicaUse(used=True))
+    measured = None if measurement is None else measurement.replica_use(migration.target)
+    return measured or ReplicaUse(used=True)
 
 
 async def measure_vm(ctx: CallContext, request: r.MeasureVmRequest) -> r.MeasureVmReply:
@@ -163,14 +164,17 @@ async def _measure_local_vm(
         node_ctx.files.volume(node_ctx.state.volumes[disk.volume].uuid) for disk in vm.spec.disks
     ]
     size = await asyncio.to_thread(_allocated_bytes, node_ctx.files.vm(vm.uuid).directory, volumes)
+    replicas = [
+        ReplicaMeasurement(
+            node=replica.node, use=await _measure_changes(node_ctx, vm, replica.checkpoint)
+        )
+        for replica in vm.kept_standbys
+        if uses_replica(node_ctx.state, vm, replica.node)
+    ]
     reply = r.MeasureVmReply(
         disk_bytes=size,
         why_not_live=await node_ctx.hypervisor().live_migration_blocker(vm.uuid),
-        replicas={
-            replica.node: await _measure_changes(node_ctx, vm, replica.checkpoint)
-            for replica in vm.kept_standbys
-            if uses_replica(node_ctx.state, vm, replica.node)
-        },
+        replicas=tuple(replicas),
     )
     if not probe_target:
         return reply

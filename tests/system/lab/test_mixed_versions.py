@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import re
-import shutil
 from pathlib import Path
 
 import pytest
@@ -15,23 +13,11 @@ from tests.system.lab.drains.guests import GuestMonitor
 from tests.system.lab.moves.cluster import IMAGE, MEMORY_MIB, lab_environment, until
 from tests.system.lab.moves.host import Host
 from tests.system.lab.moves.invariants import placement_problems
+from tests.system.lab.moves.old_version import OLD_COMMIT, install_old_version
 
-OLD_COMMIT = "3cfcc768"
 OLD_NODE, NEW_NODE = "node1", "node2"
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
-
-
-def install_old_version(host: Host, package: Path) -> None:
-    """Replace the host's code, and reset its data, which the old version could not read."""
-    host.run("systemctl", "stop", "blixardd")
-    (installed,) = host.path("/opt/blixard/lib").glob("python3.*/site-packages/blixard")
-    shutil.rmtree(installed)
-    shutil.copytree(package, installed)
-    (metadata,) = installed.parent.glob("blixard-*.dist-info/METADATA")
-    metadata.write_text(re.sub(r"(?m)^Version: .*", "Version: 0.10.0", metadata.read_text()))
-    host.run("find", "/var/lib/blixard", "-mindepth", "1", "-delete")
-    host.run("systemctl", "start", "blixardd")
 
 
 def test_a_guest_migrates_live_in_both_directions(tmp_path: Path) -> None:

@@ -64,6 +64,7 @@ function OperationPlan({ operation }) {
     migration && ["Method", STEP_NAMES[operation.way] ?? words(operation.way)],
     migration && ["Route", `${source} → ${target}`],
     migration && dataPathFact(operation),
+    operation.replica && ["Replica", replicaText(operation.replica, source)],
     progress.bytes_total > 0 && ["Data to copy", bytes(progress.bytes_total)],
     seconds_left > 0 && ["Estimated time", duration(seconds_left)],
   ];
@@ -72,6 +73,17 @@ function OperationPlan({ operation }) {
     ${steps.length > 0 && html`<div class="plan-table"><${Table} label="Planned steps" columns=${columns} rows=${steps} /></div>`}
     <${PlanList} items=${notes.map((text) => ({ icon: "info", text: errorText({ message: text }) }))} />
   `;
+}
+
+/**
+ * Says how a migration uses the replica on its target.
+ * @param {Schema<"ReplicaUse">} replica
+ * @param {string} source
+ */
+function replicaText({ used, reason, changed_bytes }, source) {
+  return used
+    ? `Used: only ${bytes(changed_bytes)} of changed blocks are sent, and the disks on ${source} become the replica`
+    : `Not used, so the complete disks are copied: ${reason}`;
 }
 
 /**

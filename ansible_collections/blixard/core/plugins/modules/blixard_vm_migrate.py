@@ -147,6 +147,27 @@ operation:
           description: Why native TLS is not used. Empty if it is used.
           type: str
           sample: ""
+    replica:
+      description:
+        - How the migration uses the VM's replica on the target.
+        - In check mode, what a migration would do now.
+      returned: if the target has a replica of the VM
+      type: dict
+      contains:
+        used:
+          description: >-
+            Whether only the changed blocks are sent. The disks on the source then become the
+            replica.
+          type: bool
+          sample: true
+        reason:
+          description: Why the complete disks are copied. Empty if the replica is used.
+          type: str
+          sample: ""
+        changed_bytes:
+          description: The size of the blocks that the replica lacks.
+          type: int
+          sample: 33554432
     message:
       description: What the operation is waiting for, or why it failed.
       type: str

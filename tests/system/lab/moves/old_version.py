@@ -1,0 +1,23 @@
+"""Installs version 0.10.0 on a lab host."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from pathlib import Path
+
+from tests.system.lab.moves.host import Host
+
+OLD_COMMIT = "3cfcc768"
+
+
+def install_old_version(host: Host, package: Path) -> None:
+    """Replace the host's code, and reset its data, which the old version could not read."""
+    host.run("systemctl", "stop", "blixardd")
+    (installed,) = host.path("/opt/blixard/lib").glob("python3.*/site-packages/blixard")
+    shutil.rmtree(installed)
+    shutil.copytree(package, installed)
+    (metadata,) = installed.parent.glob("blixard-*.dist-info/METADATA")
+    metadata.write_text(re.sub(r"(?m)^Version: .*", "Version: 0.10.0", metadata.read_text()))
+    host.run("find", "/var/lib/blixard", "-mindepth", "1", "-delete")
+    host.run("systemctl", "start", "blixardd")
