@@ -79,7 +79,7 @@ class ReplicaUse(Value, frozen=True):
     changed_bytes: int = 0
 
 
-class ReplicaPlan(Value, frozen=True):
+class ReplicaPlanRecord(Value, frozen=True):
     """How a migration attempt uses the replica on its target. `reason` says why it does not.
 
     :param since: the checkpoint of the replica on the target.
@@ -235,7 +235,7 @@ class OperationRecord(Value, frozen=True):
     sent_at_ms: int | UnsetType = UNSET
     overdue: str | UnsetType = UNSET
     data_path: DataPathChoice | UnsetType = UNSET
-    replica: ReplicaPlan | UnsetType = UNSET
+    replica: ReplicaPlanRecord | UnsetType = UNSET
 
     @property
     def owner(self) -> str:

@@ -11,14 +11,14 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.disks import extents
 from blixard.model.errors import BlixardError, Code
-from blixard.model.operation import OperationRecord, OperationState, ReplicaPlan
+from blixard.model.operation import OperationRecord, OperationState, ReplicaPlanRecord
 from blixard.model.replicated import commands as c
 from blixard.model.standby import DAMAGED, Protect
 from blixard.model.vm import Power, VmState
 from blixard.model.volume import MIB
 from blixard.reconcile.migration import loop
 from blixard.reconcile.vm import worker
-from blixard.scheduler.migration.onto_replica import replica_blocker
+from blixard.scheduler.placement.onto_replica import replica_blocker
 from tests.replication.test_failover import (
     fail_over,
     restart_source,
@@ -42,7 +42,7 @@ async def migrate(guest: Guest, **options: Any) -> OperationRecord:
     return await hosts.wait_finished(hosts.migrate("web1", guest.replica.node, **options))
 
 
-def plan_of(operation: OperationRecord) -> ReplicaPlan:
+def plan_of(operation: OperationRecord) -> ReplicaPlanRecord:
     assert operation.replica is not UNSET, operation
     return operation.replica
 

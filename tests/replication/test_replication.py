@@ -417,7 +417,7 @@ async def test_replicas_follow_a_migration(guest: Guest, to_replica_node: bool) 
     await guest.hosts.wait_finished(guest.hosts.migrate("web1", target))
     await guest.wait_replicated()
     assert (guest.replica.node == replica_node) is not to_replica_node
-    assert (guest.sent[0][0] > MIB) is to_replica_node
+    assert guest.sent[0][0] < MIB
     assert await guest.promoted_disks() == guest.disks()
     admit = guest.hosts[guest.replica.node].replica_transport.admit
     assert admit is not None

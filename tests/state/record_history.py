@@ -37,7 +37,7 @@ from blixard.model.operation import (
     OperationState,
     PlannedWay,
     PlanRecord,
-    ReplicaPlan,
+    ReplicaPlanRecord,
     StepRecord,
     StepState,
 )
@@ -578,12 +578,14 @@ async def migration_onto_replica(node: InProcessNode) -> None:
     )
     await node.propose(c.CreateVm(vm=vm))
     await node.propose(c.ReportVm(uuid=vm.uuid, report=VmReport(state=VmState.STOPPED)), "n9")
+    await node.propose(c.UncordonNode(node="n4"))
     await begin_migration(node, vm.name, "00000098", source="n9", target="n4")
-    plan = ReplicaPlan(since="one", checkpoint="two")
+    await node.propose(c.CordonNode(node="n4"))
+    plan = ReplicaPlanRecord(since="one", checkpoint="two")
     split = replace(plan, changed_bytes=1, reversed=StandbyRecord(node="n9", checkpoint="two"))
     for proposer, replica, *steps in (
         ("n4", plan, state.PREPARING, state.TRANSFERRING),
-        ("n9", ReplicaPlan(reason="no bitmap"), state.TRANSFERRING, state.PREPARING),
+        ("n9", ReplicaPlanRecord(reason="no bitmap"), state.TRANSFERRING, state.PREPARING),
         ("n4", plan, state.PREPARING, state.TRANSFERRING),
         ("n9", split, state.TRANSFERRING, state.TRANSFERRING),
         ("n9", UNSET, state.TRANSFERRING, state.COMPLETING),

@@ -26,7 +26,7 @@ from blixard.model.operation import (
     OperationRecord,
     OperationState,
     Progress,
-    ReplicaPlan,
+    ReplicaPlanRecord,
     StepRecord,
 )
 from blixard.model.placement import PlacementRules, RoomRecord
@@ -592,7 +592,7 @@ class AdvanceOperation(Value, frozen=True, tag="advance_operation"):
     turn: int | UnsetType = UNSET
     sends: bool = False
     data_path: DataPathChoice | UnsetType = UNSET
-    replica: ReplicaPlan | UnsetType = UNSET
+    replica: ReplicaPlanRecord | UnsetType = UNSET
 
 
 class CancelOperation(Value, frozen=True, tag="cancel_operation"):

@@ -8,7 +8,6 @@ docs/development/decisions/098-migration-onto-replica.md.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from contextlib import suppress
 from pathlib import Path
 
 import structlog
@@ -20,17 +19,17 @@ from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.contract.changes import ChangesBackend
 from blixard.hypervisor.disks.checkpoint_names import new_checkpoint_name
 from blixard.model.errors import BlixardError, Code
-from blixard.model.operation import OperationRecord, ReplicaPlan
+from blixard.model.operation import OperationRecord, ReplicaPlanRecord
 from blixard.model.replicated.commands import ONTO_REPLICA_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.model.volume import MIB
-from blixard.reconcile.migration.plan import is_forced_off
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.migration_files import delete_own_chain
 from blixard.replication import boot
 from blixard.replication.index import ROOT_DISK_KEY, DiskFile, ReplicaCheckpoint
 from blixard.replication.sending import chain_for
-from blixard.scheduler.migration.onto_replica import replica_blocker
+from blixard.scheduler.placement.onto_replica import replica_blocker
 from blixard.state.cluster import ClusterState
 
 _log = structlog.get_logger(__name__)
@@ -38,7 +37,7 @@ _log = structlog.get_logger(__name__)
 
 async def prepare_target(
     ports: ReconcilePorts, operation: OperationRecord, vm: VmRecord, domain: Domain
-) -> ReplicaPlan | UnsetType:
+) -> ReplicaPlanRecord | UnsetType:
     """Replace the empty disks of an incoming domain with this node's replica, if that is possible.
 
     Returns the plan for this attempt; UNSET if this node has no replica or cannot record a plan.
@@ -49,7 +48,7 @@ async def prepare_target(
     await take_back_replica(ports, vm.uuid)  # from an earlier attempt
     earlier_reason = "" if operation.replica is UNSET else operation.replica.reason
     if reason := earlier_reason or replica_blocker(state, vm, ports.node):
-        return ReplicaPlan(reason=reason)
+        return ReplicaPlanRecord(reason=reason)
     paths = {ROOT_DISK_KEY: domain.overlay.path}
     paths |= {_disk_key(disk.path): disk.path for disk in domain.disks}
     read_only = {_disk_key(disk.path) for disk in domain.disks if disk.read_only}
@@ -59,11 +58,11 @@ async def prepare_target(
         )
     except BlixardError as error:
         _log.warning("cannot migrate onto the replica", vm=vm.name, error=error.message)
-        return ReplicaPlan(reason=error.message)
+        return ReplicaPlanRecord(reason=error.message)
     checkpoint = new_checkpoint_name(chain_for(operation.source))
     links = {paths[key]: str(file) for key, file in files.items()}
     await ports.backend.use_replica(domain, links, checkpoint)
-    return ReplicaPlan(since=since, checkpoint=checkpoint)
+    return ReplicaPlanRecord(since=since, checkpoint=checkpoint)
 
 
 async def take_back_replica(ports: ReconcilePorts, uuid: str) -> None:
@@ -95,8 +94,8 @@ async def measure_changes(
 
 
 async def split_source(
-    ports: ReconcilePorts, vm: VmRecord, plan: ReplicaPlan, now_ms: int
-) -> ReplicaPlan:
+    ports: ReconcilePorts, vm: VmRecord, plan: ReplicaPlanRecord, now_ms: int
+) -> ReplicaPlanRecord:
     """Separate the changed blocks for sending, and store the rest of the disks as a replica.
 
     Returns the plan with the record of that replica. Call `restore_source` if the VM stays here.
@@ -104,7 +103,7 @@ async def split_source(
     try:
         split = await ports.backend.split_changes(vm.uuid, plan.since, plan.checkpoint)
     except BlixardError:
-        await _delete_own_chain(ports, vm)
+        await delete_own_chain(ports, vm)
         raise
     boot_state = await in_thread(lambda: boot.encode_boot_state(split.boot_state))
     sizes = _disk_sizes(ports.state(), vm)
@@ -129,58 +128,6 @@ async def split_source(
         volumes=point.volumes,
     )
     return replace(plan, reversed=record)
-
-
-async def restore_source(ports: ReconcilePorts, vm: VmRecord) -> None:
-    """Undo `split_source`, if it has run. No proposal to transfer the VM may be in flight."""
-    files = ports.files(vm.uuid)
-    if not await in_thread(files.split_files):
-        return
-    # Remove the replica first, because it shares its files with the disks that the merge changes.
-    if not vm.recovering:
-        await ports.replicas.remove(vm.uuid)
-    await ports.backend.merge_changes(vm.uuid, str(files.directory))
-    await _delete_own_chain(ports, vm)
-
-
-async def keep_replica(ports: ReconcilePorts, vm: VmRecord) -> None:
-    """Make a lent replica the VM's disks for good, after the VM has migrated to this node.
-
-    A failure is only logged, because a rollback point only uses space. The VM's worker tries again.
-    """
-    files = ports.files(vm.uuid)
-    if vm.recovering or not await in_thread(files.rollback_note.exists):
-        return
-    try:
-        await ports.replicas.remove(vm.uuid)
-        await ports.backend.keep_replica(vm.uuid, str(files.directory))
-    except BlixardError as error:
-        _log.warning("failed to delete a rollback point", vm=vm.name, error=error.message)
-
-
-async def finish_interrupted_work(ports: ReconcilePorts, vm: VmRecord) -> None:
-    """Merge the disks and delete the rollback points that an ended migration has left.
-
-    :raises BlixardError: UNAVAILABLE while the disks are split. No other step is safe until then.
-    """
-    if not await in_thread(ports.files(vm.uuid).has_migration_files) or vm.deleting:
-        return
-    try:
-        await restore_source(ports, vm)
-    except BlixardError as error:
-        if is_forced_off(vm):  # The disks of a stopped guest are merged without QEMU's process.
-            await ports.backend.destroy(vm.uuid)
-        why = (
-            f"failed to merge the disks after a migration attempt: {error.message}. If this "
-            "persists, stop the VM with --force"
-        )
-        raise BlixardError(Code.UNAVAILABLE, why) from error
-    await keep_replica(ports, vm)
-
-
-async def _delete_own_chain(ports: ReconcilePorts, vm: VmRecord) -> None:
-    with suppress(BlixardError):  # An unused checkpoint only costs a dirty bitmap.
-        await ports.backend.delete_chain(vm.uuid, chain_for(ports.node))
 
 
 def _disk_sizes(state: ClusterState, vm: VmRecord) -> Mapping[str, int]:

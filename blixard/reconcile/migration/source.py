@@ -30,7 +30,7 @@ from blixard.model.operation import (
     OperationRecord,
     OperationState,
     Progress,
-    ReplicaPlan,
+    ReplicaPlanRecord,
 )
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
@@ -43,6 +43,7 @@ from blixard.reconcile.migration.shutdown import shut_down
 from blixard.reconcile.migration.source_lost import has_ended_after_transfer
 from blixard.reconcile.migration.target import advance_migration, remove_stale_sockets
 from blixard.reconcile.vm.disk_checks import check_before_start
+from blixard.reconcile.vm.migration_files import restore_source
 from blixard.scheduler.placement.replica_warnings import has_replica_on
 
 _log = structlog.get_logger(__name__)
@@ -95,7 +96,7 @@ class MigrationSource:
         self._data_path: DataPathChoice | UnsetType = UNSET
         self._early_release: asyncio.Task[None] | None = None
         self._has_released = False
-        self._replica_plan: ReplicaPlan | None = None
+        self._replica_plan: ReplicaPlanRecord | None = None
 
     async def run(self) -> None:
         """Send the VM, or determine the result of an earlier attempt, and advance the migration."""
@@ -127,7 +128,7 @@ class MigrationSource:
         if not await self._invalidate_earlier_commands():
             return
         try:
-            await onto_replica.restore_source(self._ports.vms, vm)  # after an earlier attempt
+            await restore_source(self._ports.vms, vm)  # after an earlier attempt
             if not await self._check_changes():
                 return
             # The migration uses up the VM's replica on the target, which may be the last good copy.
@@ -199,8 +200,8 @@ class MigrationSource:
         if error.code in {Code.UNAVAILABLE, Code.CONFLICT}:
             raise error
         _log.warning("cannot migrate onto the replica", vm=self._vm.name, error=error.message)
-        await onto_replica.restore_source(self._ports.vms, self._vm)
-        plan = ReplicaPlan(reason=error.message)
+        await restore_source(self._ports.vms, self._vm)
+        plan = ReplicaPlanRecord(reason=error.message)
         await advance_migration(
             self._ports, self._latest_operation(), OperationState.PREPARING, replica=plan
         )
@@ -510,7 +511,7 @@ class MigrationSource:
     async def _restore_disks(self) -> bool:
         """Undo a split of the disks. Return False if that is left to the VM's worker."""
         try:
-            await onto_replica.restore_source(self._ports.vms, self._vm)
+            await restore_source(self._ports.vms, self._vm)
         except BlixardError as error:
             if error.code is Code.UNAVAILABLE and await self._has_crashed():
                 raise  # Only this migration would restart the guest.

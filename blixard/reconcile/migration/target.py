@@ -25,7 +25,7 @@ from blixard.model.operation import (
     OperationRecord,
     OperationState,
     Progress,
-    ReplicaPlan,
+    ReplicaPlanRecord,
 )
 from blixard.model.replicated.commands import DATA_PATH_LEVEL, AdvanceOperation
 from blixard.model.replicated.records import VmRecord
@@ -38,6 +38,7 @@ from blixard.reconcile.migration.plan import should_run_on_target
 from blixard.reconcile.migration.ports import MigrationPorts, TargetOffer, decode, encode
 from blixard.reconcile.vm.desired import desired_domain
 from blixard.reconcile.vm.domain_names import available_name
+from blixard.reconcile.vm.migration_files import keep_replica
 from blixard.state.vm.addresses import drop_unusable_addresses
 
 _log = structlog.get_logger(__name__)
@@ -142,7 +143,7 @@ class MigrationTarget:
         downtime_ms = operation.progress.downtime_ms + round((time.monotonic() - started_at) * 1000)
         self._ports.permits.remove_migration_ticket(vm.uuid, operation.id)
         remove_stale_sockets(operation)
-        await onto_replica.keep_replica(self._ports.vms, vm)
+        await keep_replica(self._ports.vms, vm)
         total = operation.progress.bytes_total
         progress = replace(operation.progress, bytes_done=total, downtime_ms=downtime_ms)
         await advance_migration(self._ports, operation, OperationState.COMPLETED, progress=progress)
@@ -194,7 +195,7 @@ async def advance_migration(
     arrived: bool | None = None,
     sending: bool = False,
     data_path: DataPathChoice | UnsetType = UNSET,
-    replica: ReplicaPlan | UnsetType = UNSET,
+    replica: ReplicaPlanRecord | UnsetType = UNSET,
 ) -> bool:
     """Propose a migration's progress.
 

@@ -27,7 +27,6 @@ from blixard.model.replicated.commands import (
 )
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.vm import VmState
-from blixard.reconcile.migration.onto_replica import finish_interrupted_work
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.addresses import plan_addresses
 from blixard.reconcile.vm.clone import clone_disks
@@ -36,6 +35,7 @@ from blixard.reconcile.vm.disk_checks import check_before_start
 from blixard.reconcile.vm.domain_names import substitute_name, with_available_name
 from blixard.reconcile.vm.image_progress import ImageProgressReporter
 from blixard.reconcile.vm.image_wait import ImageWaiter
+from blixard.reconcile.vm.migration_files import finish_interrupted_work
 from blixard.reconcile.vm.permits import STEPS_NEEDING_PERMIT, require_permit
 from blixard.reconcile.vm.plan import (
     GracefulStop,

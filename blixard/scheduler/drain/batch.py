@@ -28,9 +28,9 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.syntax.sizes import format_bytes, format_mib
 from blixard.model.taken import taken
 from blixard.model.volume import MIB
-from blixard.scheduler.migration.onto_replica import uses_replica
 from blixard.scheduler.migration.plan import MigrationRequest, choose_target, plan_migration
 from blixard.scheduler.placement.filters import FORBIDDEN_BY_POLICY
+from blixard.scheduler.placement.onto_replica import uses_replica
 from blixard.scheduler.what_if import PLANNED_OPERATION_ID, with_vm_on
 from blixard.state.cluster import ClusterState
 from blixard.state.placement.capacity import node_capacity

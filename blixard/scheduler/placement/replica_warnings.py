@@ -7,7 +7,7 @@ from collections.abc import Iterable, Iterator
 from blixard.model.operation import StepRecord
 from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.model.replicated.records import VmRecord
-from blixard.scheduler.migration.onto_replica import uses_replica
+from blixard.scheduler.placement.onto_replica import uses_replica
 from blixard.state.cluster import ClusterState
 from blixard.state.replication.last_copies import vms_replicated_on, vms_with_last_replica_on
 

@@ -27,7 +27,7 @@ from blixard.model.requests.operation import ReplicaMeasurement
 from blixard.reconcile.migration.onto_replica import measure_changes
 from blixard.scheduler.migration import estimate as migration_estimate
 from blixard.scheduler.migration.data_path import tunnel_reason
-from blixard.scheduler.migration.onto_replica import replica_blocker, uses_replica
+from blixard.scheduler.placement.onto_replica import replica_blocker, uses_replica
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.state.cluster import ClusterState

@@ -20,7 +20,7 @@ from blixard.model.operation import (
     ENDED,
     OperationRecord,
     OperationState,
-    ReplicaPlan,
+    ReplicaPlanRecord,
 )
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
@@ -169,7 +169,7 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
     if body.data_path is not UNSET and command.level >= c.DATA_PATH_LEVEL:
         new = replace(new, data_path=body.data_path)
     if command.level >= c.ONTO_REPLICA_LEVEL:
-        new = replace(new, replica=_replica_plan_after(old, body))
+        new = replace(new, replica=_replica_plan(old, body))
     if body.sends:
         new = replace(new, turn=old.turns + 1, sending=True, arrived=UNSET)
         if command.level >= c.INTEGRITY_LEVEL:
@@ -195,7 +195,7 @@ def advance(state: ClusterState, command: c.Command, body: c.AdvanceOperation) -
     return put(state, new), new.id
 
 
-def _replica_plan_after(old: OperationRecord, body: c.AdvanceOperation) -> ReplicaPlan | UnsetType:
+def _replica_plan(old: OperationRecord, body: c.AdvanceOperation) -> ReplicaPlanRecord | UnsetType:
     """Return a migration's plan for the replica. A new attempt keeps only a decision against it."""
     if body.replica is not UNSET:
         return body.replica

@@ -14,7 +14,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import DomainState, Observation
-from blixard.model.operation import OperationRecord, OperationState, ReplicaPlan
+from blixard.model.operation import OperationRecord, OperationState, ReplicaPlanRecord
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
@@ -141,7 +141,7 @@ def receive(context: StepContext) -> Program:
         yield advance(context.operation, _S.TRANSFERRING)
     else:
         yield Do("lend")
-        yield advance(context.operation, _S.TRANSFERRING, replica=ReplicaPlan(since="c"))
+        yield advance(context.operation, _S.TRANSFERRING, replica=ReplicaPlanRecord(since="c"))
 
 
 def watch(context: StepContext) -> Program:

@@ -1,0 +1,73 @@
+"""Returns a VM's disks to their normal form after a migration onto a replica, failed or not.
+
+The migration takes these steps itself. The VM's worker takes them if the migration could not.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+
+import structlog
+
+from blixard.aiokit.blocking import in_thread
+from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import Power
+from blixard.reconcile.ports import ReconcilePorts
+from blixard.replication.sending import chain_for
+
+_log = structlog.get_logger(__name__)
+
+
+async def restore_source(ports: ReconcilePorts, vm: VmRecord) -> None:
+    """Merge the VM's disks if they are split. No proposal to transfer the VM may be in flight."""
+    files = ports.files(vm.uuid)
+    if not await in_thread(files.split_files):
+        return
+    # Remove the replica first, because it shares its files with the disks that the merge changes.
+    if not vm.recovering:
+        await ports.replicas.remove(vm.uuid)
+    await ports.backend.merge_changes(vm.uuid, str(files.directory))
+    await delete_own_chain(ports, vm)
+
+
+async def keep_replica(ports: ReconcilePorts, vm: VmRecord) -> None:
+    """Make a lent replica the VM's disks for good, after the VM has migrated to this node.
+
+    A failure is only logged, because a rollback point only uses space. The VM's worker tries again.
+    """
+    files = ports.files(vm.uuid)
+    if vm.recovering or not await in_thread(files.rollback_note.exists):
+        return
+    try:
+        await ports.replicas.remove(vm.uuid)
+        await ports.backend.keep_replica(vm.uuid, str(files.directory))
+    except BlixardError as error:
+        _log.warning("failed to delete a rollback point", vm=vm.name, error=error.message)
+
+
+async def finish_interrupted_work(ports: ReconcilePorts, vm: VmRecord) -> None:
+    """Merge the disks and delete the rollback points that an ended migration has left.
+
+    :raises BlixardError: UNAVAILABLE while the disks are split. No other step is safe until then.
+    """
+    if not await in_thread(ports.files(vm.uuid).has_migration_files) or vm.deleting:
+        return
+    try:
+        await restore_source(ports, vm)
+    except BlixardError as error:
+        # The disks of a stopped guest are merged without its QEMU process.
+        if vm.stop_force and vm.power is Power.STOPPED:
+            await ports.backend.destroy(vm.uuid)
+        why = (
+            f"failed to merge the disks after a migration attempt: {error.message}. If this "
+            "persists, stop the VM with --force"
+        )
+        raise BlixardError(Code.UNAVAILABLE, why) from error
+    await keep_replica(ports, vm)
+
+
+async def delete_own_chain(ports: ReconcilePorts, vm: VmRecord) -> None:
+    """Delete the checkpoint at which the VM's disks would have become a replica on this node."""
+    with suppress(BlixardError):  # An unused checkpoint only costs a dirty bitmap.
+        await ports.backend.delete_chain(vm.uuid, chain_for(ports.node))
