@@ -77,6 +77,14 @@ async def take_back(replica: Replica, backend: ChangesBackend) -> None:
     await in_thread(partial(replica.record_stamps, set(files)))
 
 
+def unshare_disks(replica: Replica) -> None:
+    """Replace the shared disk files of a loaded replica with copies. Blocking."""
+    if files := replica.index.disk_files:
+        for file in files:
+            unshare(replica.directory / file)
+        replica.record_stamps(files)
+
+
 async def create_from_disks(
     replica: Replica, point: ReplicaCheckpoint, files: Mapping[str, Path], boot_state: bytes
 ) -> None:

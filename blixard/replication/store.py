@@ -174,6 +174,13 @@ class ReplicaStore:
             await lending.create_from_disks(replica, point, files, boot_state)
             return await in_thread(replica.size_bytes)
 
+    async def unshare(self, uuid: str) -> None:
+        """Copy the files that a replica shares with a VM's disks, so that the disks may change."""
+        with suppress(ReplicaDamagedError):
+            async with self.open_replica(uuid) as replica:
+                await self.load(replica)
+                await in_thread(partial(lending.unshare_disks, replica))
+
     async def _is_lent(self, uuid: str) -> bool:
         with suppress(ReplicaDamagedError), file_errors("reading the replica"):
             index = await in_thread(partial(index_file.read, self._layout.replicas / uuid))

@@ -98,7 +98,11 @@ class OldDiskLoop:
         ports, uuid = self._ports, old_disk.vm
         if not await in_thread(ports.files(uuid).split_files):
             return
-        await ports.replicas.remove(uuid)  # It shares its files with the disks.
+        # The replica shares its files with the disks. It is listed if the run permit had moved.
+        if uuid in ports.state().replicas_by_node.get(ports.node, ()):
+            await ports.replicas.unshare(uuid)
+        else:
+            await ports.replicas.remove(uuid)
         try:
             await ports.backend.merge_changes(uuid, str(ports.files(uuid).directory))
         except BlixardError as error:

@@ -194,7 +194,8 @@ def work(context: StepContext) -> Program:
 def set_aside(context: StepContext) -> Program:
     """Models `OldDiskLoop._set_aside`."""
     yield Do("destroy")
-    yield Do("restore")
+    if context.vm is None or context.vm.standby_on(context.node) is None:
+        yield Do("restore")
     yield Do("set_aside")
     yield Do("undefine")
     yield Propose(c.ReportOldDisk(id=context.old_disk, paths=("root",)))
