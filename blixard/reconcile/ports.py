@@ -40,7 +40,8 @@ class ReconcilePorts:
     task must not wait for other tasks while it holds a slot. `held_back` contains the VMs that wait
     for their place in the autostart order. `status_notes` holds other loops' status messages by VM
     UUID. The `before_stop_hooks` are awaited with the UUID of a guest that has shut down, before
-    the stop is reported.
+    the stop is reported. `replica_checkpoints` has the newest checkpoint that this node has sent,
+    by VM UUID and replica node. The state can be several checkpoints behind.
     """
 
     node: str
@@ -60,5 +61,6 @@ class ReconcilePorts:
     held_back: set[str] = field(default_factory=set)
     status_notes: dict[str, str] = field(default_factory=dict)
     before_stop_hooks: list[Callable[[str], Awaitable[None]]] = field(default_factory=list)
+    replica_checkpoints: dict[tuple[str, str], str] = field(default_factory=dict)
     vm_locks: VmLocks = field(default_factory=VmLocks)
     fencing: Fencing = field(default_factory=NoFencing)

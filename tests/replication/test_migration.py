@@ -202,6 +202,15 @@ async def test_the_disks_are_copied_if_the_replica_cannot_be_used(
     assert await guest.promoted_disks() == disks
 
 
+async def test_the_plan_measures_from_a_checkpoint_that_is_not_reported_yet(guest: Guest) -> None:
+    reported = guest.replica
+    for _ in range(2):  # The source keeps only the last two checkpoints.
+        await guest.replicate()
+    guest.write(8 * MIB, b"b" * MIB)
+    use = await guest.hosts["n1"].migration_loop.replica_use(guest.vm, reported)
+    assert (use.used, use.changed_bytes) == (True, MIB)
+
+
 async def test_a_drain_prefers_the_node_with_the_replica(guest: Guest) -> None:
     target = guest.replica.node
     await guest.hosts.vm("large", node=target)  # Without the replica, the other node would win.

@@ -18,12 +18,13 @@ from rpds import HashTrieMap
 from blixard.aiokit.tasks import cancel_and_wait, cancel_and_wait_all, spawn
 from blixard.aiokit.wakeup import wait_for_event
 from blixard.model.errors import BlixardError, Code
-from blixard.model.operation import OperationRecord, OperationState
+from blixard.model.operation import OperationRecord, OperationState, ReplicaUse
 from blixard.model.replicated.commands import TidyOperation
 from blixard.model.replicated.records import VmRecord
+from blixard.model.standby import StandbyRecord
 from blixard.reconcile.migration.data_path import probe_native
 from blixard.reconcile.migration.image_wait import wait_for_local_image
-from blixard.reconcile.migration.onto_replica import take_back_replica
+from blixard.reconcile.migration.onto_replica import expected_use, take_back_replica
 from blixard.reconcile.migration.plan import Step, abort_reason, aborted_state, next_step
 from blixard.reconcile.migration.ports import MigrationPorts, encode
 from blixard.reconcile.migration.source import MigrationSource
@@ -97,6 +98,10 @@ class MigrationLoop:
         except BlixardError as error:
             return error.message
         return ""
+
+    async def replica_use(self, vm: VmRecord, replica: StandbyRecord) -> ReplicaUse:
+        """Return how a migration of a local VM would use one of its complete replicas now."""
+        return await expected_use(self._ports.vms, vm, replica)
 
     async def _watch_state(self) -> None:
         table: HashTrieMap[str, OperationRecord] | None = None

@@ -16,10 +16,9 @@ from msgspec.structs import replace
 
 from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import Domain
-from blixard.hypervisor.contract.changes import ChangesBackend
 from blixard.hypervisor.disks.checkpoint_names import new_checkpoint_name
 from blixard.model.errors import BlixardError, Code
-from blixard.model.operation import OperationRecord, ReplicaPlanRecord
+from blixard.model.operation import OperationRecord, ReplicaPlanRecord, ReplicaUse
 from blixard.model.replicated.commands import ONTO_REPLICA_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
@@ -76,14 +75,12 @@ async def take_back_replica(ports: ReconcilePorts, uuid: str) -> None:
         _log.warning("failed to roll back a replica", uuid=uuid, error=error.message)
 
 
-async def measure_changes(
-    backend: ChangesBackend, state: ClusterState, vm: VmRecord, since: str
-) -> int:
+async def measure_changes(ports: ReconcilePorts, vm: VmRecord, since: str) -> int:
     """Return the size of the blocks of a local VM that changed since a replica's checkpoint.
 
     :raises BlixardError: FAILED_PRECONDITION with the reason why the replica cannot be used.
     """
-    changes = await backend.inspect_changes(vm.uuid, since)
+    state, changes = ports.state(), await ports.backend.inspect_changes(vm.uuid, since)
     if {_disk_key(path): disk.size_bytes for path, disk in changes.items()} != _disk_sizes(
         state, vm
     ):
@@ -91,6 +88,16 @@ async def measure_changes(
             Code.FAILED_PRECONDITION, "a change of the VM's disks has not reached the guest yet"
         )
     return sum(disk.changed_bytes for disk in changes.values())
+
+
+async def expected_use(ports: ReconcilePorts, vm: VmRecord, replica: StandbyRecord) -> ReplicaUse:
+    """Return how a migration of a local VM would use one of its complete replicas now."""
+    since = ports.replica_checkpoints.get((vm.uuid, replica.node)) or replica.checkpoint
+    try:
+        size = await measure_changes(ports, vm, since)
+    except BlixardError as error:
+        return ReplicaUse(reason=error.message)
+    return ReplicaUse(used=True, changed_bytes=size)
 
 
 async def split_source(

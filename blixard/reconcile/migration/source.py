@@ -170,9 +170,7 @@ class MigrationSource:
         if plan is UNSET or not plan.since:
             return True
         try:
-            size = await onto_replica.measure_changes(
-                vms.backend, vms.state(), self._vm, plan.since
-            )
+            size = await onto_replica.measure_changes(vms, self._vm, plan.since)
         except BlixardError as error:
             await self._change_to_full_copy(error)
             return False

@@ -278,6 +278,7 @@ class Replicator:
             replica_state.task = None
             self.wake()
         replica_state.latest_record = replica
+        ports.vms.replica_checkpoints[vm.uuid, replica.node] = replica.checkpoint
         ports.on_sent(
             0 if replication_connection is None else replication_connection.sent_bytes,
             not replica_state.failures,
@@ -339,6 +340,8 @@ class Replicator:
         for task in tasks:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
+        for node in nodes:
+            self._ports.vms.replica_checkpoints.pop((self._uuid, node), None)
 
     async def _delete_unused_chains(self, vm: VmRecord, nodes: tuple[str, ...]) -> None:
         """Delete the checkpoint chains of nodes that no longer store a replica.

@@ -24,7 +24,6 @@ from blixard.model.operation import (
 )
 from blixard.model.replicated.records import VmRecord
 from blixard.model.requests.operation import ReplicaMeasurement
-from blixard.reconcile.migration.onto_replica import measure_changes
 from blixard.scheduler.migration import estimate as migration_estimate
 from blixard.scheduler.migration.data_path import tunnel_reason
 from blixard.scheduler.placement.onto_replica import replica_blocker, uses_replica
@@ -166,7 +165,7 @@ async def _measure_local_vm(
     size = await asyncio.to_thread(_allocated_bytes, node_ctx.files.vm(vm.uuid).directory, volumes)
     replicas = [
         ReplicaMeasurement(
-            node=replica.node, use=await _measure_changes(node_ctx, vm, replica.checkpoint)
+            node=replica.node, use=await node_ctx.guest_ports().migrations.replica_use(vm, replica)
         )
         for replica in vm.kept_standbys
         if uses_replica(node_ctx.state, vm, replica.node)
@@ -180,14 +179,6 @@ async def _measure_local_vm(
         return reply
     reason = await node_ctx.guest_ports().migrations.native_blocker(probe_target)
     return replace(reply, why_not_native=reason)
-
-
-async def _measure_changes(node_ctx: NodeContext, vm: VmRecord, since: str) -> ReplicaUse:
-    try:
-        size = await measure_changes(node_ctx.hypervisor(), node_ctx.state, vm, since)
-    except BlixardError as error:
-        return ReplicaUse(reason=error.message)
-    return ReplicaUse(used=True, changed_bytes=size)
 
 
 def _allocated_bytes(directory: Path, volumes: Iterable[Path]) -> int:

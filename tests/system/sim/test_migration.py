@@ -30,9 +30,8 @@ def test_invariants_hold_for_a_failover_during_a_migration() -> None:
     assert found.worlds > 1000
 
 
-@pytest.mark.slow
 def test_invariants_hold_if_a_migration_onto_a_replica_is_interrupted() -> None:
-    events = Budget(all=3, migrations=1, faults=1, kills=1, late=1, recoveries=1)
+    events = Budget(all=2, migrations=1, faults=1, kills=1, late=1, requests=1, recoveries=1)
     assert Search(events).run(depth=1000).exhaustive
 
 

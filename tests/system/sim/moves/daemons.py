@@ -34,7 +34,6 @@ class Daemons:
                 yield f"n{node + 1} catches up with the log", updated
             if self.may_begin(world, node):
                 yield from self._begin(world, node)
-        yield from replicas.removals(world, self._states.vm(world.log))
         for task in world.tasks:
             yield from self._next_steps(world, task)
 

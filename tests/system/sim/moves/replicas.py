@@ -5,7 +5,7 @@ The steps mirror `blixard.reconcile.migration.onto_replica`. They occur only if 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 
 from blixard.model.replicated.records import VmRecord
 from tests.system.sim.moves.cluster import NODES
@@ -48,13 +48,15 @@ def is_needed(vm: VmRecord, node: str) -> bool:
     return vm.standby_on(node) is not None or (vm.node == node and bool(vm.moving))
 
 
-def removals(world: World, vm: VmRecord | None) -> Iterator[tuple[str, World]]:
-    """Yield the removal of each obsolete replica by its node."""
-    for node, replica in enumerate(world.replicas):
-        if replica is Replica.NONE or world.powered_off[node] or vm is None:
-            continue
-        if not is_needed(vm, NODES[node]):
-            yield f"{NODES[node]} removes an obsolete replica", _with(world, node, Replica.NONE)
+def without_obsolete(world: World, vm: VmRecord | None) -> World:
+    """Remove each obsolete replica at once, which is the worst case for the invariant."""
+    if not any(world.replicas):
+        return world
+    kept = tuple(
+        replica if vm is not None and is_needed(vm, node) else Replica.NONE
+        for node, replica in zip(NODES, world.replicas, strict=True)
+    )
+    return world._replace(replicas=kept)
 
 
 def violation(world: World, vm: VmRecord) -> str:

@@ -42,6 +42,10 @@ class Search(ModelCheck[World]):
         )
 
     def transitions(self, world: World) -> Iterator[tuple[bool, str, World]]:
+        for is_free, label, after in self._transitions(world):
+            yield is_free, label, replicas.without_obsolete(after, self._states.vm(after.log))
+
+    def _transitions(self, world: World) -> Iterator[tuple[bool, str, World]]:
         external = self._external
         for source in (
             self._daemons.transitions,
