@@ -140,7 +140,6 @@ def receive(context: StepContext) -> Program:
     if context.vm.standby_on(context.node) is None:
         yield advance(context.operation, _S.TRANSFERRING)
     else:
-        yield Do("lend")
         yield advance(context.operation, _S.TRANSFERRING, replica=ReplicaPlanRecord(since="c"))
 
 
@@ -157,8 +156,6 @@ def resume(context: StepContext) -> Program:
     assert vm is not None
     if should_run_on_target(operation, vm):
         yield Do("start")
-    if operation.replica is not UNSET:
-        yield Do("keep")
     yield advance(operation, _S.COMPLETED)
 
 
@@ -168,8 +165,6 @@ def clean_up(context: StepContext) -> Program:
     assert operation is not None
     if vm is None or vm.node != context.node or vm.recovering:
         yield Do("undefine")
-        if vm is not None and vm.has_copy:
-            yield Do("take_back")
     yield Propose(c.TidyOperation(id=operation.id, node=context.node))
 
 
@@ -194,8 +189,6 @@ def work(context: StepContext) -> Program:
 def set_aside(context: StepContext) -> Program:
     """Models `OldDiskLoop._set_aside`."""
     yield Do("destroy")
-    if context.vm is None or context.vm.standby_on(context.node) is None:
-        yield Do("restore")
     yield Do("set_aside")
     yield Do("undefine")
     yield Propose(c.ReportOldDisk(id=context.old_disk, paths=("root",)))

@@ -1,6 +1,7 @@
-"""The replica files in the model: the steps of a migration onto a replica, and their invariant.
+"""The replica files in the model: the source's steps in a migration onto a replica, and a check.
 
-The steps mirror `blixard.reconcile.migration.onto_replica`. They occur only if the VM has replicas.
+The steps occur only if the VM has replicas. The target's replica counts as present while it is
+lent, because it has a rollback point.
 """
 
 from __future__ import annotations
@@ -9,38 +10,20 @@ from collections.abc import Callable, Mapping
 
 from blixard.model.replicated.records import VmRecord
 from tests.system.sim.moves.cluster import NODES
-from tests.system.sim.moves.world import Replica, World, put
-
-
-def _lend(world: World, node: int) -> World:
-    return world if world.replicas[node] is Replica.NONE else _with(world, node, Replica.LENT)
-
-
-def _take_back(world: World, node: int) -> World:
-    return _with(world, node, Replica.VALID) if world.replicas[node] is Replica.LENT else world
-
-
-def _keep(world: World, node: int) -> World:
-    return _with(world, node, Replica.NONE) if world.replicas[node] is Replica.LENT else world
+from tests.system.sim.moves.world import World, put
 
 
 def _split(world: World, node: int) -> World:
-    return _with(world, node, Replica.VALID)._replace(split=put(world.split, node, True))
+    """As `split_source`."""
+    return _with_split(world, node, is_split=True)
 
 
 def _restore(world: World, node: int) -> World:
-    if not world.split[node]:
-        return world
-    return _with(world, node, Replica.NONE)._replace(split=put(world.split, node, False))
+    """As `restore_source`."""
+    return _with_split(world, node, is_split=False) if world.split[node] else world
 
 
-STEPS: Mapping[str, Callable[[World, int], World]] = {
-    "lend": _lend,
-    "take_back": _take_back,
-    "keep": _keep,
-    "split": _split,
-    "restore": _restore,
-}
+STEPS: Mapping[str, Callable[[World, int], World]] = {"split": _split, "restore": _restore}
 
 
 def is_needed(vm: VmRecord, node: str) -> bool:
@@ -50,22 +33,21 @@ def is_needed(vm: VmRecord, node: str) -> bool:
 
 def without_obsolete(world: World, vm: VmRecord | None) -> World:
     """Remove each obsolete replica at once, which is the worst case for the invariant."""
-    if not any(world.replicas):
-        return world
-    kept = tuple(
-        replica if vm is not None and is_needed(vm, node) else Replica.NONE
-        for node, replica in zip(NODES, world.replicas, strict=True)
-    )
-    return world._replace(replicas=kept)
+    for node, exists in enumerate(world.replicas):
+        if exists and (vm is None or not is_needed(vm, NODES[node])):
+            world = world._replace(replicas=put(world.replicas, node, False))
+    return world
 
 
 def violation(world: World, vm: VmRecord) -> str:
-    """Describe a replica that the state lists although a failover could not use it; '' if none."""
+    """Describe a replica that the state lists although its node lacks it; '' if there is none."""
     for record in vm.kept_standbys:
-        if world.replicas[NODES.index(record.node)] is Replica.NONE:
+        if not world.replicas[NODES.index(record.node)]:
             return f"the state lists a replica that {record.node} does not have"
     return ""
 
 
-def _with(world: World, node: int, replica: Replica) -> World:
-    return world._replace(replicas=put(world.replicas, node, replica))
+def _with_split(world: World, node: int, *, is_split: bool) -> World:
+    return world._replace(
+        replicas=put(world.replicas, node, is_split), split=put(world.split, node, is_split)
+    )

@@ -15,7 +15,7 @@ from tests.system.sim.moves import hypervisor, replicas
 from tests.system.sim.moves.cluster import NODES, VM, States, first_state
 from tests.system.sim.moves.daemons import Daemons
 from tests.system.sim.moves.events import ExternalEvents
-from tests.system.sim.moves.world import Budget, Disk, Guest, Replica, World
+from tests.system.sim.moves.world import Budget, Disk, Guest, World
 
 
 class Search(ModelCheck[World]):
@@ -37,7 +37,7 @@ class Search(ModelCheck[World]):
                 disks=(Disk.NEWEST, Disk.NONE, Disk.NONE),
                 jobs=(None,) * 3,
                 budget=budget,
-                replicas=(Replica.NONE, *(Replica(bool(budget.recoveries)),) * 2),
+                replicas=(False, bool(budget.recoveries), bool(budget.recoveries)),
             )
         )
 

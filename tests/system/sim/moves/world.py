@@ -35,14 +35,6 @@ class Disk(IntEnum):
     NEWEST = 4
 
 
-class Replica(IntEnum):
-    """The state of the VM's replica on a host."""
-
-    NONE = 0
-    VALID = 1
-    LENT = 2  # a migration may write to it, and it has a rollback point
-
-
 class Phase(IntEnum):
     """The progress of an outgoing transfer."""
 
@@ -116,6 +108,7 @@ class World(NamedTuple):
     :param cut: a host fault stopped the guest, and the guest does not have to be restarted.
     :param old: the nodes that had the VM's disk at a failover and have not set it aside yet.
     :param lost: the host that never returns, or -1.
+    :param replicas: the nodes that have the files of a replica.
     :param split: the nodes on which the disk's changes are in an overlay.
     """
 
@@ -133,7 +126,7 @@ class World(NamedTuple):
     cut: bool = False
     old: tuple[bool, ...] = (False, False, False)
     lost: int = -1
-    replicas: tuple[Replica, ...] = (Replica.NONE,) * 3
+    replicas: tuple[bool, ...] = (False, False, False)
     split: tuple[bool, ...] = (False, False, False)
 
     def spend(self, kind: str) -> World | None:
