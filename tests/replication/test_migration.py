@@ -144,6 +144,22 @@ async def test_a_failed_migration_leaves_disks_and_replica_as_they_were(guest: G
     assert not await guest.hosts["n1"].replicas.uuids()
 
 
+async def test_a_cancellation_interrupts_the_split(
+    guest: Guest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    backend = guest.hosts["n1"].backend
+    split = backend.split_changes
+
+    async def split_and_hang(*arguments: str) -> None:
+        await split(*arguments)
+        guest.hosts.commit(c.CancelOperation(id=guest.vm.moving or ""))
+        await asyncio.Event().wait()
+
+    monkeypatch.setattr(backend, "split_changes", split_and_hang)
+    assert (await migrate(guest)).state is OperationState.CANCELLED
+    assert not has_migration_files(guest)
+
+
 async def test_the_lent_replica_serves_a_failover(
     guest: Guest, monkeypatch: pytest.MonkeyPatch
 ) -> None:

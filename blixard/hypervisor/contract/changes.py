@@ -53,7 +53,7 @@ class ChangesBackend(Protocol):
 
         A running guest keeps running, and its later writes are added to the changes. Until
         `merge_changes`, the only allowed calls are those for migration, `destroy` and `undefine`.
-        Call `merge_changes` after an error too.
+        Call `merge_changes` after an error or a cancellation too.
 
         :param checkpoint: the name of a new checkpoint, which is taken at or before the split and
             migrates with the domain's other checkpoints.

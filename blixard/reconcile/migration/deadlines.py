@@ -36,6 +36,11 @@ SCANNED_MIB_PER_SECOND = 8192
 QEMU reports no progress while it scans a disk's tables and zeroes the new disk, which takes time in
 proportion to the virtual size.
 """
+LOCAL_MIB_PER_SECOND = 50
+"""The assumed rate at which a node verifies a replica or copies changed blocks.
+
+The node reports no progress meanwhile, so the deadline must allow for the complete disks.
+"""
 OFFLINE_SECONDS = 600.0
 """The progress deadline for an offline transfer, which ends with a slow fsync of all disks."""
 UNREACHABLE_SECONDS = 10.0
@@ -205,11 +210,24 @@ def _deadline_seconds(
     state: ClusterState, migration: OperationRecord, stop_timeout_seconds: int
 ) -> float:
     seconds = PROGRESS_SECONDS[migration.state]
-    if not (migration.state is _S.TRANSFERRING and migration.may_have_left):
-        return seconds
-    if migration.way is MigrationWay.LIVE:
-        return seconds + _disks_mib(state, migration) // SCANNED_MIB_PER_SECOND
-    return OFFLINE_SECONDS + (stop_timeout_seconds if migration.way is MigrationWay.RESTART else 0)
+    if migration.state is _S.TRANSFERRING and migration.may_have_left:
+        if migration.way is MigrationWay.LIVE:
+            seconds += _disks_mib(state, migration) // SCANNED_MIB_PER_SECOND
+        else:
+            is_restart = migration.way is MigrationWay.RESTART
+            seconds = OFFLINE_SECONDS + (stop_timeout_seconds if is_restart else 0)
+    if _may_copy_locally(state, migration):
+        seconds += _disks_mib(state, migration) // LOCAL_MIB_PER_SECOND
+    return seconds
+
+
+def _may_copy_locally(state: ClusterState, migration: OperationRecord) -> bool:
+    """Return whether a node may be preparing its files for a migration onto a replica."""
+    vm, plan = state.vms.get(migration.vm), migration.replica
+    if migration.state is _S.PREPARING:
+        return vm is not None and vm.standby_on(migration.target) is not None
+    is_splitting = plan is not UNSET and bool(plan.since) and plan.reversed is None
+    return migration.state is _S.TRANSFERRING and migration.may_have_left and is_splitting
 
 
 def _disks_mib(state: ClusterState, migration: OperationRecord) -> int:

@@ -30,16 +30,15 @@ from blixard.model.operation import (
     OperationRecord,
     OperationState,
     Progress,
-    ReplicaPlanRecord,
 )
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
-from blixard.reconcile.migration import onto_replica
 from blixard.reconcile.migration.data_path import Connection, connect
 from blixard.reconcile.migration.plan import abort_reason, aborted_state, is_forced_off
 from blixard.reconcile.migration.ports import MigrationPorts
 from blixard.reconcile.migration.progress import TransferProgress
 from blixard.reconcile.migration.shutdown import shut_down
+from blixard.reconcile.migration.source_changes import SourceChanges
 from blixard.reconcile.migration.source_lost import has_ended_after_transfer
 from blixard.reconcile.migration.target import advance_migration, remove_stale_sockets
 from blixard.reconcile.vm.disk_checks import check_before_start
@@ -96,7 +95,6 @@ class MigrationSource:
         self._data_path: DataPathChoice | UnsetType = UNSET
         self._early_release: asyncio.Task[None] | None = None
         self._has_released = False
-        self._replica_plan: ReplicaPlanRecord | None = None
 
     async def run(self) -> None:
         """Send the VM, or determine the result of an earlier attempt, and advance the migration."""
@@ -127,9 +125,9 @@ class MigrationSource:
         # guest that has already arrived.
         if not await self._invalidate_earlier_commands():
             return
+        changes = SourceChanges(self._ports, vm, self._latest_operation)
         try:
-            await restore_source(self._ports.vms, vm)  # after an earlier attempt
-            if not await self._check_changes():
+            if not await changes.check():
                 return
             # The migration uses up the VM's replica on the target, which may be the last good copy.
             # So first check that the disks here are undamaged.
@@ -140,7 +138,7 @@ class MigrationSource:
                 if self._abort_reason():
                     await self._handle_abort()
                     return
-            if not await self._split_changes():
+            if not await changes.split(self._wait_for_abort_request):
                 return
             async with AsyncExitStack() as stack:
                 connection = await connect(self._ports, self._operation, stack, self._on_chosen)
@@ -163,46 +161,6 @@ class MigrationSource:
             return False
         self._operation = replace(operation, turn=operation.turns + 1, sending=True)
         return True
-
-    async def _check_changes(self) -> bool:
-        """Check that the replica can be used as planned. Return False if this attempt has ended."""
-        plan, vms = self._operation.replica, self._ports.vms
-        if plan is UNSET or not plan.since:
-            return True
-        try:
-            size = await onto_replica.measure_changes(vms, self._vm, plan.since)
-        except BlixardError as error:
-            await self._change_to_full_copy(error)
-            return False
-        self._replica_plan = replace(plan, changed_bytes=size)
-        return True
-
-    async def _split_changes(self) -> bool:
-        """Prepare to send only the changes, if planned. Return False if this attempt has ended."""
-        plan, vms = self._replica_plan, self._ports.vms
-        if plan is None:
-            return True
-        try:
-            plan = await onto_replica.split_source(vms, self._vm, plan, self._ports.now_ms())
-        except BlixardError as error:
-            if self._operation.way is MigrationWay.RESTART:
-                raise  # The guest is off, and must not wait for another attempt.
-            await self._change_to_full_copy(error)
-            return False
-        # Commit the new replica before sending, because a restarted daemon may release the permit.
-        operation = self._latest_operation()
-        return await advance_migration(self._ports, operation, operation.state, replica=plan)
-
-    async def _change_to_full_copy(self, error: BlixardError) -> None:
-        """Have the target prepare empty disks, unless the error is transient."""
-        if error.code in {Code.UNAVAILABLE, Code.CONFLICT}:
-            raise error
-        _log.warning("cannot migrate onto the replica", vm=self._vm.name, error=error.message)
-        await restore_source(self._ports.vms, self._vm)
-        plan = ReplicaPlanRecord(reason=error.message)
-        await advance_migration(
-            self._ports, self._latest_operation(), OperationState.PREPARING, replica=plan
-        )
 
     async def _abort_before_sending(self) -> None:
         """End the migration without a new attempt, and undo the effects of an earlier attempt."""

@@ -9,7 +9,14 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code
-from blixard.model.operation import ENDED, MigrationWay, OperationRecord, OperationState, Progress
+from blixard.model.operation import (
+    ENDED,
+    MigrationWay,
+    OperationRecord,
+    OperationState,
+    Progress,
+    ReplicaPlanRecord,
+)
 from blixard.model.replicated import commands as c
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import Power
@@ -101,6 +108,15 @@ def test_qemu_gets_time_to_scan_large_disks() -> None:
     state = vm_table.put(state, replace(state.vms["a"], disk_bytes=8 * 2**40))
     assert after_deadline_check(state, Elapsed(120 + 1023, 0)) is state
     assert migration(after_deadline_check(state, Elapsed(120 + 1024, 0))).overdue
+
+
+def test_the_source_gets_time_to_copy_the_changed_blocks() -> None:
+    state = migrating("ready")
+    state = vm_table.put(state, replace(state.vms["a"], disk_bytes=5000 * 2**20))
+    splitting = replace(migration(state), sending=True, replica=ReplicaPlanRecord(since="c"))
+    state = replace(state, operations=state.operations.insert(splitting.id, splitting))
+    assert after_deadline_check(state, Elapsed(120 + 99, 0)) is state
+    assert migration(after_deadline_check(state, Elapsed(120 + 100, 0))).overdue
 
 
 def test_restart_migration_gets_extra_time_for_the_shutdown() -> None:

@@ -22,6 +22,7 @@ from blixard.hypervisor.disks.overlay import read_header
 from blixard.hypervisor.disks.volume_files import require_size
 from blixard.hypervisor.host.check import check_path, check_uuid
 from blixard.hypervisor.host.files import file_errors, write_private
+from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.shared_files import link_or_copy
 from blixard.hypervisor.libvirt.checkpoints import bitmaps, disk_readers
@@ -59,7 +60,7 @@ class ChangesCalls:
     async def split_changes(self, uuid: str, since: str, checkpoint: str) -> SplitDisks:
         with file_errors("separating the changed blocks"):
             work = self._split_changes(check_uuid(uuid), since, checkpoint)
-            return await self.client.serial.run(uuid, work)
+            return await self.client.serial.run(uuid, work, cancellable=True)
 
     async def merge_changes(self, uuid: str, directory: str) -> None:
         files = VmFiles(Path(check_path("directory", directory)))
@@ -132,18 +133,19 @@ class ChangesCalls:
         return found
 
     async def _split_changes(self, uuid: str, since: str, checkpoint: str) -> SplitDisks:
-        await self.exports.before_disk_change(uuid, _REASON)
+        # Only the copying may be cancelled. It can take long, and does not change the disks.
+        await run_uninterrupted(self.exports.before_disk_change(uuid, _REASON))
         disks, _ = await self._inspect(uuid, since)
         files = VmFiles(disks.directory)
         if await asyncio.to_thread(files.split_files):
             raise BlixardError(Code.CONFLICT, f"the disks of domain {uuid} are already split")
         if disks.domain_id is None:
             for path in (Path(disk.path) for disk in disks.writable):
-                await bitmap_files.add(path, checkpoint)
+                await run_uninterrupted(bitmap_files.add(path, checkpoint))
                 await changed_blocks.copy_to_file(path, since, files.changes(path))
         else:
             create = partial(overlays.create, uuid=uuid, disks=disks, checkpoint=checkpoint)
-            await self._call(uuid, create)
+            await run_uninterrupted(self._call(uuid, create))
             await asyncio.to_thread(sync_directory, disks.directory)
             paths = JobPaths(uuid, disks.domain_id, disks.name, self.libvirt_directory)
             await self._fill_overlays(disks, paths, since)
@@ -153,12 +155,12 @@ class ChangesCalls:
     async def _fill_overlays(self, disks: DomainDisks, paths: JobPaths, since: str) -> None:
         try:
             export = partial(overlays.start_export, disks=disks, paths=paths, since=since)
-            await self._call(paths.uuid, export)
+            await run_uninterrupted(self._call(paths.uuid, export))
             socket = paths.local_path(paths.socket)
             for disk in disks.writable:
                 await changed_blocks.copy_into_overlay(socket, disk.name, since)
         finally:
-            await self._stop_export(paths.uuid)
+            await run_uninterrupted(self._stop_export(paths.uuid))
 
     async def _stop_export(self, uuid: str) -> None:
         directory = self.libvirt_directory
@@ -176,15 +178,12 @@ class ChangesCalls:
         await asyncio.to_thread(_remove_split_files, files)
 
     async def _merge_stopped(self, uuid: str, files: VmFiles) -> None:
-        defined = await self._call(uuid, partial(overlays.defined_overlays, uuid=uuid))
-        has_merged_live = await asyncio.to_thread(files.merge_note.exists)
+        outdated = await self._call(
+            uuid, partial(overlays.outdated_overlays, uuid=uuid, files=files)
+        )
         for overlay in await asyncio.to_thread(files.overlays):
-            # An overlay that a live merge has removed from the definition is older than its disk.
-            if overlay not in defined and (has_merged_live or not _is_complete(overlay)):
-                continue
-            header = await asyncio.to_thread(read_header, overlay)
-            assert header is not None, "the overlay was just listed"
-            await changes.commit(overlay, Path(header.backing_path))
+            if overlay not in outdated and (disk := await asyncio.to_thread(_disk_below, overlay)):
+                await changes.commit(overlay, disk)
         await self._call(uuid, partial(overlays.undefine_overlays, uuid=uuid))
 
     async def _keep_replica(self, uuid: str) -> bool:
@@ -213,13 +212,10 @@ async def apply_received_changes(domain: Domain) -> None:
         await asyncio.to_thread(_remove_split_files, files)
 
 
-def _is_complete(overlay: Path) -> bool:
-    """Return whether libvirt has finished creating an overlay. A crash can interrupt that."""
-    try:
-        header = read_header(overlay)
-    except BlixardError:
-        return False
-    return header is not None and bool(header.backing_path)
+def _disk_below(overlay: Path) -> Path | None:
+    """Return an overlay's disk; None if a crash has interrupted libvirt's creation of the file."""
+    header = read_header(overlay) if overlay.stat().st_size else None
+    return Path(header.backing_path) if header is not None and header.backing_path else None
 
 
 def _remove_split_files(files: VmFiles) -> None:

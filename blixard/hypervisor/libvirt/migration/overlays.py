@@ -145,12 +145,13 @@ def merge_live(connect: Any, /, *, uuid: str, owner: str, files: VmFiles) -> boo
             write_private(files.merge_note, b"")
         if not layered:
             return True
-        disk = next(iter(layered.values()))
+        overlay, disk = next(iter(layered.items()))
         if (job := disk.find("mirror")) is None:
             for source in disk.iterfind("backingStore/source"):
                 allow_writes(APPARMOR_DIRECTORY / f"libvirt-{uuid}.files", source.get("file", ""))
             domain.blockCommit(target(disk), None, None, 0, _COMMIT_FLAGS)
         elif job.get("ready") == "yes":
+            write_private(files.merge_note, files.merge_note.read_bytes() + bytes(overlay) + b"\n")
             domain.blockJobAbort(target(disk), libvirt.VIR_DOMAIN_BLOCK_JOB_ABORT_PIVOT)
             continue
         if time.monotonic() > deadline:
@@ -171,10 +172,17 @@ def allow_writes(rules: Path, disk: str) -> None:
             rules.write_text("".join(kept))
 
 
-def defined_overlays(connect: Any, /, *, uuid: str, owner: str) -> set[Path]:
-    """Return the overlays in the definition of a domain that is off."""
+def outdated_overlays(connect: Any, /, *, uuid: str, owner: str, files: VmFiles) -> set[Path]:
+    """Return the overlays of a stopped domain that a live merge has made older than their disks.
+
+    The merge note lists an overlay just before the guest switches to the disk. libvirt removes the
+    overlay from the definition once the guest has switched.
+    """
+    if not files.merge_note.exists():
+        return set()
     domain = find_managed(connect, uuid, owner)
-    return set() if domain is None else set(_layered_disks(from_xml(domain.XMLDesc())))
+    defined = {} if domain is None else _layered_disks(from_xml(domain.XMLDesc()))
+    return set(map(Path, files.merge_note.read_text().splitlines())) - defined.keys()
 
 
 def undefine_overlays(connect: Any, /, *, uuid: str, owner: str) -> None:
