@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from blixard.cli.views.operations import format_progress
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
-from blixard.model.operation import Operation, OperationState, Progress
+from blixard.model.operation import Operation, OperationState, Progress, ReplicaUse
 from blixard.services.base.call import Call
 from tests.cli.conftest import Run, Spawn
 from tests.support import replies
@@ -82,6 +82,21 @@ async def test_dry_run_estimates_size_and_duration(run: Run, cluster: ApiNode) -
     assert cluster.request("MigrateVm").dry_run
     result = await run(*MIGRATE, "--dry-run", "-o", "json")
     assert json.loads(result.out)["seconds_left"] == 14
+
+
+async def test_dry_run_says_whether_the_replica_is_used(run: Run, cluster: ApiNode) -> None:
+    for replica, line in (
+        (
+            ReplicaUse(used=True, changed_bytes=32 << 20),
+            "used, with 32 MiB of changed blocks; the disks on demo1 become the replica",
+        ),
+        (
+            ReplicaUse(reason="the guest is paused"),
+            "not used, so the complete disks are copied (the guest is paused)",
+        ),
+    ):
+        cluster.answer("MigrateVm", r.MigrateVmReply(operation=replace(WEB1, replica=replica)))
+        assert (await run(*MIGRATE, "--dry-run")).out.endswith(f"  replica: {line}\n")
 
 
 @pytest.mark.usefixtures("vms")
