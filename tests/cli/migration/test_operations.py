@@ -88,7 +88,7 @@ async def test_dry_run_says_whether_the_replica_is_used(run: Run, cluster: ApiNo
     for replica, line in (
         (
             ReplicaUse(used=True, changed_bytes=32 << 20),
-            "used, with 32 MiB of changed blocks; the disks on demo1 become the replica",
+            "used, with 32.0 MiB of changed blocks; the disks on demo1 become the replica",
         ),
         (
             ReplicaUse(reason="the guest is paused"),
