@@ -35,14 +35,14 @@ from tests.system.lab.moves.old_version import OLD_COMMIT, install_old_version
 RATIO_MAX = 0.3
 GUESTS_PER_HOST = 2
 MEMORY_MIB = 128
-CHANGED_MIB = 16
+WRITTEN_MIB, CHANGED_MIB = 1024, 16
 WAIT_SECONDS = 1800.0
 OURS, RELEASED = "ours", "0.10.0"
 
 
 def run(*, quick: bool, progress: Progress) -> Report:
     """Run the benchmark."""
-    rounds, written_mib = (1, 64) if quick else (5, 1024)
+    rounds = 1 if quick else 5
     sent: dict[str, list[int]] = {}
     try:
         with TemporaryDirectory() as directory:
@@ -54,13 +54,13 @@ def run(*, quick: bool, progress: Progress) -> Report:
             for side, prepare in sides.items():
                 progress(f"{side}: creating three hosts")
                 with lab_environment(f"bench-{os.getpid()}", prepare=prepare) as env:
-                    cluster = _Cluster(env, Path(directory), written_mib)
+                    cluster = _Cluster(env, Path(directory))
                     for number in range(1, rounds + 1):
                         sent.setdefault(side, []).append(cluster.reboot_all())
                         progress(f"{side}, round {number}: {sent[side][-1] / MB:.0f} MB")
     except (AssertionError, OSError, BlixardError) as error:  # lab failures are AssertionErrors
         raise CannotMeasure(str(error)) from error
-    results: dict[str, object] = {"written_mib": written_mib}
+    results: dict[str, object] = {}
     for side, values in sent.items():
         results[f"{side}_sent_mb_median"] = statistics.median(values) / MB
         results[f"{side}_sent_mb_range"] = [min(values) / MB, max(values) / MB]
@@ -72,7 +72,7 @@ def run(*, quick: bool, progress: Progress) -> Report:
 class _Cluster:
     """Creates the guests, and waits until each has a complete replica."""
 
-    def __init__(self, env: LabEnvironment, directory: Path, written_mib: int) -> None:
+    def __init__(self, env: LabEnvironment, directory: Path) -> None:
         self._env, self._client = env, env.cluster_client
         self._values = count()
         self._homes = {
@@ -81,13 +81,13 @@ class _Cluster:
         image = directory / "rolling.img"
         image.write_bytes(boot_sector())
         self._client.upload_image(image, "rolling", "1")
-        disk_mib = disk_writes.FIRST_MIB + written_mib
+        disk_mib = disk_writes.FIRST_MIB + WRITTEN_MIB
         for name, node in self._homes.items():
             spec = VmSpec(name=name, image="rolling", memory_mib=MEMORY_MIB, disk_mib=disk_mib)
             self._client.create_vm(spec, power=Power.RUNNING, on_node=node)
         for name in self._homes:
             self._client.wait_vm(name, [WaitCondition.RUNNING], timeout_seconds=WAIT_SECONDS)
-        self._write(written_mib)
+        self._write(WRITTEN_MIB)
         for name in self._homes:
             spec = VmSpec(name=name, protect=Protect(copies=1))
             self._client.update_vm(spec, update_mask=["protect"])

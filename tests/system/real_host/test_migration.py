@@ -1,9 +1,9 @@
-"""Live migration with native TLS between two stock Debian 13 hosts, under enforcing AppArmor."""
+"""Live migration between two stock Debian 13 hosts, under enforcing AppArmor."""
 
 from __future__ import annotations
 
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
 
@@ -11,8 +11,9 @@ import pytest
 
 from blixard.client import Client
 from blixard.model.cluster import MemberState
-from blixard.model.operation import DataPath, DataPathChoice, OperationState
-from blixard.model.vm import Power, VmSpec, WaitCondition
+from blixard.model.operation import DataPath, DataPathChoice, OperationState, ReplicaUse
+from blixard.model.standby import Protect
+from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
 from tests.support.clusters.real_host import TIMEOUT_SECONDS, RealHost, denials
 from tests.system.lab.moves.guest import boot_sector, boots, counts
 
@@ -88,4 +89,49 @@ def test_a_vm_migrates_with_native_tls_under_apparmor(
     assert profile == f"libvirt-{vm.uuid} (enforce)"
     for host in hosts.values():
         assert host.run("ls /etc/pki/qemu/blixard") == ""
+        assert denials(host) == []
+
+
+def wait_until(condition: Callable[[], object]) -> None:
+    deadline = time.monotonic() + TIMEOUT_SECONDS
+    while not condition():
+        assert time.monotonic() < deadline
+        time.sleep(0.5)
+
+
+def test_a_migration_onto_a_replica_is_undone_and_completed_under_apparmor(
+    hosts: dict[str, RealHost], tmp_path: Path
+) -> None:
+    """With two disks, libvirt rewrites the profile between the merges of their overlays."""
+    image = tmp_path / "writing.img"
+    image.write_bytes(boot_sector(writing=True))
+    spec = VmSpec(
+        name=NAME,
+        image="writing",
+        memory_mib=64,
+        disk_mib=64,
+        disks=(DiskSpec(volume="data", size_mib=16),),
+        protect=Protect(copies=1),
+    )
+    with hosts["host1"].client() as client:
+        wait_for_members(client, len(hosts))
+        client.upload_image(image, "writing", "1")
+        vm = client.create_vm(spec, power=Power.RUNNING)
+        client.wait_vm(NAME, [WaitCondition.RUNNING], timeout_seconds=900)
+        source, directory = hosts[vm.node], f"/var/lib/blixard/vms/{vm.uuid}"
+        wait_until(lambda: (client.migrate_vm(NAME, dry_run=True).replica or ReplicaUse()).used)
+
+        slow = client.migrate_vm(NAME, mib_per_second=1)
+        wait_until(lambda: "overlay-" in source.run(f"virsh dumpxml {NAME}"))
+        client.cancel_operation(slow.id)
+        assert client.wait_operation(slow.id, timeout_seconds=900).state is OperationState.CANCELLED
+        assert "overlay-" not in source.run(f"virsh dumpxml {NAME}; ls {directory}")
+        counted = len(counts(wait_for_count(source, vm.uuid)))
+        wait_until(lambda: len(counts(wait_for_count(source, vm.uuid))) > counted + 1)
+
+        operation = client.wait_operation(client.migrate_vm(NAME).id, timeout_seconds=900)
+    assert operation.state is OperationState.COMPLETED, operation.message
+    assert operation.replica is not None and operation.replica.used, operation.replica
+    assert boots([wait_for_count(hosts[operation.target], vm.uuid)]) == 0
+    for host in hosts.values():
         assert denials(host) == []
