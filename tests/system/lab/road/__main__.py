@@ -25,7 +25,9 @@ from tests.system.lab.moves.cluster import (
     add_lab_options,
     lab_environment,
 )
+from tests.system.lab.moves.host import Host
 from tests.system.lab.road.bridge import make_bridge
+from tests.system.lab.road.emulator import unalign_guest_memory
 from tests.system.lab.road.guest import NAME, PORT, check_writes, make_guest
 from tests.system.lab.road.writer import Writer
 
@@ -89,8 +91,14 @@ def run_migrations(
 
     :raises AssertionError: if a migration fails or a write is lost.
     """
+
+    def prepare(host: Host) -> None:
+        make_bridge(host)
+        if "bookworm" in release:
+            unalign_guest_memory(host)
+
     with lab_environment(
-        "road", name, release=release, data_path=data_path, prepare=make_bridge
+        "road", name, release=release, data_path=data_path, prepare=prepare
     ) as env:
         client, address = env.client(), f"{env.first.address.rpartition('.')[0]}.200"
         make_guest(client, address)
@@ -119,7 +127,8 @@ def _migrate_repeatedly(env: LabEnvironment, address: str, moves: int, seconds: 
             downtimes.append(ended.progress.downtime_ms / 1000)
             client_waits.append(writer.longest)
             print(
-                f"{number:>4} {source} to {target} in {time.monotonic() - started:4.1f} s, "
+                f"{number:>4} {source} to {target} ({ended.data_path and ended.data_path.path}) "
+                f"in {time.monotonic() - started:4.1f} s, "
                 f"downtime {downtimes[-1]:.2f} s, the client waited {writer.longest:.2f} s, "
                 f"{writer.acknowledged} writes",
                 flush=True,

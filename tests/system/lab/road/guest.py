@@ -10,6 +10,7 @@ from tests.support.programs.daemon import ROOT
 from tests.system.lab.road.bridge import NETWORK
 
 PORT = 7000
+MEMORY_MIB = 128
 DISK_MIB = 256
 SECTOR = 512
 FIRST_SECTOR = (64 << 20) // SECTOR  # after the image's data
@@ -58,7 +59,7 @@ def make_guest(
     spec = VmSpec(
         name=name,
         image=IMAGE,
-        memory_mib=128,
+        memory_mib=MEMORY_MIB,
         disk_mib=DISK_MIB,
         nics=(NicSpec(network=NETWORK),),
         user_data=server + extra_user_data,
