@@ -26,6 +26,8 @@ class PendingReads:
         self._queued: Waiters = []
         self._in_flight: Waiters = []
         self._started_at = 0.0
+        # The reads of rounds that were retried, by the round's context.
+        self._retried: dict[bytes, Waiters] = {}
         # Rounds that the leader has confirmed, each with the index that must be applied first.
         self._confirmed: deque[tuple[int, Waiters]] = deque()
 
@@ -61,7 +63,14 @@ class PendingReads:
         Does nothing unless the round began earlier than the time ``before``.
         """
         if self._in_flight and self._started_at < before:
-            # The new round has a new context, so a late response to the old round is ignored.
+            # A late response to this round still confirms its reads, but not the reads that join
+            # the new round. Otherwise no read would complete while every response is late.
+            self._retried = {
+                context: waiting
+                for context, waiting in self._retried.items()
+                if not all(result.done() for _, result in waiting)
+            }
+            self._retried[self._context()] = self._in_flight
             self._queued[:0], self._in_flight = self._in_flight, []
 
     def confirm(self, states: Iterable[ReadState]) -> None:
@@ -70,6 +79,12 @@ class PendingReads:
             if self._in_flight and state.context == self._context():
                 self._confirmed.append((state.index, self._in_flight))
                 self._in_flight = []
+                self._retried.clear()
+            elif waiting := self._retried.pop(state.context, None):
+                self._confirmed.append((state.index, waiting))
+                confirmed = set(waiting)
+                self._queued = [read for read in self._queued if read not in confirmed]
+                self._in_flight = [read for read in self._in_flight if read not in confirmed]
 
     def mark_applied(self, index: int) -> None:
         """Complete the reads whose read index has been applied."""
