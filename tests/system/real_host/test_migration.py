@@ -19,7 +19,7 @@ from tests.system.lab.moves.guest import boot_sector, boots, counts
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_SECONDS)]
 
-NAME = "counter"
+NAME, WARM_UP = "counter", "warm-up"
 MIGRATIONS_MAX = 4
 """On these slow hosts, a timeout can make a migration fall back to the tunnel."""
 # The guest is emulated, because the hosts' own emulated KVM is not what this test is about.
@@ -42,7 +42,8 @@ def hosts(tmp_path: Path) -> Iterator[dict[str, RealHost]]:
             settings.write_text(SETTINGS.format(address=host.address))
             running.callback(host, "down")
             host("up", str(settings))
-        token = first.run("blixard cluster token create")
+        # With one voter, a host that is slow to respond cannot cause an election.
+        token = first.run("blixard cluster token create --role learner")
         second.run(f"echo '{token}' | blixard cluster join {first.address}:8001 --token-file -")
         yield {first.name: first, second.name: second}
         for host in (first, second):
@@ -73,8 +74,15 @@ def test_a_vm_migrates_with_native_tls_under_apparmor(
     with hosts["host1"].client() as client:
         wait_for_members(client, len(hosts))
         client.upload_image(image, "counting", "1")
-        client.create_vm(VmSpec(name=NAME, image="counting", memory_mib=64), power=Power.RUNNING)
-        client.wait_vm(NAME, [WaitCondition.RUNNING], timeout_seconds=900)
+        # A host's first guest takes so long to start that a migration could miss its deadline.
+        guests = {NAME: "host1", WARM_UP: "host2"}
+        for name, node in guests.items():
+            spec = VmSpec(name=name, image="counting", memory_mib=64)
+            client.create_vm(spec, power=Power.RUNNING, on_node=node)
+        for name in guests:
+            client.wait_vm(name, [WaitCondition.RUNNING], timeout_seconds=900)
+        client.stop_vm(WARM_UP, force=True)
+        client.wait_vm(WARM_UP, [WaitCondition.STOPPED], timeout_seconds=900)
         vm, native = client.vm(NAME), DataPathChoice(path=DataPath.NATIVE)
         wait_for_count(hosts[vm.node], vm.uuid)
         for _ in range(MIGRATIONS_MAX):
