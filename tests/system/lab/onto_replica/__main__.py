@@ -78,6 +78,9 @@ def run(env: LabEnvironment, cases: dict[str, Case]) -> list[str]:
             guest.change_disks()
             case(guest)
             guest.check_disks()
+            if name.startswith("failover"):  # The new replica may be on the third host.
+                guest.delete()
+                guest = None
         except Exception:  # continue with the next case
             traceback.print_exc()
             failed.append(name)

@@ -7,6 +7,7 @@ through QEMU's monitor, which sends them along the same path as the guest's own 
 from __future__ import annotations
 
 import random
+from collections.abc import Iterable
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
@@ -73,8 +74,10 @@ class ReplicatedGuest:
             self.root_disk: bytearray(boot_sector(writing=True).ljust(ROOT_MIB * MIB, b"\0")),
             self._volume: bytearray(VOLUME_MIB * MIB),
         }
-        for path, content in self._expected.items():
-            self._write(path, len(content) - VOLUME_MIB * MIB, VOLUME_MIB * MIB, 0xFF)
+        self._write(
+            (path, len(content) - VOLUME_MIB * MIB, VOLUME_MIB * MIB, 0xFF)
+            for path, content in self._expected.items()
+        )
 
     @property
     def vm(self) -> Vm:
@@ -109,10 +112,12 @@ class ReplicatedGuest:
         def has_changes() -> bool:
             if not self.planned_use().used:
                 return False
-            for path, content in self._expected.items():
-                for length, value in ((MIB, random.randrange(1, 255)), (MIB, 0), (4096, 0x5A)):
-                    block = random.randrange((VOLUME_MIB - 1) * MIB // BLOCK_BYTES)
-                    self._write(path, len(content) - MIB - block * BLOCK_BYTES, length, value)
+            offsets = range(MIB, VOLUME_MIB * MIB, BLOCK_BYTES)
+            self._write(
+                (path, len(content) - random.choice(offsets), length, value)
+                for path, content in self._expected.items()
+                for length, value in ((MIB, random.randrange(1, 255)), (MIB, 0), (4096, 0x5A))
+            )
             return self.planned_use().changed_bytes >= 2 * MIB
 
         until(has_changes, "a migration would send changed blocks", 2 * TIMEOUT_SECONDS)
@@ -157,17 +162,18 @@ class ReplicatedGuest:
         """Delete the VM."""
         self.client.delete_vm(self.name, force=True)
 
-    def _write(self, path: str, offset: int, length: int, value: int) -> None:
-        """Fill a range with a byte. Zeros are written as a discard."""
-        device = f"/machine/peripheral/{self._devices[path]}/virtio-backend"
-        request = f"write -P {value}" if value else "write -z -u"
-        commands = (f"{request} {offset} {length}", "flush")
-        script = "; ".join(
-            f"""qemu-monitor-command --hmp {self.uuid} 'qemu-io -d {device} "{command}"'"""
-            for command in commands
-        )
-        self.host.run("virsh", script)
-        self._expected[path][offset : offset + length] = bytes((value,)) * length
+    def _write(self, writes: Iterable[tuple[str, int, int, int]]) -> None:
+        """Fill each (disk, offset, length) with a byte value. Zeros are written as a discard."""
+        commands = []
+        for path, offset, length, value in writes:
+            device = f"/machine/peripheral/{self._devices[path]}/virtio-backend"
+            request = f"write -P {value}" if value else "write -z -u"
+            commands += [
+                f"""qemu-monitor-command --hmp {self.uuid} 'qemu-io -d {device} "{command}"'"""
+                for command in (f"{request} {offset} {length}", "flush")
+            ]
+            self._expected[path][offset : offset + length] = bytes((value,)) * length
+        self.host.run("virsh", "; ".join(commands))
 
 
 def _erase_numbers(disk: bytearray) -> int:
