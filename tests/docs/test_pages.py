@@ -30,6 +30,7 @@ _FOREIGN = (
     "virtio-blk",
     "Error -22 while loading",
     "Access Denied",
+    "migrate_tls_x509_cert_dir",
     ".qcow2.partial",
 )
 
