@@ -17,10 +17,10 @@ from blixard.model.errors import BlixardError
 from blixard.model.image import ImageRules, ImageStreaming
 from blixard.model.replicated.members import MemberRole
 from blixard.model.vm import Power, VmSpec, WaitCondition
-from tests.support.clusters.real_host import TIMEOUT_SECONDS, RealHost, in_guest
+from tests.support.clusters.real_host import TIMEOUT_SECONDS, RealHost, denials, in_guest
 from tests.support.programs.daemon import ROOT
 from tests.system.real_host.conftest import GUEST_IMAGE
-from tests.system.real_host.test_stock_debian import assert_confined_on_kvm, denials
+from tests.system.real_host.test_stock_debian import assert_confined_on_kvm
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_SECONDS)]
 
@@ -35,11 +35,12 @@ SOURCE_SETTINGS = {
     "cluster.bind_address": "127.0.0.1:7012",
     "p2p.bind_address": "127.0.0.1:7013",
     "migration.bind_address": "127.0.0.1:0",
+    "cluster.join": "127.0.0.1:8001",
     "cluster.join_token_file": "/var/tmp/source/token",
 }
 # At this rate, the guest boots long before the padding has arrived.
 SLOW_LOOPBACK = "tc qdisc add dev lo root tbf rate 2mbit burst 256kb latency 1s"
-PADDING_MIB = 128
+PADDING_MIB = 64
 
 
 @pytest.fixture
@@ -47,8 +48,7 @@ def node(host: RealHost, client: Client, tmp_path: Path) -> Iterator[str]:
     """The packaged daemon's node. Only a second daemon on the same host has the image."""
     (packaged,) = client.nodes().nodes
     token, _ = client.create_enrolment(role=MemberRole.AGENT)
-    settings = SOURCE_SETTINGS | {"cluster.join": packaged.address}
-    flags = " ".join(f"--set {key}={value}" for key, value in settings.items())
+    flags = " ".join(f"--set {key}={value}" for key, value in SOURCE_SETTINGS.items())
     host.run(
         f"mkdir /var/tmp/source && umask 077 && echo {shlex.quote(token)} >/var/tmp/source/token &&"
         f" systemd-run --unit {SOURCE} -p Type=notify -p TimeoutStartSec=30min"
