@@ -116,6 +116,18 @@ function onReplica(verb, state, subcommand, flags) {
   });
 }
 
+/** @type {Mapping} */
+function setImageRules({ rules, update_mask }) {
+  const changed = update_mask.map((/** @type {string} */ name) => [name, rules[name]]);
+  const flags = changed.map((/** @type {[string, number | boolean]} */ [name, value]) =>
+    value === false ? [`no-${name}`, true] : [name.replaceAll("_", "-"), value],
+  );
+  return {
+    task: task("Set the image rules of", "the cluster", "cluster", { images: Object.fromEntries(changed) }),
+    commands: [command("image rules", [], Object.fromEntries(flags))],
+  };
+}
+
 /** `context.is_new`: no volume has this name yet. @type {Mapping} */
 function applyVolume({ name, size_mib, tenant, absent }, { is_new }) {
   if (absent) {
@@ -141,5 +153,6 @@ export const STORAGE_MAPPINGS = {
   "VmImageService/CancelImageTransfer": onReplica("Cancel the transfer of", "cancelled", "image transfers", {
     cancel: true,
   }),
+  "ClusterService/SetImageRules": setImageRules,
   "VolumeService/ApplyVolume": applyVolume,
 };

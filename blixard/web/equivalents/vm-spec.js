@@ -120,6 +120,7 @@ const FIELDS = {
   ha: simple("ha"),
   max_loss_seconds: simple("max_loss", duration),
   on_crash: simple("on_crash"),
+  image_streaming: simple("image_streaming"),
 };
 
 /**

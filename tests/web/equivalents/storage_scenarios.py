@@ -158,6 +158,14 @@ def images(cluster: WebCluster, directory: Path) -> Rounds:
     client.delete_image("slow", "1")
 
 
+@scenario("image.rules")
+def image_rules(_cluster: WebCluster, _directory: Path) -> Rounds:
+    for streaming, days in ((True, 7), (False, 0)):
+        fields = {"rules.streaming": streaming, "rules.unused_days": str(days)}
+        rules = {"streaming": streaming, "unused_days": days, "replicas": 1}
+        yield [Case("image.rules", "/images", ["Rules"], fields, {"image_rules": rules})]
+
+
 @scenario("volume.create volume.resize volume.delete")
 def volumes(cluster: WebCluster, _directory: Path) -> Rounds:
     for name in ("grown", "deleted"):

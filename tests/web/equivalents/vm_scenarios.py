@@ -69,6 +69,7 @@ def create_case(name: str) -> Case:
         "spec.placement.apart": name,
         "spec.graphics": "vnc",
         "spec.on_crash": "restart",
+        "spec.image_streaming": "disabled",
         "on_node": "n2",
     }
     labels = {"note": AWKWARD, "version": "1.10", "enabled": "no"}

@@ -1,4 +1,5 @@
 // The list of images, with the transfers that are running.
+import { useCall } from "../../api/hooks.js";
 import { href, setQuery } from "../../app/router.js";
 import {
   Badge,
@@ -18,6 +19,7 @@ import { html } from "../../lib/html.js";
 import { useImages, useSynced } from "../../store/cluster.js";
 import { FetchDialog, imageActions, UploadDialog } from "./dialogs.js";
 import { ImageLink, referenceOf } from "./reference.js";
+import { RulesDialog } from "./rules-dialog.js";
 import { Transfers } from "./transfers.js";
 
 const MAX_NAMED_HOSTS = 4;
@@ -86,7 +88,9 @@ export default function Images({ query }) {
     `${referenceOf(image)} ${image.tenant}`.toLowerCase().includes(search.toLowerCase()),
   );
   const total = images.reduce((sum, image) => sum + image.size_bytes, 0);
+  const rules = useCall("ClusterService/GetImageRules", {}).data?.rules;
   const actions = html`
+    <${Button} needs="ClusterService/SetImageRules" disabled=${!rules} onClick=${() => rules && openDialog(RulesDialog, { rules })}>Rules<//>
     <${Button} icon="download" needs="VmImageService/FetchVmImage" onClick=${() => openDialog(FetchDialog, {})}>Fetch from URL<//>
     <${Button} kind="primary" icon="upload" needs="VmImageService/UploadVmImage" onClick=${() => openDialog(UploadDialog, {})}>
       Upload image

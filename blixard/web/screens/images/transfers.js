@@ -19,7 +19,7 @@ import { ImageLink, splitReference } from "./reference.js";
 
 await loadStyles(new URL("./images.css", import.meta.url));
 
-const ACTIVE_POLL_MS = 1000;
+export const ACTIVE_POLL_MS = 1000;
 const IDLE_POLL_MS = 5000;
 
 /**
@@ -60,7 +60,7 @@ function hasEnded(transfer) {
 }
 
 /** @param {Schema<"ImageTransfer">} transfer */
-function describeProgress(transfer) {
+export function describeProgress(transfer) {
   return [
     `${bytes(transfer.done_bytes)} of ${bytes(transfer.total_bytes)}`,
     transfer.bytes_per_second > 0 && rate(transfer.bytes_per_second),

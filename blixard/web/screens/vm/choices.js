@@ -16,4 +16,5 @@ export const CHOICES = {
   nic_model: options({ virtio: "virtio", e1000: "e1000", e1000e: "e1000e", vmxnet3: "vmxnet3", rtl8139: "rtl8139" }),
   autostart: options({ previous: "Start if it was running", always: "Always start", never: "Stay stopped" }),
   on_crash: options({ stop: "Stay stopped", restart: "Restart" }),
+  image_streaming: options({ inherit: "Cluster default", enabled: "Enabled", disabled: "Disabled" }),
 };

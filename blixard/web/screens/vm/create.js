@@ -117,6 +117,7 @@ function CreateForm({ images, image }) {
         <div class="form-row">
           <${SelectField} label="Image" required options=${[{ value: "", label: "Choose an image" }, ...references]} ...${bind({ draft, set }, "image")} />
           ${choiceField({ draft, set }, "os", "Operating system")}
+          ${choiceField({ draft, set }, "image_streaming", "Streaming")}
         </div>
       <//>
       <${ResourcesSection} ...${props} images=${images} isNew />

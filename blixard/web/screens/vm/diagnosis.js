@@ -17,7 +17,8 @@ import { capitalize, count, mib } from "../../lib/format.js";
  */
 function paragraph(message, ...sentences) {
   const quoted =
-    message && `${/^(the|a|no|its|waiting|migrating|cannot) /.test(message) ? capitalize(message) : message}.`;
+    message &&
+    `${/^(the|a|no|its|waiting|migrating|streaming|cannot) /.test(message) ? capitalize(message) : message}.`;
   return [quoted, ...sentences].filter(Boolean).join(" ");
 }
 
@@ -77,7 +78,7 @@ function stopped({ node, power, status: { message } }, host) {
  * @returns {Finding | null}
  */
 function explainState(vm, host) {
-  const { state, message } = vm.status;
+  const { state, message, streaming } = vm.status;
   const text = paragraph(message);
   switch (state) {
     case "unknown":
@@ -96,6 +97,9 @@ function explainState(vm, host) {
           }
         : { tone: "warn", title: "The guest was paused by its host", text, remedies: ["resume"] };
     case "running":
+      if (streaming && message.startsWith("streaming image")) {
+        return { tone: "info", title: "The VM is running while its image arrives", text };
+      }
       return message ? { tone: "warn", title: "The VM is running, with a warning", text } : null;
     default:
       return { tone: "info", title: `The VM is ${state}`, text };

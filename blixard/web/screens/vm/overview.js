@@ -3,7 +3,9 @@ import { UsageCharts } from "../../charts/usage.js";
 import { Badge, Card, Facts, HostLink, Labels, State, Time } from "../../components/index.js";
 import { count, mib, words } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
+import { can } from "../../store/session.js";
 import { CHOICES } from "./choices.js";
+import { StreamingProgress } from "./streaming.js";
 
 /** @import { TabProps } from "./vm.js" */
 
@@ -105,6 +107,7 @@ function Hardware({ vm: { spec, status, image } }) {
 /** @param {TabProps} props */
 export function Overview(props) {
   return html`
+    ${props.vm.status.streaming && can("VmImageService/ListImageTransfers") && html`<${StreamingProgress} vm=${props.vm} />`}
     <div class="grid two vm-cards"><${Details} ...${props} /><${Hardware} ...${props} /></div>
     <${UsageCharts} vm=${props.row.name} />
   `;
