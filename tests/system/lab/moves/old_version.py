@@ -19,5 +19,8 @@ def install_old_version(host: Host, package: Path) -> None:
     shutil.copytree(package, installed)
     (metadata,) = installed.parent.glob("blixard-*.dist-info/METADATA")
     metadata.write_text(re.sub(r"(?m)^Version: .*", "Version: 0.10.0", metadata.read_text()))
+    # The old version refuses the newer sections of the settings, even if they are empty.
+    settings = host.path("/etc/blixard/blixard.toml")
+    settings.write_text(re.sub(r"(?m)^\[(ha|ui|oidc)\]$", "", settings.read_text()))
     host.run("find", "/var/lib/blixard", "-mindepth", "1", "-delete")
     host.run("systemctl", "start", "blixardd")
