@@ -9,6 +9,7 @@ import pytest
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from blixard.hypervisor.contract.backend import DomainState
 from blixard.hypervisor.disks import extents
 from blixard.model.errors import BlixardError, Code
 from blixard.model.operation import OperationRecord, OperationState, ReplicaPlanRecord
@@ -183,6 +184,23 @@ async def test_the_lent_replica_serves_a_failover(
     await wait_running(guest)
     assert (guest.vm.node, guest.disks()) == (target, replicated)
     await restart_source(guest)
+
+
+async def test_a_guest_that_crashes_during_the_merge_is_restarted(
+    guest: Guest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    backend = guest.hosts["n1"].backend
+    merge = backend.merge_changes
+    guest.hosts["n1"].faults.state_after_failed_migration = lambda _: DomainState.FAILED
+    fail_at(guest, "n1", "send:disks", Code.INTERNAL)
+
+    async def fail_once(uuid: str, directory: str) -> None:
+        monkeypatch.setattr(backend, "merge_changes", merge)
+        raise BlixardError(Code.FAILED_PRECONDITION, "the domain is not running")
+
+    monkeypatch.setattr(backend, "merge_changes", fail_once)
+    assert "was restarted" in (await migrate(guest)).message
+    assert not has_migration_files(guest)
 
 
 async def test_the_worker_merges_the_disks_if_the_migration_could_not(guest: Guest) -> None:

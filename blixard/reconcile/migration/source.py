@@ -467,7 +467,13 @@ class MigrationSource:
     async def _restore_disks(self) -> bool:
         """Undo a split of the disks. Return False if that is left to the VM's worker."""
         try:
-            await restore_source(self._ports.vms, self._vm)
+            try:
+                await restore_source(self._ports.vms, self._vm)
+            except BlixardError:
+                if not await self._has_crashed():
+                    raise
+                # QEMU may have exited during the live merge. The next merge does not need QEMU.
+                await restore_source(self._ports.vms, self._vm)
         except BlixardError as error:
             if error.code is Code.UNAVAILABLE and await self._has_crashed():
                 raise  # Only this migration would restart the guest.

@@ -96,8 +96,6 @@ def kill_during_merge(process: str, guest: ReplicatedGuest) -> None:
     finally:
         held.release()
     _wait(guest, held.operation)
-    if process == QEMU:
-        guest.client.start_vm(guest.name)
     _check_and_migrate(guest)
 
 
@@ -152,7 +150,11 @@ def failover_to_lent_replica(guest: ReplicatedGuest) -> None:
     counted = guest.check_disks()
     guest.client.start_vm(guest.name)
     guest.wait_for(WaitCondition.RUNNING)
-    until(lambda: guest.planned_use().used, "the replica can be used")
+    # The start causes another update, which must end first. `HeldMigration` would mistake its
+    # connection for one of the migration.
+    started_at = guest.counted()
+    until(lambda: guest.counted() > started_at + 40, "the guest has run for ten seconds")
+    guest.write_changes(expected=False)
     held = HeldMigration(guest.env, guest.vm, source, target)
     try:
         held.begin(Phase.SWITCHING)

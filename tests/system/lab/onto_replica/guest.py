@@ -112,15 +112,26 @@ class ReplicatedGuest:
         def has_changes() -> bool:
             if not self.planned_use().used:
                 return False
-            offsets = range(MIB, VOLUME_MIB * MIB, BLOCK_BYTES)
-            self._write(
-                (path, len(content) - random.choice(offsets), length, value)
-                for path, content in self._expected.items()
-                for length, value in ((MIB, random.randrange(1, 255)), (MIB, 0), (4096, 0x5A))
-            )
+            self.write_changes()
             return self.planned_use().changed_bytes >= 2 * MIB
 
         until(has_changes, "a migration would send changed blocks", 2 * TIMEOUT_SECONDS)
+
+    def write_changes(self, *, expected: bool = True) -> None:
+        """Write and discard random ranges once. Without `expected`, the writes must get lost."""
+        before = {path: content.copy() for path, content in self._expected.items()}
+        offsets = range(MIB, VOLUME_MIB * MIB, BLOCK_BYTES)
+        self._write(
+            (path, len(content) - random.choice(offsets), length, value)
+            for path, content in before.items()
+            for length, value in ((MIB, random.randrange(1, 255)), (MIB, 0), (4096, 0x5A))
+        )
+        if not expected:
+            self._expected = before
+
+    def counted(self) -> int:
+        """Return how many numbers the guest has printed, in all its boots."""
+        return len(self._printed_numbers())
 
     def check_disks(self, counted: int = 0) -> int:
         """Compare each block of the VM's disks with what was written. Return the guest's number.
@@ -128,8 +139,7 @@ class ReplicatedGuest:
         :param counted: a number that the guest is known to have written.
         """
         host = self.host
-        log = host.path(f"{DATA}/vms/{self.uuid}/console.log")
-        counted = max(counted, 0, *counts(log.read_text(errors="replace") if log.exists() else ""))
+        counted = max(counted, 0, *self._printed_numbers())
         is_running = self.vm.power is Power.RUNNING
         if is_running:
             self.client.pause_vm(self.name)
@@ -161,6 +171,10 @@ class ReplicatedGuest:
     def delete(self) -> None:
         """Delete the VM."""
         self.client.delete_vm(self.name, force=True)
+
+    def _printed_numbers(self) -> list[int]:
+        log = self.host.path(f"{DATA}/vms/{self.uuid}/console.log")
+        return counts(log.read_text(errors="replace")) if log.exists() else []
 
     def _write(self, writes: Iterable[tuple[str, int, int, int]]) -> None:
         """Fill each (disk, offset, length) with a byte value. Zeros are written as a discard."""
