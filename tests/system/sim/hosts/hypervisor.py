@@ -133,6 +133,9 @@ class Connection:
                 kwargs["on_progress"] = lambda sent: self._later(
                     self._daemon_loop, on_progress, sent
                 )
+            if (on_left := kwargs.get("on_left")) is not None:
+                # Use the shortest delay, because the callback must precede the call's result.
+                kwargs["on_left"] = lambda: self._clock.after(1, self._daemon_loop.submit, on_left)
             answer: asyncio.Future[Any] = self._daemon_loop.create_future()
             work = self._answer(answer, method(*arguments, **kwargs))
             self._later(self._hypervisor_loop, self._hypervisor_loop.create_task, work)
