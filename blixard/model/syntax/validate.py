@@ -39,6 +39,7 @@ _CONTROL = re.compile(r"[\x00-\x1f\x7f-\x9f]")  # C0, DEL and C1, which terminal
 _LINE = r"[^\u0000-\u001f\u007f-\u009f]*"
 MAP_VALUE_BYTES = 1024
 _SHOWN_LENGTH_MAX = 60
+_LISTED_FIELDS_MAX = 20
 NETWORK_NAME = re.compile(r"[a-z0-9]([a-z0-9-]{0,30}[a-z0-9])?")
 DISK_SERIAL_BYTES = 20
 
@@ -323,9 +324,9 @@ def mask(names: Iterable[str], field: str = "update_mask") -> None:
     for name in names:
         if name not in BY_NAME or name == "name":
             known = [row.name for row in FIELDS if row.name != "name"]
-            raise invalid(
-                field, f"{shown(name)} is not a field: expected one of {', '.join(known)}"
-            )
+            listed = ", ".join(known[:_LISTED_FIELDS_MAX])
+            expected = f"expected one of {listed}, or another field of VmSpec"
+            raise invalid(field, f"{shown(name)} is not a field: {expected}")
 
 
 def vm_spec(spec: VmSpec, given: frozenset[str]) -> None:
