@@ -29,6 +29,8 @@ NEWER_FIELDS_BY_REQUEST = {
     r.AdoptVmRequest: {"tenant", "networks", "dry_run"},
     r.RestoreVmRequest: {"host_is_off", "from_node", "new_labels", "drop_labels"},
     g.SetTenantQuotaRequest: {"backup_limits"},
+    r.AdmitMigrationRequest: {"native_tls"},
+    r.MeasureVmRequest: {"probe_target"},
     r.RestoreVmDiskRequest: set[str](),
     r.ListBackupSchedulesRequest: {"page_size", "page_token"},
     r.SetBackupScheduleRequest: set[str](),
