@@ -118,6 +118,13 @@ releases:
       - blixard_cluster - add the option ``moves``.
       - blixard_node - add the option ``all_vms``.
       - blixard_cluster - add the option ``images.streaming``.
+      - blixard_vm_migrate - return ``operation.replica``, which says whether only the blocks that
+        the target's replica lacks are sent.
+      - node role - set up libvirt for live migration over QEMU's native TLS, which restarts
+        libvirtd once, and open the TCP ports of ``migration.native_ports`` (7005 to 7020). The
+        setting ``migration.data_path = "tunnel"`` prevents both.
+      - blixard_vm_migrate - return ``operation.data_path``, which says whether the migration uses
+        native TLS or the tunnel, and why.
       - blixard_node_info - add the option ``include_witness``.
       - blixard_token - add the option ``session``, which ends a browser session.
       - blixard_vm, blixard_vms - add the options ``ha``, ``max_loss`` and ``on_crash``.
