@@ -90,4 +90,5 @@ def _with_references(text: str) -> str:
             return match[0]
         return f"{kind}(blixard.core.blixard_vm#module:{name}"
 
-    return re.sub(r"\b(O|RV)\((\w+)", adapted, text)
+    # A reference that already names its module needs no change.
+    return re.sub(r"\b(O|RV)\((?![\w.]+#)(\w+)", adapted, text)

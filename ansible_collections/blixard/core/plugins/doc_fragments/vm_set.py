@@ -448,7 +448,7 @@ options:
         description:
           - Whether a new VM starts while its node is still fetching the image. Snapshots, backups, replication,
             clones and migrations of the VM wait until the image has arrived.
-          - The default for a new VM is V(inherit), which follows O(blixard.core.blixard_vm#module:blixard.core.blixard_cluster#module:images.streaming).
+          - The default for a new VM is V(inherit), which follows O(blixard.core.blixard_cluster#module:images.streaming).
         type: str
         choices:
           - inherit
