@@ -17,7 +17,7 @@ import shutil
 import signal
 import subprocess
 from collections.abc import Generator
-from contextlib import suppress
+from contextlib import closing, suppress
 
 from blixard.dataplane.sidecar.confinement import die_with_parent
 
@@ -33,6 +33,10 @@ _OPTIONS = (
     "--quiet",
     "--memlimit-mt-decompress=512MiB",
 )
+
+
+class _CrashError(lzma.LZMAError):
+    """The program has crashed, which does not show that the file is damaged."""
 
 
 def is_available() -> bool:
@@ -53,8 +57,23 @@ def decompress(fd: int, piece_bytes: int) -> Generator[bytes, None, None]:
     :raises OSError: on a read error; ETIMEDOUT if xz exceeds the CPU time limit.
     :raises MemoryError: if xz exceeds the memory limit.
     """
+    threads, yielded_bytes = min(len(os.sched_getaffinity(0)), THREADS_MAX), 0
+    try:
+        with closing(_run(fd, piece_bytes, threads)) as pieces:
+            for piece in pieces:
+                yielded_bytes += len(piece)
+                yield piece
+    except _CrashError:
+        # The multi-threaded decoder of xz 5.4.1 can crash on a valid file, so use the other one.
+        with closing(_run(fd, piece_bytes, threads=1)) as pieces:
+            for piece in pieces:
+                if len(piece) > yielded_bytes:
+                    yield piece[yielded_bytes:]
+                yielded_bytes = max(yielded_bytes - len(piece), 0)
+
+
+def _run(fd: int, piece_bytes: int, threads: int) -> Generator[bytes, None, None]:
     assert PROGRAM is not None
-    threads = min(len(os.sched_getaffinity(0)), THREADS_MAX)
     parent = os.getpid()
     os.lseek(fd, 0, os.SEEK_SET)
     with subprocess.Popen(
@@ -80,6 +99,8 @@ def _check_exit(stderr: bytes, status: int) -> None:
         return
     if status in {-signal.SIGXCPU, -signal.SIGKILL}:
         raise OSError(errno.ETIMEDOUT, os.strerror(errno.ETIMEDOUT))
+    if status in {-signal.SIGABRT, -signal.SIGSEGV}:
+        raise _CrashError(f"xz ended with {status}")
     # The messages are in English, because the sandbox sets no locale.
     if os.strerror(errno.ENOMEM).encode() in stderr:
         raise MemoryError

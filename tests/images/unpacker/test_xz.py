@@ -64,6 +64,23 @@ def test_thousands_of_warnings_do_not_block_the_program() -> None:
     assert content(bytes(stream) * 3000) == b"x" * 3000
 
 
+def test_decoding_continues_on_one_thread_after_a_crash(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    program, source = tmp_path / "xz", tmp_path / "image.xz"
+    program.write_text(
+        f'#!/bin/sh\ntest -e "$0.crashed" && exec {xz.PROGRAM} "$@"\n'
+        f'touch "$0.crashed"; {xz.PROGRAM} "$@" | head -c 5000; ulimit -c 0; kill -ABRT $$\n'
+    )
+    program.chmod(0o755)
+    monkeypatch.setattr(xz, "PROGRAM", str(program))
+    data = b"".join(b"%d," % number for number in range(5000))
+    source.write_bytes(lzma.compress(data))
+    with source.open("rb") as file:
+        assert b"".join(xz.decompress(file.fileno(), 4096)) == data
+    assert (tmp_path / "xz.crashed").exists()
+
+
 @pytest.mark.usefixtures("_decoder")
 def test_damage_anywhere_is_found(blocks: bytes) -> None:
     for at in (7, 20, *range(100, len(blocks), len(blocks) // 6), -30, -1):
