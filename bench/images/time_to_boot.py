@@ -76,7 +76,7 @@ def run(*, quick: bool, progress: Progress, cases: Sequence[str] = CASES) -> Rep
     except (BlixardError, DaemonFailed, TimeoutError) as error:
         raise CannotMeasure(str(error)) from error
     except (OSError, subprocess.CalledProcessError) as error:
-        raise CannotMeasure(f"qemu-img, ssh and sshd are needed: {error}") from error
+        raise CannotMeasure(f"qemu-img, rsync, ssh and sshd are needed: {error}") from error
     return Report(name="start", runs=runs, versions=tools, results=results, targets=tuple(targets))
 
 
