@@ -13,7 +13,6 @@ from blixard.model.vm import Vm
 from tests.system.lab.moves.cluster import LabEnvironment, until
 from tests.system.lab.moves.host import Host
 from tests.system.lab.moves.matrix import Phase
-from tests.system.lab.moves.traffic import LIBVIRT
 
 LIBVIRTD = "/usr/sbin/libvirtd"
 DAEMON = "/usr/bin/blixardd"
@@ -28,6 +27,8 @@ class HeldMigration:
         self._source = source
         self._target = target
         self._releases: list[Callable[[], object]] = []
+        self._libvirt_position = 2 if any(disk.read_only for disk in vm.spec.disks) else 1
+        """The position of libvirt's connection among the source's connections."""
         self.operation = ""
 
     def begin(self, phase: Phase) -> None:
@@ -70,9 +71,10 @@ class HeldMigration:
     def _transfer(self) -> None:
         """Advance until the two libvirtds have negotiated, and the disk transfer is next."""
         packet_filter, source = self._env.breakpoint_filter, self._source
-        until(lambda: len(packet_filter.ports(source)) > LIBVIRT, "the source reaches the target")
+        libvirt = self._libvirt_position
+        until(lambda: len(packet_filter.ports(source)) > libvirt, "the source reaches the target")
         packet_filter.drop_new_connections(source)
-        until(lambda: len(packet_filter.ports(source)) > LIBVIRT + 1, "the disk transfer starts")
+        until(lambda: len(packet_filter.ports(source)) > libvirt + 1, "the disk transfer starts")
 
     def _stop(self, host: Host, process: str) -> None:
         host.suspend(process)
@@ -92,4 +94,4 @@ class HeldMigration:
 
     def _libvirt_port(self) -> int:
         """Return the source port of the connection between the two libvirtds."""
-        return self._env.breakpoint_filter.ports(self._source)[LIBVIRT]
+        return self._env.breakpoint_filter.ports(self._source)[self._libvirt_position]

@@ -1,8 +1,8 @@
 """Packet filter rules that observe and drop the migration traffic between lab hosts.
 
-The source of a migration opens its connections in this order: heartbeat, libvirt, disks, memory.
-All of them go to the tunnel's port, except that the disks and the memory have their own ports with
-native TLS. The source then first probes those ports.
+The source of a migration opens its connections in this order: heartbeat, read-only volumes (if the
+VM has any), libvirt, disks, memory. All of them go to the tunnel's port, except that the disks and
+the memory have their own ports with native TLS. The source then first probes those ports.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from tests.system.lab.moves.host import Host
 PORT = 7004
 ALL_PORTS = "7004-7020"
 """The tunnel's port and the ports for native TLS."""
-HEARTBEAT, LIBVIRT = 0, 1
+IMAGE_PORT = 7003
 _ACK_BYTES_MAX = 80
 """The IP and TCP headers with all options."""
 _SYN = "tcp flags & (syn | ack) == syn"
@@ -86,6 +86,11 @@ class PacketFilter:
         """Drop all traffic between a host and the other hosts, except for migrations."""
         for end in ("saddr", "daddr"):
             self._drop(f"ip {end} {host.address} tcp dport != {ALL_PORTS} tcp sport != {ALL_PORTS}")
+
+    def throttle_images(self, kib_per_second: int) -> None:
+        """Limit the combined rate of all image transfers."""
+        for end in ("sport", "dport"):
+            self._drop(f"tcp {end} {IMAGE_PORT} limit rate over {kib_per_second} kbytes/second")
 
     def _drop(self, what: str) -> None:
         # Match only traffic between hosts, so that this machine can still reach them.
