@@ -149,7 +149,7 @@ class ReplicatedGuest:
             actual = bytearray(host.path(_RAW_COPY).read_bytes())
             host.path(_RAW_COPY).unlink()
             if path == self.root_disk:
-                written = _erase_numbers(actual)
+                written = erase_numbers(actual)
                 assert written >= counted, f"number {written + 1} of {counted} is not on the disk"
             assert len(actual) == len(expected), f"{path} has the wrong size"
             differing = [
@@ -190,7 +190,7 @@ class ReplicatedGuest:
         self.host.run("virsh", "; ".join(commands))
 
 
-def _erase_numbers(disk: bytearray) -> int:
+def erase_numbers(disk: bytearray) -> int:
     """Erase the guest's numbers up to the first gap, and return how many there were."""
     number = 1
     while (at := offset_of(number)) < COUNTING_BYTES and disk[at : at + 2] == number.to_bytes(
