@@ -21,7 +21,7 @@ from functools import partial
 
 from tests.system.lab.moves.attempt import attempt
 from tests.system.lab.moves.cluster import LabEnvironment, add_lab_options, lab_environment
-from tests.system.lab.moves.matrix import Cell, select_cells
+from tests.system.lab.moves.matrix import Cell, Component, Fault, select_cells
 from tests.system.lab.onto_replica.cases import CASES
 from tests.system.lab.onto_replica.guest import ReplicatedGuest
 
@@ -96,7 +96,9 @@ def run(env: LabEnvironment, cases: dict[str, Case]) -> list[str]:
 def _run_cell(cell: Cell, guest: ReplicatedGuest) -> None:
     attempt(guest.env, guest.vm, cell)
     interrupted = guest.client.operations(vm=guest.name)[1]
-    assert interrupted.replica is None or interrupted.replica.used, interrupted.replica
+    # A killed QEMU loses its bitmaps, so a further attempt may have to copy the complete disks.
+    if (cell.component, cell.fault) != (Component.SOURCE_QEMU, Fault.KILL):
+        assert interrupted.replica is None or interrupted.replica.used, interrupted.replica
 
 
 if __name__ == "__main__":
