@@ -56,7 +56,7 @@ from blixard.model.vm_recovery import (
 )
 from blixard.model.volume import VolumeRecord, VolumeReport
 
-FEATURE_LEVEL = 17
+FEATURE_LEVEL = 18
 """The newest feature level that this version supports. A level's rules never change."""
 RELAY_LEVEL = 15
 """Feature level from which a member's record has its peer ID and relays."""
@@ -153,6 +153,12 @@ DATA_PATH_LEVEL = STREAMING_LEVEL
 """Feature level that adds live migration over native TLS, and records a migration's data path."""
 ONTO_REPLICA_LEVEL = STREAMING_LEVEL
 """Feature level that adds migration onto a replica, after which the replication is reversed."""
+RATE_LIMITS_LEVEL = 18
+"""Feature level that adds a VM's limits for disk I/O and network rate."""
+SNAPSHOT_MIGRATION_LEVEL = 18
+"""Feature level that adds snapshots of UEFI and TPM guests, and live migration with snapshots."""
+ENCRYPTED_BACKUPS_LEVEL = 18
+"""Feature level that adds encrypted backup stores, and the restore of single disks and files."""
 
 
 class Initialise(Value, frozen=True, tag="initialise"):
