@@ -194,6 +194,22 @@ async def test_deleting_a_snapshot_keeps_the_others(host: Host):
     assert host.read_disk(domain, 3) == b"two"
 
 
+@pytest.mark.parametrize("memory", [False, True])
+async def test_revert_to_a_name_that_is_the_id_of_another_snapshot(host: Host, memory: bool):
+    domain = await defined(host)
+    for name, data in (("2", b"one"), ("1", b"two")):  # QEMU's IDs are 1 and 2
+        host.write_disk(domain, data)
+        if memory:
+            await host.backend.start(domain.uuid)
+        await host.backend.snapshot_create(domain.uuid, name, "")
+        await host.backend.destroy(domain.uuid)
+    await host.backend.start(domain.uuid)
+    for name, data in (("1", b"two"), ("2", b"one")):
+        await host.backend.snapshot_revert(domain.uuid, name)
+        await host.backend.destroy(domain.uuid)
+        assert host.read_disk(domain, 3) == data
+
+
 async def test_create_and_delete_are_idempotent(host: Host):
     domain = await defined(host)
     host.write_disk(domain, b"old")

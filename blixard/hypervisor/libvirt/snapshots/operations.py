@@ -11,17 +11,21 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable
+from pathlib import Path
 from typing import Any
 from xml.etree.ElementTree import Element, SubElement
 
 import libvirt
 
 from blixard.hypervisor.contract.snapshots import ObservedSnapshot
+from blixard.hypervisor.disks.snapshot_ids import release_id
+from blixard.hypervisor.libvirt.checkpoints.bitmaps import files_in_snapshot
 from blixard.hypervisor.libvirt.connection.errors import (
     is_no_snapshot,
     is_wrong_state,
     suppress_errors,
 )
+from blixard.hypervisor.libvirt.domain.lifecycle import destroy
 from blixard.hypervisor.libvirt.domain.lookup import read_persistent_definition, require_managed
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.networks.host import prepare
@@ -143,6 +147,10 @@ def revert(
     if is_saved(domain):
         # The saved memory matches the current disk and would corrupt the reverted file systems.
         domain.managedSaveRemove()
+    if name.isdecimal():
+        destroy(connect, uuid=uuid, owner=owner)
+        for path in files_in_snapshot(connect, uuid=uuid, owner=owner, snapshot=name) or ():
+            release_id(Path(path), name)
     domain.revertToSnapshot(snapshot, flags)
 
 
