@@ -224,6 +224,17 @@ async def test_guest_can_migrate_back(pair: HostPair):
     assert pair.target.read_disk(domain, 3) == b"abc"
 
 
+async def test_paused_guest_can_migrate_twice_without_running(pair: HostPair):
+    domain = await running(pair.source)
+    await pair.source.backend.pause(domain.uuid)
+    assert await pair.send(pair.on_target(domain))
+    pair.source, pair.target = pair.target, pair.source  # type: ignore[assignment]
+    assert await pair.send(domain)
+    assert await state(pair.target, domain) is DomainState.PAUSED
+    await pair.target.backend.start(domain.uuid)
+    assert await state(pair.target, domain) is DomainState.RUNNING
+
+
 async def test_offline_migration_transfers_snapshots(pair: HostPair):
     domain = pair.source.domain()
     backend = pair.source.backend

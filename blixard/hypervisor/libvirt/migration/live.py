@@ -21,6 +21,7 @@ from blixard.hypervisor.contract.migration import (
     already_running_error,
     unresponsive_error,
 )
+from blixard.hypervisor.libvirt.checkpoints.activation import activate_disks
 from blixard.hypervisor.libvirt.connection.errors import (
     RETRY_AFTER_SECONDS,
     is_no_domain,
@@ -84,6 +85,7 @@ def migrate(
         libvirt.VIR_MIGRATE_PARAM_PERSIST_XML: relocate_domain(persistent, layout),
     }
     migration_limits.apply(domain, limits)
+    activate_disks(domain)
     target = f"qemu+unix:///system?socket={sockets.control}"
     try:
         domain.migrateToURI3(target, parameters, FLAGS | flags)
