@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 from playwright.sync_api import expect
 
+from blixard.model.placement import PlacementSpec
 from blixard.model.standby import Protect
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.support.clusters.lab_cluster import wait_until
@@ -38,8 +39,8 @@ def start_vm(cluster: WebCluster, name: str, node: str, copies: int = 0) -> None
 def test_drain_shows_its_plan_first_and_the_vms_return(ui: Ui, cluster: WebCluster) -> None:
     start_vm(cluster, "movable", "n2")
     start_vm(cluster, "stuck", "n2")
-    cluster.client.create_snapshot("stuck", "blocks-migration")
-    cluster.client.wait_snapshot("stuck", "blocks-migration")
+    nowhere = PlacementSpec(node_labels={"rack": "none"})
+    cluster.client.update_vm(VmSpec(name="stuck", placement=nowhere))
     page = ui.open("/hosts/n2", user="operator")
 
     press(page, "Drain")

@@ -62,6 +62,8 @@ class ChangesBackend(Protocol):
     async def merge_changes(self, uuid: str, directory: str) -> None:
         """Undo `split_changes`, keeping all writes. Does nothing if the disks are not split.
 
+        A live migration of a guest with snapshots also splits the disks.
+
         :param directory: the domain's directory.
         """
 

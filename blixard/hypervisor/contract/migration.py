@@ -37,6 +37,8 @@ class TargetLayout(msgspec.Struct, frozen=True, kw_only=True):
     :param live: True for a live migration, False for an offline migration.
     :param since: the checkpoint of the replica that the target uses as the disks; '' if the disks
         are empty. See `blixard.hypervisor.contract.changes`.
+    :param accepts_snapshots: whether a live migration may bring the guest's snapshots. If not, the
+        live migration of a guest with snapshots fails.
     """
 
     name: str
@@ -50,6 +52,7 @@ class TargetLayout(msgspec.Struct, frozen=True, kw_only=True):
     live: bool = True
     drivers_path: str = ""
     since: str = ""
+    accepts_snapshots: bool = False
 
 
 class MigrationSockets(msgspec.Struct, frozen=True, kw_only=True):
@@ -157,8 +160,11 @@ class MigrationBackend(Protocol):
     ) -> bool:
         """Migrate a guest, live or offline as `layout` specifies. The source's files are kept.
 
-        Returns True when the guest is gone from this host and complete on the target: either
-        paused, or off with its snapshots and saved memory.
+        Returns True when the guest is gone from this host and complete on the target, with its
+        snapshots: either paused, or off with its saved memory.
+
+        After the live migration of a guest with snapshots, call `restore_snapshots` on the host
+        that has the guest. If that host is the source, call `merge_changes` first.
 
         Returns False if `abort_migration` aborted the migration. Cancelling the caller also aborts
         it. After an abort or any error, use `reclaim_guest` to find out where the guest is.

@@ -29,8 +29,9 @@ class ObservedSnapshot(msgspec.Struct, frozen=True, kw_only=True):
 class SnapshotBackend(Protocol):
     """The snapshot part of Backend, whose common rules apply here.
 
-    A snapshot contains the domain's definition, every writable disk and, for an active guest, the
-    memory. Snapshots are stored with the domain and removed with it.
+    A snapshot contains the domain's definition, every writable disk, the UEFI variables, the TPM
+    state and, for an active guest, the memory. Snapshots are stored with the domain and removed
+    with it.
     """
 
     async def snapshots(self, uuid: str) -> tuple[ObservedSnapshot, ...]:
@@ -40,7 +41,7 @@ class SnapshotBackend(Protocol):
         """Take a snapshot unless it exists. The guest is paused while the snapshot is taken.
 
         Raises RESOURCE_EXHAUSTED if the disk is full, in which case the guest resumes without a
-        snapshot. Raises FAILED_PRECONDITION if snapshots are unsupported, as with some firmware.
+        snapshot. Raises FAILED_PRECONDITION if the hypervisor refuses the snapshot.
         """
 
     async def snapshot_delete(self, uuid: str, name: str) -> None:
@@ -53,12 +54,21 @@ class SnapshotBackend(Protocol):
         """
 
     async def snapshot_revert(self, uuid: str, name: str, *, run: bool | None = None) -> None:
-        """Revert the domain's disks, definition and any saved memory to a snapshot.
+        """Revert the domain's disks, definition, boot state and any saved memory to a snapshot.
 
         All later changes are lost. If memory is restored, `run` selects running or paused; None
         keeps the snapshot's state. Without memory, the domain is off afterwards.
 
         Raises NOT_FOUND for an unknown snapshot, without changing anything.
+        """
+
+    async def restore_snapshots(self, uuid: str, directory: str) -> None:
+        """Make the snapshots usable again after a live migration, on the host that has the domain.
+
+        Until then, `VmFiles.snapshot_note` exists, `snapshots` may omit snapshots, and `send`
+        fails. Does nothing if that file or the domain does not exist.
+
+        :param directory: the domain's directory.
         """
 
 

@@ -1,4 +1,4 @@
-"""Merges qcow2 files, copies their dirty bitmaps, and keeps rollback points, using qemu-img.
+"""Merges qcow2 files, copies their dirty bitmaps, and keeps internal snapshots, using qemu-img.
 
 No guest may be using the files. A rollback point is an internal snapshot that libvirt does not
 know. QEMU writes new data to new clusters, so the snapshot survives a crash at any time.
@@ -68,34 +68,44 @@ async def copy_bitmaps(source: Path, destination: Path) -> None:
 
 async def create_rollback_point(path: Path) -> None:
     """Implement `ChangesBackend.create_rollback_point`."""
-    await delete_rollback_point(path)
     # libvirt does not migrate a bitmap if the target's disk has a bitmap of that name.
     await bitmap_files.drop(path, bitmap_files.is_checkpoint_bitmap)
-    await _run_snapshot_command(path, "-c")
+    await create_snapshot(path, ROLLBACK_POINT)
 
 
 async def roll_back(path: Path) -> None:
     """Implement `ChangesBackend.roll_back`."""
     # The bitmaps came with the migration, and would not record the changes of the rollback.
     await bitmap_files.drop(path, bitmap_files.is_checkpoint_bitmap)
-    await _run_snapshot_command(path, "-a")
+    await _run_snapshot_command(path, "-a", ROLLBACK_POINT)
 
 
 async def delete_rollback_point(path: Path) -> None:
     """Implement `ChangesBackend.delete_rollback_point`."""
+    await delete_snapshot(path, ROLLBACK_POINT)
+
+
+async def create_snapshot(path: Path, name: str) -> None:
+    """Durably create an internal snapshot, replacing any snapshot of that name."""
+    await delete_snapshot(path, name)
+    await _run_snapshot_command(path, "-c", name)
+
+
+async def delete_snapshot(path: Path, name: str) -> None:
+    """Durably delete an internal snapshot, if the file has it."""
     header = await asyncio.to_thread(read_header, path)
     if header is None or not header.snapshots:
         return
     try:
-        await _run_snapshot_command(path, "-d")
+        await _run_snapshot_command(path, "-d", name)
     except BlixardError as error:
         if not any(text in error.message for text in NOT_FOUND_TEXTS):
             raise
 
 
-async def _run_snapshot_command(path: Path, option: str) -> None:
+async def _run_snapshot_command(path: Path, option: str, name: str) -> None:
     async with lend_to_sandbox(path, image_sandbox()) as fd:
-        await _run(path, ("snapshot", "-q", option, ROLLBACK_POINT, qcow2_without_backing(fd)), fd)
+        await _run(path, ("snapshot", "-q", option, name, qcow2_without_backing(fd)), fd)
 
 
 async def _run(written: Path, arguments: tuple[str, ...], *fds: int) -> None:

@@ -18,6 +18,10 @@ def _no_guest(uuid: str) -> bool:
     return False
 
 
+def _no_reason(uuid: str) -> str:
+    return ""
+
+
 def _always_running(uuid: str) -> DomainState:
     return DomainState.RUNNING
 
@@ -44,6 +48,7 @@ class Faults(msgspec.Struct, kw_only=True):
         migration. RUNNING: the guest continues, as with libvirt. PAUSED: the guest stays paused, as
         if libvirtd had been killed. FAILED: the guest's process was killed.
     :param loses_checkpoints: called at each checkpoint. True discards the earlier checkpoints.
+    :param live_migration_blocker: returns why the guest cannot be live-migrated, or "".
     """
 
     failure: Callable[[str, str], BlixardError | None] = _no_failure
@@ -54,3 +59,4 @@ class Faults(msgspec.Struct, kw_only=True):
     keeps_disks: Callable[[str], bool] = _no_guest
     state_after_failed_migration: Callable[[str], DomainState] = _always_running
     loses_checkpoints: Callable[[str], bool] = _no_guest
+    live_migration_blocker: Callable[[str], str] = _no_reason

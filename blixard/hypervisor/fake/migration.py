@@ -35,6 +35,7 @@ from blixard.hypervisor.fake.snapshot_files import StoredSnapshot
 from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host.check import check_domain, check_uuid
 from blixard.hypervisor.host.domain_dir import prepare_storage, remove_storage
+from blixard.hypervisor.host.files import write_private
 from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.errors import BlixardError, Code
@@ -70,6 +71,7 @@ class FakeMigration(FakeDomains):
             owner="",
             volumes={disk.name: disk.path for disk in domain.disks},
             live=live,
+            accepts_snapshots=True,
         )
 
     async def send(
@@ -89,7 +91,8 @@ class FakeMigration(FakeDomains):
         target = _targets_by_socket.get(sockets.control)
         if target is None or uuid not in target._incoming:
             raise BlixardError(Code.UNAVAILABLE, "no target is ready to receive the migration")
-        send = partial(self._send_live, on_left=on_left) if layout.live else self._send_offline
+        send_live = partial(self._send_live, layout=layout, on_left=on_left)
+        send = send_live if layout.live else self._send_offline
         sending = self._serial.run(uuid, send(uuid, target, on_progress))
         task = asyncio.get_running_loop().create_task(sending)
         try:
@@ -123,9 +126,8 @@ class FakeMigration(FakeDomains):
 
     async def live_migration_blocker(self, uuid: str) -> str:
         self._begin_call("why_not_live", check_uuid(uuid))
-        record = self._require_record(uuid)
-        snapshots = await asyncio.to_thread(self._snapshot_files.load, uuid)
-        return f"{record.domain.name} has the snapshots {', '.join(snapshots)}" if snapshots else ""
+        self._require_record(uuid)
+        return self.faults.live_migration_blocker(uuid)
 
     async def _receive(self, domain: Domain, volume_bytes: Mapping[str, int]) -> None:
         if (existing := self._records.get(domain.uuid)) is not None:
@@ -133,6 +135,7 @@ class FakeMigration(FakeDomains):
                 raise already_running_error(domain.uuid)
             await asyncio.to_thread(self._store.remove, domain.uuid)
             del self._records[domain.uuid]
+        await asyncio.to_thread(self._snapshot_files.remove_all, domain.uuid)
         await remove_storage(domain.directory)
         async with prepare_storage(domain, make_placeholder):
             for disk in domain.disks:
@@ -146,6 +149,7 @@ class FakeMigration(FakeDomains):
         target: FakeMigration,
         on_progress: Callable[[MigrationProgress], None],
         *,
+        layout: TargetLayout,
         on_left: Callable[[], None],
     ) -> bool:
         record = self._require_record(uuid)
@@ -155,6 +159,14 @@ class FakeMigration(FakeDomains):
         expected = target._incoming[uuid]
         try:
             await self.reader_lock.end(uuid, "the guest is migrating to another host")
+            if snapshots := await self._snapshots_to_send(record):
+                if not layout.accepts_snapshots:
+                    message = f"{record.domain.name} has the snapshots {', '.join(snapshots)}"
+                    raise BlixardError(Code.FAILED_PRECONDITION, message)
+                await target._accept_snapshots(snapshots, expected)
+                for domain in (expected, record.domain):
+                    note = VmFiles(Path(domain.directory)).snapshot_note
+                    await asyncio.to_thread(write_private, note, b"")
             for stage in (MigrationStage.STARTING, MigrationStage.DISKS, MigrationStage.MEMORY):
                 on_progress(
                     MigrationProgress(
@@ -181,6 +193,19 @@ class FakeMigration(FakeDomains):
         await self._tear_down(uuid, on_left)
         return True
 
+    async def _snapshots_to_send(self, record: DomainRecord) -> Mapping[str, StoredSnapshot]:
+        if await asyncio.to_thread(VmFiles(Path(record.domain.directory)).snapshot_note.exists):
+            message = f"the snapshots of {record.domain.name} have not been restored"
+            raise BlixardError(Code.FAILED_PRECONDITION, message)
+        return await asyncio.to_thread(self._snapshot_files.load, record.domain.uuid)
+
+    async def _accept_snapshots(
+        self, snapshots: Mapping[str, StoredSnapshot], domain: Domain
+    ) -> None:
+        for snapshot in snapshots.values():
+            relocated = relocate_snapshot(snapshot, domain)
+            await asyncio.to_thread(self._snapshot_files.save, domain.uuid, relocated)
+
     async def _tear_down(self, uuid: str, on_left: Callable[[], None]) -> None:
         """Remove the domain of a guest that has left. A fault leaves a crashed domain behind."""
         on_left()
@@ -190,6 +215,7 @@ class FakeMigration(FakeDomains):
             record = self._require_record(uuid)
             await self._save(replace(record, state=DomainState.FAILED, reason="crashed"))
             raise
+        await asyncio.to_thread(self._snapshot_files.remove_all, uuid)
         await asyncio.to_thread(self._store.remove, uuid)
         del self._records[uuid]
         self._end_console(uuid)
@@ -258,8 +284,7 @@ class FakeMigration(FakeDomains):
             self._inject_fault("send:disks", uuid)
             if uuid in self._aborted_migrations:
                 return False
-            snapshots = await asyncio.to_thread(self._snapshot_files.load, uuid)
-            await target._accept_offline(record, snapshots)
+            await target._accept_offline(record, await self._snapshots_to_send(record))
             self._inject_fault("send:answered", uuid)
             on_progress(
                 MigrationProgress(stage=MigrationStage.DISKS, bytes_done=total, bytes_total=total)
@@ -276,9 +301,7 @@ class FakeMigration(FakeDomains):
     ) -> None:
         domain = self._incoming.pop(record.domain.uuid)
         record = await asyncio.to_thread(_transfer_disks, record, domain)
-        for snapshot in snapshots.values():
-            relocated = relocate_snapshot(snapshot, domain)
-            await asyncio.to_thread(self._snapshot_files.save, domain.uuid, relocated)
+        await self._accept_snapshots(snapshots, domain)
         await self._save(replace(record, domain=domain, booted=None, reason=REASON_ARRIVED))
 
     async def _reclaim_guest(self, uuid: str) -> bool:
@@ -324,7 +347,11 @@ async def _wait(task: asyncio.Task[bool]) -> None:
 
 def _transfer_disks(record: DomainRecord, target: Domain) -> DomainRecord:
     """Send the disks, or only their changes if they are split. Return the record to store."""
-    if VmFiles(Path(record.domain.directory)).split_files():
+    files = VmFiles(Path(record.domain.directory))
+    variables = files.uefi_variables(secure_boot=record.domain.secure_boot)
+    for path in filter(Path.exists, (variables, files.tpm_state, *files.snapshot_states())):
+        write_private(Path(target.directory, path.name), path.read_bytes())
+    if files.split_files():
         return copy_changes(record, target)
     _copy_disks(record.domain, target)
     return record

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from blixard.hypervisor.contract.backend import DomainState
+from blixard.hypervisor.contract.backend import Domain, DomainState
 from blixard.hypervisor.contract.snapshots import (
     ObservedSnapshot,
     check_request_number,
@@ -17,10 +17,12 @@ from blixard.hypervisor.contract.snapshots import (
 from blixard.hypervisor.fake.domains import FakeDomains
 from blixard.hypervisor.fake.snapshot_files import POWER_BY_STATE, StoredSnapshot
 from blixard.hypervisor.fake.store import DomainRecord
+from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.host.files import write_private
+from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.errors import BlixardError, Code
-from blixard.model.vm import Power
+from blixard.model.vm import Firmware, Power
 
 
 class FakeSnapshots(FakeDomains):
@@ -28,7 +30,8 @@ class FakeSnapshots(FakeDomains):
 
     async def snapshots(self, uuid: str) -> tuple[ObservedSnapshot, ...]:
         self._begin_call("snapshots", check_uuid(uuid))
-        self._require_record(uuid)
+        if await asyncio.to_thread(_files(self._require_record(uuid)).snapshot_note.exists):
+            return ()
         snapshots = await asyncio.to_thread(self._snapshot_files.load, uuid)
         return tuple(
             ObservedSnapshot(
@@ -57,6 +60,11 @@ class FakeSnapshots(FakeDomains):
         self._begin_call("snapshot_revert", check_uuid(uuid))
         await self._serial.run(uuid, self._revert(uuid, name, run))
 
+    async def restore_snapshots(self, uuid: str, directory: str) -> None:
+        self._begin_call("restore_snapshots", check_uuid(uuid))
+        if uuid in self._records:
+            await asyncio.to_thread(VmFiles(Path(directory)).snapshot_note.unlink, missing_ok=True)
+
     async def _create(self, uuid: str, name: str, description: str) -> None:
         record = self._require_record(uuid)
         if name in await asyncio.to_thread(self._snapshot_files.load, uuid):
@@ -71,12 +79,14 @@ class FakeSnapshots(FakeDomains):
             overlay=overlay,
             volumes=await asyncio.to_thread(_read_volumes, record),
         )
+        await asyncio.to_thread(_save_boot_state, record.domain, name)
         await asyncio.to_thread(self._snapshot_files.save, uuid, snapshot)
         self._inject_fault("snapshot_create:done", uuid)
 
     async def _delete(self, uuid: str, name: str) -> None:
-        self._require_record(uuid)
+        files = _files(self._require_record(uuid))
         await asyncio.to_thread(self._snapshot_files.remove, uuid, name)
+        await asyncio.to_thread(nvram_tpm.store_for_snapshot, files, name, None)
 
     async def _record_revert(self, uuid: str, request_number: int) -> None:
         await self._save(replace(self._require_record(uuid), reverting=request_number))
@@ -94,8 +104,27 @@ class FakeSnapshots(FakeDomains):
         await asyncio.to_thread(write_private, Path(current.domain.overlay.path), snapshot.overlay)
         for path, text in snapshot.volumes.items():
             await asyncio.to_thread(write_private, Path(path), text)
+        await asyncio.to_thread(_restore_boot_state, _files(current), name)
         await self._save(_record_after_revert(snapshot, current.boots, run))
         self._inject_fault("snapshot_revert:done", uuid)
+
+
+def _files(record: DomainRecord) -> VmFiles:
+    return VmFiles(Path(record.domain.directory))
+
+
+def _save_boot_state(domain: Domain, name: str) -> None:
+    files, is_uefi = VmFiles(Path(domain.directory)), domain.firmware is Firmware.UEFI
+    variables_file = files.uefi_variables(secure_boot=domain.secure_boot).name if is_uefi else ""
+    if is_uefi or domain.tpm:
+        state = nvram_tpm.capture(files, variables_file, files.tpm_state)
+        nvram_tpm.store_for_snapshot(files, name, state)
+
+
+def _restore_boot_state(files: VmFiles, name: str) -> None:
+    if (state := nvram_tpm.load_for_snapshot(files, name)) is not None:
+        nvram_tpm.restore_variables(files, state)
+        nvram_tpm.write_or_remove(files.tpm_state, state.tpm)
 
 
 def _read_volumes(record: DomainRecord) -> dict[str, bytes]:

@@ -12,6 +12,8 @@
                                ``changes-<disk>`` if the guest is off; ``merge.note`` while the
                                overlays are merged; see blixard.hypervisor.contract.changes
           rollback.note        the disks may still have the rollback points of such a migration
+          snapshot-<name>.state  the UEFI variables and the TPM state of a snapshot
+          snapshots.note       the snapshots' metadata while a live migration keeps it from libvirt
           seed.iso             the cloud-init seed
           console.log          the serial log, rotated to ``console.log.0`` and so on;
                                see blixard.services.guest.console_log
@@ -49,6 +51,7 @@ class VmFiles:
         self.switch_scratch = directory / "switch.scratch"
         self.merge_note = directory / "merge.note"
         self.rollback_note = directory / "rollback.note"
+        self.snapshot_note = directory / "snapshots.note"
         self.seed = directory / "seed.iso"
         self.console_log = directory / "console.log"
         self.nvram = directory / "nvram.fd"
@@ -72,8 +75,16 @@ class VmFiles:
         return sorted(path for path in self.directory.glob("*") if path.name.startswith(prefixes))
 
     def has_migration_files(self) -> bool:
-        """Return whether a migration onto a replica has left unfinished work. Blocks."""
-        return bool(self.split_files()) or self.rollback_note.exists()
+        """Return whether a migration has left unfinished work. Blocks."""
+        return any((self.split_files(), self.rollback_note.exists(), self.snapshot_note.exists()))
+
+    def snapshot_state(self, name: str) -> Path:
+        """Return the path of the UEFI variables and the TPM state of a snapshot."""
+        return self.directory / f"snapshot-{name}.state"
+
+    def snapshot_states(self) -> list[Path]:
+        """Return the `snapshot_state` files that exist. Blocks."""
+        return sorted(self.directory.glob(self.snapshot_state("*").name))
 
     def uefi_variables(self, *, secure_boot: bool) -> Path:
         """Return the path of the UEFI variables.

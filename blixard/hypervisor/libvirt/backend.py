@@ -233,3 +233,4 @@ class LibvirtBackend:
         self.live_migration_blocker = outgoing.live_migration_blocker
         self.receive = incoming.receive
         self.has_arrived = incoming.has_arrived
+        self.restore_snapshots = incoming.restore_snapshots

@@ -27,7 +27,11 @@ from blixard.model.operation import (
     Progress,
     ReplicaPlanRecord,
 )
-from blixard.model.replicated.commands import DATA_PATH_LEVEL, AdvanceOperation
+from blixard.model.replicated.commands import (
+    DATA_PATH_LEVEL,
+    SNAPSHOT_MIGRATION_LEVEL,
+    AdvanceOperation,
+)
 from blixard.model.replicated.records import VmRecord
 from blixard.model.transfer import Priority, Transfer
 from blixard.model.volume import MIB
@@ -38,7 +42,7 @@ from blixard.reconcile.migration.plan import should_run_on_target
 from blixard.reconcile.migration.ports import MigrationPorts, TargetOffer, decode, encode
 from blixard.reconcile.vm.desired import desired_domain
 from blixard.reconcile.vm.domain_names import available_name
-from blixard.reconcile.vm.migration_files import keep_replica
+from blixard.reconcile.vm.migration_files import keep_replica, restore_snapshots
 from blixard.state.vm.addresses import drop_unusable_addresses
 
 _log = structlog.get_logger(__name__)
@@ -86,6 +90,8 @@ class MigrationTarget:
         domain = replace(domain, name=await available_name(vms.backend, vm))
         sockets, live = socket_paths(domain.name, operation.id), operation.way is MigrationWay.LIVE
         layout = await self._ports.migration_backend.receive(domain, sizes, sockets, live=live)
+        if vms.state().level < SNAPSHOT_MIGRATION_LEVEL:
+            layout = replace(layout, accepts_snapshots=False)
         plan = await onto_replica.prepare_target(vms, operation, vm, domain)
         self._layout = layout if plan is UNSET else replace(layout, since=plan.since)
         await advance_migration(self._ports, operation, OperationState.TRANSFERRING, replica=plan)
@@ -144,6 +150,7 @@ class MigrationTarget:
         self._ports.permits.remove_migration_ticket(vm.uuid, operation.id)
         remove_stale_sockets(operation)
         await keep_replica(self._ports.vms, vm)
+        await restore_snapshots(self._ports.vms, vm)
         total = operation.progress.bytes_total
         progress = replace(operation.progress, bytes_done=total, downtime_ms=downtime_ms)
         await advance_migration(self._ports, operation, OperationState.COMPLETED, progress=progress)

@@ -66,7 +66,10 @@ async def clone_disks(
         else:
             complete = await ports.backend.clone_disks(domain, clone_source, progress.on_progress)
     if complete:
-        await in_thread(lambda: nvram_tpm.copy_variables(ports.files(source.uuid), domain))
+        snapshot = "" if cloning is UNSET else cloning.snapshot
+        await in_thread(
+            lambda: nvram_tpm.copy_variables(ports.files(source.uuid), domain, snapshot)
+        )
         await ports.propose(CloneMade(uuid=record.uuid))
 
 

@@ -1,4 +1,4 @@
-"""Returns a VM's disks to their normal form after a migration onto a replica, failed or not.
+"""Returns a VM's disks and snapshots to their normal form after a migration, failed or not.
 
 The migration takes these steps itself. The VM's worker takes them if the migration could not.
 """
@@ -20,15 +20,32 @@ _log = structlog.get_logger(__name__)
 
 
 async def restore_source(ports: ReconcilePorts, vm: VmRecord) -> None:
-    """Merge the VM's disks if they are split. No proposal to transfer the VM may be in flight."""
+    """Merge the VM's disks if they are split, and restore its snapshots.
+
+    No proposal to transfer the VM may be in flight.
+    """
     files = ports.files(vm.uuid)
-    if not await in_thread(files.split_files):
+    if await in_thread(files.split_files):
+        # Remove the replica first, because the merge changes the files that it shares.
+        if not vm.recovering:
+            await ports.replicas.remove(vm.uuid)
+        await ports.backend.merge_changes(vm.uuid, str(files.directory))
+        await delete_own_chain(ports, vm)
+    await restore_snapshots(ports, vm)
+
+
+async def restore_snapshots(ports: ReconcilePorts, vm: VmRecord) -> None:
+    """Make the snapshots usable again that a live migration has hidden from the hypervisor.
+
+    A failure is only logged, because the guest does not need them. The VM's worker tries again.
+    """
+    files = ports.files(vm.uuid)
+    if not await in_thread(files.snapshot_note.exists):
         return
-    # Remove the replica first, because it shares its files with the disks that the merge changes.
-    if not vm.recovering:
-        await ports.replicas.remove(vm.uuid)
-    await ports.backend.merge_changes(vm.uuid, str(files.directory))
-    await delete_own_chain(ports, vm)
+    try:
+        await ports.backend.restore_snapshots(vm.uuid, str(files.directory))
+    except BlixardError as error:
+        _log.error("failed to restore snapshots after a migration", vm=vm.name, error=error.message)
 
 
 async def keep_replica(ports: ReconcilePorts, vm: VmRecord) -> None:
@@ -47,7 +64,7 @@ async def keep_replica(ports: ReconcilePorts, vm: VmRecord) -> None:
 
 
 async def finish_interrupted_work(ports: ReconcilePorts, vm: VmRecord) -> None:
-    """Merge the disks and delete the rollback points that an ended migration has left.
+    """Merge the disks, restore the snapshots and delete the rollback points after a migration.
 
     :raises BlixardError: UNAVAILABLE while the disks are split. No other step is safe until then.
     """

@@ -13,14 +13,15 @@ from enum import StrEnum
 import structlog
 from msgspec.structs import replace
 
+from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.contract.backend import DomainState, Observation
 from blixard.hypervisor.contract.snapshots import ObservedSnapshot
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
-from blixard.model.replicated.commands import ReportVmSnapshot
+from blixard.model.replicated.commands import SNAPSHOT_MIGRATION_LEVEL, ReportVmSnapshot
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.snapshots import SnapshotRecord
-from blixard.model.vm import Power, SnapshotState
+from blixard.model.vm import Firmware, Power, SnapshotState
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.plan import Step
 
@@ -123,6 +124,9 @@ class SnapshotReconciler:
             or step in urgent_steps
         ):
             return False
+        # The hypervisor's list is incomplete until `restore_snapshots` has succeeded.
+        if await in_thread(self._ports.files(self._uuid).snapshot_note.exists):
+            return False
         observed = await self._ports.backend.snapshots(self._uuid)
         task = next_task(record, observation, observed)
         if task is None:
@@ -148,6 +152,7 @@ class SnapshotReconciler:
             taking = task.action is SnapshotAction.TAKE
             try:
                 if taking:
+                    _check_firmware(record, self._ports.state().level)
                     await backend.snapshot_create(self._uuid, snapshot.name, snapshot.description)
                 else:
                     await backend.snapshot_delete(self._uuid, snapshot.name)
@@ -188,6 +193,17 @@ class SnapshotReconciler:
         outcome = await self._ports.propose(body)
         if outcome.code is not None:
             _log.info("report superseded", snapshot=old.name, reason=outcome.message)
+
+
+def _check_firmware(record: VmRecord, level: int) -> None:
+    """Refuse a snapshot that a node of an older version could receive but not revert to."""
+    if record.spec.firmware is Firmware.UEFI and level < SNAPSHOT_MIGRATION_LEVEL:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            "a VM with UEFI firmware cannot have snapshots while a node of the cluster runs an "
+            "older version: finish the upgrade",
+            field="firmware",
+        )
 
 
 def _with_error(

@@ -22,8 +22,10 @@ from blixard.model.operation import (
     Progress,
     ReplicaUse,
 )
+from blixard.model.replicated.commands import SNAPSHOT_MIGRATION_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.requests.operation import ReplicaMeasurement
+from blixard.model.vm import Power, SnapshotState
 from blixard.scheduler.migration import estimate as migration_estimate
 from blixard.scheduler.migration.data_path import tunnel_reason
 from blixard.scheduler.placement.onto_replica import replica_blocker, uses_replica
@@ -73,7 +75,7 @@ async def measure_for_batch(node_ctx: NodeContext, vm: VmRecord) -> r.MeasureVmR
         return r.MeasureVmReply(why_not_live=error.message)
     if measurement is None or not measurement.why_not_live:
         return measurement
-    delete = "delete the VM's snapshots, or " if vm.kept_snapshots else ""
+    delete = "delete the VM's snapshots, or " if _snapshot_blocker(node_ctx.state, vm) else ""
     remedy = f"{delete}migrate the VM first with: blixard vm migrate {vm.name} --offline"
     return replace(measurement, why_not_live=f"{measurement.why_not_live} ({remedy})")
 
@@ -170,15 +172,27 @@ async def _measure_local_vm(
         for replica in vm.kept_standbys
         if uses_replica(node_ctx.state, vm, replica.node)
     ]
+    blocker = await node_ctx.hypervisor().live_migration_blocker(vm.uuid)
     reply = r.MeasureVmReply(
         disk_bytes=size,
-        why_not_live=await node_ctx.hypervisor().live_migration_blocker(vm.uuid),
+        why_not_live=blocker or _snapshot_blocker(node_ctx.state, vm),
         replicas=tuple(replicas),
     )
     if not probe_target:
         return reply
     reason = await node_ctx.guest_ports().migrations.native_blocker(probe_target)
     return replace(reply, why_not_native=reason)
+
+
+def _snapshot_blocker(state: ClusterState, vm: VmRecord) -> str:
+    """Return why the VM's snapshots prevent a live migration; '' if they do not."""
+    count = sum(snapshot.state is not SnapshotState.FAILED for snapshot in vm.kept_snapshots)
+    if not count or vm.power is Power.STOPPED or state.level >= SNAPSHOT_MIGRATION_LEVEL:
+        return ""
+    return (
+        f"it has {count} snapshot{'s' * (count > 1)}, which cannot be live-migrated while a node "
+        "of the cluster runs an older version"
+    )
 
 
 def _allocated_bytes(directory: Path, volumes: Iterable[Path]) -> int:

@@ -48,7 +48,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVmSnapshot) ->
     check_not_being_copied(state, vm)
     if reason := saved_memory_blocker(vm):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
-    if vm.spec.tpm:
+    if vm.spec.tpm and command.level < c.SNAPSHOT_MIGRATION_LEVEL:
         raise Refused(
             Code.FAILED_PRECONDITION,
             f"VM {vm.name} has a TPM, whose keys a snapshot would not hold: export the VM instead",

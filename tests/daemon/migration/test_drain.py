@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from blixard.client.aio import AsyncClient
+from blixard.hypervisor.fake.migration import FakeMigration
 from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationState, PlannedWay, Unmovable
 from blixard.model.placement import NodeState
@@ -83,9 +84,17 @@ async def test_cancelled_drain_uncordons_the_node(client: AsyncClient) -> None:
         await client.wait_vm(name, [WaitCondition.RUNNING])
 
 
-async def test_unmigratable_vm_is_stopped_until_the_node_is_uncordoned(client: AsyncClient) -> None:
-    await client.create_snapshot("web2", "before")
-    await client.wait_snapshot("web2", "before")
+async def test_unmigratable_vm_is_stopped_until_the_node_is_uncordoned(
+    client: AsyncClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stuck = (await client.vm("web2")).uuid
+
+    async def blocker(self: FakeMigration, uuid: str) -> str:
+        return "it has a host passthrough device" if uuid == stuck else ""
+
+    monkeypatch.setattr(FakeMigration, "live_migration_blocker", blocker)
+    await client.create_snapshot("web1", "before")  # a snapshot does not block the drain
+    await client.wait_snapshot("web1", "before")
     with pytest.raises(BlixardError, match="VM web2 cannot be live-migrated") as caught:
         await client.drain_node("node1")
     assert "web1" not in caught.value.message

@@ -205,11 +205,40 @@ async def test_target_refuses_a_guest_that_already_runs_there(pair: HostPair):
     assert await state(pair.target, domain) is DomainState.RUNNING
 
 
-async def test_snapshots_block_live_migration(pair: HostPair):
-    domain = await running(pair.source)
-    assert not await pair.source.backend.live_migration_blocker(domain.uuid)
-    await pair.source.backend.snapshot_create(domain.uuid, "before", "")
-    assert "snapshot" in await pair.source.backend.live_migration_blocker(domain.uuid)
+async def test_live_migration_transfers_snapshots(pair: HostPair):
+    domain, source, target = pair.source.domain(), pair.source.backend, pair.target.backend
+    await source.define(domain)
+    pair.source.write_disk(domain, b"old")
+    await source.snapshot_create(domain.uuid, "off", "")
+    pair.source.write_disk(domain, b"new")
+    await source.start(domain.uuid)
+    await source.snapshot_create(domain.uuid, "on", "")
+    snapshots = await source.snapshots(domain.uuid)
+    assert not await source.live_migration_blocker(domain.uuid)
+    on_target = pair.on_target(domain)
+    assert await pair.send(on_target)
+    await target.start(domain.uuid)
+    await target.restore_snapshots(domain.uuid, on_target.directory)
+    assert await target.snapshots(domain.uuid) == snapshots
+    await target.snapshot_revert(domain.uuid, "off")
+    assert pair.target.read_disk(on_target, 3) == b"old"
+    await target.snapshot_revert(domain.uuid, "on")
+    assert await state(pair.target, on_target) is DomainState.RUNNING
+    await target.destroy(domain.uuid)
+    assert pair.target.read_disk(on_target, 3) == b"new"
+
+
+async def test_snapshots_stay_if_the_target_does_not_accept_them(pair: HostPair):
+    domain, backend = await running(pair.source), pair.source.backend
+    await backend.snapshot_create(domain.uuid, "before", "")
+    layout, sockets = await pair.receive(pair.on_target(domain))
+    layout = replace(layout, accepts_snapshots=False)
+    with pytest.raises(BlixardError, match="snapshots"):
+        await backend.send(
+            domain.uuid, layout, sockets, limits=MigrationLimits(), on_progress=ignore_progress
+        )
+    assert await state(pair.source, domain) is DomainState.RUNNING
+    assert [snapshot.name for snapshot in await backend.snapshots(domain.uuid)] == ["before"]
 
 
 async def test_guest_can_migrate_back(pair: HostPair):

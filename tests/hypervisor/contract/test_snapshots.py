@@ -10,8 +10,9 @@ import msgspec
 import pytest
 
 from blixard.hypervisor.contract.backend import Domain, DomainState, Observation
+from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.errors import BlixardError, Code
-from blixard.model.vm import Power
+from blixard.model.vm import Firmware, Power
 from tests.hypervisor.hosts import Host
 
 REAL = pytest.param("libvirt", marks=[pytest.mark.libvirt, pytest.mark.slow])
@@ -208,6 +209,38 @@ async def test_revert_to_a_name_that_is_the_id_of_another_snapshot(host: Host, m
         await host.backend.snapshot_revert(domain.uuid, name)
         await host.backend.destroy(domain.uuid)
         assert host.read_disk(domain, 3) == data
+
+
+async def test_revert_restores_the_uefi_variables(host: Host):
+    domain = await defined(host, firmware=Firmware.UEFI)
+    files = VmFiles(Path(domain.directory))
+    await host.backend.snapshot_create(domain.uuid, "unused", "")
+    files.nvram.write_bytes(b"old")
+    host.write_disk(domain, b"old")
+    await host.backend.snapshot_create(domain.uuid, "used", "")
+    files.nvram.write_bytes(b"new")
+    host.write_disk(domain, b"new")
+    await host.backend.snapshot_revert(domain.uuid, "used")
+    assert (files.nvram.read_bytes(), host.read_disk(domain, 3)) == (b"old", b"old")
+    await host.backend.snapshot_revert(domain.uuid, "unused")
+    assert not files.nvram.exists(), "the next boot starts with the firmware's defaults"
+    for name in ("used", "unused"):
+        await host.backend.snapshot_delete(domain.uuid, name)
+    assert (await names(host, domain), files.snapshot_states()) == ([], [])
+
+
+async def test_running_uefi_guest_is_snapshotted_and_reverted(host: Host):
+    domain = await defined(host, firmware=Firmware.UEFI, memory_mib=128)
+    await host.backend.start(domain.uuid)
+    await host.backend.snapshot_create(domain.uuid, "on", "")
+    assert (await observed(host, domain)).state is DomainState.RUNNING
+    for run, state in ((False, DomainState.PAUSED), (None, DomainState.RUNNING)):
+        await host.backend.record_revert(domain.uuid, 7)
+        await host.backend.snapshot_revert(domain.uuid, "on", run=run)
+        found = await observed(host, domain)
+        assert (found.state, found.reverting, found.revision, found.changed) == (state, 0, 1, ())
+    await host.backend.snapshot_delete(domain.uuid, "on")
+    assert await names(host, domain) == []
 
 
 async def test_create_and_delete_are_idempotent(host: Host):

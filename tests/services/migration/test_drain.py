@@ -112,10 +112,8 @@ async def test_draining_an_empty_node_only_cordons_it(node: InProcessNode) -> No
 
 
 async def test_vm_that_cannot_migrate_live_blocks_a_drain_by_default(node: InProcessNode) -> None:
-    snapshot = r.CreateVmSnapshotRequest(name="b", snapshot="s")
-    await node.call("VmService/CreateVmSnapshot", snapshot)
-    wait = r.WaitVmSnapshotRequest(name="b", snapshot="s", timeout_seconds=60)
-    await node.call("VmService/WaitVmSnapshot", wait)
+    blockers = {node.vm("b").uuid: "it has a host passthrough device"}
+    node.backend.faults.live_migration_blocker = lambda uuid: blockers.get(uuid, "")
     for dry_run in (True, False):
         with pytest.raises(BlixardError, match="VM b cannot be live-migrated: ") as caught:
             await drain(node, dry_run=dry_run)
@@ -128,7 +126,7 @@ async def test_vm_that_cannot_migrate_live_blocks_a_drain_by_default(node: InPro
     ):
         first, second = operation(await drain(node, unmovable=unmovable, dry_run=True)).steps
         assert (first.name, first.way, first.state, first.target) == ("b", way, state, "")
-        assert "snapshot" in first.reason
+        assert "passthrough" in first.reason
         assert (second.name, second.way) == ("a", PlannedWay.LIVE)
 
 

@@ -78,8 +78,8 @@ async def test_leader_requests_the_disk_size_from_the_vms_node(
     assert requests == [("n1", r.MeasureVmRequest(name="web1"))]
 
 
-async def test_guest_that_cannot_migrate_live_is_refused_immediately(
-    node: InProcessNode,
+async def test_snapshots_prevent_a_live_migration_only_below_their_feature_level(
+    node: InProcessNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     await node.apply("web2", image="tiny:1", state=DesiredState.STARTED)
     await node.wait("web2", WaitCondition.RUNNING)
@@ -87,6 +87,11 @@ async def test_guest_that_cannot_migrate_live_is_refused_immediately(
     await node.call("VmService/CreateVmSnapshot", snapshot)
     wait = r.WaitVmSnapshotRequest(name="web2", snapshot="s", timeout_seconds=60)
     await node.call("VmService/WaitVmSnapshot", wait)
+    plan = await node.call("VmService/MigrateVm", replace(PLAN, vm_name="web2"))
+    assert plan.operation.way is MigrationWay.LIVE
+    monkeypatch.setattr(
+        "blixard.services.migration.estimate.SNAPSHOT_MIGRATION_LEVEL", node.state.level + 1
+    )
     for dry_run in (True, False):
         migrate = r.MigrateVmRequest(vm_name="web2", dry_run=dry_run)
         with pytest.raises(

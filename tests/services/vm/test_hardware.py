@@ -77,7 +77,6 @@ async def test_changes_that_would_lose_tpm_keys_are_refused(node: InProcessNode)
         error = await refusal(node.call(f"VmService/{method}", request))
         assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "spec.tpm")
     assert node.digest() == before
-    assert "TPM" in (await refusal(node.call("VmService/CreateVmSnapshot", snapshot))).message
     await node.call("VmService/CloneVm", replace(clone, update_mask=("tpm",)))
     await node.wait("web2", W.DEFINED)
     await node.call("VmService/CreateVmSnapshot", replace(snapshot, name="web2"))

@@ -12,8 +12,10 @@ from blixard.model.replicated.records import VmReport
 from blixard.model.replicated.snapshots import SNAPSHOTS_MAX, SnapshotRecord
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmState
 from blixard.state import codec
+from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState
-from tests.state.test_apply import base, refused, run, vm
+from blixard.state.tables import vms as vm_table
+from tests.state.test_apply import base, command, refused, run, vm
 
 __all__ = ["base"]
 
@@ -49,6 +51,16 @@ def requested(base: ClusterState) -> ClusterState:
 @pytest.fixture
 def taken(requested: ClusterState) -> ClusterState:
     return run(requested, report(S.CREATING, READY))
+
+
+def test_vm_with_a_tpm_needs_the_feature_level(requested: ClusterState) -> None:
+    record = requested.vms["u1"]
+    with_tpm = vm_table.put(requested, replace(record, spec=replace(record.spec, tpm=True)))
+    second, level = command(create("s2", revision=2)), c.SNAPSHOT_MIGRATION_LEVEL
+    _, outcome = apply(replace(with_tpm, level=level - 1), replace(second, level=level - 1))
+    assert "TPM" in outcome.message
+    state, _ = apply(replace(with_tpm, level=level), replace(second, level=level))
+    assert len(state.vms["u1"].kept_snapshots) == 2
 
 
 def test_snapshot_lifecycle_from_request_to_deletion(requested: ClusterState) -> None:

@@ -191,7 +191,6 @@ def test_imported_virt_manager_vm_keeps_its_keys_when_copied(
     user.run("import", foreign_domain / "books.xml", "--name", "e2e-one", "--file", state)
     user.run("update", "e2e-one", "--no-volumes")
     user.client.wait_vm("e2e-one", [WaitCondition.DETACHED])
-    assert "TPM" in user.run("snapshot", "create", "e2e-one", "s1", status=1)
     assert "TPM" in user.run("clone", "e2e-one", "e2e-clone", status=1)
     user.run("clone", "e2e-one", "e2e-clone", "--no-tpm")
     user.run("export", "e2e-one", tmp_path / "one.tar")

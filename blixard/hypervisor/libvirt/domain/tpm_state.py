@@ -40,24 +40,31 @@ def prepare(domain: Domain, state_directory: Path) -> None:
             "this host cannot emulate a TPM: install the packages swtpm and swtpm-tools",
             field="tpm",
         )
-    source, destination = (
-        VmFiles(Path(domain.directory)).tpm_state,
-        state_path(domain.uuid, state_directory),
-    )
+    source = VmFiles(Path(domain.directory)).tpm_state
     with file_errors("installing the TPM state"):
         if not source.exists():
             return
-        for directory in (state_directory, *reversed(destination.parents[:2])):
-            make_directory(directory)
-        destination.parent.chmod(0o700)
-        write_private(destination, source.read_bytes())
+        install(domain.uuid, source.read_bytes(), state_directory)
         source.unlink()
         # Make the removal durable. If the source file reappeared after a crash, the next call of
         # this function would overwrite newer TPM state with that file.
         sync_directory(source.parent)
 
 
+def install(uuid: str, state: bytes, state_directory: Path) -> None:
+    """Durably replace the TPM state of a domain that is off. b'' results in a new, empty TPM."""
+    if not state:
+        remove(uuid, state_directory)
+        return
+    destination = state_path(uuid, state_directory)
+    with file_errors("installing the TPM state"):
+        for directory in (state_directory, *reversed(destination.parents[:2])):
+            make_directory(directory)
+        destination.parent.chmod(0o700)
+        write_private(destination, state)
+
+
 def remove(uuid: str, state_directory: Path) -> None:
-    """Remove the TPM state, if any, of a domain that has left this host."""
+    """Remove the TPM state, if any, of a domain that is off or has left this host."""
     with file_errors("removing the TPM state"):
         remove_directory(state_directory / uuid)

@@ -11,8 +11,6 @@ from functools import partial
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 
-import msgspec
-
 from blixard.hypervisor.contract.backend import Domain, Overlay
 from blixard.hypervisor.contract.migration import MigrationSockets, TargetLayout
 from blixard.hypervisor.disks.offline_stream import TransferManifest
@@ -20,14 +18,15 @@ from blixard.hypervisor.disks.overlay import check_base, check_existing, ensure_
 from blixard.hypervisor.disks.qemu_img import rebase_qcow2
 from blixard.hypervisor.disks.volume_files import create_volume, remove_volume
 from blixard.hypervisor.host import migration_sockets
-from blixard.hypervisor.host.check import check_domain, check_uuid
+from blixard.hypervisor.host.check import check_domain, check_path, check_uuid
 from blixard.hypervisor.host.domain_dir import prepare_storage, remove_storage
 from blixard.hypervisor.host.files import file_errors, make_directory, supports_direct_io
+from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import lifecycle as domains
 from blixard.hypervisor.libvirt.domain import tpm_state
 from blixard.hypervisor.libvirt.domain.managed_save import save_path
-from blixard.hypervisor.libvirt.migration import console_history, offline_files
+from blixard.hypervisor.libvirt.migration import console_history, offline_files, snapshots
 from blixard.hypervisor.libvirt.migration import live as migration
 from blixard.hypervisor.libvirt.migration.changes import apply_received_changes
 from blixard.hypervisor.libvirt.migration.listeners import MigrationListeners
@@ -70,6 +69,13 @@ class IncomingMigrations:
         if (receiver := self.listeners.offline.get(uuid)) is not None and not receiver.is_complete:
             return False
         return await self.client.guest_pool.call(f"look up domain {uuid}", query)
+
+    async def restore_snapshots(self, uuid: str, directory: str) -> None:
+        files = VmFiles(Path(check_path("directory", directory)))
+        restore = partial(snapshots.restore, files=files)
+        await self.client.call_serialized(
+            self.client.guest_pool, f"restore the snapshots of domain {uuid}", uuid, restore
+        )
 
     async def _receive(
         self,
@@ -116,6 +122,7 @@ class IncomingMigrations:
             owner=self.client.owner,
             direct_io=await asyncio.to_thread(_can_use_direct_io, domain),
             live=live,
+            accepts_snapshots=True,
         )
         await self._create_socket_directory(domain.uuid, sockets)
         self.monitor.add(domain.uuid)
@@ -159,26 +166,29 @@ class IncomingMigrations:
             )
 
     def _listen_for_live_files(self, domain: Domain, sockets: MigrationSockets) -> None:
-        """Listen for the files that a live migration omits: read-only volumes and console log."""
+        """Listen for what libvirt omits: read-only volumes, snapshots and the console log."""
         log, socket_path = Path(domain.console_log), Path(sockets.files)
 
         def path_for(name: str) -> Path:
-            if name.startswith(offline_files.VOLUME_PREFIX):
+            if offline_files.is_domain_file(name):
                 return offline_files.target_path(name, domain)
             return console_history.target_path(name, log)
 
-        async def compact_log(manifest: TransferManifest) -> None:
+        async def on_received(manifest: TransferManifest) -> None:
+            if manifest.notes:
+                await _rebase_root_disk(domain.overlay)
+                await snapshots.accept(domain, offline_files.decode_metadata(manifest.notes))
             with file_errors("merging the console logs"):
                 await asyncio.to_thread(console_history.compact, log)
 
         def expects_more(manifest: TransferManifest) -> bool:
-            return any(file.name.startswith(offline_files.VOLUME_PREFIX) for file in manifest.files)
+            return any(offline_files.is_domain_file(file.name) for file in manifest.files)
 
         remove_socket = partial(socket_path.unlink, missing_ok=True)
         self.listeners.live[domain.uuid] = OfflineReceiver(
             sockets.files,
             path_for,
-            compact_log,
+            on_received,
             on_connect=remove_socket,
             expects_more=expects_more,
         )
@@ -190,12 +200,7 @@ class IncomingMigrations:
 
         If a step fails, the domain is undefined again.
         """
-        try:
-            metadata = msgspec.msgpack.decode(manifest.notes, type=offline_files.DomainMetadata)
-        except msgspec.MsgspecError as error:
-            raise BlixardError(
-                Code.INVALID_ARGUMENT, f"the received domain metadata is invalid: {error}"
-            ) from error
+        metadata = offline_files.decode_metadata(manifest.notes)
         await apply_received_changes(domain)
         await _rebase_root_disk(domain.overlay)
         try:
@@ -213,10 +218,12 @@ class IncomingMigrations:
     ) -> None:
         uuid = domain.uuid
         await self.define(domain, metadata.definition)
-        snapshots = partial(
+        define_snapshots = partial(
             offline_files.define_snapshots, uuid=uuid, owner=self.client.owner, metadata=metadata
         )
-        await self.client.guest_pool.call(f"define the snapshots of domain {uuid}", snapshots)
+        await self.client.guest_pool.call(
+            f"define the snapshots of domain {uuid}", define_snapshots
+        )
         memory = offline_files.target_path(offline_files.MEMORY_FILE, domain)
         if await asyncio.to_thread(memory.exists):
             await asyncio.to_thread(

@@ -13,7 +13,7 @@ class MigrationListeners:
     """Owns the listeners of incoming migrations. All attributes are keyed by domain UUID.
 
     `offline` receives the files of an offline migration. `live` receives the files that a live
-    migration omits: read-only volumes and the console log.
+    migration omits: read-only volumes, snapshots and the console log.
     """
 
     def __init__(self) -> None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable
+from functools import partial
 from typing import Any, NamedTuple, TypeVar
 
 import libvirt
@@ -73,16 +74,21 @@ def migrate(
     layout: TargetLayout,
     sockets: MigrationSockets,
     native: NativeEndpoint | None,
+    disks_sent: bool = False,
 ) -> None:
-    """Migrate a guest. Return when it is gone from this host and paused on the target."""
+    """Migrate a guest. Return when it is gone from this host and paused on the target.
+
+    :param disks_sent: see `relocate_domain`.
+    """
     domain = require_managed(connect, uuid, owner)
     live = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_MIGRATABLE)
     persistent = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_INACTIVE)
+    relocate = partial(relocate_domain, layout=layout, disks_sent=disks_sent)
     parameters, flags = data_path_options(sockets, native)
     parameters |= {
         libvirt.VIR_MIGRATE_PARAM_DEST_NAME: layout.name,
-        libvirt.VIR_MIGRATE_PARAM_DEST_XML: relocate_domain(live, layout),
-        libvirt.VIR_MIGRATE_PARAM_PERSIST_XML: relocate_domain(persistent, layout),
+        libvirt.VIR_MIGRATE_PARAM_DEST_XML: relocate(live),
+        libvirt.VIR_MIGRATE_PARAM_PERSIST_XML: relocate(persistent),
     }
     migration_limits.apply(domain, limits)
     activate_disks(domain)
@@ -237,8 +243,6 @@ def live_migration_blocker(connect: Any, /, *, uuid: str, owner: str) -> str:
     domain = require_managed(connect, uuid, owner)
     if not domain.isActive():
         return ""
-    if count := domain.snapshotNum():
-        return f"it has {count} snapshot{'s' * (count > 1)}, which libvirt cannot live-migrate"
     return host_dependency(definition_xml(domain, live=True))
 
 

@@ -5,13 +5,14 @@ If a function takes a ``virConnect``, it blocks and may raise libvirtError.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path, PurePosixPath
 from typing import Any
 from xml.etree.ElementTree import Element
 
 import libvirt
 import msgspec
+from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.contract.migration import TargetLayout
@@ -36,7 +37,7 @@ class DomainMetadata(msgspec.Struct, frozen=True, kw_only=True):
 
     :param definition: the source's XML. The target generates its own XML and keeps only the device
         addresses.
-    :param snapshots: the snapshot XML for the target, with parents before their children.
+    :param snapshots: the XML of each snapshot, with parents before their children.
     :param current: the name of the current snapshot; '' for none.
     """
 
@@ -57,22 +58,63 @@ def collect_domain(
         raise BlixardError(
             Code.FAILED_PRECONDITION, f"domain {uuid} is running: shut it down first"
         )
-    xml = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_INACTIVE)
-    snapshots = domain.listAllSnapshots(libvirt.VIR_DOMAIN_SNAPSHOT_LIST_TOPOLOGICAL)
-    snapshot_xmls = tuple(
-        relocate_snapshot(snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE), layout)
-        for snapshot in snapshots
-    )
-    current = next((snapshot.getName() for snapshot in snapshots if snapshot.isCurrent()), "")
-    root = parse_xml(xml)
-    files = {f"{_DOMAIN_FILE_PREFIX}{path.name}": path for path in _domain_files(root)}
-    files |= {VOLUME_PREFIX + volume_name(disk): Path(path) for path, disk in volumes(root)}
+    metadata = read_metadata(domain)
+    root = parse_xml(metadata.definition)
+    files = transfer_names(root, _domain_files(root))
     if layout.since:
         files = _without_disks(files, Path(root_disk_path(root)))
     memory = save_path(domain.name(), save_directory)
     if memory.exists():
         files[MEMORY_FILE] = memory
-    return DomainMetadata(definition=xml, snapshots=snapshot_xmls, current=current), files
+    return relocate_metadata(metadata, layout), files
+
+
+def read_metadata(domain: Any) -> DomainMetadata:
+    """Return a virDomain's metadata, with this host's paths.
+
+    Raises FAILED_PRECONDITION if libvirt lacks snapshots since an earlier migration.
+    """
+    xml = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_INACTIVE)
+    if VmFiles(Path(root_disk_path(parse_xml(xml))).parent).snapshot_note.exists():
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"the snapshots of domain {domain.name()} have not been restored after its last "
+            "migration: see the node's log for the cause",
+        )
+    snapshots = domain.listAllSnapshots(libvirt.VIR_DOMAIN_SNAPSHOT_LIST_TOPOLOGICAL)
+    return DomainMetadata(
+        definition=xml,
+        snapshots=tuple(
+            snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE) for snapshot in snapshots
+        ),
+        current=next((snapshot.getName() for snapshot in snapshots if snapshot.isCurrent()), ""),
+    )
+
+
+def relocate_metadata(metadata: DomainMetadata, layout: TargetLayout) -> DomainMetadata:
+    """Return the metadata with the target's paths and networks in its snapshots. No I/O."""
+    snapshots = tuple(relocate_snapshot(xml, layout) for xml in metadata.snapshots)
+    return replace(metadata, snapshots=snapshots)
+
+
+def decode_metadata(data: bytes) -> DomainMetadata:
+    """Decode metadata from MessagePack. Raises INVALID_ARGUMENT."""
+    try:
+        return msgspec.msgpack.decode(data, type=DomainMetadata)
+    except msgspec.MsgspecError as error:
+        message = f"the domain metadata of the migration is invalid: {error}"
+        raise BlixardError(Code.INVALID_ARGUMENT, message) from error
+
+
+def transfer_names(root: Element, own_files: Iterable[Path]) -> dict[str, Path]:
+    """Return files of the domain's directory, and its volumes, by their names in a transfer."""
+    files = {_DOMAIN_FILE_PREFIX + path.name: path for path in own_files}
+    return files | {VOLUME_PREFIX + volume_name(disk): Path(path) for path, disk in volumes(root)}
+
+
+def is_domain_file(name: str) -> bool:
+    """Return whether a name in a transfer is that of a volume or of a file of the domain."""
+    return name.startswith((_DOMAIN_FILE_PREFIX, VOLUME_PREFIX))
 
 
 def _without_disks(files: dict[str, Path], root_disk: Path) -> dict[str, Path]:

@@ -7,9 +7,10 @@ from collections.abc import Callable, Coroutine
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from blixard.hypervisor.contract.migration import (
     MigrationLimits,
@@ -20,15 +21,23 @@ from blixard.hypervisor.contract.migration import (
     unresponsive_error,
 )
 from blixard.hypervisor.host.check import check_uuid
+from blixard.hypervisor.host.keyed_queue import run_uninterrupted
 from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import unresponsive as hung
-from blixard.hypervisor.libvirt.migration import confirmation, console_history, offline_files
+from blixard.hypervisor.libvirt.migration import (
+    confirmation,
+    console_history,
+    offline_files,
+    snapshots,
+)
 from blixard.hypervisor.libvirt.migration import limits as migration_limits
 from blixard.hypervisor.libvirt.migration import live as migration
 from blixard.hypervisor.libvirt.migration.offline_transfer import OfflineSender
 from blixard.hypervisor.libvirt.migration.source import LiveSender
 from blixard.model.errors import BlixardError, Code
+
+T = TypeVar("T")
 
 RECLAIM_TIMEOUT_SECONDS = 120.0
 """libvirt ends a migration with a lost peer well within this time."""
@@ -108,14 +117,24 @@ class OutgoingMigrations:
         native: NativeEndpoint | None,
         on_left: Callable[[], None],
     ) -> bool:
-        find_volumes = partial(offline_files.read_only_volumes, uuid=uuid, owner=self._client.owner)
-        if volumes := await self._client.guest_pool.call(
-            f"list the read-only volumes of domain {uuid}", find_volumes
-        ):
-            offline_sender = OfflineSender(limits, on_progress)
-            files = offline_sender.run(sockets.files, volumes, b"", _do_nothing)
-            if not await self._track_outgoing(uuid, offline_sender, files):
+        metadata = await self._call("list the snapshots", uuid, snapshots.read_metadata)
+        with_snapshots = bool(metadata.snapshots) and layout.accepts_snapshots
+        if with_snapshots:
+            notes = msgspec.msgpack.encode(offline_files.relocate_metadata(metadata, layout))
+            freeze = self._call("create overlays for the disks", uuid, snapshots.freeze_disks)
+            files = await run_uninterrupted(freeze)
+        else:
+            notes = b""
+            files = await self._call("list the volumes", uuid, offline_files.read_only_volumes)
+        progress = _CombinedProgress(on_progress)
+        if files:
+            offline_sender = OfflineSender(limits, progress.on_files)
+            transfer = offline_sender.run(sockets.files, files, notes, _do_nothing)
+            if not await self._track_outgoing(uuid, offline_sender, transfer):
                 return False
+        if with_snapshots:
+            set_aside = partial(snapshots.set_aside, metadata=metadata)
+            await run_uninterrupted(self._call("set aside the snapshots", uuid, set_aside))
         find_log = partial(migration.console_log, uuid=uuid, owner=self._client.owner)
         log = await self._client.guest_pool.call(f"find the console log of domain {uuid}", find_log)
         inspect = partial(migration_limits.inspect_workload, uuid=uuid, owner=self._client.owner)
@@ -134,9 +153,10 @@ class OutgoingMigrations:
                 layout=layout,
                 sockets=sockets,
                 native=native,
+                disks_sent=with_snapshots,
             ),
             limits,
-            on_progress,
+            progress.on_guest,
             workload=workload,
             on_switchover=partial(console_history.send, Path(log), sockets),
             wait_until_left=partial(confirmation.kill_when_confirmed, name, uuid),
@@ -173,6 +193,10 @@ class OutgoingMigrations:
             sockets.files, files, msgspec.msgpack.encode(metadata), undefine_source
         )
 
+    async def _call(self, action: str, uuid: str, function: Callable[..., T]) -> T:
+        call = partial(function, uuid=uuid, owner=self._client.owner)
+        return await self._client.guest_pool.call(f"{action} of domain {uuid}", call)
+
     async def _track_outgoing(
         self, uuid: str, sender: LiveSender | OfflineSender, work: Coroutine[Any, Any, bool]
     ) -> bool:
@@ -200,5 +224,23 @@ class OutgoingMigrations:
             raise BlixardError(Code.UNAVAILABLE, message, retry_after=1.0) from error
 
 
+class _CombinedProgress:
+    """Adds the files that are sent before a live migration to the progress that libvirt reports."""
+
+    def __init__(self, on_progress: Callable[[MigrationProgress], None]) -> None:
+        self._on_progress = on_progress
+        self._file_bytes = 0
+
+    def on_files(self, progress: MigrationProgress) -> None:
+        self._file_bytes = progress.bytes_done
+        self._on_progress(progress)
+
+    def on_guest(self, progress: MigrationProgress) -> None:
+        done, total = (
+            self._file_bytes + size for size in (progress.bytes_done, progress.bytes_total)
+        )
+        self._on_progress(replace(progress, bytes_done=done, bytes_total=total))
+
+
 async def _do_nothing() -> None:
-    """Do nothing after the read-only volumes are sent, because the live migration follows."""
+    """Do nothing after the files are sent, because the live migration follows."""

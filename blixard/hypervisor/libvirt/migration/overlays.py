@@ -22,6 +22,7 @@ from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES
 from blixard.hypervisor.disks.changes import NOT_FOUND_TEXTS, ROLLBACK_POINT
 from blixard.hypervisor.host.files import write_private
 from blixard.hypervisor.host.layout import VmFiles, is_overlay
+from blixard.hypervisor.libvirt.checkpoints.activation import activate_disks
 from blixard.hypervisor.libvirt.checkpoints.bitmaps import DomainDisks, inspect_disks, qmp_command
 from blixard.hypervisor.libvirt.checkpoints.pull_job import JobPaths
 from blixard.hypervisor.libvirt.definitions import definition_xml
@@ -65,10 +66,15 @@ def inspect(
     }
 
 
-def create(connect: Any, /, *, uuid: str, owner: str, disks: DomainDisks, checkpoint: str) -> None:
-    """Take a checkpoint, and put each writable disk on an empty overlay with the same bitmaps."""
+def create(
+    connect: Any, /, *, uuid: str, owner: str, disks: DomainDisks, checkpoint: str = ""
+) -> None:
+    """Put each writable disk on an empty overlay with the same bitmaps.
+
+    :param checkpoint: the name of a checkpoint to take first; '' for none.
+    """
     domain, files = require_managed(connect, uuid, owner), VmFiles(disks.directory)
-    for disk in disks.writable:
+    for disk in disks.writable if checkpoint else ():
         bitmap = {"name": checkpoint, "granularity": BLOCK_BYTES, "persistent": True}
         qmp_command(domain, "block-dirty-bitmap-add", node=disk.node, **bitmap)
     overlays = {disk.name: files.overlay(Path(disk.path)) for disk in disks.writable}
@@ -76,7 +82,7 @@ def create(connect: Any, /, *, uuid: str, owner: str, disks: DomainDisks, checkp
     # libvirt creates each bitmap in the overlay too, but empty, and migrates only that bitmap.
     layered = {disk.name: disk for disk in inspect_disks(connect, uuid=uuid, owner=owner).disks}
     for disk in disks.writable:
-        for name in (*disk.bitmaps, checkpoint):
+        for name in filter(None, (*disk.bitmaps, checkpoint)):
             earlier = [{"node": disk.node, "name": name}]
             node = layered[disk.name].node
             qmp_command(domain, "block-dirty-bitmap-merge", node=node, target=name, bitmaps=earlier)
@@ -142,6 +148,7 @@ def merge_live(connect: Any, /, *, uuid: str, owner: str, files: VmFiles) -> boo
         layered = _layered_disks(from_xml(definition_xml(domain, live=True)))
         if not files.merge_note.exists():
             _check_mergeable(domain, layered)
+            activate_disks(domain)
             write_private(files.merge_note, b"")
         if not layered:
             return True
@@ -234,8 +241,6 @@ def _layered_disks(root: Element) -> dict[Path, Element]:
 
 
 def _check_mergeable(domain: Any, layered: Mapping[Path, Element]) -> None:
-    if qmp_command(domain, "query-status")["status"] == "postmigrate":
-        raise BlixardError(Code.UNAVAILABLE, "QEMU has not reactivated the guest's disks")
     # libvirtd does not know of an overlay if it crashed just after creating it.
     for device in qmp_command(domain, "query-block"):
         path = Path(device.get("inserted", {}).get("image", {}).get("filename", ""))

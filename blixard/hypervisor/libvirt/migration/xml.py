@@ -24,14 +24,16 @@ _MARK = f"metadata/{{{NAMESPACE}}}domain"
 _LOGS = ("devices/serial/log", "devices/console/log")
 
 
-def relocate_domain(xml: str, layout: TargetLayout) -> str:
+def relocate_domain(xml: str, layout: TargetLayout, *, disks_sent: bool = False) -> str:
     """Return a live or persistent definition with the target's paths and networks.
 
     The name is unchanged, because libvirt renames a migrating guest itself. Raises
     FAILED_PRECONDITION, naming the resource, if the target has no equivalent.
+
+    :param disks_sent: whether the target has received the disks below the temporary overlays.
     """
     root = from_xml(xml)
-    if layout.live and remove_overlays(root) != bool(layout.since):
+    if layout.live and remove_overlays(root) != (disks_sent or bool(layout.since)):
         # With the wrong disks on the target, the guest would arrive with parts of its data missing.
         raise _not_migratable_error("the disks on the source and on the target do not match")
     _relocate(root, layout)
@@ -62,6 +64,7 @@ def relocate_snapshot(xml: str, layout: TargetLayout) -> str:
         assert name is not None, "every domain has a name element"
         name.text = layout.name
         _remove_implicit_watchdog(domain)
+        _remove_firmware_selection(domain)
         _relocate(domain, layout, strict=False)
     return to_xml(root)
 
@@ -76,6 +79,18 @@ def _remove_implicit_watchdog(domain: Element) -> None:
     assert devices is not None, "every domain has a devices element"
     for watchdog in devices.findall("watchdog[@model='itco']"):
         devices.remove(watchdog)
+
+
+def _remove_firmware_selection(domain: Element) -> None:
+    """Remove the automatic firmware selection from a definition that names its firmware.
+
+    Newer versions of libvirt write both, and older versions reject that combination.
+    """
+    for system in domain.iterfind("os[@firmware]"):
+        if system.findtext("loader"):
+            del system.attrib["firmware"]
+            for features in system.findall("firmware"):
+                system.remove(features)
 
 
 def _relocate(root: Element, layout: TargetLayout, *, strict: bool = True) -> None:

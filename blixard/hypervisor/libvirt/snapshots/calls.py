@@ -2,21 +2,30 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Coroutine
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
+from pathlib import Path
+from typing import Any, TypeVar
 
 from blixard.hypervisor.contract.snapshots import (
     ObservedSnapshot,
     check_request_number,
     check_snapshot_name,
 )
+from blixard.hypervisor.disks import changes
 from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
 from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 from blixard.hypervisor.libvirt.client import LibvirtClient
-from blixard.hypervisor.libvirt.domain.lifecycle import DomainAction
 from blixard.hypervisor.libvirt.snapshots import operations as snapshots
 from blixard.hypervisor.networks.table import NetworkTable
+from blixard.model.errors import BlixardError, Code
+
+T = TypeVar("T")
+
+_INTERRUPTION = "a snapshot is being taken or deleted"
 
 
 @dataclass(frozen=True)
@@ -37,12 +46,12 @@ class SnapshotCalls:
         )
 
     async def snapshot_create(self, uuid: str, name: str, description: str) -> None:
-        call = partial(snapshots.create, name=check_snapshot_name(name), description=description)
-        await self._call_long_running(f"take snapshot {name!r} of domain {uuid}", uuid, call)
+        check_snapshot_name(name)
+        await self._run_locked(check_uuid(uuid), self._create(uuid, name, description))
 
     async def snapshot_delete(self, uuid: str, name: str) -> None:
-        call = partial(snapshots.delete, name=check_snapshot_name(name))
-        await self._call_long_running(f"delete snapshot {name!r} of domain {uuid}", uuid, call)
+        check_snapshot_name(name)
+        await self._run_locked(check_uuid(uuid), self._delete(uuid, name))
 
     async def record_revert(self, uuid: str, request_number: int) -> None:
         record = partial(
@@ -53,26 +62,61 @@ class SnapshotCalls:
         )
 
     async def snapshot_revert(self, uuid: str, name: str, *, run: bool | None = None) -> None:
-        checked_name = check_snapshot_name(name)
-        call = partial(snapshots.revert, name=checked_name, run=run, networks=self.networks)
-        await self._call_long_running(
-            f"revert domain {uuid} to snapshot {name!r}", uuid, call, revert_to=name
+        check_snapshot_name(name)
+        await self._run_locked(check_uuid(uuid), self._revert(uuid, name, run))
+
+    async def _create(self, uuid: str, name: str, description: str) -> None:
+        await self.jobs.interrupt(uuid, _INTERRUPTION)
+        operation = f"take snapshot {name!r} of domain {uuid}"
+        tpm_directory = self.client.tpm_state_directory
+        create = partial(
+            snapshots.create, name=name, description=description, tpm_directory=tpm_directory
         )
+        disks: list[Path] = []
+        try:
+            disks = await self._call(operation, uuid, create)
+            for disk in disks:
+                await changes.create_snapshot(disk, name)
+            if disks:
+                register = partial(snapshots.register, name=name, description=description)
+                await self._call(operation, uuid, register)
+        except BlixardError as error:
+            # After UNAVAILABLE, libvirt may still complete the snapshot, and the caller retries.
+            if error.code is not Code.UNAVAILABLE:
+                with suppress(BlixardError):  # the first error is the cause
+                    await self._discard(uuid, name, disks)
+            raise
 
-    async def _call_long_running(
-        self, operation: str, uuid: str, function: DomainAction, *, revert_to: str = ""
-    ) -> None:
-        call = partial(function, uuid=check_uuid(uuid), owner=self.client.owner)
+    async def _discard(self, uuid: str, name: str, disks: list[Path]) -> None:
+        """Remove the parts of a snapshot that has failed."""
+        if all(snapshot.name != name for snapshot in await self.snapshots(uuid)):
+            await self._delete(uuid, name)
+            for disk in disks:
+                await changes.delete_snapshot(disk, name)
 
-        async def call_locked() -> None:
-            if revert_to:
-                await self.exports.before_revert(uuid, revert_to)
-            else:
-                await self.jobs.interrupt(uuid, "a snapshot is being taken or deleted")
-            await self.client.memory_pool.call(
-                operation, call, timeout_seconds=snapshots.TIMEOUT_SECONDS
-            )
+    async def _delete(self, uuid: str, name: str) -> None:
+        await self.jobs.interrupt(uuid, _INTERRUPTION)
+        delete = partial(snapshots.delete, name=name)
+        await self._call(f"delete snapshot {name!r} of domain {uuid}", uuid, delete)
 
-        # The call is cancellable so that blixardd can stop without waiting for it. libvirtd
-        # finishes the operation, and the next blixardd sees the result.
-        await self.client.serial.run(uuid, call_locked(), cancellable=True)
+    async def _revert(self, uuid: str, name: str, run: bool | None) -> None:
+        await self.exports.before_revert(uuid, name)
+        revert = partial(
+            snapshots.revert,
+            name=name,
+            run=run,
+            networks=self.networks,
+            tpm_directory=self.client.tpm_state_directory,
+        )
+        await self._call(f"revert domain {uuid} to snapshot {name!r}", uuid, revert)
+
+    async def _run_locked(self, uuid: str, work: Coroutine[Any, Any, None]) -> None:
+        # The work is cancellable so that blixardd can stop without waiting for it. The next
+        # blixardd sees the result, or repeats the work.
+        await self.client.serial.run(uuid, work, cancellable=True)
+
+    async def _call(self, operation: str, uuid: str, function: Callable[..., T]) -> T:
+        call = partial(function, uuid=uuid, owner=self.client.owner)
+        return await self.client.memory_pool.call(
+            operation, call, timeout_seconds=snapshots.TIMEOUT_SECONDS
+        )

@@ -19,6 +19,8 @@ import libvirt
 
 from blixard.hypervisor.contract.snapshots import ObservedSnapshot
 from blixard.hypervisor.disks.snapshot_ids import release_id
+from blixard.hypervisor.host import nvram_tpm
+from blixard.hypervisor.libvirt.checkpoints.activation import activate_disks
 from blixard.hypervisor.libvirt.checkpoints.bitmaps import files_in_snapshot
 from blixard.hypervisor.libvirt.connection.errors import (
     is_no_snapshot,
@@ -29,6 +31,7 @@ from blixard.hypervisor.libvirt.domain.lifecycle import destroy
 from blixard.hypervisor.libvirt.domain.lookup import read_persistent_definition, require_managed
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.networks.host import prepare
+from blixard.hypervisor.libvirt.snapshots import boot_state, uefi
 from blixard.hypervisor.libvirt.xml.domain import REVERT_PREFIX, read_definition, revert_xml
 from blixard.hypervisor.libvirt.xml.machine import pin_added_vcpus
 from blixard.hypervisor.libvirt.xml.metadata import REVERT_NAMESPACE
@@ -66,11 +69,17 @@ def parse_snapshots(snapshot_objects: Iterable[Any]) -> tuple[ObservedSnapshot, 
     return tuple(sorted(snapshots, key=lambda observed: observed.name))
 
 
-def create(connect: Any, /, *, uuid: str, owner: str, name: str, description: str) -> None:
-    """Take a snapshot, unless it exists or an earlier job on the domain creates it first."""
+def create(
+    connect: Any, /, *, uuid: str, owner: str, name: str, description: str, tpm_directory: Path
+) -> list[Path]:
+    """Take a snapshot, unless it exists or an earlier job on the domain creates it first.
+
+    For a stopped UEFI domain, return the disks. The caller must then create the snapshot in these
+    files, and call `register`. Otherwise the result is empty.
+    """
     domain = require_managed(connect, uuid, owner)
     if _find(domain, name) is not None:
-        return
+        return []
     if not domain.isActive() and is_saved(domain):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
@@ -78,25 +87,50 @@ def create(connect: Any, /, *, uuid: str, owner: str, name: str, description: st
             "domain first",
         )
     _check_space(domain)
+    definition = from_xml(domain.XMLDesc())
+    boot_state.save(domain, name, tpm_directory)  # first, so that no snapshot lacks this state
+    if domain.isActive():
+        activate_disks(domain)
+    elif uefi.variables_path(definition):
+        return [
+            Path(source.get("file", "")) for source in uefi.writable_sources(definition).values()
+        ]
+    snapshot = _snapshot_element(name, description)
     try:
-        domain.snapshotCreateXML(_snapshot_xml(name, description))
-    except libvirt.libvirtError as error:
+        if uefi.variables_path(definition):
+            uefi.save(domain, name)
+            uefi.define_metadata(domain, snapshot)
+        else:
+            domain.snapshotCreateXML(to_xml(snapshot))
+    except (libvirt.libvirtError, BlixardError) as error:
         if _find(domain, name) is None:
             _raise_if_known_cause(domain, error)
             raise
+    return []
+
+
+def register(connect: Any, /, *, uuid: str, owner: str, name: str, description: str) -> None:
+    """Complete a snapshot that the caller of `create` has stored in the disks."""
+    domain = require_managed(connect, uuid, owner)
+    uefi.define_metadata(domain, _snapshot_element(name, description))
 
 
 def delete(connect: Any, /, *, uuid: str, owner: str, name: str) -> None:
-    """Delete a snapshot if it exists. Later snapshots are not affected."""
+    """Delete a snapshot, or the remains of a failed one. Later snapshots are not affected."""
     domain = require_managed(connect, uuid, owner)
-    snapshot = _find(domain, name)
-    if snapshot is None:
-        return
+    snapshot, flags = _find(domain, name), 0
+    if domain.isActive():
+        activate_disks(domain)
+        if uefi.variables_path(from_xml(domain.XMLDesc())):
+            uefi.delete(domain, name)
+            flags = libvirt.VIR_DOMAIN_SNAPSHOT_DELETE_METADATA_ONLY
     try:
-        snapshot.delete()
+        if snapshot is not None:
+            snapshot.delete(flags)
     except libvirt.libvirtError:
         if _find(domain, name) is not None:
             raise
+    nvram_tpm.store_for_snapshot(boot_state.domain_files(domain), name, None)
 
 
 def record_revert(connect: Any, /, *, uuid: str, owner: str, request_number: int) -> None:
@@ -122,12 +156,9 @@ def revert(
     name: str,
     run: bool | None,
     networks: NetworkTable,
+    tpm_directory: Path,
 ) -> None:
-    """Revert the domain to a snapshot, first preparing its networks as for a start.
-
-    FORCE permits the steps that libvirt considers risky: ending a running guest, and replacing a
-    definition that has changed since the snapshot.
-    """
+    """Revert the domain to a snapshot, first preparing its networks as for a start."""
     domain = require_managed(connect, uuid, owner)
     snapshot = _find(domain, name)
     if snapshot is None:
@@ -137,21 +168,36 @@ def revert(
     reservations = read_persistent_definition(domain).addresses
     prepare(connect, saved_nics(snapshot.getXMLDesc()), networks, owner, reservations)
     _pin_vcpus(domain, snapshot)
-    flags = libvirt.VIR_DOMAIN_SNAPSHOT_REVERT_FORCE
-    if run is not None:
-        running, paused = (
-            libvirt.VIR_DOMAIN_SNAPSHOT_REVERT_RUNNING,
-            libvirt.VIR_DOMAIN_SNAPSHOT_REVERT_PAUSED,
-        )
-        flags |= running if run else paused
+    root = from_xml(snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE))
+    power, definition = _power_state(root), root.find("domain")
+    is_uefi = definition is not None and bool(uefi.variables_path(definition))
+    state = nvram_tpm.load_for_snapshot(boot_state.domain_files(domain), name)
     if is_saved(domain):
         # The saved memory matches the current disk and would corrupt the reverted file systems.
         domain.managedSaveRemove()
+    if name.isdecimal() or is_uefi or state is not None:
+        destroy(connect, uuid=uuid, owner=owner)  # the next steps change files that are in use
     if name.isdecimal():
-        destroy(connect, uuid=uuid, owner=owner)
         for path in files_in_snapshot(connect, uuid=uuid, owner=owner, snapshot=name) or ():
             release_id(Path(path), name)
-    domain.revertToSnapshot(snapshot, flags)
+    with boot_state.restored(domain, state, tpm_directory):
+        if not is_uefi or power is Power.STOPPED:
+            domain.revertToSnapshot(snapshot, _revert_flags(run))
+            return
+        guest = uefi.load(connect, root)
+    if power is Power.RUNNING if run is None else run:
+        guest.resume()
+
+
+def _revert_flags(run: bool | None) -> int:
+    # FORCE permits the steps that libvirt considers risky: ending a running guest, and replacing a
+    # definition that has changed since the snapshot.
+    flags: int = libvirt.VIR_DOMAIN_SNAPSHOT_REVERT_FORCE
+    if run:
+        flags |= libvirt.VIR_DOMAIN_SNAPSHOT_REVERT_RUNNING
+    elif run is not None:
+        flags |= libvirt.VIR_DOMAIN_SNAPSHOT_REVERT_PAUSED
+    return flags
 
 
 def saved_nics(xml: str) -> tuple[NicDefinition, ...]:
@@ -182,14 +228,14 @@ def _power_state(root: Element) -> Power:
     return _POWER_BY_STATE.get(root.findtext("state", ""), Power.STOPPED)
 
 
-def _snapshot_xml(name: str, description: str) -> str:
+def _snapshot_element(name: str, description: str) -> Element:
     root = Element("domainsnapshot")
     SubElement(root, "name").text = name
     if description:
         # XML cannot represent every character that the VM's record allows.
         printable = "".join(char if char.isprintable() else "?" for char in description)
         SubElement(root, "description").text = printable
-    return to_xml(root)
+    return root
 
 
 def _parse_snapshot(xml: str) -> ObservedSnapshot:
@@ -246,23 +292,17 @@ def _no_space_error(free_bytes: int, memory_bytes: int) -> BlixardError:
     )
 
 
-def _raise_if_known_cause(domain: Any, error: libvirt.libvirtError) -> None:
-    """Raise a clearer error in place of libvirt's if the cause is known."""
-    if error.get_error_code() in _FAILURE_CODES and domain.isActive():
+def _raise_if_known_cause(domain: Any, error: libvirt.libvirtError | BlixardError) -> None:
+    """Raise a clearer error in place of libvirt's or QEMU's if the cause is known."""
+    code = None if isinstance(error, BlixardError) else error.get_error_code()
+    if (code is None or code in _FAILURE_CODES) and domain.isActive():
         # QEMU's message for a full disk varies by version, and may be "Input/output error".
         free, memory = _free_bytes(domain), domain.maxMemory() * 1024
         if free is not None and free < memory:
             raise _no_space_error(free, memory) from error
-    if error.get_error_code() not in _UNSUPPORTED_CODES:
-        return
-    flash = "pflash" in domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE)
-    reason = (
-        "its UEFI firmware stores variables in a flash file"
-        if flash
-        else "its configuration is not supported"
-    )
-    raise BlixardError(
-        Code.FAILED_PRECONDITION,
-        f"this version of libvirt cannot take a snapshot of the domain, because {reason}: {error}",
-        field="firmware" if flash else "",
-    ) from error
+    if code in _UNSUPPORTED_CODES:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            "this version of libvirt cannot take a snapshot of the domain, because its "
+            f"configuration is not supported: {error}",
+        ) from error

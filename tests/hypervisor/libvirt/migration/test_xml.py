@@ -97,6 +97,16 @@ def test_any_domain_is_relocated(domain: Domain):
     assert_relocates(domain)
 
 
+@pytest.mark.parametrize("loader", ["", "<loader>/usr/share/OVMF/OVMF_CODE_4M.fd</loader>"])
+def test_snapshot_selects_its_firmware_only_if_it_names_none(loader: str):
+    domain = full_domain()
+    xml = source_xml(domain).replace("<nvram>", f"{loader}<nvram>")
+    found = relocate_snapshot(
+        f"<domainsnapshot>{xml}</domainsnapshot>", layout_of(on_target(domain))
+    )
+    assert ("firmware" in found, loader in found) == (not loader, True)
+
+
 def test_snapshot_omits_the_watchdog_that_older_libvirt_refuses():
     """libvirt 11 adds the watchdog to every q35 definition, and libvirt 9.0 refuses its model."""
     domain = full_domain()

@@ -11,16 +11,18 @@ from xml.etree import ElementTree
 import msgspec
 import pytest
 
-from blixard.hypervisor.contract.backend import Domain, DomainState
+from blixard.hypervisor.contract.backend import Disk, Domain, DomainState
 from blixard.hypervisor.disks import saved_memory
+from blixard.hypervisor.disks.overlay import read_header
+from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.errors import BlixardError, Code
 from blixard.model.hardware import DiskBus
+from blixard.model.vm import Firmware
 from tests.hypervisor.hosts import BASE_BYTES, TIMEOUT_SECONDS, LibvirtHost, qemu_io, virsh
 
 pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
 
 replace = msgspec.structs.replace
-FLASH = Path("/usr/share/OVMF/OVMF_CODE_4M.fd")
 
 
 @pytest.fixture
@@ -78,22 +80,15 @@ async def test_revert_restores_the_guests_memory(host: LibvirtHost):
     assert await type_and_read(host, domain, 1) == b"d"
 
 
-def redefine_externally(domain: Domain, change: str) -> None:
-    """Change the persistent definition outside the backend."""
+def add_disk_externally(domain: Domain) -> None:
+    """Add a disk to the persistent definition outside the backend."""
     root = ElementTree.fromstring(virsh("dumpxml", "--inactive", domain.uuid))
-    if change == "second disk":
-        devices = root.find("devices")
-        assert devices is not None
-        disk = ElementTree.SubElement(devices, "disk", type="file", device="disk")
-        ElementTree.SubElement(disk, "driver", name="qemu", type="qcow2")
-        ElementTree.SubElement(disk, "source", file=f"{domain.directory}/data.qcow2")
-        ElementTree.SubElement(disk, "target", dev="vdc", bus="virtio")
-    else:
-        system = root.find("os")
-        assert system is not None
-        loader = ElementTree.SubElement(system, "loader", readonly="yes", type="pflash")
-        loader.text = str(FLASH)
-        ElementTree.SubElement(system, "nvram").text = f"{domain.directory}/nvram.fd"
+    devices = root.find("devices")
+    assert devices is not None
+    disk = ElementTree.SubElement(devices, "disk", type="file", device="disk")
+    ElementTree.SubElement(disk, "driver", name="qemu", type="qcow2")
+    ElementTree.SubElement(disk, "source", file=f"{domain.directory}/data.qcow2")
+    ElementTree.SubElement(disk, "target", dev="vdc", bus="virtio")
     path = Path(domain.directory) / "changed.xml"
     path.write_text(ElementTree.tostring(root, encoding="unicode"))
     virsh("define", str(path))
@@ -107,7 +102,7 @@ async def test_revert_restores_every_writable_disk(host: LibvirtHost, running: b
     subprocess.run(("qemu-img", "create", "-q", "-f", "qcow2", data, "1M"), check=True)
     qemu_io(data, "write -P 0x6f 0 512")
     host.write_disk(domain, b"old")
-    redefine_externally(domain, "second disk")
+    add_disk_externally(domain)
     if running:
         await host.backend.start(domain.uuid)
         await host.wait_booted(domain)
@@ -121,27 +116,52 @@ async def test_revert_restores_every_writable_disk(host: LibvirtHost, running: b
     assert "6f 6f" in qemu_io(data, "read -v 0 16")
 
 
-@pytest.mark.parametrize("running", [True, False])
-async def test_unsupported_flash_firmware_is_reported(host: LibvirtHost, running: bool):
-    if not FLASH.exists():
-        pytest.skip("the package ovmf is not installed")
-    domain = host.domain()
+def internal_snapshots(domain: Domain) -> int:
+    header = read_header(Path(domain.overlay.path))
+    assert header is not None
+    return header.snapshots
+
+
+@pytest.mark.long
+async def test_interrupted_uefi_snapshot_is_retaken_and_deleted_from_the_disk(host: LibvirtHost):
+    domain = host.domain(firmware=Firmware.UEFI, memory_mib=128)
     await host.backend.define(domain)
-    redefine_externally(domain, "firmware")
-    if running:
-        await host.backend.start(domain.uuid)
-    before = await host.backend.observe(domain.uuid)
-    try:
+    for _ in ("stopped", "running"):
         await host.backend.snapshot_create(domain.uuid, "s1", "")
-    except BlixardError as error:
-        assert (error.code, error.field) == (Code.FAILED_PRECONDITION, "firmware")
-        assert "UEFI" in error.message
-    else:
-        (found,) = await host.backend.snapshots(domain.uuid)
-        assert found.name == "s1", "this libvirt version supports the snapshot"
-    after = await host.backend.observe(domain.uuid)
-    assert after is not None
-    assert replace(after, keeps_name=False) == before  # a snapshot sets keeps_name
+        virsh("snapshot-delete", "--metadata", domain.uuid, "s1")  # as before the last step
+        await host.backend.snapshot_create(domain.uuid, "s1", "")
+        assert internal_snapshots(domain) == 1
+        await host.backend.snapshot_delete(domain.uuid, "s1")
+        assert internal_snapshots(domain) == 0
+        await host.backend.start(domain.uuid)
+
+
+@pytest.mark.long
+async def test_failed_uefi_snapshot_leaves_nothing_behind(host: LibvirtHost):
+    volume = Disk(name="data", path=str(host.root / "data.qcow2"))
+    await host.backend.create_volume(volume.path, 2**20)
+    domain = host.domain(firmware=Firmware.UEFI, disks=(volume,))
+    await host.backend.define(domain)
+    Path(volume.path).unlink()
+    with pytest.raises(BlixardError):
+        await host.backend.snapshot_create(domain.uuid, "s1", "")
+    assert (internal_snapshots(domain), VmFiles(Path(domain.directory)).snapshot_states()) == (
+        0,
+        [],
+    )
+
+
+@pytest.mark.long
+async def test_failed_revert_keeps_the_current_uefi_variables(host: LibvirtHost):
+    domain = host.domain(firmware=Firmware.UEFI)
+    await host.backend.define(domain)
+    variables = VmFiles(Path(domain.directory)).nvram
+    await host.backend.snapshot_create(domain.uuid, "s1", "")
+    variables.write_bytes(b"current")
+    subprocess.run(("qemu-img", "snapshot", "-d", "s1", domain.overlay.path), check=True)
+    with pytest.raises(BlixardError):
+        await host.backend.snapshot_revert(domain.uuid, "s1")
+    assert variables.read_bytes() == b"current"
 
 
 @pytest.fixture

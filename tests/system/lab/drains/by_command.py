@@ -53,8 +53,7 @@ def autostart_on_cordoned_host(env: LabEnvironment) -> str:
     client = env.cluster_client
     with GuestGroup(env, [drained] * 3) as guests:
         unmigratable, *others = guests.initial_nodes
-        client.create_snapshot(unmigratable, "before")
-        client.wait_snapshot(unmigratable, "before")
+        guests.make_unmigratable(unmigratable)
         output = expect_failure(env, other, "drain", drained)
         assert unmigratable in output, output
         assert set(states(env).values()) == {NodeState.ACTIVE}, (

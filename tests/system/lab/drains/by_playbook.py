@@ -91,11 +91,10 @@ def killed_runs(env: LabEnvironment) -> str:
 
 def unmigratable_vm(env: LabEnvironment) -> str:
     """The last host has a VM that cannot migrate, and another host has an unmanaged domain."""
-    client, foreign = env.cluster_client, env.hosts[NAMES[1]]
+    foreign = env.hosts[NAMES[1]]
     with GuestGroup(env, NAMES) as guests:
         stuck = next(name for name, node in guests.initial_nodes.items() if node == WITNESS)
-        client.create_snapshot(stuck, "before")
-        client.wait_snapshot(stuck, "before")
+        guests.make_unmigratable(stuck)
         file = foreign.path("/run/unmanaged.xml")
         file.write_text(_UNMANAGED_DOMAIN)
         foreign.run("virsh", "create", "/run/unmanaged.xml")
@@ -177,7 +176,6 @@ def maintenance_fails(env: LabEnvironment) -> str:
 
 def return_to_full_hosts(env: LabEnvironment) -> str:
     """Two hosts have capacity for exactly six guests. In a second run, a guest cannot return."""
-    client = env.cluster_client
     with GuestGroup(env, [*NAMES, *NAMES]) as guests:
         ask_for_reboot(env, NAMES)
         with capacity_for(env, 3), rolling(env) as run:
@@ -192,7 +190,7 @@ def return_to_full_hosts(env: LabEnvironment) -> str:
                 "the host is drained",
                 STAGE_SECONDS,
             )
-            client.create_snapshot(second, "before")
+            guests.make_unmigratable(second)
             run.succeeds()
         guests.check()
         assert guests.current_nodes()[first] == FIRST, run.tail

@@ -9,6 +9,7 @@ from functools import partial
 from typing import Self
 
 from blixard.model.errors import BlixardError
+from blixard.model.placement import PlacementSpec
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.system.lab.moves.cluster import IMAGE, MEMORY_MIB, LabEnvironment, TimedOut, until
 from tests.system.lab.moves.guest import Logs, boots
@@ -107,6 +108,11 @@ class GuestGroup:
     def check(self, rebooted: Collection[str] = ()) -> None:
         """See `GuestMonitor.check`."""
         self._monitor.check(rebooted)
+
+    def make_unmigratable(self, name: str) -> None:
+        """Keep a VM on its node, by requiring a label that no node has."""
+        nowhere = PlacementSpec(node_labels={"rack": "none"})
+        self._client.update_vm(VmSpec(name=name, placement=nowhere))
 
     def _create(self, name: str, node: str) -> None:
         spec = VmSpec(name=name, image=IMAGE, memory_mib=MEMORY_MIB)

@@ -1,0 +1,65 @@
+"""Saves and restores the UEFI variables and the TPM state of a snapshot. Every function blocks.
+
+Saved memory contains both, but a snapshot of a stopped guest has only these copies.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import libvirt
+
+from blixard.hypervisor.host import nvram_tpm
+from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.host.nvram_tpm import SnapshotBootState
+from blixard.hypervisor.libvirt.domain import tpm_state
+from blixard.hypervisor.libvirt.snapshots.uefi import variables_path
+from blixard.hypervisor.libvirt.xml.domain import parse_xml, root_disk_path
+from blixard.model.errors import BlixardError
+
+
+def domain_files(domain: Any) -> VmFiles:
+    """Return the paths in a virDomain's directory."""
+    definition = parse_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
+    return VmFiles(Path(root_disk_path(definition)).parent)
+
+
+def save(domain: Any, name: str, tpm_directory: Path) -> None:
+    """Store the current state for a new snapshot, if the domain has UEFI firmware or a TPM."""
+    live, persistent = (
+        parse_xml(domain.XMLDesc(flags)) for flags in (0, libvirt.VIR_DOMAIN_XML_INACTIVE)
+    )
+    files, state = domain_files(domain), None
+    variables = variables_path(live) or variables_path(persistent)
+    if variables or persistent.find("devices/tpm") is not None:
+        tpm_file = tpm_state.state_path(domain.UUIDString(), tpm_directory)
+        state = nvram_tpm.capture(files, Path(variables).name, tpm_file)
+    nvram_tpm.store_for_snapshot(files, name, state)
+
+
+@contextmanager
+def restored(domain: Any, state: SnapshotBootState | None, tpm_directory: Path) -> Iterator[None]:
+    """Restore the state of a domain that is off. Undo that if the revert in the block fails."""
+    if state is None:
+        yield
+        return
+    files, uuid = domain_files(domain), domain.UUIDString()
+
+    def install(new: SnapshotBootState) -> None:
+        nvram_tpm.restore_variables(files, new)
+        tpm_state.install(uuid, new.tpm, tpm_directory)
+
+    before = nvram_tpm.capture(
+        files, state.variables_file, tpm_state.state_path(uuid, tpm_directory)
+    )
+    try:
+        install(state)
+        yield
+    except (BlixardError, libvirt.libvirtError):
+        # After a lost connection, this call raises, and the repeated revert decides.
+        if not domain.isActive():
+            install(before)
+        raise

@@ -1,0 +1,132 @@
+"""Takes, loads and deletes the internal snapshots of UEFI guests with QMP commands.
+
+libvirt refuses to snapshot a guest whose firmware variables are in a raw file, and QEMU refuses
+the commands with which libvirt loads and deletes snapshots. The commands here name the disks, and
+so leave that file out. libvirt still stores the metadata. See
+docs/development/decisions/100-snapshots-and-migration.md.
+
+Functions that take a ``virDomain`` block, and may raise libvirtError.
+"""
+
+from __future__ import annotations
+
+import time
+from contextlib import suppress
+from typing import Any
+from xml.etree.ElementTree import Element, SubElement
+
+import libvirt
+
+from blixard.hypervisor.disks.changes import NOT_FOUND_TEXTS
+from blixard.hypervisor.host.files import file_errors
+from blixard.hypervisor.libvirt.checkpoints.bitmaps import block_node_name, qmp_command
+from blixard.hypervisor.libvirt.domain.nvram import write_variables
+from blixard.hypervisor.libvirt.xml.disks import target
+from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK
+from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
+from blixard.model.errors import BlixardError, Code
+
+_JOB_ID = "blixard-snapshot"
+_POLL_SECONDS = 0.05
+_PORTABLE_XML = libvirt.VIR_DOMAIN_XML_SECURE | libvirt.VIR_DOMAIN_XML_MIGRATABLE
+
+
+def variables_path(definition: Element) -> str:
+    """Return the file of a definition's UEFI variables; '' for BIOS firmware. No I/O."""
+    return definition.findtext("os/nvram", "")
+
+
+def writable_sources(definition: Element) -> dict[str, Element]:
+    """Return the ``<source>`` of each disk that a snapshot includes, by target name. No I/O."""
+    return {
+        target(disk): source
+        for disk in definition.iterfind("devices/disk")
+        if disk.find("readonly") is None
+        for source in disk.iterfind("source")
+    }
+
+
+def save(domain: Any, name: str) -> None:
+    """Store an active guest's disks and memory as a snapshot. QEMU pauses the guest meanwhile."""
+    delete(domain, name)  # left by an interrupted attempt
+    _run_job(domain, "snapshot-save", name)
+
+
+def delete(domain: Any, name: str) -> None:
+    """Delete a snapshot from those disks of an active guest that have it."""
+    for node in _nodes(domain).values():
+        try:
+            qmp_command(domain, "blockdev-snapshot-delete-internal-sync", device=node, name=name)
+        except BlixardError as error:
+            if not any(text in error.message for text in NOT_FOUND_TEXTS):
+                raise
+
+
+def define_metadata(domain: Any, snapshot: Element) -> None:
+    """Register a snapshot that was just stored in the disks, as libvirt would have done.
+
+    :param snapshot: a ``<domainsnapshot>`` with the name and the description.
+    """
+    state = "shutoff"
+    definition = from_xml(domain.XMLDesc(_PORTABLE_XML))
+    snapshot.append(definition)
+    if domain.isActive():
+        state = "running" if domain.state()[0] == libvirt.VIR_DOMAIN_RUNNING else "paused"
+        inactive = from_xml(domain.XMLDesc(_PORTABLE_XML | libvirt.VIR_DOMAIN_XML_INACTIVE))
+        inactive.tag = "inactiveDomain"
+        snapshot.append(inactive)
+    SubElement(snapshot, "state").text = state
+    SubElement(snapshot, "creationTime").text = str(int(time.time()))
+    SubElement(snapshot, "memory", snapshot="no" if state == "shutoff" else "internal")
+    disks, included = SubElement(snapshot, "disks"), writable_sources(definition)
+    for name in map(target, definition.iterfind("devices/disk")):
+        SubElement(disks, "disk", name=name, snapshot="internal" if name in included else "no")
+    domain.snapshotCreateXML(to_xml(snapshot), libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_REDEFINE)
+
+
+def load(connect: Any, snapshot: Element) -> Any:
+    """Revert a domain that is off to a snapshot with memory. Return the paused virDomain."""
+    live, inactive = snapshot.find("domain"), snapshot.find("inactiveDomain")
+    assert live is not None, "a snapshot with memory has a definition"
+    # The persistent definition, and the revert request in it, stay in place during this start.
+    domain = connect.createXML(to_xml(live), libvirt.VIR_DOMAIN_START_PAUSED)
+    try:
+        _run_job(domain, "snapshot-load", snapshot.findtext("name", ""))
+        with file_errors("writing the UEFI variables"):
+            write_variables(domain)
+        # Last, because the new definition shows that the revert has happened.
+        persistent = live if inactive is None else inactive
+        persistent.tag = "domain"
+        connect.defineXMLFlags(to_xml(persistent), 0)
+    except (BlixardError, libvirt.libvirtError):
+        with suppress(libvirt.libvirtError):  # QEMU may have exited
+            domain.destroy()
+        raise
+    return domain
+
+
+def _nodes(domain: Any) -> dict[str, str]:
+    sources = writable_sources(from_xml(domain.XMLDesc()))
+    return {name: block_node_name(source) for name, source in sources.items()}
+
+
+def _run_job(domain: Any, command: str, name: str) -> None:
+    _finish_job(domain)  # left by an interrupted attempt
+    nodes = _nodes(domain)
+    devices = list(nodes.values())
+    qmp_command(
+        domain, command, job_id=_JOB_ID, tag=name, vmstate=nodes[ROOT_DISK], devices=devices
+    )
+    if error := _finish_job(domain):
+        message = f"{command} failed in the QEMU process of {domain.name()}: {error}"
+        raise BlixardError(Code.FAILED_PRECONDITION, message)
+
+
+def _finish_job(domain: Any) -> str:
+    """Wait for the snapshot job, if there is one, and dismiss it. Return its error; '' for none."""
+    while jobs := [job for job in qmp_command(domain, "query-jobs") if job["id"] == _JOB_ID]:
+        if jobs[0]["status"] == "concluded":
+            qmp_command(domain, "job-dismiss", id=_JOB_ID)
+            return str(jobs[0].get("error", ""))
+        time.sleep(_POLL_SECONDS)  # poll, because this connection receives no events
+    return ""
