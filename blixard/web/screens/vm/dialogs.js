@@ -70,7 +70,7 @@ export function MigrateDialog({ vm: { name, node, state }, onClose }) {
           <${Checkbox}
             label="Shut the guest down for the migration"
             name="offline"
-            hint="Needed if the VM has snapshots, or if the hosts' CPUs differ."
+            hint="Needed if the hosts' CPUs differ."
             value=${offline}
             onChange=${setOffline}
           />

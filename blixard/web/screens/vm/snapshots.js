@@ -43,7 +43,7 @@ function TakeSnapshotDialog({ vm, onClose }) {
       method="VmService/CreateVmSnapshot"
       request=${snapshot ? { name: vm.name, snapshot, description } : null}
       dryRun
-      summary="${content} A VM with snapshots cannot be live-migrated."
+      summary=${content}
       success="Taking the snapshot ${snapshot}"
       onClose=${onClose}
     >

@@ -34,7 +34,7 @@ options:
   offline:
     description:
       - Shut a running guest down, migrate it offline, and start it on the target node. Use this if
-        live migration is not possible because the VM has snapshots or the nodes' CPUs differ.
+        live migration is not possible because the nodes' CPUs differ.
       - Mutually exclusive with O(live).
     type: bool
     default: false

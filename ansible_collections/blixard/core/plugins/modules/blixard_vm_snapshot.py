@@ -12,9 +12,9 @@ short_description: Take, delete and revert to snapshots of a VM
 version_added: "0.2.0"
 description:
   - Creates or deletes a VM snapshot, or reverts the VM to a snapshot.
-  - A snapshot contains the VM's disk and, if the VM is running, its memory. The guest is paused
-    while its memory is saved.
-  - Snapshots are stored inside the VM's disk and stay with the VM.
+  - A snapshot contains the VM's disks, UEFI variables and TPM state and, if the VM is running, its
+    memory. The guest is paused while its memory is saved.
+  - Snapshots are stored inside the VM's disk and migrate with the VM.
 options:
   name:
     description: Name of the VM.
