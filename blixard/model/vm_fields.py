@@ -391,10 +391,7 @@ FIELDS: tuple[Field, ...] = (
     Field(
         name="tpm",
         type=FieldType.BOOLEAN,
-        help=(
-            "Add a TPM 2.0, whose keys stay with the VM. The TPM cannot be removed later, and a "
-            "VM with a TPM does not support snapshots."
-        ),
+        help="Add a TPM 2.0, whose keys stay with the VM. The TPM cannot be removed later.",
         example="true",
         change=Change.REBOOT,
         default=False,

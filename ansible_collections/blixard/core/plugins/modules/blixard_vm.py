@@ -125,7 +125,7 @@ options:
   tpm:
     description:
       - Add a TPM 2.0 device, whose keys stay with the VM. The guest gets the TPM at the next start.
-        A TPM cannot be removed, and a VM with a TPM does not support snapshots.
+        A TPM cannot be removed.
       - If the VM in O(clone_of) has a TPM, set V(true) to give the clone a new, empty TPM, or
         V(false) to give it no TPM.
     type: bool
