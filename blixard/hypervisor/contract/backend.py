@@ -252,16 +252,17 @@ class Backend(
         Changes that cannot be hot-plugged wait for the next boot. Changes that are already in
         effect are skipped, so an interrupted call can be repeated.
 
-        Raises FAILED_PRECONDITION if the guest does not release or accept a device. Raises
-        UNAVAILABLE if the guest has not released a device yet but may still do so, and
-        RESOURCE_EXHAUSTED if the host lacks a resource.
+        Raises FAILED_PRECONDITION if the guest does not release or accept a device, or the host
+        cannot enforce the network rate limit. Raises UNAVAILABLE if the guest has not released a
+        device yet but may still do so, and RESOURCE_EXHAUSTED if the host lacks a resource.
         """
 
     async def start(self, uuid: str) -> None:
         """Boot the guest, or resume a paused guest. Do nothing if it is running.
 
-        Raises RESOURCE_EXHAUSTED if the host lacks memory, and FAILED_PRECONDITION with field
-        ``firmware`` if the host lacks the firmware.
+        Raises RESOURCE_EXHAUSTED if the host lacks memory; FAILED_PRECONDITION if the host cannot
+        enforce the network rate limit; and FAILED_PRECONDITION with field ``firmware`` if the host
+        lacks the firmware.
         """
 
     async def shutdown(self, uuid: str) -> None:

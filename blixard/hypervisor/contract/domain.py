@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import msgspec
 
+from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.model.hardware import DiskBus, GuestClock, NicModel
 from blixard.model.platform import GuestCpu
 from blixard.model.vm import USER_NETWORK, Firmware, Graphics
@@ -134,3 +135,4 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     secure_boot: bool = False
     hyperv: bool = False
     drivers: Cdrom | None = None
+    io_limits: IoLimits = IoLimits()

@@ -121,6 +121,7 @@ class FakeBackend(
         record = self._require_record(domain.uuid)
         if record.state in ACTIVE_STATES and record.booted is not None:
             check_bridges(domain.nics, self._networks, self.faults.has_bridge)
+            self._check_network_limit(domain)
             has_balloon = self._has_balloon(domain.uuid)
             if record.booted.disks != domain.disks:
                 await self.reader_lock.end(domain.uuid, "a volume is being attached or detached")

@@ -18,6 +18,7 @@ from blixard.hypervisor.contract.backend import (
     Observation,
 )
 from blixard.hypervisor.contract.events import EventQueue
+from blixard.hypervisor.contract.io_limits import traffic_control_error
 from blixard.hypervisor.contract.migration import MigrationLimits
 from blixard.hypervisor.contract.usage import UsageCounters
 from blixard.hypervisor.disks.reader_lock import ReaderLock
@@ -153,6 +154,11 @@ class FakeDomains:
                     f"the name {domain.name!r} is already used by domain {other.domain.uuid}",
                     field="name",
                 )
+
+    def _check_network_limit(self, domain: Domain) -> None:
+        is_limited = domain.nics and domain.io_limits.network_mbit_per_second
+        if is_limited and self.faults.lacks_traffic_control(domain.uuid):
+            raise traffic_control_error("the fake host has no tc")
 
     async def _save_silently(self, record: DomainRecord) -> None:
         """Save a record without emitting an event, because the observed state is unchanged."""

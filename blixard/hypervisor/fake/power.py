@@ -56,6 +56,7 @@ class FakePower(FakeDomains):
         elif record.state not in ACTIVE_STATES:
             await self.reader_lock.end(uuid, "the guest is starting")
             check_bridges(record.domain.nics, self._networks, self.faults.has_bridge)
+            self._check_network_limit(record.domain)
             await asyncio.to_thread(fake_volumes.check_volumes, record.domain)
             await asyncio.to_thread(self._store.log_boot, record.domain)
             boot = record.boots + 1

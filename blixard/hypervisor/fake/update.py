@@ -17,6 +17,7 @@ def apply_live_changes(booted: Domain, desired: Domain) -> Domain:
         disks=desired.disks,
         cdrom=desired.cdrom,
         drivers=desired.drivers,
+        io_limits=desired.io_limits,
     )
 
 

@@ -1,6 +1,6 @@
 """Validates a domain's values for every backend, before anything is changed.
 
-The checks protect paths and definitions. Policy, such as quotas and limits, is enforced elsewhere.
+The checks protect paths and definitions. Policy, such as quotas, is enforced elsewhere.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from blixard.hypervisor.contract.backend import Domain, Nic, Overlay, Seed
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.errors import invalid
 from blixard.model.syntax.validate import nat_address, vm_name
-from blixard.model.vm import BUILT_IN_NETWORKS, Firmware
+from blixard.model.vm import BUILT_IN_NETWORKS, USER_NETWORK, Firmware
 
 BASE_FORMATS = ("raw", "qcow2")
 SECTOR_BYTES = 512
@@ -106,6 +106,16 @@ def check_domain(domain: Domain, networks: Collection[str] = BUILT_IN_NETWORKS) 
     if len({nic.mac for nic in domain.nics}) < len(domain.nics):
         raise invalid("nics", "each NIC must have a unique MAC address")
     _check_disks(domain, directory)
+    _check_io_limits(domain)
+
+
+def _check_io_limits(domain: Domain) -> None:
+    limits = domain.io_limits
+    for name in limits.__struct_fields__:
+        if getattr(limits, name) < 0:
+            raise invalid(f"io_limits.{name}", f"{getattr(limits, name)} must not be negative")
+    if limits.network_mbit_per_second and any(nic.network == USER_NETWORK for nic in domain.nics):
+        raise invalid("io_limits.network_mbit_per_second", "cannot be enforced on network 'user'")
 
 
 def _check_seed(seed: Seed, directory: PurePosixPath) -> None:

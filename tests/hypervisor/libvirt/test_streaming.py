@@ -6,6 +6,7 @@ The guest only halts. The tests read and write its disk through QEMU's monitor.
 from __future__ import annotations
 
 import asyncio
+import json
 import os
 import random
 import subprocess
@@ -17,6 +18,7 @@ from typing import Any
 import pytest
 
 from blixard.hypervisor.contract.backend import Accelerator, Domain, DomainState, Overlay
+from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.hypervisor.host import image_socket, streaming_disk
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.libvirt.backend import LibvirtBackend
@@ -30,6 +32,7 @@ from tests.support.programs.stale_domains import virsh
 pytestmark = [pytest.mark.libvirt, pytest.mark.slow]
 
 SIZE_BYTES = 4 << 20
+DISK_IOPS = 5000
 HALTING_BOOT_SECTOR = b"\xfa\xf4\xeb\xfd".ljust(510, b"\0") + b"\x55\xaa"
 CONTENT = HALTING_BOOT_SECTOR + random.Random(1).randbytes(SIZE_BYTES - 512)
 
@@ -63,6 +66,7 @@ class Guest:
             console_log=str(self.files.console_log),
             directory=str(self.files.directory),
             revision=1,
+            io_limits=IoLimits(disk_iops=DISK_IOPS),
         )
 
     def write(self, offset: int, length: int, value: int) -> None:
@@ -91,6 +95,7 @@ class Guest:
             xml = virsh("dumpxml", self.uuid, *flags)
             assert "nbd" not in xml
             assert "<mirror" not in xml
+            assert f"<total_iops_sec>{DISK_IOPS}<" in xml
             assert f"file='{self.files.disk}'" in xml
             assert f"file='{self.overlay.base_path}'" in xml
         await self.backend.destroy(self.uuid)
@@ -147,6 +152,8 @@ async def test_running_guest_switches_and_keeps_its_process(guest: Guest) -> Non
     assert after is not None
     assert (before.streaming, after.streaming) == (True, False)
     assert (after.state, after.pid) == (DomainState.RUNNING, before.pid)
+    root_disk = json.loads(virsh("qemu-monitor-command", guest.uuid, "query-block"))["return"][0]
+    assert root_disk["inserted"]["iops"] == DISK_IOPS
     guest.write((2 << 20) + 512, 512, 2)  # copies the rest of the cluster from the local base
     await guest.assert_local_and_intact()
 

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import errno
 import os
+import re
 from collections.abc import Callable
 
 import libvirt
 
+from blixard.hypervisor.contract.io_limits import traffic_control_error
 from blixard.model.errors import BlixardError, Code
 
 RETRY_AFTER_SECONDS = 1.0
@@ -57,6 +59,10 @@ _EXHAUSTION_ERRORS = (errno.ENOMEM, errno.ENOSPC, errno.EDQUOT, errno.EMFILE)
 # carry the errno.
 _EXHAUSTION_TEXTS = tuple(os.strerror(number) for number in _EXHAUSTION_ERRORS)
 
+# libvirt runs tc to enforce a network rate limit, and has no error code for a failure of tc. The
+# message contains the command that failed, or the name of the missing program.
+_TC_COMMAND = re.compile(r"\btc (?:qdisc|class|filter) add |bin/tc\b|'tc' in path")
+
 
 def is_connection_lost(error: libvirt.libvirtError) -> bool:
     """Return whether the connection failed, as opposed to the specific call."""
@@ -91,6 +97,11 @@ def is_wrong_state(error: libvirt.libvirtError) -> bool:
     return bool(error.get_error_code() == libvirt.VIR_ERR_OPERATION_INVALID)
 
 
+def is_traffic_control_failure(error: libvirt.libvirtError) -> bool:
+    """Return whether the host lacks tc, or the kernel refused a command of tc."""
+    return _TC_COMMAND.search(str(error)) is not None
+
+
 class suppress_errors:  # noqa: N801 - used like contextlib.suppress
     """Suppresses the libvirt errors that match a predicate, such as `is_no_domain`."""
 
@@ -109,6 +120,8 @@ class suppress_errors:  # noqa: N801 - used like contextlib.suppress
 def translate(error: libvirt.libvirtError, operation: str) -> BlixardError:
     """Return the BlixardError for a failed call. The caller chains the cause."""
     message = " ".join(str(error).split())[:_MESSAGE_CHARACTERS]
+    if is_traffic_control_failure(error):
+        return traffic_control_error(f"libvirt could not {operation}: {message}")
     code = _error_code(error, message)
     return BlixardError(
         code,

@@ -14,10 +14,12 @@ from xml.etree.ElementTree import Element
 import libvirt
 
 from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain
+from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.hypervisor.disks.volume_files import require_size
 from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS
 from blixard.hypervisor.libvirt.xml import disks as disks_xml
 from blixard.hypervisor.libvirt.xml.domain import CacheMode
+from blixard.hypervisor.libvirt.xml.io_limits import add_disk_limits
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.model.errors import BlixardError, Code
 from blixard.model.hardware import DiskBus
@@ -41,7 +43,7 @@ def update_disks(running: Any, domain: Domain, cache: CacheMode) -> None:
     )
     for disk in domain.disks:
         if disk.path not in attached:
-            _attach(running, disk, cache)
+            _attach(running, disk, cache, domain.io_limits)
     unreleased += _change_disc(running, domain.cdrom)
     # A running guest without the drivers drive gets that drive at its next start.
     if disks_xml.has_drive(root, disks_xml.DRIVERS):
@@ -103,7 +105,7 @@ def _detach(running: Any, to_detach: dict[str, Element]) -> list[str]:
     return [f"volume {disks_xml.volume_name(attached[path])}" for path in unreleased]
 
 
-def _attach(running: Any, disk: Disk, cache: CacheMode) -> None:
+def _attach(running: Any, disk: Disk, cache: CacheMode, limits: IoLimits) -> None:
     require_size(Path(disk.path))
     root = _live_xml(running)
     bus = disks_xml.disk_bus(root)
@@ -114,6 +116,7 @@ def _attach(running: Any, disk: Disk, cache: CacheMode) -> None:
         )
     element = disks_xml.disk_element(disk, disks_xml.free_target(root), cache.value, bus)
     disks_xml.copy_queues(root, element)
+    add_disk_limits(element, limits)
     try:
         running.attachDeviceFlags(to_xml(element), _LIVE)
     except libvirt.libvirtError as error:

@@ -10,6 +10,7 @@ import libvirt
 from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.libvirt.connection.errors import is_wrong_state
 from blixard.hypervisor.libvirt.domain.disks import update_disks
+from blixard.hypervisor.libvirt.domain.io_limits import update_disk_limits, update_network_limit
 from blixard.hypervisor.libvirt.domain.lookup import require_managed
 from blixard.hypervisor.libvirt.domain.resize import resize
 from blixard.hypervisor.libvirt.networks.nics import renew_leases, update_nics
@@ -37,9 +38,12 @@ def update(
         boot_revision, platform = (0, 0) if live is None else (live.boot_revision, live.platform)
         addresses = dhcp_reservations(domain.nics)
         run_all(
+            # libvirt attaches a volume only if its limits equal those of the attached disks.
+            lambda: update_disk_limits(running, domain.io_limits),
             lambda: update_nics(
                 connect, running, domain.nics, networks, owner, boot_roms=has_boot_roms(domain)
             ),
+            lambda: update_network_limit(running, domain.io_limits),
             lambda: _resize(running, domain),
             lambda: update_disks(running, domain, cache),
             lambda: persist_addresses(connect, running),

@@ -26,6 +26,7 @@ from blixard.hypervisor.libvirt.xml import machine as machine_xml
 from blixard.hypervisor.libvirt.xml import root_disk
 from blixard.hypervisor.libvirt.xml.disks import add_disks, add_drives
 from blixard.hypervisor.libvirt.xml.drift import drifted_parts, hardware_summary
+from blixard.hypervisor.libvirt.xml.io_limits import add_io_limits
 from blixard.hypervisor.libvirt.xml.metadata import (
     NAMESPACE,
     REVERT_NAMESPACE,
@@ -135,6 +136,7 @@ def domain_xml(
     _add_console(devices, domain.console_log)
     _add_support_devices(devices, domain)
     hardware_xml.add_tpm(devices, domain)
+    add_io_limits(root, domain.io_limits)
     mark.attrib |= hardware_summary(root)
     add_hotplug_ports(devices)
     indent(root)

@@ -72,6 +72,23 @@ def test_libvirt_errors_map_to_codes(error, code: Code):
     assert (translated.retry_after is not None) == (code is Code.UNAVAILABLE)
 
 
+@pytest.mark.parametrize(
+    ("text", "is_about_tc"),
+    [
+        ("Child process (tc qdisc add dev vnet0 parent 1:1 sfq) unexpected exit status 2", True),
+        ("Cannot find 'tc' in path: No such file or directory", True),
+        ("cannot execute binary /usr/sbin/tc: No such file or directory", True),
+        ("domain 'tc' is already running", False),
+    ],
+)
+def test_failure_of_tc_names_what_the_network_limit_needs(text: str, is_about_tc: bool):
+    libvirt.virResetLastError()
+    translated = translate(failure(libvirt.VIR_ERR_INTERNAL_ERROR, text), "start it")
+    assert text in translated.message
+    assert ("iproute2" in translated.message) == is_about_tc
+    assert (translated.code is Code.FAILED_PRECONDITION) == is_about_tc
+
+
 def test_an_error_without_details_is_internal():
     libvirt.virResetLastError()  # otherwise the error inherits this thread's previous details
     assert translate(libvirt.libvirtError("x"), "do it").code is Code.INTERNAL
