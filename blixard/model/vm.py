@@ -203,6 +203,9 @@ class VmSpec(Value, frozen=True):
     max_loss_seconds: int = 0
     on_crash: OnCrash = OnCrash.STOP
     image_streaming: ImageStreaming = ImageStreaming.INHERIT
+    disk_limit_mib_per_second: int = 0
+    disk_limit_iops: int = 0
+    network_limit_mbit_per_second: int = 0
 
     @property
     def allowed_loss_seconds(self) -> int:

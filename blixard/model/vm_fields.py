@@ -13,12 +13,13 @@ from operator import ne
 
 from msgspec.structs import astuple
 
+from blixard.model import io_limits
 from blixard.model.base import Value
 from blixard.model.ha import MAX_LOSS_SECONDS_MAX, HaMode, OnCrash
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.image import ImageStreaming
 from blixard.model.quiesce import Quiesce
-from blixard.model.replicated.commands import STREAMING_LEVEL
+from blixard.model.replicated.commands import RATE_LIMITS_LEVEL, STREAMING_LEVEL
 from blixard.model.standby import COPIES_MAX, PROTECT_LEVEL
 from blixard.model.vm import Autostart, Firmware, Graphics, VmSpec
 
@@ -522,6 +523,51 @@ FIELDS: tuple[Field, ...] = (
         change=Change.LIVE,
         default=ImageStreaming.INHERIT,
         changes_from_level=STREAMING_LEVEL,
+    ),
+    Field(
+        name="disk_limit_mib_per_second",
+        type=FieldType.INTEGER,
+        help=(
+            "Limit for the data that the guest reads and writes per second, on the root disk and "
+            "all volumes together. 0: no limit."
+        ),
+        example="100",
+        change=Change.LIVE,
+        unit="MiB/s",
+        default=0,
+        maximum=io_limits.DISK_MIB_PER_SECOND_MAX,
+        redefines=True,
+        changes_from_level=RATE_LIMITS_LEVEL,
+    ),
+    Field(
+        name="disk_limit_iops",
+        type=FieldType.INTEGER,
+        help=(
+            "Limit for the guest's read and write operations per second, on the root disk and all "
+            "volumes together. 0: no limit."
+        ),
+        example="2000",
+        change=Change.LIVE,
+        unit="operations per second",
+        default=0,
+        maximum=io_limits.DISK_IOPS_MAX,
+        redefines=True,
+        changes_from_level=RATE_LIMITS_LEVEL,
+    ),
+    Field(
+        name="network_limit_mbit_per_second",
+        type=FieldType.INTEGER,
+        help=(
+            "Limit for the rate of each network interface, in each direction. Not available on "
+            "network 'user'. 0: no limit."
+        ),
+        example="100",
+        change=Change.LIVE,
+        unit="Mbit/s",
+        default=0,
+        maximum=io_limits.NETWORK_MBIT_PER_SECOND_MAX,
+        redefines=True,
+        changes_from_level=RATE_LIMITS_LEVEL,
     ),
 )
 

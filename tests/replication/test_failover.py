@@ -97,6 +97,18 @@ async def test_old_guest_is_stopped_and_its_disks_are_kept_until_deleted(
     assert not list(hosts["n1"].root.rglob("old-*"))
 
 
+async def test_guest_keeps_its_io_limits(guest: Guest, monkeypatch: pytest.MonkeyPatch) -> None:
+    guest.change(spec={"disk_limit_iops": 500})
+    await guest.replicate()
+    await stop_source(guest, monkeypatch)
+    fail_over(guest)
+    await wait_running(guest)
+    assert guest.vm.node != "n1"
+    booted = guest.hosts[guest.vm.node].backend._records[guest.uuid].booted
+    assert booted is not None
+    assert booted.io_limits.disk_iops == 500
+
+
 @pytest.mark.parametrize("start_hangs", [False, True])
 async def test_initial_transfer_waits_a_limited_time_for_a_failed_over_guest(
     guest: Guest, monkeypatch: pytest.MonkeyPatch, start_hangs: bool

@@ -43,6 +43,7 @@ Newer fields are always encoded last.
 """
 _EMPTY_SPEC_SUFFIXES = (
     b',"streaming":false}',
+    b',"disk_limit_mib_per_second":0,"disk_limit_iops":0,"network_limit_mbit_per_second":0}',
     b',"image_streaming":"inherit"}',
     b',"ha":"none","max_loss_seconds":0,"on_crash":"stop"}',
     b',"quiesce_replicas":"never","quiesce_backups":"auto"}',

@@ -14,6 +14,7 @@ from blixard.hypervisor.contract.backend import (
     Overlay,
     Seed,
 )
+from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.platform import NO_BOOT_ROM
 from blixard.model.replicated.records import VmRecord
@@ -72,6 +73,11 @@ def build_domain(
         secure_boot=spec.secure_boot,
         hyperv=spec.hyperv,
         drivers=drivers,
+        io_limits=IoLimits(
+            disk_mib_per_second=spec.disk_limit_mib_per_second,
+            disk_iops=spec.disk_limit_iops,
+            network_mbit_per_second=spec.network_limit_mbit_per_second,
+        ),
     )
 
 

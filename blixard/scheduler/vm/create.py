@@ -41,6 +41,7 @@ def draft_record(state: ClusterState, desired: DesiredVm) -> VmRecord:
     spec = _with_defaults(state, desired, image)
     spec_checks.check_feature_level(state, spec)
     spec_checks.check_limits(spec, desired.given)
+    spec_checks.check_network_limit(spec)
     hardware.check_devices(spec)
     ha_checks.check_spec(spec)
     power = Power.STOPPED

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from blixard.model import ha, hardware, quiesce
+from blixard.model import ha, hardware, io_limits, quiesce
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import NodeRecord
 from blixard.model.standby import PROTECT_LEVEL
-from blixard.model.vm import VmSpec
+from blixard.model.vm import USER_NETWORK, VmSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
 
@@ -22,6 +22,7 @@ _FIELD_LEVELS = {
     **dict.fromkeys(quiesce.FIELDS, c.INTEGRITY_LEVEL),
     **dict.fromkeys(ha.FIELDS, c.HA_LEVEL),
     "image_streaming": c.STREAMING_LEVEL,
+    **dict.fromkeys(io_limits.FIELDS, c.RATE_LIMITS_LEVEL),
 }
 """For each spec field, the lowest feature level at which nodes can read the field.
 
@@ -57,3 +58,14 @@ def check_limits(spec: VmSpec, given: frozenset[str]) -> None:
         if limit_name in given:
             raise invalid(f"spec.{limit_name}", f"{limit} is less than {name} ({value})")
         raise invalid(f"spec.{name}", f"{value} exceeds {limit_name} ({limit}): raise both")
+
+
+def check_network_limit(spec: VmSpec) -> None:
+    """Check that a network rate limit can be enforced on each of the VM's interfaces."""
+    if spec.network_limit_mbit_per_second and any(nic.network == USER_NETWORK for nic in spec.nics):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            "a network rate limit cannot be enforced on network 'user': put the VM's interfaces "
+            "on 'nat' or on a bridge, or remove the limit",
+            field="spec.network_limit_mbit_per_second",
+        )

@@ -219,6 +219,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     if changed:
         spec_checks.check_feature_level(state, spec)
         spec_checks.check_limits(spec, desired.given)
+        spec_checks.check_network_limit(spec)
         hardware.check_devices(spec)
         ha_checks.check_spec(spec)
     if spec.ha is HaMode.RESTART and record.spec.ha is HaMode.NONE:

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from blixard.model import ha, hardware, quiesce
+from blixard.model import ha, hardware, io_limits, quiesce
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.image import ImageRules
@@ -42,6 +42,7 @@ _SPEC_FIELD_LEVELS = {
     **dict.fromkeys(quiesce.FIELDS, c.INTEGRITY_LEVEL),
     **dict.fromkeys(ha.FIELDS, c.HA_LEVEL),
     "image_streaming": c.STREAMING_LEVEL,
+    **dict.fromkeys(io_limits.FIELDS, c.RATE_LIMITS_LEVEL),
 }
 _EMPTY = VmSpec()
 

@@ -10,7 +10,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from blixard.model import ha, hardware, quiesce
+from blixard.model import ha, hardware, io_limits, quiesce
 from blixard.model.cluster import Node, Token
 from blixard.model.image import Image
 from blixard.model.placement import GROUPS, PlacementSpec
@@ -167,7 +167,8 @@ def _spec_entry(name: str, value: Any) -> str:
     elif name == "protect":
         return _yaml_entry(name, value) if value.copies else ""
     elif (name in (*hardware.FIELDS, *quiesce.FIELDS) and value == BY_NAME[name].default) or (
-        name in (*ha.FIELDS, "image_streaming") and value == getattr(_EMPTY, name)
+        name in (*ha.FIELDS, "image_streaming", *io_limits.FIELDS)
+        and value == getattr(_EMPTY, name)
     ):
         return ""
     return _yaml_entry(name, value)

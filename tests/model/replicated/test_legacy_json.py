@@ -6,7 +6,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from blixard.model import ha, hardware, quiesce
+from blixard.model import ha, hardware, io_limits, quiesce
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.placement import PlacementSpec
@@ -60,6 +60,7 @@ def test_spec_without_newer_values_has_its_older_form() -> None:
     """Fields are removed from a nested spec, but not from a string that resembles them."""
     newer = {"autostart", "autostart_order", "autostart_delay_seconds", "placement"}
     newest = {*hardware.FIELDS, "protect", *quiesce.FIELDS, *ha.FIELDS, "image_streaming"}
+    newest |= set(io_limits.FIELDS)
     spec = VmSpec(name="web1", description='","autostart":"previous","autostart_order":0,')
     request = r.CreateVmRequest(spec=spec, power=Power.RUNNING)
     sent = msgspec.json.decode(older_form(msgspec.json.encode(request)))

@@ -9,7 +9,7 @@ import yaml
 from hypothesis import assume, given, reject, settings
 from msgspec.structs import asdict, replace
 
-from blixard.model import hardware, quiesce
+from blixard.model import hardware, io_limits, quiesce
 from blixard.model.errors import BlixardError
 from blixard.model.image import ImageFormat
 from blixard.model.placement import PlacementSpec
@@ -188,6 +188,7 @@ def test_apply_is_idempotent_and_matches_its_dry_run(
             "max_loss_seconds",
             "on_crash",
             "image_streaming",
+            *io_limits.FIELDS,
         )
         defaults = {name: getattr(VmSpec(name="web1"), name) for name in hidden}
         shown = defaults | yaml.safe_load(vm_yaml(actual.after))  # default hardware is not shown

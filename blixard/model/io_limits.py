@@ -1,0 +1,11 @@
+"""Defines the bounds of a VM's I/O limits: its disk rate, disk operations and network rate."""
+
+from __future__ import annotations
+
+FIELDS = ("disk_limit_mib_per_second", "disk_limit_iops", "network_limit_mbit_per_second")
+"""The fields of VmSpec that hold the I/O limits. They require feature level 18."""
+
+DISK_MIB_PER_SECOND_MAX = 1_000_000
+DISK_IOPS_MAX = 10_000_000
+NETWORK_MBIT_PER_SECOND_MAX = 25_000
+"""libvirt gives tc a burst of one second's traffic, and tc stores a burst in 32 bits."""
