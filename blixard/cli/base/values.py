@@ -37,6 +37,11 @@ def mib_per_second(text: str) -> int:
     return _parse_option(spelling.rate, text)
 
 
+def mbit_per_second(text: str) -> int:
+    """Parse a network rate option into Mbit per second."""
+    return _parse_option(spelling.bit_rate, text)
+
+
 def seconds(text: str) -> int:
     """Parse a duration option into seconds."""
     return _parse_option(parse_seconds, text)

@@ -9,7 +9,14 @@ import typer
 from msgspec.structs import replace
 
 from blixard.cli.base.completion import image_references, volume_names
-from blixard.cli.base.values import mapping, seconds, size_mib, text_file
+from blixard.cli.base.values import (
+    mapping,
+    mbit_per_second,
+    mib_per_second,
+    seconds,
+    size_mib,
+    text_file,
+)
 from blixard.model.ha import HaMode, OnCrash
 from blixard.model.image import ImageStreaming
 from blixard.model.placement import PlacementSpec
@@ -18,7 +25,12 @@ from blixard.model.syntax.validate import vm_spec
 from blixard.model.vm import Autostart, Firmware, Graphics, VmSpec
 from blixard.model.vm_fields import BY_NAME, Change, FieldType
 
-_EXAMPLE_MIB = {"memory_mib": "--memory 2GiB", "disk_mib": "--disk 20GiB"}
+_EXAMPLES = {
+    "memory_mib": "--memory 2GiB",
+    "disk_mib": "--disk 20GiB",
+    "disk_limit_mib_per_second": "--disk-rate-limit 100MiB",
+    "network_limit_mbit_per_second": "--network-rate-limit 100mbit",
+}
 _CHANGE_NOTES = {Change.REBOOT: "Changes take effect at the next start."}
 
 _FLAGS = {
@@ -35,6 +47,7 @@ OPTION_GROUPS = {
     "CPU and memory options": "--vcpus --memory --max-vcpus --max-memory --platform",
     "Storage options": "--image --image-streaming --disk --volume --no-volumes --cdrom --snapshot",
     "Network options": "--nic --no-nics --network",
+    "I/O limit options": "--disk-rate-limit --disk-iops-limit --network-rate-limit",
     "First boot (cloud-init) options": "--hostname --ssh-key --password --packages --user-data "
     "--network-config",
     "Hardware options": "--firmware --graphics --os --disk-bus --nic-model --clock --tpm "
@@ -61,8 +74,8 @@ def field_help(name: str) -> str:
     if field.change in _CHANGE_NOTES:
         when = _CHANGE_NOTES[field.change]
         parts.append(f"Other {when[0].lower()}{when[1:]}" if field.redefines else when)
-    if name in _EXAMPLE_MIB:
-        parts.append(f"Example: {_EXAMPLE_MIB[name]}.")
+    if name in _EXAMPLES:
+        parts.append(f"Example: {_EXAMPLES[name]}.")
     return _FIELD_NAME.sub(lambda match: _FLAGS[match[0]], " ".join(parts))
 
 
@@ -166,6 +179,27 @@ OnCrashOption = Annotated[
 ImageStreamingOption = Annotated[
     ImageStreaming | None,
     typer.Option("--image-streaming", help=field_help("image_streaming"), show_default=False),
+]
+DiskRateLimit = Annotated[
+    int | None,
+    typer.Option(
+        "--disk-rate-limit",
+        parser=mib_per_second,
+        metavar="SIZE",
+        help=field_help("disk_limit_mib_per_second"),
+    ),
+]
+DiskIopsLimit = Annotated[
+    int | None, typer.Option("--disk-iops-limit", metavar="N", help=field_help("disk_limit_iops"))
+]
+NetworkRateLimit = Annotated[
+    int | None,
+    typer.Option(
+        "--network-rate-limit",
+        parser=mbit_per_second,
+        metavar="RATE",
+        help=field_help("network_limit_mbit_per_second"),
+    ),
 ]
 
 

@@ -76,6 +76,7 @@ def vm_details(vm: Vm, *, exists: bool = True) -> str:
             ("guest agent", "connected" if status.agent_connected else ""),
             ("interfaces", ", ".join(map(format_interface, spec.nics))),
             ("forwards", ", ".join(_format_forwards(spec))),
+            ("I/O limits", _format_io_limits(spec)),
             ("hostname", spec.hostname),
             ("firmware", spec.firmware.value if spec.firmware is not Firmware.BIOS else ""),
             ("graphics", spec.graphics.value if spec.graphics is not Graphics.NONE else ""),
@@ -111,6 +112,18 @@ def _format_autostart(spec: VmSpec) -> str:
     if spec.autostart is Autostart.PREVIOUS and not details:
         return ""
     return f"{spec.autostart.value} ({details})" if details else spec.autostart.value
+
+
+def _format_io_limits(spec: VmSpec) -> str:
+    limits = (
+        (spec.disk_limit_mib_per_second, f"disks {format_mib(spec.disk_limit_mib_per_second)}/s"),
+        (spec.disk_limit_iops, f"disks {spec.disk_limit_iops} IOPS"),
+        (
+            spec.network_limit_mbit_per_second,
+            f"each interface {spec.network_limit_mbit_per_second} Mbit/s",
+        ),
+    )
+    return ", ".join(text for limit, text in limits if limit)
 
 
 def _format_memory(vm: Vm) -> str:

@@ -88,6 +88,9 @@ async def create(
     max_loss: vm_fields.MaxLoss = None,
     on_crash: vm_fields.OnCrashOption = None,
     image_streaming: vm_fields.ImageStreamingOption = None,
+    disk_rate_limit: vm_fields.DiskRateLimit = None,
+    disk_iops_limit: vm_fields.DiskIopsLimit = None,
+    network_rate_limit: vm_fields.NetworkRateLimit = None,
     start: Start = True,
     wait: Wait = True,
     wait_timeout: Timeout = None,
@@ -158,6 +161,9 @@ async def create(
         max_loss_seconds=max_loss,
         on_crash=on_crash,
         image_streaming=image_streaming,
+        disk_limit_mib_per_second=disk_rate_limit,
+        disk_limit_iops=disk_iops_limit,
+        network_limit_mbit_per_second=network_rate_limit,
     )
     if dry_run:
         state = DesiredState.STARTED if start else DesiredState.STOPPED
@@ -220,6 +226,9 @@ async def update(
     max_loss: vm_fields.MaxLoss = None,
     on_crash: vm_fields.OnCrashOption = None,
     image_streaming: vm_fields.ImageStreamingOption = None,
+    disk_rate_limit: vm_fields.DiskRateLimit = None,
+    disk_iops_limit: vm_fields.DiskIopsLimit = None,
+    network_rate_limit: vm_fields.NetworkRateLimit = None,
     anywhere: Annotated[
         bool, typer.Option("--anywhere", help="Remove all placement rules and preferences.")
     ] = False,
@@ -256,6 +265,7 @@ async def update(
         blixard vm update web1 --vcpus 4 --memory 8GiB
         blixard vm update web1 --volume data --volume log,size=1GiB
         blixard vm update db1 --copies 1 --copy-every 5m
+        blixard vm update db1 --disk-rate-limit 100MiB --network-rate-limit 1gbit
     """
     session.vm = name
     if no_labels and label:
@@ -302,6 +312,9 @@ async def update(
         max_loss_seconds=max_loss,
         on_crash=on_crash,
         image_streaming=image_streaming,
+        disk_limit_mib_per_second=disk_rate_limit,
+        disk_limit_iops=disk_iops_limit,
+        network_limit_mbit_per_second=network_rate_limit,
     )
     if not mask and not tenant and platform is None and not home:
         raise typer.BadParameter(

@@ -53,6 +53,15 @@ async def test_every_option_reaches_the_spec(run: Run, cluster: ApiNode, tmp_pat
     assert request.power is Power.STOPPED
 
 
+async def test_io_limits_are_sent_shown_and_removed(run: Run, cluster: ApiNode) -> None:
+    disk_limits = ("--disk-rate-limit", "1.5GiB/s", "--disk-iops-limit", "500")
+    await run(*CREATE, *disk_limits, "--nic", "network=nat", "--network-rate-limit", "1gbit")
+    shown = (await run("vm", "show", "web1")).out
+    assert "disks 1.5 GiB/s, disks 500 IOPS, each interface 1000 Mbit/s" in shown
+    await run("vm", "update", "web1", "--network-rate-limit", "0")
+    assert cluster.calls[-1].request.update_mask == ("network_limit_mbit_per_second",)
+
+
 async def test_no_wait_does_not_wait(run: Run, cluster: ApiNode) -> None:
     assert (await run(*CREATE, "--no-wait")).out == "web1 is creating on n1\n"
     assert cluster.names() == ["CreateVm"]
