@@ -74,6 +74,17 @@ TIMES = {
     "5 parsecs": Rejected("'parsecs' is not a unit of time"),
 }
 RATES = {"100": 100, "100M": 100, "100 MiB/s": 100, "1G/s": 1024, "100Mb/s": Rejected("write MiB")}
+NETWORK_RATES = {
+    **dict.fromkeys(("100", "100mbit", "100 Mbit/s", "0.1gbit", "100000kbit"), 100),
+    "2.5Gbit": 2500,
+    "0": 0,
+    "100Mbps": Rejected("is ambiguous (bits or bytes): write 100mbit for bits"),
+    "1G": Rejected("write 1gbit for bits"),
+    "100MiB": Rejected("'MiB' is not a unit of a network rate: use mbit or gbit"),
+    "512kbit": Rejected("not a whole number of Mbit/s"),
+    "2,5gbit": Rejected("a thousands separator or a decimal mark"),
+    "-1": Rejected("is not a network rate"),
+}
 MACS = dict.fromkeys(
     ("52:54:00:AA:BB:CC", "52-54-00-aa-bb-cc", "5254.00aa.bbcc", "525400AABBCC"),
     "52:54:00:aa:bb:cc",
@@ -157,6 +168,15 @@ TABLE: list[tuple[Mapping[str, object], dict[str, Reader]]] = [
             "command": values.mib_per_second,
             "collection": lambda text: _text.mib_per_second("limit", text),
             "settings": setting("migration.max_mib_per_second"),
+        },
+    ),
+    (
+        NETWORK_RATES,
+        {
+            "command": values.mbit_per_second,
+            "collection": lambda text: build_request(network_rate_limit=text)["spec"][
+                "network_limit_mbit_per_second"
+            ],
         },
     ),
     (

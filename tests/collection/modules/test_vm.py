@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+from typing import Any
+
+from blixard.model import io_limits
 from tests.collection.modules.conftest import SMALL, Task, names
 from tests.support.programs.daemon import DaemonProcess
 
@@ -99,6 +102,21 @@ def test_quiescing_is_set_separately_for_replicas_and_backups(task: Task) -> Non
     assert (spec["quiesce_replicas"], spec["quiesce_backups"]) == ("auto", "never")
     assert not task("vm", name="a", quiesce_replicas="auto")["changed"]
     assert task("vm", name="a", quiesce_replicas="never")["changed"]
+
+
+def test_io_limits_are_set_kept_and_removed(task: Task) -> None:
+    def limits(result: dict[str, Any]) -> list[int]:
+        return [result["vm"]["spec"][name] for name in io_limits.FIELDS]
+
+    task("vm", name="a", state="started", nics=[{"network": "nat"}], **SMALL)
+    options = {"disk_rate_limit": "1GiB", "disk_iops_limit": 500, "network_rate_limit": "1gbit"}
+    assert "disk_limit_iops: 500" in task("vm", check=True, name="a", **options)["diff"]["after"]
+    result = task("vm", name="a", **options)
+    assert (limits(result), result["reboot_required"]) == ([1024, 500, 1000], False)
+    assert not task("vms", vms=[{"name": "a", **options}])["changed"]
+    refused = task("vm", fails=True, name="a", nics=[{"network": "user"}])
+    assert refused["msg"].startswith("network_rate_limit: ")
+    assert limits(task("vm", name="a", disk_rate_limit=0)) == [0, 500, 1000]
 
 
 def test_image_streaming_is_set_per_vm_and_per_cluster(task: Task) -> None:

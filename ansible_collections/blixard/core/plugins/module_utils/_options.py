@@ -12,6 +12,8 @@ _PARENT = re.compile(r"^(spec|limits|placing)\.")
 _OPTIONS = {
     "autostart_delay_seconds": "autostart_delay",
     "deadline_seconds": "deadline",
+    "disk_limit_iops": "disk_iops_limit",
+    "disk_limit_mib_per_second": "disk_rate_limit",
     "disk_mib": "disk",
     "console_text": "wait_for_console",
     "every_seconds": "every",
@@ -19,6 +21,7 @@ _OPTIONS = {
     "max_memory_mib": "max_memory",
     "memory_mib": "memory",
     "mib_per_second": "limit",
+    "network_limit_mbit_per_second": "network_rate_limit",
     "on_node": "node",
     "size_mib": "size",
     "stop_timeout_seconds": "stop_timeout",

@@ -29,6 +29,14 @@ def mib_per_second(field, text):
     return _read(_parse.rate, field, text)
 
 
+def mbit_per_second(field, text):
+    """Parse a number of Mbit/s, or a network rate such as ``1gbit``, to Mbit/s.
+
+    :raises ApiError: if the text is invalid.
+    """
+    return _read(_parse.bit_rate, field, text)
+
+
 def seconds(field, text):
     """Parse a number of seconds, or a duration such as ``1h 30m``, to seconds.
 

@@ -14,7 +14,9 @@ from ansible_collections.blixard.core.plugins.module_utils._home_node import mig
 from ansible_collections.blixard.core.plugins.module_utils._planned_vm import planned_vm, requested_changes
 from ansible_collections.blixard.core.plugins.module_utils._text import (
     brief_line,
+    mbit_per_second,
     mib,
+    mib_per_second,
     seconds,
     string_map,
 )
@@ -57,8 +59,22 @@ SPEC_FIELDS = {
     "max_loss": "max_loss_seconds",
     "on_crash": "on_crash",
     "image_streaming": "image_streaming",
+    "disk_rate_limit": "disk_limit_mib_per_second",
+    "disk_iops_limit": "disk_limit_iops",
+    "network_rate_limit": "network_limit_mbit_per_second",
 }
 """Option of the module -> field of VmSpec."""
+
+_PARSERS = {
+    "labels": string_map,
+    "memory": mib,
+    "max_memory": mib,
+    "disk": mib,
+    "max_loss": seconds,
+    "disk_rate_limit": mib_per_second,
+    "network_rate_limit": mbit_per_second,
+}
+"""Option of the module -> the function that converts its value for the API."""
 
 STATE_ALIASES = {"running": "started"}
 
@@ -265,12 +281,8 @@ def _request(params, check_mode):
 
 
 def _value(option, value):
-    if option in ("memory", "max_memory", "disk"):
-        return mib(option, value)
-    if option == "max_loss":
-        return seconds(option, value)
-    if option == "labels":
-        return string_map(option, value)
+    if option in _PARSERS:
+        return _PARSERS[option](option, value)
     if option == "placement":
         labels = string_map("placement.node_labels", value["node_labels"])
         return dict(value, node_labels=labels)

@@ -423,6 +423,27 @@ options:
     type: str
     choices: [inherit, enabled, disabled]
     version_added: "0.12.0"
+  disk_rate_limit:
+    description:
+      - Limit for the data that the guest reads and writes per second, on the root disk and all volumes
+        together, such as V(100MiB). A number without a unit means MiB per second.
+      - A change applies to a running guest immediately. V(0), the default for a new VM, means no limit.
+    type: str
+    version_added: "0.12.0"
+  disk_iops_limit:
+    description:
+      - Limit for the guest's read and write operations per second, on the root disk and all volumes together.
+      - A change applies to a running guest immediately. V(0), the default for a new VM, means no limit.
+    type: int
+    version_added: "0.12.0"
+  network_rate_limit:
+    description:
+      - Limit for the rate of each network interface, in each direction, such as V(100mbit) or V(1gbit).
+        A number without a unit means Mbit per second.
+      - The task fails if an interface in O(nics) is on the network C(user), where no limit can be enforced.
+      - A change applies to a running guest immediately. V(0), the default for a new VM, means no limit.
+    type: str
+    version_added: "0.12.0"
   force:
     description:
       - Power off without a graceful shutdown. Applies to O(state=stopped), O(state=restarted) and
@@ -705,6 +726,9 @@ vm:
       max_loss_seconds: 0
       on_crash: restart
       image_streaming: inherit
+      disk_limit_mib_per_second: 100
+      disk_limit_iops: 0
+      network_limit_mbit_per_second: 0
     status:
       state: running
       message: ""
