@@ -82,6 +82,18 @@ def test_form_shows_verdicts_and_errors_before_it_creates(ui: Ui, cluster: WebCl
     expect(page).to_have_url(re.compile("#/vms$"))
 
 
+def test_edit_changes_the_io_limits_and_the_page_shows_them(ui: Ui, cluster: WebCluster) -> None:
+    cluster.client.create_vm(replace(SPEC, nics=(NicSpec(network="nat"),), disk_limit_iops=9))
+    page = ui.open(f"/edit-vm/{NAME}")
+    limits = {"disk_limit_mib_per_second": 200, "network_limit_mbit_per_second": 100}
+    fill(page, **{f"spec.{name}": str(limit) for name, limit in limits.items()})
+    fill(page, **{"spec.disk_limit_iops": ""})
+    page.locator("[data-confirm]").click()
+    expect(page.get_by_text("Disks: 200 MiB/s")).to_be_visible()
+    expect(page.get_by_text("Each interface: 100 Mbit/s")).to_be_visible()
+    assert cluster.client.vm(NAME).spec.disk_limit_iops == 0
+
+
 def test_edit_keeps_hidden_and_concurrently_changed_fields(ui: Ui, cluster: WebCluster) -> None:
     client = cluster.client
     spec = replace(

@@ -121,6 +121,9 @@ const FIELDS = {
   max_loss_seconds: simple("max_loss", duration),
   on_crash: simple("on_crash"),
   image_streaming: simple("image_streaming"),
+  disk_limit_mib_per_second: simple("disk_rate_limit", size),
+  disk_limit_iops: simple("disk_iops_limit", integer),
+  network_limit_mbit_per_second: simple("network_rate_limit", (mbit = 0) => mbit && `${mbit}mbit`),
 };
 
 /**

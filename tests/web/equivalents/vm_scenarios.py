@@ -70,6 +70,7 @@ def create_case(name: str) -> Case:
         "spec.graphics": "vnc",
         "spec.on_crash": "restart",
         "spec.image_streaming": "disabled",
+        "spec.disk_limit_mib_per_second": "2048",
         "on_node": "n2",
     }
     labels = {"note": AWKWARD, "version": "1.10", "enabled": "no"}
@@ -113,7 +114,9 @@ def vm_settings(cluster: WebCluster, directory: Path) -> Rounds:
     (directory / "user-data.yaml").write_text(USER_DATA)
     placement = PlacementSpec(apart=("a",), prefer_apart=("hidden",))
     create_vms(cluster, "edit", max_vcpus=4, placement=placement, nics=(NicSpec(network="nat"),))
-    create_vms(cluster, "clear", description="old", labels={"a": "b"}, cdrom=IMAGE)
+    create_vms(
+        cluster, "clear", description="old", labels={"a": "b"}, cdrom=IMAGE, disk_limit_iops=9
+    )
     create_vms(cluster, "replicate")
     windows: dict[str, Any] = {
         "spec.name": "windows",
@@ -139,10 +142,18 @@ def vm_settings(cluster: WebCluster, directory: Path) -> Rounds:
         "spec.placement.apart": "",
         "spec.placement.together": "b",
         "spec.autostart": "never",
+        "spec.disk_limit_iops": "500",
+        "spec.network_limit_mbit_per_second": "100",
     }
     edited = {"vcpus": 2, "placement": {"apart": [], "together": ["b"], "prefer_apart": ["hidden"]}}
-    clear = {"spec.description": "", "spec.labels": "", "spec.cdrom": ""}
-    cleared = {"description": "", "labels": {}, "cdrom": "", "nics": []}
+    edited |= {"disk_limit_iops": 500, "network_limit_mbit_per_second": 100}
+    clear = {
+        "spec.description": "",
+        "spec.labels": "",
+        "spec.cdrom": "",
+        "spec.disk_limit_iops": "",
+    }
+    cleared = {"description": "", "labels": {}, "cdrom": "", "nics": [], "disk_limit_iops": 0}
     replicate = {"spec.protect.copies": "2", "spec.protect.every_seconds": "90", "spec.ha": True}
     replicated = {"protect": {"copies": 2, "every_seconds": 90}, "ha": "restart"}
     created = {"tenant": "acme", "state": "stopped", "disk_bus": "sata", "nic_model": "virtio"}

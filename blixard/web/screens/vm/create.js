@@ -26,6 +26,7 @@ import {
   choiceField,
   GeneralSection,
   HardwareSection,
+  IoLimitsSection,
   imageReferences,
   PlacementSection,
   ResourcesSection,
@@ -121,6 +122,7 @@ function CreateForm({ images, image }) {
         </div>
       <//>
       <${ResourcesSection} ...${props} images=${images} isNew />
+      <${IoLimitsSection} ...${props} />
       ${firstBoot.section}
       <${PlacementSection} ...${props}>
         ${hosts.length > 1 && html`<${SelectField} label="Host" name="on_node" options=${hosts} value=${node} onChange=${setNode} />`}

@@ -5,7 +5,13 @@ import { Loaded, Page, useChange } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { VmForm } from "./form.js";
 import { updateRequest } from "./form-request.js";
-import { GeneralSection, HardwareSection, PlacementSection, ResourcesSection } from "./form-sections.js";
+import {
+  GeneralSection,
+  HardwareSection,
+  IoLimitsSection,
+  PlacementSection,
+  ResourcesSection,
+} from "./form-sections.js";
 
 /** @import { Draft } from "./form-request.js" */
 
@@ -31,6 +37,7 @@ function EditForm({ name, spec }) {
     <${VmForm} change=${change} confirm="Save" cancel=${href("vms", name)}>
       <${GeneralSection} ...${props} />
       <${ResourcesSection} ...${props} images=${images} />
+      <${IoLimitsSection} ...${props} />
       <${PlacementSection} ...${props} />
       <${HardwareSection} ...${props} />
     <//>

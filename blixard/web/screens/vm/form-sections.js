@@ -118,6 +118,35 @@ export function ResourcesSection(props) {
   `;
 }
 
+/** @param {SectionProps} props An empty field means no limit, which the API writes as 0. */
+export function IoLimitsSection({ draft, set }) {
+  /**
+   * @param {"disk_limit_mib_per_second" | "disk_limit_iops" | "network_limit_mbit_per_second"} field
+   * @param {string} label
+   * @param {string} unit
+   */
+  const limit = (field, label, unit) => html`
+    <${NumberField}
+      label=${label}
+      name="spec.${field}"
+      unit=${unit}
+      min="0"
+      placeholder="No limit"
+      value=${draft[field] || null}
+      onChange=${(/** @type {number | null} */ value) => set({ [field]: value ?? 0 })}
+    />
+  `;
+  return html`
+    <${Card} title="I/O limits" subtitle="All disks share the disk limits. The network limit applies to each interface, and is not available on “user”.">
+      <div class="form-row">
+        ${limit("disk_limit_mib_per_second", "Disk rate", "MiB/s")}
+        ${limit("disk_limit_iops", "Disk operations", "IOPS")}
+        ${limit("network_limit_mbit_per_second", "Network rate", "Mbit/s")}
+      </div>
+    <//>
+  `;
+}
+
 /** @param {SectionProps} props */
 export function PlacementSection({ draft: { placement }, set, children }) {
   /** @type {(rule: "apart" | "together", label: string, hint: string) => Children} */

@@ -1,7 +1,7 @@
 import { href } from "../../app/router.js";
 import { UsageCharts } from "../../charts/usage.js";
 import { Badge, Card, Facts, HostLink, Labels, State, Time } from "../../components/index.js";
-import { count, mib, words } from "../../lib/format.js";
+import { count, mib, number, words } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { can } from "../../store/session.js";
 import { CHOICES } from "./choices.js";
@@ -52,6 +52,16 @@ function describePlacement({ apart, together, prefer_apart, prefer_together, nod
   return list(rules.flatMap(([rule, groups]) => (groups?.length ? [`${rule}: ${groups.join(", ")}`] : [])));
 }
 
+/** @param {Partial<Schema<"VmSpec">>} spec */
+function describeIoLimits({ disk_limit_mib_per_second, disk_limit_iops, network_limit_mbit_per_second }) {
+  const limits = [
+    disk_limit_mib_per_second && `Disks: ${mib(disk_limit_mib_per_second)}/s`,
+    disk_limit_iops && `Disks: ${number(disk_limit_iops)} IOPS`,
+    network_limit_mbit_per_second && `Each interface: ${number(network_limit_mbit_per_second)} Mbit/s`,
+  ];
+  return list(limits.filter(Boolean));
+}
+
 /** @param {TabProps} props */
 function Details({ vm }) {
   const { spec, status, node, home } = vm;
@@ -89,6 +99,7 @@ function Hardware({ vm: { spec, status, image } }) {
     ({ volume, size_mib, read_only }) =>
       html`${volume} <span class="muted">${[size_mib && mib(size_mib), read_only && "read-only"].filter(Boolean).join(", ")}</span>`,
   );
+  const ioLimits = describeIoLimits(spec);
   const items = [
     ["vCPUs", amount(vcpus, status.vcpus, max_vcpus, String)],
     ["Memory", amount(memory_mib, status.memory_mib, max_memory_mib, mib)],
@@ -96,6 +107,7 @@ function Hardware({ vm: { spec, status, image } }) {
     disks.length > 0 && ["Volumes", list(volumes)],
     (spec.cdrom || spec.drivers) && ["CD-ROM", list([spec.cdrom, spec.drivers].filter(Boolean))],
     ["Network", list(nics.map(describeNic))],
+    ioLimits && ["I/O limits", ioLimits],
     ["Firmware", [choice("firmware"), ...features].filter(Boolean).join(", ")],
     ["Display", choice("graphics")],
     ["After a host boot", choice("autostart")],
