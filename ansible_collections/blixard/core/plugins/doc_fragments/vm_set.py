@@ -455,18 +455,44 @@ options:
           - enabled
           - disabled
         version_added: 0.12.0
-      force: &id041
+      disk_rate_limit: &id041
+        description:
+          - Limit for the data that the guest reads and writes per second, on the root disk and all volumes
+            together, such as V(100MiB). A number without a unit means MiB per second.
+          - A change applies to a running guest immediately. V(0), the default for a new VM, means no
+            limit.
+        type: str
+        version_added: 0.12.0
+      disk_iops_limit: &id042
+        description:
+          - Limit for the guest's read and write operations per second, on the root disk and all volumes
+            together.
+          - A change applies to a running guest immediately. V(0), the default for a new VM, means no
+            limit.
+        type: int
+        version_added: 0.12.0
+      network_rate_limit: &id043
+        description:
+          - Limit for the rate of each network interface, in each direction, such as V(100mbit) or V(1gbit).
+            A number without a unit means Mbit per second.
+          - The task fails if an interface in O(vms[].nics) is on the network C(user), where no limit
+            can be enforced.
+          - A change applies to a running guest immediately. V(0), the default for a new VM, means no
+            limit.
+        type: str
+        version_added: 0.12.0
+      force: &id044
         description:
           - Power off without a graceful shutdown. Applies to O(vms[].state=stopped), O(vms[].state=restarted)
             and O(vms[].state=absent).
           - The default is V(false).
         type: bool
-      stop_timeout: &id042
+      stop_timeout: &id045
         description:
           - Seconds to wait for a graceful shutdown before the guest is powered off. The default is set
             by the node.
         type: int
-      wait_for: &id043
+      wait_for: &id046
         description:
           - Conditions to wait for in addition to O(vms[].state). V(address) means that the VM has an
             IP address. V(console) requires O(vms[].wait_for_console). V(defined) means that the node
@@ -485,11 +511,11 @@ options:
           - paused
           - agent
           - detached
-      wait_for_console: &id044
+      wait_for_console: &id047
         description:
           - Literal text to wait for on the serial console since the VM's last start.
         type: str
-      node: &id045
+      node: &id048
         description:
           - The VM's home node. A new VM is created on this node, and an existing VM is migrated to it.
             The VM returns to its home node after a drain. The image is transferred to the node if necessary.
@@ -500,7 +526,7 @@ options:
             VM is placed automatically.
           - Clusters older than 0.8.0 reject the task if the VM exists on another node.
         type: str
-      clone_of: &id046
+      clone_of: &id049
         description:
           - Name of a VM to clone. If O(vms[].name) does not exist, it is created with the settings of
             the source VM, copies of its disks and a new identity. Other options override the source's
@@ -513,7 +539,7 @@ options:
           - Clusters older than 0.9.0 can clone only a stopped VM that has neither volumes nor snapshots.
           - This option is ignored if O(vms[].name) exists.
         type: str
-      from_snapshot: &id047
+      from_snapshot: &id050
         description:
           - Clone the disks from this snapshot of O(vms[].clone_of).
         type: str
@@ -559,11 +585,14 @@ options:
       max_loss: *id038
       on_crash: *id039
       image_streaming: *id040
-      force: *id041
-      stop_timeout: *id042
-      wait_for: *id043
-      wait_for_console: *id044
-      node: *id045
-      clone_of: *id046
-      from_snapshot: *id047
+      disk_rate_limit: *id041
+      disk_iops_limit: *id042
+      network_rate_limit: *id043
+      force: *id044
+      stop_timeout: *id045
+      wait_for: *id046
+      wait_for_console: *id047
+      node: *id048
+      clone_of: *id049
+      from_snapshot: *id050
 """

@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Parses user input: sizes, durations, MAC addresses, IPv6 addresses and key-value pairs.
+"""Parses user input: sizes, rates, durations, MAC addresses, IPv6 addresses and key-value pairs.
 
 Unambiguous input is accepted. Ambiguous input is rejected with a message that shows how to write
 each possible meaning.
@@ -36,6 +36,13 @@ _BYTES_PER_UNIT = {
     **dict.fromkeys(("t", "ti", "tib"), TIB),
 }
 _DECIMAL_UNITS = ("kb", "mb", "gb", "tb")
+_MBIT_PER_UNIT = {
+    **dict.fromkeys(("kbit", "kbits"), Fraction(1, 1000)),
+    **dict.fromkeys(("", "mbit", "mbits"), Fraction(1)),
+    **dict.fromkeys(("gbit", "gbits"), Fraction(1000)),
+}
+# "Mbps" usually means megabits, but "MBps" and tc's "mbps" mean megabytes.
+_BITS_OR_BYTES = re.compile("[kmg](?:b|bps)?")
 
 _DURATION_PART = re.compile(rf"({_NUMBER})\s*([a-z]+)\s*")
 _SECONDS_PER_UNIT = {
@@ -91,6 +98,28 @@ def rate(text: str, unit: int = MIB) -> int:
     :raises SpellingError: as for `size`.
     """
     return size(_PER_SECOND.sub("", text.strip()), unit)
+
+
+def bit_rate(text: str) -> int:
+    """Parse a network rate such as ``100mbit``, ``2.5 Gbit/s`` or ``100`` (Mbit/s) into Mbit/s.
+
+    :raises SpellingError: if the text is invalid.
+    """
+    found = _SIZE.fullmatch(_PER_SECOND.sub("", text.strip()))
+    if found is None:
+        _reject_comma(text)
+        raise SpellingError(f"{_quote(text)} is not a network rate: write it like 100mbit or 1gbit")
+    number, name = found[1], found[2].lower()
+    if _BITS_OR_BYTES.fullmatch(name):
+        raise SpellingError(
+            f"{_quote(text)} is ambiguous (bits or bytes): write {number}{name[0]}bit for bits, "
+            "or eight times that number for bytes"
+        )
+    if name not in _MBIT_PER_UNIT:
+        raise SpellingError(
+            f"{_quote(text)}: {found[2]!r} is not a unit of a network rate: use mbit or gbit"
+        )
+    return _require_integer(Fraction(number) * _MBIT_PER_UNIT[name], text, "Mbit/s")
 
 
 def duration(text: str, unit: int = 1) -> int:
