@@ -16,4 +16,5 @@ Writing a backup proceeds as follows:
 5. The manifest is written last, so a backup appears only when it is complete.
 
 `blixard.backups.pruning` frees unused chunks, and `blixard.backups.scrub` looks for damage.
+`blixard.backups.cipher` encrypts the stores that have a key.
 """

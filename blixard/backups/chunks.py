@@ -42,7 +42,7 @@ class ChunkStore:
         self.written_bytes = 0
         self.reserve_bytes = RESERVE_BYTES
         self._reused_packs: set[str] = set()
-        self._pack, self._packs_written = PackBuilder(), 0
+        self._pack, self._packs_written = PackBuilder(directory.cipher), 0
         self.verify_reused = False
         self.reader = PackReader(directory, self._on_pack_damaged)
         self._ignored_packs: set[str] = set()
@@ -121,7 +121,8 @@ class ChunkStore:
         if not self._pack.entries:
             return
         self.directory.heartbeat()
-        name, parts = f"{self._lease.token}-{self._packs_written:06x}", self._pack.parts()
+        name = f"{self._lease.token}-{self._packs_written:06x}"
+        parts = self._pack.parts(name)
         size, free = sum(map(len, parts)), self.directory.free_bytes()
         if free is not None and free < size + self.reserve_bytes:
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
@@ -132,7 +133,7 @@ class ChunkStore:
         self.intact_packs.add(name)
         self._reused_packs.add(name)
         self.written_bytes += size
-        self._pack = PackBuilder()
+        self._pack = PackBuilder(self.directory.cipher)
 
     def drop_damaged(self) -> bool:
         """Stop reusing the packs that have been marked as damaged since the last scan.

@@ -16,11 +16,10 @@ from pathlib import Path
 from blixard.backups import manifest
 from blixard.backups.chunks import ChunkStore
 from blixard.backups.manifest import LIST_BLOCKS, LIST_SPAN_BYTES, UNWRITTEN, ZEROS, StoredContent
-from blixard.backups.packs import CHUNK_BYTES, CorruptDataError, digest_of
+from blixard.backups.packs import CHUNK_BYTES, CorruptDataError
 from blixard.fileio.sparse import next_data
 
 _ZERO_BLOCK = bytes(CHUNK_BYTES)
-_ZERO_DIGEST = digest_of(_ZERO_BLOCK)
 _EMPTY_LIST = UNWRITTEN * LIST_BLOCKS
 
 
@@ -36,14 +35,16 @@ def update_block_list(
     :raises CorruptDataError: if the stored data is missing or damaged.
     """
     entries = manifest.split_block_list(chunks.get(bytes.fromhex(old)) if old else _EMPTY_LIST)
+    digest_of = chunks.directory.cipher.digest
+    zero_digest = digest_of(_ZERO_BLOCK)
     new: dict[bytes, bytes | memoryview] = {}
     for first, data in runs.items():
         view = memoryview(data)
         for position, at in enumerate(range(0, len(data), CHUNK_BYTES), first):
             block = view[at : at + CHUNK_BYTES]
             digest = digest_of(block)
-            entries[position] = ZEROS if digest == _ZERO_DIGEST else digest
-            if digest != _ZERO_DIGEST:
+            entries[position] = ZEROS if digest == zero_digest else digest
+            if digest != zero_digest:
                 new[digest] = block
     block_list = b"".join(
         ZEROS if zeros >> position & 1 else name for position, name in enumerate(entries)

@@ -2,7 +2,7 @@
 
 ::
 
-    blixard-store.json       marks the directory as a store; holds its format and ID
+    blixard-store.json       marks the directory as a store; holds its format, ID and key ID
     backups/NAME.UUID.ID     a manifest, written after all packs that it needs
     packs/ab/ab12...-000000  a pack
     work/                    leases, marks and the scrub's progress; need not be copied
@@ -26,6 +26,7 @@ from typing import Annotated, TypeVar
 import msgspec
 
 from blixard.backups import manifest, packs
+from blixard.backups.cipher import AGE_HEADER, PLAIN, Cipher, KeyedCipher
 from blixard.backups.manifest import BackupLabel, Manifest, ManifestHead
 from blixard.backups.packs import CorruptDataError, PackEntry
 from blixard.backups.store_io.path import StoreFile, StorePath
@@ -33,28 +34,33 @@ from blixard.model.errors import BlixardError, Code
 
 T = TypeVar("T")
 
-FORMAT = 1
 MARKER = "blixard-store.json"
 PACK_NAME = re.compile(r"[0-9a-f]{16}-[0-9a-f]{6}")
 _MARKER_BYTES_MAX = 4096
 _INITIAL_READ_BYTES = 8192
+_MANIFEST_BYTES_MAX = 65 + manifest.HEAD_BYTES_MAX + manifest.BODY_BYTES_MAX
 _SIZES_BATCH = 64
 
 
-class _Marker(msgspec.Struct):
+class _Marker(msgspec.Struct, omit_defaults=True):
     format: int
     id: Annotated[str, msgspec.Meta(pattern=r"^[0-9a-f]{12}\Z")]
+    key_id: Annotated[str, msgspec.Meta(pattern=r"^([0-9a-f]{16})?\Z")] = ""
 
 
 class StoreDirectory:
     """An existing store directory.
 
     :param heartbeat: called between the steps of long work; it may raise to abort the work.
-    :raises BlixardError: FAILED_PRECONDITION if the store is missing or has an unusable marker.
+    :param cipher: from the key that this node has for the store.
+    :raises BlixardError: FAILED_PRECONDITION if the store is missing, has an unusable marker, or
+        does not match the key.
     """
 
-    def __init__(self, name: str, path: StorePath, heartbeat: Callable[[], None]) -> None:
-        self.name, self.path, self.heartbeat = name, path, heartbeat
+    def __init__(
+        self, name: str, path: StorePath, heartbeat: Callable[[], None], cipher: Cipher
+    ) -> None:
+        self.name, self.path, self.heartbeat, self.cipher = name, path, heartbeat, cipher
         self.work, self._backups, self._packs = path / "work", path / "backups", path / "packs"
         try:
             marker = msgspec.json.decode((path / MARKER).read(_MARKER_BYTES_MAX), type=_Marker)
@@ -68,10 +74,8 @@ class StoreDirectory:
                 f"has a damaged {MARKER}: remove that file, then run 'blixard vm backup init "
                 f"{name}' to recreate it"
             ) from error
-        if marker.format != FORMAT:
-            raise self._unusable_error(
-                f"has format {marker.format}, but this version supports only format {FORMAT}"
-            )
+        if problem := _marker_problem(marker, cipher):
+            raise self._unusable_error(problem)
         self.id = marker.id
 
     def free_bytes(self) -> int | None:
@@ -92,14 +96,14 @@ class StoreDirectory:
 
         :raises CorruptDataError: if the stored data is missing or damaged.
         """
-        return self._read(self.manifest_path(label), partial(_parse_head, label))
+        return self._read(self.manifest_path(label), partial(_parse_head, label, self.cipher))
 
     def read_manifest(self, label: BackupLabel) -> Manifest:
         """Read a complete manifest.
 
         :raises CorruptDataError: if the stored data is missing or damaged.
         """
-        return self._read(self.manifest_path(label), partial(_parse_manifest, label))
+        return self._read(self.manifest_path(label), partial(_parse_manifest, label, self.cipher))
 
     def pack_path(self, pack: str) -> StorePath:
         """Return the path of a pack, whether or not it exists."""
@@ -133,7 +137,7 @@ class StoreDirectory:
 
         :raises CorruptDataError: if the stored data is missing or damaged.
         """
-        return self._read(self.pack_path(pack), _parse_pack_table)
+        return self._read(self.pack_path(pack), partial(_parse_pack_table, pack, self.cipher))
 
     def retry_on_eio(self, read: Callable[[], T]) -> T:
         """Call `read`, and call it again if it fails with EIO.
@@ -170,12 +174,16 @@ class StoreDirectory:
         return BlixardError(Code.FAILED_PRECONDITION, message, field="store")
 
 
-def initialise(path: StorePath) -> bool:
-    """Make a directory a store; return False if it already is one. The parent must exist."""
+def initialise(path: StorePath, cipher: Cipher) -> bool:
+    """Make a directory a store; return False if it already is one. The parent must exist.
+
+    :raises BlixardError: if the directory has backups that do not match the cipher's key.
+    """
     ensure_directory(path)
     if (path / MARKER).exists():
         return False
-    marker = _Marker(FORMAT, os.urandom(6).hex())
+    _check_existing_backups(path, cipher)
+    marker = _Marker(cipher.store_format, os.urandom(6).hex(), cipher.key_id)
     draft = path / f".{marker.id}"
     try:
         draft.create([msgspec.json.encode(marker), b"\n"])
@@ -193,23 +201,69 @@ def ensure_directory(directory: StorePath) -> None:
         directory.parent.sync()
 
 
-def _parse_pack_table(file: StoreFile) -> list[PackEntry]:
+def _marker_problem(marker: _Marker, cipher: Cipher) -> str:
+    """Return why a store cannot be used with a cipher, or ''.
+
+    The node's settings, and not the marker, decide whether data is encrypted. Otherwise anyone who
+    can write to the store could turn the encryption off.
+    """
+    if marker.format not in {Cipher.store_format, KeyedCipher.store_format}:
+        return f"has format {marker.format}, but this version supports only formats 1 and 2"
+    if (marker.format, marker.key_id) == (cipher.store_format, cipher.key_id):
+        return ""
+    if marker.format == Cipher.store_format:
+        return (
+            "is not encrypted, but a key is given for it. An existing store cannot be encrypted: "
+            "remove its entry from the setting backup.keys, and create a new store with the key. "
+            f"If the store was encrypted before, someone has replaced its {MARKER}"
+        )
+    if cipher is PLAIN:
+        return f"is encrypted with key {marker.key_id}: name that key's file in backup.keys"
+    return (
+        f"is encrypted with key {marker.key_id}, but the given key is {cipher.key_id}: use the "
+        "key with which the store was initialized"
+    )
+
+
+def _check_existing_backups(path: StorePath, cipher: Cipher) -> None:
+    """Refuse to replace a lost marker with a marker for another key, or for no key."""
+    mismatch = False
+    for label in filter(None, map(manifest.read_label, (path / "backups").list_names())):
+        with suppress(CorruptDataError), (path / "backups" / label.file_name).open() as file:
+            mismatch |= cipher is not PLAIN or file.read(0, len(AGE_HEADER)) == AGE_HEADER
+            _parse_head(label, cipher, file)
+            return
+    if mismatch:
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            f"{path} contains backups that do not match this node's setting backup.keys: give the "
+            "store the key with which they were written, or no key if they are not encrypted",
+            field="store",
+        )
+
+
+def _parse_pack_table(pack: str, cipher: Cipher, file: StoreFile) -> list[PackEntry]:
     end = max(0, file.size - packs.TRAILER.size)
     trailer = file.read(end, packs.TRAILER.size)
-    length = packs.table_bytes(trailer, file.size)
-    return packs.decode_table(file.read(end - length, length), trailer, file.size)
+    length = packs.table_bytes(trailer, file.size, cipher)
+    return packs.decode_table(pack, file.read(end - length, length), trailer, file.size, cipher)
 
 
-def _parse_manifest(label: BackupLabel, file: StoreFile) -> Manifest:
-    head = _parse_head(label, file)
-    body = file.read(file.size - head.body_bytes, head.body_bytes)
-    return Manifest(head.backup, manifest.read_body(head, body))
+def _parse_manifest(label: BackupLabel, cipher: Cipher, file: StoreFile) -> Manifest:
+    # Check the head first, so that a large file that is no manifest is not read into memory.
+    head = _parse_head(label, cipher, file)
+    length = min(file.size, cipher.stored_manifest_bytes(_MANIFEST_BYTES_MAX))
+    body = cipher.decrypt_manifest(file.read(0, length)).split(b"\n", 2)[-1]
+    return Manifest(head.backup, manifest.read_body(head, body, cipher))
 
 
-def _parse_head(label: BackupLabel, file: StoreFile) -> ManifestHead:
-    start = file.read(0, _INITIAL_READ_BYTES)
+def _parse_head(label: BackupLabel, cipher: Cipher, file: StoreFile) -> ManifestHead:
+    def read_start(length: int) -> bytes:
+        return cipher.decrypt_manifest_start(file.read(0, cipher.stored_manifest_bytes(length)))
+
+    start = read_start(_INITIAL_READ_BYTES)
     if start.count(b"\n") < 2:
-        start = file.read(0, 65 + manifest.HEAD_BYTES_MAX)
+        start = read_start(65 + manifest.HEAD_BYTES_MAX)
     lines = io.BytesIO(start)
     first, second = lines.readline(65), lines.readline(manifest.HEAD_BYTES_MAX)
-    return manifest.read_head(label, first, second, file.size)
+    return manifest.read_head(label, first, second, file.size if cipher is PLAIN else None, cipher)

@@ -1,7 +1,8 @@
 """Encodes and decodes the manifest, the file that describes one backup. Does no I/O.
 
 A manifest has three lines: the BLAKE3 (hex) of the second line, a `ManifestHead` as JSON, and a
-`ManifestBody` as JSON. Listing backups reads only the first two lines.
+`ManifestBody` as JSON. Listing backups reads only the first two lines. In an encrypted store, the
+digests are keyed and the file is encrypted (`blixard.backups.cipher`).
 
 The data itself is stored in chunks of up to 64 KiB, each named by its digest. A block list is a
 chunk that holds the digests of consecutive blocks of a disk or file.
@@ -9,14 +10,16 @@ chunk that holds the digests of consecutive blocks of a disk or file.
 
 from __future__ import annotations
 
+import hmac
 import re
 from collections.abc import Iterator
 from typing import Annotated, Any, NamedTuple, TypeVar
 
 import msgspec
-from msgspec import Meta
+from msgspec import UNSET, Meta, UnsetType
 
-from blixard.backups.packs import CHUNK_BYTES, CorruptDataError, digest_of
+from blixard.backups.cipher import Cipher
+from blixard.backups.packs import CHUNK_BYTES, CorruptDataError
 from blixard.model.base import Value
 from blixard.model.boot_state import STATE_MAX
 from blixard.model.errors import BlixardError
@@ -93,6 +96,9 @@ class ManifestBody(Value, frozen=True):
 
     `discs` maps each CD-ROM field of the spec to the SHA-256 of the inserted image. `checkpoint` is
     the point in time (tracked by a dirty bitmap) at which the disks were read.
+
+    `user_data` is encrypted with the cluster's key. An encrypted store has `user_data_text`
+    instead, so that a restore needs no key other than the store's.
     """
 
     spec: dict[str, Any]
@@ -104,6 +110,7 @@ class ManifestBody(Value, frozen=True):
     volumes: tuple[Volume, ...]
     variables: StoredContent
     tpm: StoredContent
+    user_data_text: str | UnsetType = UNSET
 
     def contents(self) -> Iterator[tuple[str, StoredContent]]:
         """Yield each stored disk or file with a description for messages."""
@@ -140,23 +147,26 @@ def read_label(file: str) -> BackupLabel | None:
     return None if match is None else BackupLabel(*match.groups())
 
 
-def encode_manifest(manifest: Manifest) -> bytes:
+def encode_manifest(manifest: Manifest, cipher: Cipher) -> bytes:
     """Return the content of the manifest's file."""
     body = msgspec.json.encode(manifest.body) + b"\n"
-    head = ManifestHead(manifest.backup, len(body), digest_of(body).hex())
+    head = ManifestHead(manifest.backup, len(body), cipher.digest(body).hex())
     line = msgspec.json.encode(head) + b"\n"
-    return digest_of(line).hex().encode() + b"\n" + line + body
+    return cipher.encrypt_manifest(cipher.digest(line).hex().encode() + b"\n" + line + body)
 
 
-def read_head(label: BackupLabel, first: bytes, second: bytes, size: int) -> ManifestHead:
-    """Decode the head from the first two lines of a file of `size` bytes.
+def read_head(
+    label: BackupLabel, first: bytes, second: bytes, size: int | None, cipher: Cipher
+) -> ManifestHead:
+    """Decode the head from the first two lines of a manifest.
 
+    :param size: the length of the complete manifest, if it is known.
     :raises CorruptDataError: if the stored data is missing or damaged.
     """
-    if first != digest_of(second).hex().encode() + b"\n":
+    if not hmac.compare_digest(first, cipher.digest(second).hex().encode() + b"\n"):
         raise CorruptDataError("has a damaged header")
     head = _decode(second, ManifestHead)
-    if size != len(first) + len(second) + head.body_bytes:
+    if size not in {None, len(first) + len(second) + head.body_bytes}:
         raise CorruptDataError("does not have the length that its header specifies")
     backup = head.backup
     if label_of(backup) != label:
@@ -176,12 +186,12 @@ def read_head(label: BackupLabel, first: bytes, second: bytes, size: int) -> Man
     return head
 
 
-def read_body(head: ManifestHead, data: bytes) -> ManifestBody:
+def read_body(head: ManifestHead, data: bytes, cipher: Cipher) -> ManifestBody:
     """Decode the body from the third line.
 
     :raises CorruptDataError: if the stored data is missing or damaged.
     """
-    if digest_of(data).hex() != head.body_blake3:
+    if cipher.digest(data).hex() != head.body_blake3:
         raise CorruptDataError("is damaged")
     body = _decode(data, ManifestBody)
     if tuple(volume.name for volume in body.volumes) != head.backup.volumes:

@@ -91,7 +91,7 @@ class PackReader:
             raise
         self.read_bytes += sum(map(len, stored))
         return {
-            entry.digest: packs.decode_chunk(entry, data)
+            entry.digest: packs.decode_chunk(entry, data, self._directory.cipher)
             for entry, data in zip(entries, stored, strict=True)
         }
 

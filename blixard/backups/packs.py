@@ -7,7 +7,8 @@ A chunk is at most 64 KiB and is named by its BLAKE3 digest. A pack is::
     for each chunk: its digest (32 bytes) and stored length (4), plus 2**31 if it is compressed
     the number of chunks (4), and the BLAKE3 of that table (32)
 
-Numbers are little-endian.
+Numbers are little-endian. In an encrypted store, each chunk and the table are encrypted separately,
+and all digests are keyed (`blixard.backups.cipher`).
 """
 
 from __future__ import annotations
@@ -16,7 +17,8 @@ import struct
 from typing import NamedTuple
 
 import zstandard
-from blake3 import blake3
+
+from blixard.backups.cipher import Cipher
 
 MAGIC = b"BLXPACK1"
 CHUNK_BYTES = 64 << 10
@@ -46,15 +48,11 @@ class PackEntry(NamedTuple):
     compressed: bool
 
 
-def digest_of(data: bytes | memoryview) -> bytes:
-    """Return the digest that names a chunk."""
-    return blake3(data).digest()
-
-
 class PackBuilder:
     """A pack that is being filled."""
 
-    def __init__(self) -> None:
+    def __init__(self, cipher: Cipher) -> None:
+        self._cipher = cipher
         self._compressor = zstandard.ZstdCompressor(level=3)
         self._data = bytearray(MAGIC)
         self.entries: dict[bytes, PackEntry] = {}
@@ -68,69 +66,75 @@ class PackBuilder:
         """Add a chunk that is not in the pack yet."""
         compressed = self._compressor.compress(chunk)
         is_worth_compressing = len(compressed) < len(chunk) - len(chunk) // 32
-        stored = compressed if is_worth_compressing else chunk
+        stored = self._cipher.encrypt(compressed if is_worth_compressing else chunk, digest)
         self.entries[digest] = PackEntry(digest, len(self._data), len(stored), is_worth_compressing)
         self._data += stored
 
     def chunk(self, digest: bytes) -> bytes:
         """Return a chunk that was added to this pack."""
         entry = self.entries[digest]
-        return decode_chunk(entry, bytes(self._data[entry.offset : entry.offset + entry.length]))
+        stored = bytes(self._data[entry.offset : entry.offset + entry.length])
+        return decode_chunk(entry, stored, self._cipher)
 
-    def parts(self) -> tuple[bytearray, bytes]:
-        """Return the file's content: the chunk data, and the table with the trailer."""
+    def parts(self, name: str) -> tuple[bytearray, bytes]:
+        """Return the content of the pack `name`: the chunk data, and the table with the trailer."""
         table = b"".join(
             _ENTRY.pack(entry.digest, entry.length | _COMPRESSED * entry.compressed)
             for entry in self.entries.values()
         )
-        return self._data, table + TRAILER.pack(len(self.entries), digest_of(table))
+        stored = bytes(self._cipher.encrypt(table, name.encode()))
+        return self._data, stored + TRAILER.pack(len(self.entries), self._cipher.digest(table))
 
 
-def table_bytes(trailer: bytes, size: int) -> int:
+def table_bytes(trailer: bytes, size: int, cipher: Cipher) -> int:
     """Return the length of a pack's table, from its trailer and file size.
 
     :raises CorruptDataError: if the stored data is missing or damaged.
     """
     if len(trailer) == TRAILER.size:
         count: int = TRAILER.unpack(trailer)[0]
-        if count <= CHUNKS_MAX and len(MAGIC) + count * _ENTRY.size + TRAILER.size <= size:
-            return count * _ENTRY.size
+        length = count * _ENTRY.size + cipher.overhead_bytes
+        if count <= CHUNKS_MAX and len(MAGIC) + length + TRAILER.size <= size:
+            return length
     raise CorruptDataError("is truncated or is not a pack file")
 
 
-def decode_table(table: bytes, trailer: bytes, size: int) -> list[PackEntry]:
-    """Decode and check a pack's table.
+def decode_table(
+    name: str, stored: bytes, trailer: bytes, size: int, cipher: Cipher
+) -> list[PackEntry]:
+    """Decode and check the table of the pack `name`.
 
     :raises CorruptDataError: if the stored data is missing or damaged.
     """
-    if digest_of(table) != TRAILER.unpack(trailer)[1] or len(table) % _ENTRY.size:
+    table = cipher.decrypt(stored, name.encode())
+    if cipher.digest(table) != TRAILER.unpack(trailer)[1] or len(table) % _ENTRY.size:
         raise CorruptDataError("has a damaged chunk table")
     entries, offset = [], len(MAGIC)
     for digest, length_and_flag in _ENTRY.iter_unpack(table):
         length = length_and_flag & ~_COMPRESSED
-        if not 0 < length <= CHUNK_BYTES:
+        if not 0 < length <= CHUNK_BYTES + cipher.overhead_bytes:
             raise CorruptDataError(f"has a chunk with an invalid length of {length} bytes")
         entries.append(PackEntry(digest, offset, length, length_and_flag != length))
         offset += length
-    if offset + len(table) + TRAILER.size != size:
+    if offset + len(stored) + TRAILER.size != size:
         raise CorruptDataError("does not have the length that its chunk table specifies")
     return entries
 
 
-def decode_chunk(entry: PackEntry, stored: bytes) -> bytes:
-    """Return a chunk, decompressed and verified against its digest.
+def decode_chunk(entry: PackEntry, stored: bytes, cipher: Cipher) -> bytes:
+    """Return a chunk, decrypted, decompressed and verified against its digest.
 
     :raises CorruptDataError: if the stored data is missing or damaged.
     """
-    chunk = stored
+    chunk = cipher.decrypt(stored, entry.digest)
     if entry.compressed:
         try:
             # Check the size in the frame header first. The decompressor allocates that many bytes,
             # so a corrupt header could exhaust the memory.
-            fits = 0 < zstandard.frame_content_size(stored) <= CHUNK_BYTES
-            chunk = zstandard.decompress(stored) if fits else b""
+            fits = 0 < zstandard.frame_content_size(chunk) <= CHUNK_BYTES
+            chunk = zstandard.decompress(chunk) if fits else b""
         except zstandard.ZstdError:
             chunk = b""
-    if not chunk or digest_of(chunk) != entry.digest:
+    if not chunk or cipher.digest(chunk) != entry.digest:
         raise CorruptDataError("has a damaged chunk")
     return chunk

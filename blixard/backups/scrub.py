@@ -20,11 +20,11 @@ from functools import partial
 import structlog
 from msgspec.structs import replace
 
+from blixard.backups.cipher import PLAIN
 from blixard.backups.health import ScrubState, StoreHealth, read_health, write_scrub_state
 from blixard.backups.lease import LeasePurpose
 from blixard.backups.manifest import BackupLabel
 from blixard.backups.pack_reader import PackReader
-from blixard.backups.packs import digest_of
 from blixard.backups.store_handle import OpenStore, StoreHandle
 from blixard.backups.stores import BackupStores
 from blixard.backups.verifying import DamageAssessor
@@ -192,7 +192,7 @@ def _has_passed(since_ms: int, now_ms: int, interval_ms: int) -> bool:
 
 def _damage_digest(health: StoreHealth) -> str:
     names = " ".join(sorted(health.damaged_packs))
-    return digest_of(names.encode()).hex() if names else ""
+    return PLAIN.digest(names.encode()).hex() if names else ""
 
 
 def _try_take_scrub_lease(store: OpenStore) -> bool:

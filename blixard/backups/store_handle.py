@@ -1,8 +1,8 @@
 """Runs one job on a backup store, such as a backup or a listing, in a dedicated thread.
 
-The thread hashes and compresses, and leaves all file operations to the store's IO process (see
-`blixard.backups.store_io`). If the store's mount hangs, the thread blocks on its socket to that
-process. The caller then gets a timeout error and abandons the thread.
+The thread hashes, compresses and encrypts. It leaves all file operations to the store's IO process
+(see `blixard.backups.store_io`). If the store's mount hangs, the thread blocks on its socket to
+that process. The caller then gets a timeout error and abandons the thread.
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from blixard.backups import index
 from blixard.backups.chunks import ChunkStore
 from blixard.backups.directory import StoreDirectory
 from blixard.backups.index import ChunkIndex
+from blixard.backups.keys import load_cipher
 from blixard.backups.lease import RENEW_SECONDS, Lease, LeasePurpose
 from blixard.backups.store_io.path import StorePath
 from blixard.backups.store_io.protocol import DisconnectedError
@@ -49,13 +50,21 @@ class OpenStore:
     :param index_path: None to read each pack's table instead of using the cached index.
     :param owner: identifies this node in the names of its leases.
     :param held_leases: the names of the leases that this process holds.
+    :param key_path: the key file of an encrypted store. Each job reads the file again, so a key
+        that is installed later needs no restart.
     """
 
     def __init__(
-        self, name: str, path: StorePath, index_path: Path | None, owner: str, held_leases: set[str]
+        self,
+        name: str,
+        path: StorePath,
+        index_path: Path | None,
+        owner: str,
+        held_leases: set[str],
+        key_path: Path | None,
     ) -> None:
         self.name, self.path, self.index_path = name, path, index_path
-        self._owner, self._held_leases = owner, held_leases
+        self._owner, self._held_leases, self.key_path = owner, held_leases, key_path
         self.lease: Lease | None = None
         self.last_heartbeat, self.timeout = time.monotonic(), FIRST_RESPONSE_SECONDS
         self.is_abandoned = False
@@ -69,7 +78,8 @@ class OpenStore:
     def directory(self) -> StoreDirectory:
         """The store's files."""
         if self._directory is None:
-            self._directory = StoreDirectory(self.name, self.path, self.heartbeat_or_abort)
+            cipher = load_cipher(self.key_path)
+            self._directory = StoreDirectory(self.name, self.path, self.heartbeat_or_abort, cipher)
             self.timeout = STEP_TIMEOUT_SECONDS
         return self._directory
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import hashlib
+import os
 import random
 import socket
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
@@ -12,6 +13,7 @@ from pathlib import Path
 
 from blixard.backups import directory as files
 from blixard.backups.health import StoreHealth, read_health
+from blixard.backups.keys import load_cipher
 from blixard.backups.lease import LeasePurpose
 from blixard.backups.manifest import StoredContent
 from blixard.backups.pruning import Pruner, PruneResult
@@ -37,6 +39,7 @@ class BackupStores:
 
     :param indexes: the directory for the node's chunk indexes.
     :param owner: returns a string that identifies this node among all nodes of all clusters.
+    :param keys: the key file of each encrypted store.
     :param old_keys: the key files of other clusters, for decrypting the user-data in their backups.
     :param on_failure: called on an unexpected exception in a background task.
     """
@@ -48,9 +51,10 @@ class BackupStores:
         indexes: Path,
         owner: Callable[[], str],
         on_failure: Callable[[BaseException], None],
+        keys: Mapping[str, Path],
         old_keys: Sequence[Path] = (),
     ) -> None:
-        self.paths, self.old_keys = paths, old_keys
+        self.paths, self.keys, self.old_keys = paths, keys, old_keys
         self._indexes, self._owner = indexes, owner
         # For each running job, the IDs of the mounts that contained its store when the job began.
         self._handles: dict[str, dict[StoreHandle, list[str]]] = {name: {} for name in paths}
@@ -58,8 +62,8 @@ class BackupStores:
         self._prune_locks = {name: asyncio.Lock() for name in paths}
         self._processes = {name: IoProcess(name, on_failure) for name in paths}
         self.backup_slots = {name: asyncio.Semaphore(CONCURRENT_BACKUPS_MAX) for name in paths}
-        self.images: dict[str, StoredContent] = {}
-        """Caches the chunk digests of backed-up base images, by the image's SHA-256."""
+        self.images: dict[tuple[str, str], StoredContent] = {}
+        """Caches the chunk digests of backed-up base images, by store and image SHA-256."""
         self.health: dict[str, StoreHealth] = {}
         """The last known health of each store, for callers that must not wait for a store."""
 
@@ -107,7 +111,14 @@ class BackupStores:
         local_end, process_end = socket.socketpair()
         root = StorePath(self.paths[name], Connection(local_end))
         handle = StoreHandle(
-            OpenStore(name, root, index if indexed else None, owner, self._held_leases)
+            OpenStore(
+                name,
+                root,
+                index if indexed else None,
+                owner,
+                self._held_leases,
+                self.keys.get(name),
+            )
         )
         handles[handle] = mounts
         handle.ended.add_done_callback(lambda _: handles.pop(handle))
@@ -128,14 +139,17 @@ class BackupStores:
         :raises BlixardError: if the store is unknown, or cannot be read or written.
         """
         async with self.open_store(name) as handle:
-            return await handle.run(lambda store: files.initialise(store.path))
+            return await handle.run(
+                lambda store: files.initialise(store.path, load_cipher(store.key_path))
+            )
 
     async def describe(self, name: str) -> VmBackupStore:
         """Return a store's status. Write access is tested by taking a lease."""
-        id_, free, problem, health = "", 0, "", StoreHealth()
+        id_, key_id, free, problem, health = "", "", 0, "", StoreHealth()
         try:
             async with self.open_store(name) as handle:
                 id_ = await handle.run(lambda store: store.directory.id)
+                key_id = await handle.run(lambda store: store.directory.cipher.key_id)
                 free = await handle.run(lambda store: store.directory.free_bytes() or 0)
                 health = await handle.run(lambda store: read_health(store.directory))
                 self.health[name] = health
@@ -151,6 +165,8 @@ class BackupStores:
             damaged_backups=len(health.damaged_backups),
             damaged_packs=len(health.damaged_packs),
             scrubbed_at_ms=health.scrub.finished_at_ms,
+            encrypted=name in self.keys,
+            key_id=key_id,
         )
 
     async def refresh_health(self, name: str) -> None:
@@ -178,6 +194,28 @@ class BackupStores:
                 if tries_left:
                     await asyncio.sleep(random.uniform(0.1, 1.0))  # noqa: S311 - only jitter
         return PruneResult(blocker="another node is pruning the store: prune it again later")
+
+
+@asynccontextmanager
+async def open_directory(path: Path, key: Path | None) -> AsyncIterator[BackupStores]:
+    """Provide a directory as the only store, for reading outside a daemon.
+
+    There is no directory for an index, so jobs that read chunks must pass ``indexed=False``.
+
+    :param path: an absolute path.
+    """
+    name = path.name
+    stores = BackupStores(
+        {name: path},
+        indexes=Path(os.devnull),
+        owner=socket.gethostname,
+        on_failure=lambda error: None,  # the job fails too, when it loses its connection
+        keys={} if key is None else {name: key},
+    )
+    try:
+        yield stores
+    finally:
+        await stores.close()
 
 
 def _mounts_above(path: Path) -> list[str]:

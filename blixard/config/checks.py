@@ -62,6 +62,12 @@ def find_conflicts(settings: Settings) -> Iterator[Conflict]:
             '"iroh" with transport.iroh.enabled = false disables all transports: change one of '
             "the two settings",
         )
+    # A misspelled name would leave the intended store unencrypted.
+    for store in sorted(settings.backup.keys.keys() - settings.backup.stores.keys()):
+        yield Conflict(
+            ("backup.keys", "backup.stores"),
+            f"{format_value(store)} is not a store: use a name from backup.stores",
+        )
     yield from _relay_conflicts(settings)
     yield from _etcd_conflicts(settings)
     yield from _unpaired("tls", settings.tls, "certificate_file", "key_file")

@@ -411,6 +411,14 @@ class Backup(msgspec.Struct, frozen=True, kw_only=True):
             form="path",
         ),
     ] = field(default_factory=dict)
+    keys: Annotated[
+        Mapping[str, str],
+        _meta(
+            "Keys of the encrypted stores: a key file for each store name, readable only by root. "
+            "Create a key with blixard vm backup keygen before you initialize the store.",
+            form="path",
+        ),
+    ] = field(default_factory=dict)
     old_keys: Annotated[
         tuple[str, ...],
         _meta(

@@ -190,6 +190,7 @@ class NodeRuntime:
                 stores=backups,
                 images=image_replicas,
                 hypervisor=lambda: self._guest_ports().hypervisor,
+                secrets=lambda: self.node_ctx.secrets,
             ),
             guest_ports=self._guest_ports,
         )

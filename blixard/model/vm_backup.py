@@ -66,6 +66,9 @@ class VmBackupStore(Value, frozen=True):
     `problem` explains why the store is not writable; '' if it is. `damaged_backups` and
     `damaged_packs` count the known damage; a pack is a file of backup data. `scrubbed_at_ms` is
     when the last scrub (periodic verification) finished, or 0.
+
+    `encrypted` means that the node is configured with a key for the store. `key_id` identifies that
+    key; it is '' unless the key has opened the store.
     """
 
     name: str = ""
@@ -76,6 +79,8 @@ class VmBackupStore(Value, frozen=True):
     damaged_backups: int = 0
     damaged_packs: int = 0
     scrubbed_at_ms: int = 0
+    encrypted: bool = False
+    key_id: str = ""
 
 
 def backup_id(at_ms: int, unique: str) -> str:

@@ -25,8 +25,15 @@ def short_retries(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.fixture
-async def node(tmp_path: Path) -> AsyncIterator[InProcessNode]:
+def key() -> Path | None:
+    """The key file of the store. A test module overrides this fixture to encrypt the store."""
+    return None
+
+
+@pytest.fixture
+async def node(tmp_path: Path, key: Path | None) -> AsyncIterator[InProcessNode]:
     node = InProcessNode(tmp_path / "first")
+    node.use_backup_store(node.settings.backup.stores["nas"], key=key)
     await node.start()
     await node.upload(IMAGE)
     await init(node)
@@ -49,11 +56,13 @@ async def node(tmp_path: Path) -> AsyncIterator[InProcessNode]:
 
 
 @pytest.fixture
-async def other(node: InProcessNode, tmp_path: Path) -> AsyncIterator[InProcessNode]:
+async def other(
+    node: InProcessNode, tmp_path: Path, key: Path | None
+) -> AsyncIterator[InProcessNode]:
     """A new cluster with the same store."""
     second = InProcessNode(tmp_path / "second")
     second.use_backup_store(
-        node.settings.backup.stores["nas"], old_keys=(str(tmp_path / "old.key"),)
+        node.settings.backup.stores["nas"], old_keys=(str(tmp_path / "old.key"),), key=key
     )
     await second.start()
     yield second

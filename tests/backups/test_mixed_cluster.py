@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 from msgspec import UNSET
 
+from blixard.backups.keys import create_key
 from blixard.daemon.host import node_report
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError
@@ -16,7 +17,7 @@ from blixard.schema.methods import BY_KEY
 from blixard.services.base.call import Call
 from blixard.services.registry import check_feature_levels
 from tests.support.clusters.in_process_node import ROLES, InProcessNode
-from tests.support.vm.backups import expect_error, init, limit_backups
+from tests.support.vm.backups import expect_error, init, limit_backups, store_path
 
 
 async def test_new_features_wait_for_all_members(
@@ -44,5 +45,21 @@ async def test_new_features_wait_for_all_members(
             with pytest.raises(BlixardError) as caught:
                 check_feature_levels(node.state, call)
             assert caught.value.message == reason
+    finally:
+        await node.stop()
+
+
+async def test_an_encrypted_store_waits_for_all_members(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for module in (c, node_report):
+        monkeypatch.setattr(module, "FEATURE_LEVEL", c.ENCRYPTED_BACKUPS_LEVEL - 1)
+    create_key(tmp_path / "key")
+    node = InProcessNode(tmp_path / "node")
+    node.use_backup_store(str(tmp_path / "store"), key=tmp_path / "key")
+    await node.start()
+    try:
+        assert "feature level 18" in (await expect_error(init(node))).message
+        assert not store_path(node).exists()
     finally:
         await node.stop()

@@ -16,6 +16,8 @@ import zstandard
 from msgspec.structs import replace
 
 from blixard.backups import contents, directory, lease, manifest, packs
+from blixard.backups.cipher import PLAIN
+from blixard.backups.keys import create_key
 from blixard.backups.lease import LeasePurpose
 from blixard.backups.manifest import Manifest, ManifestBody, StoredContent
 from blixard.backups.packs import CorruptDataError
@@ -37,11 +39,12 @@ UUID = "0b5e7a52-1c6f-4d0e-9a3b-7f1d2c4e8a90"
 class SharedStore:
     """A store directory that several nodes use, one step at a time."""
 
-    def __init__(self, root: Path) -> None:
-        self.root, self.path = root, root / "store"
+    def __init__(self, root: Path, key: Path | None = None) -> None:
+        self.root, self.path, self._key = root, root / "store", key
+        self.cipher = PLAIN if key is None else create_key(key)
         self.opened: list[OpenStore] = []
         self._held: dict[int, set[str]] = {}
-        directory.initialise(self.open_store().path)
+        directory.initialise(self.open_store().path, self.cipher)
 
     def open_store(self, node: int = 0, *, indexed: bool = True) -> OpenStore:
         index = self.root / f"{node}.db" if indexed else None
@@ -49,7 +52,7 @@ class SharedStore:
         ours, theirs = socket.socketpair()
         threading.Thread(target=serve, args=[theirs], daemon=True).start()
         root = StorePath(self.path, Connection(ours))
-        self.opened.append(OpenStore("nas", root, index, f"{node:08x}", held))
+        self.opened.append(OpenStore("nas", root, index, f"{node:08x}", held, self._key))
         return self.opened[-1]
 
     def begin(self, seeds: range | list[int], node: int = 0) -> Callable[[], Manifest]:
@@ -64,7 +67,7 @@ class SharedStore:
 
         def finish() -> Manifest:
             path = store.directory.manifest_path(manifest.label_of(pending.backup))
-            write_lease.publish(path, [manifest.encode_manifest(pending)])
+            write_lease.publish(path, [manifest.encode_manifest(pending, self.cipher)])
             store.close()
             return pending
 
@@ -108,10 +111,12 @@ def a_manifest(root: StoredContent, unique: str = "") -> Manifest:
     )
 
 
-@pytest.fixture
-def shared(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[SharedStore]:
+@pytest.fixture(params=["plain", pytest.param("encrypted", marks=pytest.mark.long)])
+def shared(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+) -> Iterator[SharedStore]:
     monkeypatch.setattr(os, "fsync", lambda fd: None)  # these tests simulate no power loss
-    shared_store = SharedStore(tmp_path)
+    shared_store = SharedStore(tmp_path, tmp_path / "key" if request.param == "encrypted" else None)
     yield shared_store
     for store in shared_store.opened:
         store.close()
@@ -302,7 +307,9 @@ def test_manifest_with_invalid_values_is_refused(
     saved = a_manifest(root)
     (shared.path / "backups").mkdir()
     shared.file(saved).write_bytes(
-        manifest.encode_manifest(Manifest(replace(saved.backup, **backup_fields), saved.body))
+        manifest.encode_manifest(
+            Manifest(replace(saved.backup, **backup_fields), saved.body), shared.cipher
+        )
     )
     with pytest.raises(CorruptDataError):
         shared.open_store().directory.read_manifest(manifest.label_of(saved.backup))
@@ -312,16 +319,16 @@ def test_decompression_bomb_is_refused() -> None:
     large = bytes(1 << 20)
     frame = zstandard.compress(large)
     with pytest.raises(CorruptDataError):
-        packs.decode_chunk(packs.PackEntry(packs.digest_of(large), 0, len(frame), True), frame)
+        packs.decode_chunk(packs.PackEntry(PLAIN.digest(large), 0, len(frame), True), frame, PLAIN)
     with pytest.raises(CorruptDataError):
-        packs.table_bytes(struct.pack("<I32s", 1 << 31, b""), 1 << 40)
+        packs.table_bytes(struct.pack("<I32s", 1 << 31, b""), 1 << 40, PLAIN)
 
 
 def test_newer_format_is_refused_and_unchanged(shared: SharedStore) -> None:
-    (shared.path / directory.MARKER).write_text('{"format": 2, "id": "0123456789ab", "new": 1}')
-    with pytest.raises(BlixardError, match="has format 2, but this version supports only format 1"):
+    (shared.path / directory.MARKER).write_text('{"format": 3, "id": "0123456789ab", "new": 1}')
+    with pytest.raises(BlixardError, match="has format 3, but this version supports only"):
         shared.prune()
-    assert not directory.initialise(shared.open_store().path)
+    assert not directory.initialise(shared.open_store().path, shared.cipher)
     shutil.rmtree(shared.path)
     with pytest.raises(FileNotFoundError):
-        directory.initialise(shared.open_store().path / "below" / "a mount")
+        directory.initialise(shared.open_store().path / "below" / "a mount", shared.cipher)

@@ -1,11 +1,13 @@
-"""``blixard vm backup stores``, ``init`` and ``prune``: manage backup stores."""
+"""``blixard vm backup stores``, ``init``, ``keygen`` and ``prune``: manage backup stores."""
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Annotated
 
 import typer
 
+from blixard.aiokit.blocking import in_thread
 from blixard.cli.backup.options import Store, StoreNode
 from blixard.cli.base.options import command
 from blixard.cli.base.progress import spinner
@@ -13,7 +15,7 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.tables import table
 from blixard.cli.views.records import format_time
 from blixard.model import requests as r
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.syntax.sizes import format_bytes
 from blixard.model.vm_backup import VmBackupStore
 
@@ -46,13 +48,14 @@ async def stores(session: Session, node: StoreNode = "") -> None:
             store.name,
             store.path,
             store.id,
+            (store.key_id or "yes") if store.encrypted else "none",
             store.id and format_bytes(store.free_bytes),
             format_time(store.scrubbed_at_ms) if store.scrubbed_at_ms else "",
             _store_state(store),
         )
         for store in backup_stores
     ]
-    headers = ("NAME", "PATH", "ID", "FREE", "SCRUBBED", "STATE")
+    headers = ("NAME", "PATH", "ID", "KEY", "FREE", "SCRUBBED", "STATE")
     session.show_list(
         backup_stores, [store.name for store in backup_stores], lambda: table(headers, rows)
     )
@@ -72,7 +75,8 @@ async def init(
 ) -> None:
     """Initialize a directory as a backup store.
 
-    Run this once for each store, while its file system is mounted.
+    Run this once for each store, while its file system is mounted. The store is encrypted if
+    the node's setting backup.keys has a key for it. Encryption cannot be turned on or off later.
 
     Examples:
         blixard vm backup init nas
@@ -84,10 +88,36 @@ async def init(
             backup_store.problem if backup_store else "the directory is not a backup store",
         )
     done = "is initialized as a backup store" if reply.changed else "is already a backup store"
+    key = f"encrypted with key {backup_store.key_id}" if backup_store.encrypted else "not encrypted"
     session.show_result(
         reply,
         f"{backup_store.name} ({backup_store.path}) {done}, with "
-        f"{format_bytes(backup_store.free_bytes)} free",
+        f"{format_bytes(backup_store.free_bytes)} free ({key})",
+    )
+
+
+@command("vm backup keygen")
+async def keygen(
+    session: Session,
+    file: Annotated[Path, typer.Argument(metavar="FILE", help="The key file to create.")],
+) -> None:
+    """Create a key file for an encrypted backup store.
+
+    This command needs no cluster. Copy the file to each node, and name it in the setting
+    backup.keys. Keep another copy outside the cluster: without the key, no backup can be restored.
+
+    Examples:
+        blixard vm backup keygen nas.key
+    """
+    from blixard.backups.keys import create_key  # noqa: PLC0415 - slow to import
+
+    try:
+        cipher = await in_thread(lambda: create_key(file))
+    except OSError as error:
+        raise invalid("file", f"cannot create {file}: {error.strerror}") from error
+    session.show_result(
+        {"file": str(file), "key_id": cipher.key_id},
+        f"key {cipher.key_id} is in {file}: keep a copy outside the cluster",
     )
 
 

@@ -23,6 +23,7 @@ def make_backup_stores(
         indexes=Path(settings.node.data_dir) / "backup-indexes",
         owner=lambda: f"{cluster_id()}.{settings.node.name}",
         on_failure=on_failure,
+        keys={name: Path(path) for name, path in settings.backup.keys.items()},
         old_keys=[Path(path) for path in settings.backup.old_keys],
     )
 

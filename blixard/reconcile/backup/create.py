@@ -38,6 +38,7 @@ from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, Code
 from blixard.model.quiesce import Quiesce
 from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.secret import user_data_of
 from blixard.model.replicated.stored_spec import stored_spec
 from blixard.model.requests import BackupJob
 from blixard.model.vm import VmState
@@ -241,13 +242,13 @@ class _BackupJob:
         return vm
 
     async def _image_entry(self, vm: VmRecord, previous: manifest.Image | None) -> manifest.Image:
-        cached_images = self._ports.stores.images
-        content = cached_images.get(vm.image_sha256) if previous is None else previous.content
+        cached_images, key = self._ports.stores.images, (self._handle.name, vm.image_sha256)
+        content = cached_images.get(key) if previous is None else previous.content
         if content is None or not await self._handle.run(
             partial(_has_contents, contents_=[content])
         ):
             content = await self._read_image(vm)
-        cached_images[vm.image_sha256] = content
+        cached_images[key] = content
         state = self._ports.state()
         record = state.image_by_content(vm.image_sha256)
         name, _, version = vm.image.partition(":")
@@ -385,7 +386,7 @@ class _BackupJob:
         self, store: OpenStore, backup: VmBackup, captured: _CheckpointState, image: manifest.Image
     ) -> VmBackup:
         """Write the last pack and then the manifest, which makes the backup visible. Blocking."""
-        vm, chunks = captured.vm, store.chunks
+        vm, chunks, cipher = captured.vm, store.chunks, store.directory.cipher
         disks = tuple(disk for disk in vm.spec.disks if disk.volume in backup.volumes)
         spec = replace(vm.spec, user_data="", disks=disks)
         discs = {"cdrom": vm.cdrom_sha256, "drivers": vm.drivers_sha256}
@@ -403,17 +404,20 @@ class _BackupJob:
             variables=contents.store_bytes(chunks, captured.boot_state.variables),
             tpm=contents.store_bytes(chunks, captured.boot_state.tpm),
         )
+        if cipher.key_id and body.user_data is not None:
+            text = self._ports.secrets().open(body.user_data, user_data_of(vm.uuid))
+            body = replace(body, user_data=None, user_data_text=text)
         while chunks.drop_damaged():
             for _, content in body.contents():
                 contents.rewrite_from_damaged_packs(chunks, content)
         chunks.flush()
         chunks.check_reused_packs_exist()
-        manifest_bytes = len(manifest.encode_manifest(Manifest(backup, body)))
+        manifest_bytes = len(manifest.encode_manifest(Manifest(backup, body), cipher))
         backup = replace(backup, written_bytes=chunks.written_bytes + manifest_bytes)
         path = store.directory.manifest_path(manifest.label_of(backup))
         assert store.lease is not None
         store.heartbeat_or_abort()
-        store.lease.publish(path, [manifest.encode_manifest(Manifest(backup, body))])
+        store.lease.publish(path, [manifest.encode_manifest(Manifest(backup, body), cipher)])
         return backup
 
 

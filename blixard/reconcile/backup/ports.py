@@ -16,6 +16,7 @@ from blixard.model.schedule import ScheduleRecord
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.jobs import BackupJobs
 from blixard.reconcile.images.replicas import ImageReplicas
+from blixard.security.secretbox import SecretBox
 from blixard.state.cluster import ClusterState
 
 
@@ -36,6 +37,7 @@ class BackupPorts:
     stores: BackupStores
     images: ImageReplicas
     hypervisor: Callable[[], CheckpointBackend]
+    secrets: Callable[[], SecretBox]
     jobs: BackupJobs = field(default_factory=BackupJobs)
 
 

@@ -196,8 +196,10 @@ async def _decrypt_user_data(
     node_ctx: NodeContext, request: r.RestoreVmRequest, manifest: Manifest
 ) -> str:
     sealed = manifest.body.user_data
-    if sealed is None or request.without_user_data:
+    if request.without_user_data:
         return ""
+    if sealed is None:
+        return manifest.body.user_data_text or ""
     box: secretbox.SecretBox | None = node_ctx.secrets
     key_error = ""
     if sealed.key_id != node_ctx.secrets.key_id:

@@ -14,6 +14,7 @@ from blixard.images.blobs.verify import ProgressListener
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups
+from blixard.model.replicated.commands import ENCRYPTED_BACKUPS_LEVEL
 from blixard.model.syntax import request_id
 from blixard.model.vm_backup import VmBackup, backup_id
 from blixard.reconcile.backup.create import BackupResult, VmMigratedError, take_backup
@@ -216,6 +217,8 @@ async def init_vm_backup_store(
     ctx.check_level(BACKUPS_LEVEL)
     stores = ctx.node_ctx.backups
     name = stores.resolve_name(request.store)
+    if name in stores.keys:
+        ctx.check_level(ENCRYPTED_BACKUPS_LEVEL)
     if changed := await stores.initialise(name):
         await ctx.commit_preliminary(_audit_command("initialised", name, []))
     return r.InitVmBackupStoreReply(store=await stores.describe(name), changed=changed)

@@ -26,11 +26,11 @@ KILL_BEFORE_MANIFEST = """
 import os, pathlib, signal
 from blixard.backups import manifest
 written, once = manifest.encode_manifest, pathlib.Path({once!r})
-def dies(backup):
+def dies(backup, cipher):
     if not once.exists():
         once.touch()
         os.kill(os.getpid(), signal.SIGKILL)
-    return written(backup)
+    return written(backup, cipher)
 manifest.encode_manifest = dies
 """
 

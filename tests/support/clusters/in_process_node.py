@@ -82,9 +82,12 @@ class InProcessNode:
         self.pipeline: Pipeline
         self.backend: FakeBackend
 
-    def use_backup_store(self, store: str, old_keys: tuple[str, ...] = ()) -> None:
+    def use_backup_store(
+        self, store: str, old_keys: tuple[str, ...] = (), key: Path | None = None
+    ) -> None:
         """Use the directory `store` as the backup store ``nas`` from the next start on."""
-        backup = s.Backup(stores={"nas": store}, old_keys=old_keys)
+        keys = {} if key is None else {"nas": str(key)}
+        backup = s.Backup(stores={"nas": store}, keys=keys, old_keys=old_keys)
         self.settings = replace(self.settings, backup=backup)
 
     async def start(self, *, serve: bool = True) -> None:

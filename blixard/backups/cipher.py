@@ -1,0 +1,126 @@
+"""Hashes and encrypts the data of a backup store. Does no I/O.
+
+`Cipher` serves an unencrypted store (format 1), and `KeyedCipher` an encrypted store (format 2).
+docs/reference/backup-format.md specifies both formats, and decision 99 explains the design.
+"""
+
+from __future__ import annotations
+
+import io
+from contextlib import suppress
+
+import pyrage
+from blake3 import blake3
+from nacl.exceptions import CryptoError
+from nacl.secret import Aead
+
+AGE_HEADER = b"age-encryption.org/v1\n"
+_AGE_SEGMENT_BYTES = 64 << 10
+_AGE_HEADER_BYTES_MAX = 4096
+
+
+class Cipher:
+    """Leaves data unchanged, and names it by its plain BLAKE3 digest."""
+
+    store_format = 1
+    key_id = ""
+    overhead_bytes = 0
+    """How many bytes `encrypt` adds."""
+
+    def digest(self, data: bytes | memoryview) -> bytes:
+        """Return the digest that names a chunk, or protects a part of a manifest or pack."""
+        return blake3(data).digest()
+
+    def encrypt(self, data: bytes | memoryview, context: bytes) -> bytes | memoryview:
+        """Return the stored form of a chunk or a pack's table."""
+        return data
+
+    def decrypt(self, stored: bytes, context: bytes) -> bytes:
+        """Reverse `encrypt`. Return b'' if the data was modified or has another context."""
+        return stored
+
+    def encrypt_manifest(self, data: bytes) -> bytes:
+        """Return the content of a manifest's file."""
+        return data
+
+    def decrypt_manifest(self, stored: bytes) -> bytes:
+        """Reverse `encrypt_manifest`. Return b'' if the file was modified."""
+        return stored
+
+    def decrypt_manifest_start(self, stored: bytes) -> bytes:
+        """Return as much of a manifest as can be read from the first bytes of its file."""
+        return stored
+
+    def stored_manifest_bytes(self, length: int) -> int:
+        """Return how much of a manifest's file must be read to get its first `length` bytes."""
+        return length
+
+
+class KeyedCipher(Cipher):
+    """Encrypts manifests with age, and the data in packs with libsodium's XChaCha20-Poly1305.
+
+    Digests are keyed, so they reveal nothing about the content. They also authenticate the
+    manifests, which age alone does not: anyone who knows the public key can write an age file.
+
+    :param identity: an X25519 identity of age, ``AGE-SECRET-KEY-1...``.
+    :raises ValueError: if the identity is invalid.
+    """
+
+    store_format = 2
+    overhead_bytes = Aead.NONCE_SIZE + Aead.MACBYTES
+
+    def __init__(self, identity: str) -> None:
+        try:
+            self._identity = pyrage.x25519.Identity.from_str(identity)
+        except pyrage.IdentityError:
+            raise ValueError("not an age identity") from None
+        secret = identity.upper().encode()
+        self.key_id = _derive(secret, "key id")[:8].hex()
+        self._digest_key = _derive(secret, "digest")
+        self._aead = Aead(_derive(secret, "encryption"))
+
+    def digest(self, data: bytes | memoryview) -> bytes:
+        return blake3(data, key=self._digest_key).digest()
+
+    def encrypt(self, data: bytes | memoryview, context: bytes) -> bytes:
+        return self._aead.encrypt(bytes(data), context)
+
+    def decrypt(self, stored: bytes, context: bytes) -> bytes:
+        if len(stored) >= self.overhead_bytes:
+            with suppress(CryptoError):
+                return self._aead.decrypt(stored, context)
+        return b""
+
+    def encrypt_manifest(self, data: bytes) -> bytes:
+        stored: bytes = pyrage.encrypt(data, [self._identity.to_public()])
+        return stored
+
+    def decrypt_manifest(self, stored: bytes) -> bytes:
+        data, is_complete = self._decrypt_age(stored)
+        return data if is_complete else b""
+
+    def decrypt_manifest_start(self, stored: bytes) -> bytes:
+        return self._decrypt_age(stored)[0]
+
+    def stored_manifest_bytes(self, length: int) -> int:
+        segments = -(-length // _AGE_SEGMENT_BYTES)
+        return _AGE_HEADER_BYTES_MAX + segments * (_AGE_SEGMENT_BYTES + 16)
+
+    def _decrypt_age(self, stored: bytes) -> tuple[bytes, bool]:
+        """Return the plaintext up to the first error, and whether there was no error.
+
+        age authenticates each segment of 64 KiB before it releases that segment's plaintext.
+        """
+        plaintext = io.BytesIO()
+        try:
+            pyrage.decrypt_io(io.BytesIO(stored), plaintext, [self._identity])
+        except (pyrage.DecryptError, OSError):
+            return plaintext.getvalue(), False
+        return plaintext.getvalue(), True
+
+
+PLAIN = Cipher()
+
+
+def _derive(secret: bytes, purpose: str) -> bytes:
+    return blake3(secret, derive_key_context=f"blixard backup store 2 {purpose}").digest()
