@@ -9,7 +9,7 @@ from typing import Annotated, Any
 import typer
 
 from blixard.cli.backup.jobs import show_jobs
-from blixard.cli.backup.options import Name, Node, OptionalName, Store
+from blixard.cli.backup.options import BackupId, Name, Node, OptionalName, Store
 from blixard.cli.backup.stores import freed_line
 from blixard.cli.base.completion import vm_names
 from blixard.cli.base.failures import CommandError
@@ -124,7 +124,7 @@ async def list_(
             cluster_id = (await session.client.status()).cluster_id
             vms += [await session.client.vm(name)] if name else await session.client.list_vms()
     session.show_list(
-        backups, [backup.id for backup in backups], lambda: _table(backups, vms, cluster_id)
+        backups, [backup.id for backup in backups], lambda: backup_table(backups, vms, cluster_id)
     )
 
 
@@ -246,10 +246,7 @@ async def _resolve_backup(session: Session, arguments: dict[str, Any]) -> None:
 async def restore(
     session: Session,
     name: Name,
-    backup: Annotated[
-        str,
-        typer.Argument(metavar="[ID]", help="ID of the backup. Default: the VM's newest backup."),
-    ] = "",
+    backup: BackupId = "",
     new_name: Annotated[
         str,
         typer.Option(
@@ -396,10 +393,7 @@ async def restore_disk(
     session: Session,
     name: Name,
     volume: Annotated[str, typer.Option("--to", metavar="VOLUME", help="Name of the new volume.")],
-    backup: Annotated[
-        str,
-        typer.Argument(metavar="[ID]", help="ID of the backup. Default: the VM's newest backup."),
-    ] = "",
+    backup: BackupId = "",
     disk: Annotated[
         str,
         typer.Option(
@@ -469,7 +463,7 @@ def _format_backup_result(backup: VmBackup) -> str:
     return f"backup {backup.id} of {backup.name} is in store {backup.store}: {read}, {written}"
 
 
-def _table(backups: Sequence[VmBackup], vms: Sequence[Vm], cluster_id: str) -> str:
+def backup_table(backups: Sequence[VmBackup], vms: Sequence[Vm] = (), cluster_id: str = "") -> str:
     """Format backups. Add the UUID if a name was reused, and the cluster if there are several."""
     identities = {(backup.name, backup.uuid) for backup in backups}
     identities |= {(vm.spec.name, vm.uuid) for vm in vms}

@@ -42,3 +42,6 @@ OptionalName = Annotated[
         metavar="[NAME]", help="Name of a VM. Default: all VMs.", autocompletion=vm_names
     ),
 ]
+BackupId = Annotated[
+    str, typer.Argument(metavar="[ID]", help="ID of the backup. Default: the VM's newest backup.")
+]
