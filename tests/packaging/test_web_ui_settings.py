@@ -1,4 +1,4 @@
-"""The node role writes the files and settings for the browser certificate and for OIDC."""
+"""The node role writes the files and settings for the browser certificate, OIDC and backup keys."""
 
 from __future__ import annotations
 
@@ -10,8 +10,10 @@ import sys
 import tomllib
 from pathlib import Path
 
+import pyrage
 import pytest
 
+from blixard.backups.keys import load_cipher
 from blixard.config.loader import load
 from blixard.security import operator_certificate
 from tests.support.programs.daemon import ROOT
@@ -19,6 +21,7 @@ from tests.support.security.certificates import certificates
 
 NODE = ROOT / "ansible_collections/blixard/core/roles/node"
 SECRET = "the client secret"
+BACKUP_KEY = str(pyrage.x25519.Identity.generate())
 HOSTS = {
     "plain": {},
     "configured": {
@@ -28,8 +31,10 @@ HOSTS = {
         "blixard_oidc_client_id": 1234,
         "blixard_oidc_client_secret": SECRET,
         "blixard_oidc_groups": ["cn=ops,dc=example=admin"],
-        "blixard_settings": {"oidc": {"label": "Example"}},
+        "blixard_backup_keys": {"nas": BACKUP_KEY},
+        "blixard_settings": {"oidc": {"label": "Example"}, "backup": {"stores": {"nas": "/mnt/a"}}},
     },
+    "witness": {"blixard_witness": True, "blixard_backup_keys": {"nas": BACKUP_KEY}},
 }
 
 
@@ -38,13 +43,17 @@ HOSTS = {
 def test_variables_become_files_and_valid_settings(tmp_path: Path) -> None:
     role = tmp_path / "roles" / "settings"
     (role / "tasks").mkdir(parents=True)
-    for part in ("defaults", "vars", "templates", "tasks/web_ui.yml"):
+    for part in ("defaults", "vars", "templates", "tasks/web_ui.yml", "tasks/backup_keys.yml"):
         (role / part).symlink_to(NODE / part)
     template = {"src": "blixard.toml.j2", "dest": f"{tmp_path}/{{{{ inventory_hostname }}}}.toml"}
     tasks = [
         {
             "ansible.builtin.include_tasks": "web_ui.yml",
             "when": "blixard_web_ui_file_names | length > 0",
+        },
+        {
+            "ansible.builtin.include_tasks": "backup_keys.yml",
+            "when": "blixard_backup_key_files | length > 0",
         },
         {"ansible.builtin.template": template},
     ]
@@ -54,6 +63,7 @@ def test_variables_become_files_and_valid_settings(tmp_path: Path) -> None:
     (tmp_path / "hosts.json").write_text(json.dumps({"all": {"hosts": HOSTS}}))
     variables = {
         "blixard_web_ui_dir": f"{tmp_path}/files",
+        "blixard_backup_key_dir": f"{tmp_path}/keys",
         "ansible_python_interpreter": sys.executable,
     }
     command = [Path(sys.executable).with_name("ansible-playbook"), "-i", "hosts.json", "play.yml"]
@@ -68,10 +78,14 @@ def test_variables_become_files_and_valid_settings(tmp_path: Path) -> None:
     )
     assert done.returncode == 0, done.stdout + done.stderr
     assert SECRET not in done.stdout
+    assert BACKUP_KEY not in done.stdout
+    assert "backup" not in tomllib.loads((tmp_path / "witness.toml").read_text())
     assert "PRIVATE KEY" not in done.stdout
     assert tomllib.loads((tmp_path / "plain.toml").read_text()) == {}
 
     settings = load(tmp_path / "configured.toml", {}, {}).settings
+    assert settings.backup.keys == {"nas": f"{tmp_path}/keys/nas.key"}
+    assert load_cipher(tmp_path / "keys/nas.key").key_id
     tls, oidc = settings.tls, settings.oidc
     assert operator_certificate.load(tls.certificate_file, tls.key_file).names == ("localhost",)
     assert (oidc.client_id, oidc.label, oidc.ca_file) == ("1234", "Example", "")

@@ -23,11 +23,18 @@ function health(store) {
   return html`<${State} value="ready" />`;
 }
 
+/** @param {Schema<"VmBackupStore">} store */
+function encryption({ encrypted, key_id }) {
+  if (!encrypted) return html`<span class="muted">No key</span>`;
+  return html`Encrypted${key_id && html`<div class="small muted mono">Key ${key_id}</div>`}`;
+}
+
 /** @type {Column<Schema<"VmBackupStore">>[]} */
 const COLUMNS = [
   { id: "name", label: "Store", cell: (store) => html`<strong>${store.name}</strong>` },
   { id: "state", label: "State", cell: health },
   { id: "path", label: "Directory", wide: true, cell: (store) => html`<span class="mono">${store.path}</span>` },
+  { id: "encryption", label: "Encryption", wide: true, cell: encryption },
   { id: "scrubbed", label: "Last scrub", wide: true, cell: (store) => html`<${Time} ms=${store.scrubbed_at_ms} />` },
   { id: "free", label: "Free space", align: "end", cell: (store) => (store.problem ? "–" : bytes(store.free_bytes)) },
   {
@@ -53,8 +60,11 @@ export function Stores() {
 
 /** @param {{store: Schema<"VmBackupStore">, onClose: () => void}} props */
 function InitDialog({ store, onClose }) {
+  const protection = store.encrypted
+    ? "The store will be encrypted with this host's key. Keep a copy of the key: without it, no backup can be restored."
+    : "The store will not be encrypted, and cannot be encrypted later. To encrypt it, first set backup.keys on each host.";
   return html`<${ChangeDialog} kind="backup-store.init" title=${`Initialize the store ${store.name}`} confirm="Initialize"
     method="VmService/InitVmBackupStore" request=${{ store: store.name }}
-    summary=${`${store.path} will become a backup store. If the directory is on a network share, make sure that the share is mounted.`}
+    summary=${`${store.path} will become a backup store. If the directory is on a network share, make sure that the share is mounted. ${protection}`}
     success=${`Initialized the store ${store.name}`} onClose=${onClose} />`;
 }

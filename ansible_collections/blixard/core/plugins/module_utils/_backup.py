@@ -346,7 +346,7 @@ def _init(client: Client, params: dict, check_mode: bool) -> dict:
     else:
         reply = client.call("VmService/InitVmBackupStore", _store_fields(params))
         store, changed = reply["store"], reply["changed"]
-    shown = {"path": store["path"]}
+    shown = {"path": store["path"], "encrypted": store.get("encrypted", False)}
     return dict(change_result(f"store {store['name']}", None if changed else shown, shown, check_mode), store=store)
 
 

@@ -31,7 +31,8 @@ options:
       - V(disk_restored) restores one disk from a backup of O(name) to O(new_volume), unless that
         volume exists. The VM is not changed.
       - V(initialized) initializes the directory of O(store) as a backup store. Do this once and not
-        before each backup, so that unmounted storage is detected.
+        before each backup, so that unmounted storage is detected. The store is encrypted if the
+        node's setting C(backup.keys) has a key for it.
     type: str
     choices: [present, absent, verified, restored, disk_restored, initialized]
     default: present

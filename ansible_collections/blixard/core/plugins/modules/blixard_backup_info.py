@@ -78,6 +78,7 @@ stores:
     - The node's backup stores. C(problem) explains why a store is not writable.
     - C(damaged_backups) and C(damaged_packs) count the known damage. C(scrubbed_at_ms) is when the
       last scrub finished, or 0.
+    - C(encrypted) is true if the node has a key for the store, and C(key_id) identifies that key.
   type: list
   elements: dict
   returned: when listed in O(include)

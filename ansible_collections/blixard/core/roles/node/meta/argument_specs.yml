@@ -164,6 +164,15 @@ argument_specs:
         elements: str
         default: []
         version_added: 0.12.0
+      blixard_backup_keys:
+        description:
+          - The key of each encrypted backup store, by the store's name in C(backup.stores). A key is
+            the content of a file from C(blixard vm backup keygen). Keep the keys in Ansible Vault.
+          - The role writes the keys to C(/etc/blixard/backup-keys), and sets C(backup.keys). A key
+            file that the role replaces is kept next to the new file. A witness gets no key.
+        type: dict
+        default: {}
+        version_added: 0.13.0
       blixard_firewall:
         description:
           - The firewall in which to open the ports.

@@ -7,6 +7,10 @@
   ansible.builtin.include_tasks: web_ui.yml
   when: blixard_web_ui_file_names | length > 0
 
+- name: Install the keys of the encrypted backup stores
+  ansible.builtin.include_tasks: backup_keys.yml
+  when: blixard_backup_key_files | length > 0
+
 - name: Validate and write the settings
   ansible.builtin.template:
     src: blixard.toml.j2

@@ -66,6 +66,13 @@ blixard_with_oidc:
     ca_file: "{{ blixard_web_ui_dir ~ '/oidc-ca.pem' if blixard_oidc_ca else '' }}"
     groups: "{{ blixard_oidc_groups }}"
 
+blixard_backup_key_dir: /etc/blixard/backup-keys
+# A witness runs no VMs, so it gets no key.
+blixard_backup_key_files: >-
+  {{ {} if blixard_witness | bool
+     else dict(blixard_backup_keys | zip(blixard_backup_keys | map('regex_replace', '^(.+)$',
+                                                                   blixard_backup_key_dir ~ '/\1.key'))) }}
+
 # With blixard_consensus: etcd, the role provides the etcd connection settings. blixard_settings
 # cannot override these, but can override the settings for relays and for the web UI.
 blixard_on_etcd:
@@ -80,6 +87,7 @@ blixard_all_settings: >-
   {{ (blixard_with_relay if blixard_relay_urls else {})
      | combine(blixard_with_certificate if blixard_tls_certificate or blixard_tls_key else {},
                blixard_with_oidc if blixard_oidc_issuer else {},
+               {'backup': {'keys': blixard_backup_key_files}} if blixard_backup_key_files else {},
                blixard_settings, blixard_on_etcd if blixard_consensus == 'etcd' else {},
                {'node': {'witness': true}} if blixard_witness | bool else {}, recursive=true) }}
 blixard_uses_native_tls: >-
