@@ -9,6 +9,9 @@ round the guest overwrites 1% with random bytes, 1 MiB at a time, at random 4 Ki
 
 Bytes are the growth of the store, the repository or the copy. Neither other tool could read a disk
 consistently while the guest writes. Finally the last backup is restored and compared.
+
+Each round also backs up the same changes to an encrypted store, and the two stores take turns to
+go first. Full backups into emptied stores are then compared in the same way.
 """
 
 from __future__ import annotations
@@ -25,6 +28,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bench.report import CannotMeasure, Progress, Report, Target
+from blixard.backups.keys import create_key
 from blixard.client.blocking import Client
 from blixard.hypervisor.host.layout import Layout
 from blixard.model.errors import BlixardError
@@ -35,7 +39,10 @@ from tests.support.programs.stale_domains import remove_domains
 MIB = 2**20
 NAME = "bench-backup"
 BASELINES = ("restic", "convert")
-FREE_SPACE_FACTOR = 3.5
+STORES = ("ours", "encrypted")
+"""The names of the unencrypted and the encrypted store, and of their sides in the results."""
+ENCRYPTION_RATIO_MAX = 1.3
+FREE_SPACE_FACTOR = 4.1
 """The free space required, as a multiple of the disk size."""
 _TEXT = b"a line such as logs and tables have many of, and which packs well\n".ljust(128) * 256
 
@@ -60,15 +67,22 @@ def run(*, quick: bool, progress: Progress) -> Report:
                 raise CannotMeasure(
                     f"{root} has less than {FREE_SPACE_FACTOR * mebibytes:.0f} MiB free"
                 )
-            settings = {"vm.backend": "libvirt", "backup.stores": f"bench={root}/store"}
+            create_key(root / "key")
+            settings = {
+                "vm.backend": "libvirt",
+                "backup.stores": ",".join(f"{store}={root}/{store}" for store in STORES),
+                "backup.keys": f"encrypted={root}/key",
+                "backup.scrub_interval_hours": "0",
+            }
             daemon = DaemonProcess(root, name="bench", settings=settings)
             try:
                 daemon.start()
                 with Client(daemon.endpoint) as client:
                     race = _Comparison(client, daemon, mebibytes, progress)
-                    first = race.run_round(("ours", "restic"))
+                    first = race.run_round((*STORES, "restic"))
                     rounds = [race.run_incremental_round(number) for number in range(runs)]
                     restore_seconds = race.time_restore()
+                    full = [race.run_full_round(number) for number in range(runs)]
             finally:
                 daemon.close()
                 remove_domains(daemon.data_dir)
@@ -87,13 +101,24 @@ def run(*, quick: bool, progress: Progress) -> Report:
         ratio = median["ours"] / min(median[peer] for peer in BASELINES)
         words = f"{what}, Blixard relative to the best other tool"
         targets.append(Target(what=words, value=ratio, op="<=", target=1.0))
+    results |= {
+        f"full_{side}_seconds_all": [each[side].seconds for each in full] for side in STORES
+    }
+    for kind, measured in (("incremental", rounds), ("full", full)):
+        plain, encrypted = (
+            statistics.median(taken[side].seconds for taken in measured) for side in STORES
+        )
+        words = f"seconds, {kind} backup with encryption relative to without"
+        targets.append(
+            Target(what=words, value=encrypted / plain, op="<=", target=ENCRYPTION_RATIO_MAX)
+        )
     return Report(
         name="backup", runs=runs, versions=versions, results=results, targets=tuple(targets)
     )
 
 
 class _Comparison:
-    """A running guest with its volume, an empty store and an empty repository."""
+    """A running guest with its volume, two empty stores and an empty repository."""
 
     def __init__(
         self, client: Client, daemon: DaemonProcess, mebibytes: int, progress: Progress
@@ -113,7 +138,8 @@ class _Comparison:
         self._fill()
         client.start_vm(NAME)
         client.wait_vm(NAME, [WaitCondition.AGENT])
-        client.init_vm_backup_store()
+        for store in STORES:
+            client.init_vm_backup_store(store)
         self._restic("init")
 
     def run_incremental_round(self, number: int) -> dict[str, Cost]:
@@ -126,7 +152,14 @@ class _Comparison:
         *_, last = self._client.exec_vm(NAME, ["sh", "-ec", script], timeout_seconds=900)
         if last.exit_code:
             raise CannotMeasure(f"the write in the guest failed with exit code {last.exit_code}")
-        return self.run_round(("ours", *BASELINES))
+        return self.run_round((*_stores_in_turn(number), *BASELINES))
+
+    def run_full_round(self, number: int) -> dict[str, Cost]:
+        """Empty both stores, then take a full backup into each."""
+        for store in STORES:
+            backups = [backup.id for backup in self._client.vm_backups(store=store)]
+            self._client.delete_vm_backups(backups, store=store)
+        return self.run_round(_stores_in_turn(number))
 
     def run_round(self, sides: tuple[str, ...]) -> dict[str, Cost]:
         """Take one backup with each tool in `sides`."""
@@ -134,7 +167,7 @@ class _Comparison:
         copy.mkdir()
         convert = 'qemu-img convert -U -f qcow2 -O qcow2 "$0" "$1"; sync "$1"'
         ways: dict[str, tuple[Callable[[], object], str]] = {
-            "ours": (partial(self._client.backup_vm, NAME), "store"),
+            **{name: (partial(self._client.backup_vm, NAME, store=name), name) for name in STORES},
             "restic": (partial(self._restic, "backup", str(self._disk)), "restic"),
             "convert": (
                 partial(_first_output_line, "sh", "-ec", convert, str(self._disk), f"{copy}/out"),
@@ -152,7 +185,7 @@ class _Comparison:
         """Restore the last backup, check that it equals the disk, and return the seconds taken."""
         shutil.rmtree(self._root / "restic")
         begun = time.perf_counter()
-        vm = self._client.restore_vm(NAME, new_name=f"{NAME}-back")
+        vm = self._client.restore_vm(NAME, new_name=f"{NAME}-back", store="ours")
         seconds = time.perf_counter() - begun
         back = self._files.volume(self._client.volume(vm.spec.disks[0].volume).uuid)
         _first_output_line("qemu-img", "compare", "-U", str(self._disk), str(back))
@@ -173,6 +206,10 @@ class _Comparison:
         root = self._root
         where = ("--repo", f"{root}/restic", "--cache-dir", f"{root}/restic-cache")
         _first_output_line("restic", *where, "--password-command", "echo bench", *arguments)
+
+
+def _stores_in_turn(number: int) -> tuple[str, ...]:
+    return STORES if number % 2 else STORES[::-1]
 
 
 def _measure_cost(work: Callable[[], object], directory: Path) -> Cost:
