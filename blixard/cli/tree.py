@@ -86,8 +86,11 @@ _BACKUP = Group(
     """,
     {
         "Backups": (*_commands("backup.commands", "create list verify delete"), _SCHEDULE),
-        "Restore": _commands("backup.commands", "restore restore-disk"),
-        "Backup stores": _commands("backup.stores", "stores init prune"),
+        "Restore": (
+            *_commands("backup.commands", "restore restore-disk"),
+            *_commands("backup.extract", "extract"),
+        ),
+        "Backup stores": _commands("backup.stores", "stores init keygen prune"),
     },
     default="create",
 )
