@@ -16,5 +16,6 @@ Writing a backup proceeds as follows:
 5. The manifest is written last, so a backup appears only when it is complete.
 
 `blixard.backups.pruning` frees unused chunks, and `blixard.backups.scrub` looks for damage.
-`blixard.backups.cipher` encrypts the stores that have a key.
+`blixard.backups.cipher` encrypts the stores that have a key. `blixard.backups.browser` reads single
+files from a backup, and `blixard.backups.extract` writes a backup to disk images.
 """

@@ -11,6 +11,7 @@ import hashlib
 import os
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
+from itertools import takewhile
 from pathlib import Path
 
 from blixard.backups import manifest
@@ -190,3 +191,26 @@ def read_span(chunks: ChunkStore, content: StoredContent, list_index: int) -> by
         if isinstance(run, bytes):
             data[offset - start : offset - start + len(run)] = run
     return bytes(data)
+
+
+def read_blocks(
+    chunks: ChunkStore, content: StoredContent, first: int, count: int
+) -> list[bytes | None]:
+    """Return up to `count` consecutive blocks: None if unwritten, and b'' for a block of zeros.
+
+    The result stops at the end of the block list that has the block `first`.
+
+    :raises CorruptDataError: if the stored data is missing or damaged.
+    """
+    list_index, position = divmod(first, LIST_BLOCKS)
+    name = content.lists.get(list_index)
+    block_list = _EMPTY_LIST if name is None else chunks.get(bytes.fromhex(name))
+    entries = manifest.split_block_list(block_list)[position : position + count]
+    blocks: dict[bytes, bytes | None] = {UNWRITTEN: None, ZEROS: b""}
+    blocks |= chunks.read(list(set(entries) - blocks.keys()))
+    # Damage in a later block is reported only if that block is requested first, because the caller
+    # may have been reading ahead into another file.
+    readable = list(takewhile(blocks.__contains__, entries))
+    if not readable:
+        raise CorruptDataError("has chunks that are missing or damaged")
+    return [blocks[entry] for entry in readable]

@@ -31,6 +31,8 @@ CONCURRENT_BACKUPS_MAX = 4
 
 Each store has its own limit, so that a hung store does not delay backups to other stores.
 """
+BROWSERS_MAX = 8
+"""Concurrent listings and reads of single files per node. Each has its own process."""
 PRUNE_TRIES = 20
 
 
@@ -62,6 +64,7 @@ class BackupStores:
         self._prune_locks = {name: asyncio.Lock() for name in paths}
         self._processes = {name: IoProcess(name, on_failure) for name in paths}
         self.backup_slots = {name: asyncio.Semaphore(CONCURRENT_BACKUPS_MAX) for name in paths}
+        self.browser_slots = asyncio.Semaphore(BROWSERS_MAX)
         self.images: dict[tuple[str, str], StoredContent] = {}
         """Caches the chunk digests of backed-up base images, by store and image SHA-256."""
         self.health: dict[str, StoreHealth] = {}

@@ -125,6 +125,8 @@ class Client:
     delete_vm_backups = _blocking(AsyncClient.delete_vm_backups)
     restore_vm = _blocking(AsyncClient.restore_vm)
     restore_vm_disk = _blocking(AsyncClient.restore_vm_disk)
+    browse_vm_backup = _blocking(AsyncClient.browse_vm_backup)
+    restore_vm_file = _blocking(AsyncClient.restore_vm_file)
     backup_jobs = _blocking(AsyncClient.backup_jobs)
     vm_backup_stores = _blocking(AsyncClient.vm_backup_stores)
     init_vm_backup_store = _blocking(AsyncClient.init_vm_backup_store)

@@ -9,17 +9,19 @@ import hashlib
 import re
 from collections.abc import Collection, Mapping
 from datetime import UTC, datetime
+from enum import StrEnum
 
 from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
 from blixard.model.errors import invalid
 from blixard.model.syntax.rule import Rule
-from blixard.model.syntax.validate import SPEC, shown
+from blixard.model.syntax.validate import SPEC, absolute, shown, text
 
 ID_PATTERN = r"[0-9]{8}-[0-9]{6}-[0-9a-f]{8}"
 IDS_MAX = 1000
 """Maximum number of backup IDs in one request."""
+PATH_BYTES_MAX = 4096
 ALL_LABELS = "*"
 """The value in `drop_labels` that drops all labels of the backup."""
 
@@ -83,6 +85,41 @@ class VmBackupStore(Value, frozen=True):
     key_id: str = ""
 
 
+class FileKind(StrEnum):
+    """The kind of a file in a backup. OTHER, such as a device, has no content that can be read."""
+
+    FILE = "file"
+    DIRECTORY = "directory"
+    SYMLINK = "symlink"
+    OTHER = "other"
+
+
+class VmBackupFile(Value, frozen=True):
+    """A file on a disk in a backup. `mode` has the permission bits.
+
+    The guest chose `name` and `link_target`, so do not use them as local paths. Bytes that are not
+    UTF-8 appear as U+FFFD.
+    """
+
+    name: str = ""
+    kind: FileKind = FileKind.FILE
+    size_bytes: int = 0
+    mode: int = 0
+    modified_at_ms: int = 0
+    link_target: str = ""
+
+
+class VmBackupPartition(Value, frozen=True):
+    """A partition of a disk in a backup. A disk without a partition table is partition 1.
+
+    `file_system` is '' unless the partition has a file system whose files can be read.
+    """
+
+    number: int = 0
+    size_bytes: int = 0
+    file_system: str = ""
+
+
 def backup_id(at_ms: int, unique: str) -> str:
     """Return the ID of a backup requested at `at_ms`. Equal arguments give the same ID."""
     when = datetime.fromtimestamp(at_ms // 1000, UTC)
@@ -114,6 +151,13 @@ def _check_ids(value: tuple[str, ...], field: str) -> None:
         _check_id(given_id, field)
 
 
+def _check_path(value: str, field: str) -> None:
+    text(field, value, PATH_BYTES_MAX)
+    if not value.startswith("/"):
+        raise invalid(field, f"{shown(value)} is not an absolute path: expected a path like /etc")
+
+
+FILE_PATH = Rule(_check_path, absolute(PATH_BYTES_MAX))
 BACKUP_ID = Rule(_check_id, {"pattern": f"^{ID_PATTERN}$"})
 BACKUP_IDS = Rule(
     _check_ids, {"maxItems": IDS_MAX, "items": {"type": "string", **BACKUP_ID.keywords}}

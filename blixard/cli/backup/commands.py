@@ -413,7 +413,8 @@ async def restore_disk(
 ) -> None:
     """Restore one disk of a backup into a new volume.
 
-    The VM is not changed. Attach the volume to a VM to retrieve single files.
+    The VM is not changed, and need not exist. For single files, see 'blixard vm backup
+    restore-file'.
 
     Examples:
         blixard vm backup restore-disk web1 --disk data --to rescue

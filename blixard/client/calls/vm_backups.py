@@ -7,18 +7,28 @@ reachable, and otherwise to the connected node.
 
 from __future__ import annotations
 
+import os
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import aclosing
+from functools import partial
+from pathlib import Path
 
+from msgspec.structs import replace as replace_fields
+
+from blixard.aiokit.blocking import in_thread
 from blixard.client.calls.base import Calls, present
+from blixard.client.download import FileTarget
 from blixard.client.upload import Progress
 from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code
 from blixard.model.vm import Power, Vm
 from blixard.model.vm_backup import VmBackup
 
 PAGE_SIZE = 1000
 FREEING_SECONDS = 24 * 3600.0
 """Time limit for deleting backups. Freeing space in a large store is slow."""
+BROWSING_SECONDS = 660.0
+"""Time limit for listing a directory in a backup. The node's own limit is ten minutes."""
 
 
 class VmBackupCalls(Calls):
@@ -164,6 +174,66 @@ class VmBackupCalls(Calls):
                 if progress is not None and item.total_bytes:
                     progress(item.done_bytes, item.total_bytes)
         return present(last, "volume")
+
+    async def browse_vm_backup(
+        self,
+        name: str,
+        path: str = "/",
+        *,
+        backup: str = "",
+        disk: str = "",
+        partition: int = 0,
+        store: str = "",
+        node: str = "",
+    ) -> r.BrowseVmBackupReply:
+        """List a directory in a backup of `name`, by default in its newest backup.
+
+        `disk` names a volume in the backup; empty selects the root disk. `partition` 0 selects the
+        largest partition, and `path` is absolute within the partition.
+        """
+        request = r.BrowseVmBackupRequest(name, backup, store, node, disk, partition, path)
+        return await self._unary(request, r.BrowseVmBackupReply, timeout_seconds=BROWSING_SECONDS)
+
+    async def restore_vm_file(
+        self,
+        name: str,
+        path: str,
+        target: str | os.PathLike[str],
+        *,
+        backup: str = "",
+        disk: str = "",
+        partition: int = 0,
+        store: str = "",
+        node: str = "",
+        overwrite: bool = False,
+        progress: Progress | None = None,
+    ) -> r.VmBackupFilePart:
+        """Copy a file from a backup of `name` to the local file `target`.
+
+        A directory is written as a tar archive. The other arguments are as in `browse_vm_backup`.
+        `target` has mode 0600, and appears only after it is complete and verified. The result has
+        the backup's ID, the file's description and the SHA-256 of `target`.
+        """
+        request = r.ReadVmBackupFileRequest(name, backup, store, node, disk, partition, path)
+        local = await in_thread(
+            lambda: FileTarget(Path(target), overwrite=overwrite, mode=0o600),
+            undo=FileTarget.discard,
+        )
+        try:
+            first = last = r.VmBackupFilePart()
+            async with aclosing(self._stream_items(request, r.VmBackupFilePart)) as parts:
+                async for last in parts:
+                    first = first if last.file is None else last
+                    await in_thread(partial(local.write, 0, last.data))
+                    if progress is not None and first.file is not None:
+                        progress(local.size, first.file.size_bytes)
+            if not last.sha256:
+                message = "the file was truncated in transit: restore it again"
+                raise BlixardError(Code.INTERNAL, message)
+            await in_thread(lambda: local.finish(last.sha256, doubt="restore it again"))
+        finally:
+            await in_thread(local.discard)
+        return replace_fields(last, backup=first.backup, file=first.file)
 
     async def backup_jobs(self, name: str = "", *, node: str = "") -> r.ListBackupJobsReply:
         """List the running backups and restores, optionally of one VM or on one node."""

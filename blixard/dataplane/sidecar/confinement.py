@@ -75,6 +75,15 @@ def die_with_parent(parent: int) -> None:
         os._exit(1)
 
 
+def switch_user(uid: int, gid: int) -> None:
+    """Permanently become another user, who has no supplementary groups. Requires root."""
+    parent = os.getppid()
+    os.setgroups([])
+    os.setresgid(gid, gid, gid)
+    os.setresuid(uid, uid, uid)
+    die_with_parent(parent)  # changing the UID has cleared the parent-death signal
+
+
 def confine(writable: str = "", *, program: str | None = None) -> bool:
     """Drop all capabilities and restrict file access. Call this before starting any thread.
 

@@ -6,14 +6,14 @@ switches to the sandbox user before reading any of the source file.
 
 from __future__ import annotations
 
-import encodings.cp437  # for names in zip archives; imports may fail after `_switch_user`
+import encodings.cp437  # for names in zip archives; imports may fail after `switch_user`
 import encodings.utf_8_sig
 import encodings.utf_16  # noqa: F401
 import json
 import os
 import sys
 
-from blixard.dataplane.sidecar.confinement import confine, die_with_parent
+from blixard.dataplane.sidecar.confinement import confine, switch_user
 from blixard.images.formats.containers import SourceFormat
 from blixard.images.unpacker import xz
 from blixard.images.unpacker.repacking import write_tar
@@ -25,7 +25,7 @@ def main() -> None:
     """Drop privileges, run the job, and write the result to standard output."""
     job = json.loads(sys.argv[1])
     if job["identity"] is not None:
-        _switch_user(*job["identity"])
+        switch_user(*job["identity"])
     confine(program=xz.PROGRAM)
     search = DiskSearch(job["target"], limit=job["limit"], declared_raw=job["declared_raw"])
     result: dict[str, object]
@@ -44,14 +44,6 @@ def main() -> None:
         result = {"errno": error.errno or 0}
     os.write(1, json.dumps(result).encode())
     os._exit(0)
-
-
-def _switch_user(uid: int, gid: int) -> None:
-    parent = os.getppid()
-    os.setgroups([])
-    os.setresgid(gid, gid, gid)
-    os.setresuid(uid, uid, uid)
-    die_with_parent(parent)  # changing the UID has cleared the parent-death signal
 
 
 if __name__ == "__main__":

@@ -11,9 +11,10 @@ BACKUPS_LEVEL = 12
 class NoteVmBackups(Value, frozen=True, tag="note_vm_backups"):
     """Records an action on backups in the audit log.
 
-    `action` is ``taken`` or ``deleted`` for backups, or ``initialised`` for a store. A deletion is
-    recorded before it happens. The command changes no state. `name` and `tenant` identify the VM,
-    which may no longer exist; they are '' if the backups belong to several VMs.
+    `action` is ``taken`` or ``deleted`` for backups, ``read`` for the restore of a disk, ``read
+    DISK:PARTITION:PATH`` for a single file, or ``initialised`` for a store. A deletion is recorded
+    before it happens. The command changes no state. `name` and `tenant` identify the VM, which may
+    no longer exist; they are '' if the backups belong to several VMs.
     """
 
     action: str

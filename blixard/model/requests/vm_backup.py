@@ -11,7 +11,7 @@ from enum import StrEnum
 
 from blixard.model.base import Value
 from blixard.model.vm import Power, Vm
-from blixard.model.vm_backup import VmBackup, VmBackupStore
+from blixard.model.vm_backup import VmBackup, VmBackupFile, VmBackupPartition, VmBackupStore
 from blixard.model.volume import Volume
 
 
@@ -181,6 +181,62 @@ class RestoreVmDiskProgress(Value, frozen=True):
     total_bytes: int = 0
     volume: Volume | None = None
     backup: str = ""
+    warnings: tuple[str, ...] = ()
+
+
+class BrowseVmBackupRequest(Value, frozen=True):
+    """Describes a file in a backup, or lists a directory.
+
+    `name`, `backup` and `disk` are as in RestoreVmDiskRequest. `partition` is a partition's number;
+    0 selects the largest partition. `path` is absolute within that partition; empty means ``/``.
+    Symbolic links are followed within the partition.
+    """
+
+    name: str = ""
+    backup: str = ""
+    store: str = ""
+    node: str = ""
+    disk: str = ""
+    partition: int = 0
+    path: str = ""
+
+
+class BrowseVmBackupReply(Value, frozen=True):
+    """`file` is the file at the path, and `files` are its entries if it is a directory.
+
+    `backup` and `partition` are those that were read, and `partitions` are all those of the disk.
+    """
+
+    backup: str = ""
+    partitions: tuple[VmBackupPartition, ...] = ()
+    partition: int = 0
+    file: VmBackupFile | None = None
+    files: tuple[VmBackupFile, ...] = ()
+    warnings: tuple[str, ...] = ()
+
+
+class ReadVmBackupFileRequest(Value, frozen=True):
+    """Reads a file, or a directory as a tar archive. The fields are as in BrowseVmBackupRequest."""
+
+    name: str = ""
+    backup: str = ""
+    store: str = ""
+    node: str = ""
+    disk: str = ""
+    partition: int = 0
+    path: str = ""
+
+
+class VmBackupFilePart(Value, frozen=True):
+    """The first item has `backup` and `file`, and the following items have `data`.
+
+    The last item has the SHA-256 of all data, and any `warnings`.
+    """
+
+    backup: str = ""
+    file: VmBackupFile | None = None
+    data: bytes = b""
+    sha256: str = ""
     warnings: tuple[str, ...] = ()
 
 

@@ -351,13 +351,18 @@ def backup_actions(state: ClusterState, call: Call) -> Iterator[Action]:
             # and a restore must not be a way to remove such a label.
             if labels != backup.labels:
                 yield Action("VmService/UpdateVm", recorded, implied=True)
-        if isinstance(request, r.RestoreVmDiskRequest):
-            # The new volume holds the VM's data but not the VM's name and labels, so policies no
-            # longer protect that data. The call therefore also counts as an export.
+        reads_files = isinstance(request, r.BrowseVmBackupRequest | r.ReadVmBackupFileRequest)
+        if isinstance(
+            request, r.RestoreVmDiskRequest | r.BrowseVmBackupRequest | r.ReadVmBackupFileRequest
+        ):
+            # A new volume or a file holds the VM's data but not the VM's name and labels, so
+            # policies no longer protect that data. The call therefore also counts as an export.
             vm = current_vm(state, backup.uuid)
             for resource in (recorded, *(() if vm is None else (resource_of(vm),))):
                 yield Action("VmService/RestoreVm", resource, implied=True)
                 yield Action("VmService/ExportVm", resource, implied=True)
+                if reads_files:
+                    yield Action("VmService/CopyFromVm", resource, implied=True)
             if not request.disk:
                 yield Action(
                     GET_IMAGE, image_resource(state, backup.image, backup.tenant), implied=True

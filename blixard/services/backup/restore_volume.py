@@ -12,7 +12,6 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from blixard.backups.manifest import ManifestBody, StoredContent
 from blixard.backups.packs import CorruptDataError
 from blixard.images.blobs.verify import ProgressListener
 from blixard.model import requests as r
@@ -26,7 +25,12 @@ from blixard.model.volume import MIB, Volume, VolumeRecord
 from blixard.services.backup.access import check_may_act_for
 from blixard.services.backup.jobs import track_restore
 from blixard.services.backup.restore_files import RestoreWriter, stage_restore
-from blixard.services.backup.selection import damaged_backup_error, read_manifest, select_backup
+from blixard.services.backup.selection import (
+    damaged_backup_error,
+    disk_content,
+    read_manifest,
+    select_backup,
+)
 from blixard.services.base.context import CallContext, Decision
 from blixard.services.base.generated_values import generate_uuid
 from blixard.services.base.node_context import NodeContext
@@ -89,7 +93,7 @@ class VolumeRestoreService:
         node_ctx = ctx.node_ctx
         async with node_ctx.backups.open_store(backup.store) as handle:
             body = (await read_manifest(handle, backup)).body
-            content = _disk_content(body, backup, request.disk)
+            content = disk_content(body, backup, request.disk)
             record = VolumeRecord(
                 name=request.volume,
                 uuid=generate_uuid(node_ctx.random),
@@ -147,21 +151,6 @@ def _with_volume_tenant(
     validate.tenant(tenant)
     check_may_act_for(ctx, tenant)
     return replace(ctx, call=replace(ctx.call, request=replace(request, tenant=tenant)))
-
-
-def _disk_content(body: ManifestBody, backup: VmBackup, disk: str) -> StoredContent:
-    """Return the content of a backup's volume by name, or of the root disk for an empty name."""
-    if not disk:
-        return body.root
-    for volume in body.volumes:
-        if volume.name == disk:
-            return volume.content
-    raise BlixardError(
-        Code.NOT_FOUND,
-        f"backup {backup.id} of {backup.name} has no volume {disk} (volumes: "
-        f"{', '.join(backup.volumes) or 'none'}). To restore the root disk, omit the disk",
-        field="disk",
-    )
 
 
 def _volume_view(node_ctx: NodeContext, name: str) -> Volume:

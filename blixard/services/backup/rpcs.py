@@ -8,8 +8,8 @@ from blixard.model.schedule import SCHEDULES_LEVEL
 from blixard.model.syntax import validate as v
 from blixard.model.syntax.rule import optional
 from blixard.model.syntax.validate import NETWORKS, VM_NAME, line
-from blixard.model.vm_backup import BACKUP_ID, BACKUP_IDS, DROPPED_LABELS
-from blixard.services.backup import jobs, schedules, service
+from blixard.model.vm_backup import BACKUP_ID, BACKUP_IDS, DROPPED_LABELS, FILE_PATH
+from blixard.services.backup import jobs, schedules, service, single_files
 from blixard.services.backup.restore import RestoreService
 from blixard.services.backup.restore_volume import VolumeRestoreService
 from blixard.services.base.pages import PAGE_RULES
@@ -20,6 +20,13 @@ from blixard.services.validation.fields import NAME, NEW_POWER, NODE, OWNER
 STORE_NAME_MAX = 128
 _STORE = {"store": line(STORE_NAME_MAX)}
 _BACKUP_FILTER = {"name": optional(VM_NAME), **_STORE, **NODE}
+_FILE = {
+    **_BACKUP_FILTER,
+    **NAME,
+    "backup": optional(BACKUP_ID),
+    "disk": optional(VM_NAME),
+    "path": optional(FILE_PATH),
+}
 
 
 RPCS = (
@@ -66,6 +73,18 @@ RPCS = (
             "volume": VM_NAME,
         },
         level=c.INTEGRITY_LEVEL,
+    ),
+    Rpc(
+        r.BrowseVmBackupRequest,
+        single_files.browse_vm_backup,
+        _FILE,
+        level=c.ENCRYPTED_BACKUPS_LEVEL,
+    ),
+    Rpc(
+        r.ReadVmBackupFileRequest,
+        single_files.read_vm_backup_file,
+        _FILE,
+        level=c.ENCRYPTED_BACKUPS_LEVEL,
     ),
     Rpc(
         r.SetBackupScheduleRequest,

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from blixard.backups.manifest import Manifest, label_of
+from blixard.backups.manifest import Manifest, ManifestBody, StoredContent, label_of
 from blixard.backups.packs import CorruptDataError
 from blixard.backups.store_handle import StoreHandle
 from blixard.model.errors import BlixardError, Code
@@ -76,6 +76,21 @@ async def read_manifest(handle: StoreHandle, backup: VmBackup) -> Manifest:
     if replace(manifest.backup, store=backup.store) != backup:
         raise CorruptDataError("was modified while it was being read")
     return manifest
+
+
+def disk_content(body: ManifestBody, backup: VmBackup, disk: str) -> StoredContent:
+    """Return the content of a backup's volume by name, or of the root disk for an empty name."""
+    if not disk:
+        return body.root
+    for volume in body.volumes:
+        if volume.name == disk:
+            return volume.content
+    raise BlixardError(
+        Code.NOT_FOUND,
+        f"backup {backup.id} of {backup.name} has no volume {disk} (volumes: "
+        f"{', '.join(backup.volumes) or 'none'}). To restore the root disk, omit the disk",
+        field="disk",
+    )
 
 
 def damaged_backup_error(backup_id: str, name: str, reason: str) -> BlixardError:

@@ -216,6 +216,8 @@ PROMISES = {
     "A restore that changes labels": "backups/test_restore.py"
     "::test_restore_cannot_bypass_a_forbidding_policy",
     "`RestoreVmDisk` is denied": "backups/test_disk_restore.py::test_policies_and_quotas_apply",
+    "`BrowseVmBackup` and `ReadVmBackupFile`": "backups/test_single_files.py"
+    "::test_tenants_roles_and_policies_apply",
     "also covers `DeleteOldDisk`": "system/permissions/test_resource_naming.py"
     "::test_an_old_disk_is_authorized_on_its_vm",
     "a denied read of an existing resource": NAMING,

@@ -1,0 +1,55 @@
+"""Assembles a disk from the blocks that the daemon sends."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from collections.abc import Callable
+
+from blixard.backups.browser.messages import BLOCK_BYTES, READ_BLOCKS_MAX, Blocks, ReadBlocks
+
+_CACHED_BLOCKS = 512
+
+
+class StoredFile:
+    """A disk or an image file in the backup.
+
+    :param fetch: sends a request to the daemon, and returns the reply.
+    :param read_base: returns a range (offset, length) of the image that shows through the unwritten
+        blocks. Without an image, these blocks are zeros.
+    """
+
+    def __init__(
+        self,
+        fetch: Callable[[ReadBlocks], Blocks],
+        *,
+        is_image: bool,
+        read_base: Callable[[int, int], bytes] | None = None,
+    ) -> None:
+        self._fetch, self._is_image, self._read_base = fetch, is_image, read_base
+        self._cache: OrderedDict[int, bytes | None] = OrderedDict()
+
+    def read(self, offset: int, length: int) -> bytes:
+        """Return a range, with zeros beyond the end."""
+        parts, end = [], offset + length
+        while offset < end:
+            number, start = divmod(offset, BLOCK_BYTES)
+            count = min(end - offset, BLOCK_BYTES - start)
+            block = self._block(number)
+            if block is None and self._read_base is not None:
+                parts.append(self._read_base(offset, count))
+            else:
+                parts.append((block or b"")[start : start + count].ljust(count, b"\0"))
+            offset += count
+        return b"".join(parts)
+
+    def _block(self, number: int) -> bytes | None:
+        if number not in self._cache:
+            # Read ahead only after a neighbouring block, because metadata is scattered.
+            count = READ_BLOCKS_MAX if number - 1 in self._cache else 1
+            self._cache.update(
+                enumerate(self._fetch(ReadBlocks(self._is_image, number, count)), number)
+            )
+        self._cache.move_to_end(number)
+        while len(self._cache) > _CACHED_BLOCKS:
+            self._cache.popitem(last=False)
+        return self._cache[number]
