@@ -12,6 +12,7 @@ import pytest
 from blixard.cli.main import main
 from tests.collection.modules.conftest import SMALL, Task, names
 from tests.support.programs.daemon import DaemonProcess
+from tests.support.vm.file_systems import HOSTS, ext4
 
 
 @pytest.fixture
@@ -248,3 +249,27 @@ def test_a_disk_is_restored_once(task: Task, backup: Task, command: Callable[...
     assert f"from the root disk in backup {taken}" in output
     for name in ("rescue", "second"):
         assert task("volume", name=name, state="absent")["changed"]
+
+
+def test_a_file_is_listed_and_restored_once(
+    task: Task, backup: Task, command: Callable[..., str], tmp_path: Path
+) -> None:
+    dest = tmp_path / "hosts"
+    restore = partial(backup, name="web1", state="file_restored", path="/etc/hosts", dest=str(dest))
+    assert restore(check=True)["warnings"]
+    command(f"image import {ext4(tmp_path)} --name with-files --version 1")
+    task("vm", name="web1", **{**SMALL, "image": "with-files:1"})
+    taken = backup(name="web1")["backups"][0]["id"]
+    listed = task("backup_info", include=["files"], name="web1", path="/etc")
+    assert [(file["name"], file["kind"]) for file in listed["files"]] == [("hosts", "file")]
+    assert restore(check=True)["changed"] and not dest.exists()
+    assert (restore()["restored"], dest.read_bytes()) == (taken, HOSTS)
+    assert not restore()["changed"]
+    dest.write_text("edited")
+    assert restore()["changed"] and dest.read_bytes() == HOSTS
+
+    assert "hosts file 0644" in command("vm backup files web1 /etc")
+    output = command(f"vm backup restore-file web1 /etc/hosts --to {tmp_path}/copy")
+    assert taken in output and (tmp_path / "copy").read_bytes() == HOSTS
+    task("vm", name="web1", state="absent")
+    task("image", name="with-files", version="1", state="absent")

@@ -559,12 +559,13 @@ NETWORK_INFO = {"argument_spec": _with_connection(name={"type": "str"}, node={"t
 
 _STORE = {"store": {"type": "str"}, "node": {"type": "str"}}
 _VM_SELECTORS = {"labels": {"type": "dict"}, "all": {"type": "bool"}}
+_BACKUP_FILE = {"disk": {"type": "str"}, "partition": {"type": "int"}, "path": {"type": "str"}}
 
 BACKUP = {
     "argument_spec": _with_connection(
         state={
             "type": "str",
-            "choices": ["present", "absent", "verified", "restored", "disk_restored", "initialized"],
+            "choices": ["present", "absent", "verified", "restored", "disk_restored", "file_restored", "initialized"],
             "default": "present",
         },
         name={"type": "str"},
@@ -578,7 +579,8 @@ BACKUP = {
         keep_identity={"type": "bool", "default": False},
         without_user_data={"type": "bool", "default": False},
         new_volume={"type": "str"},
-        disk={"type": "str"},
+        dest={"type": "path"},
+        **_BACKUP_FILE,
         new_labels={"type": "dict"},
         drop_labels={"type": "list", "elements": "str"},
         **{option: _NEW_VM_OPTIONS[option] for option in ("networks", "tenant", "start")},
@@ -591,6 +593,7 @@ BACKUP = {
         ("state", "absent", ("backup",)),
         ("state", "restored", ("name",)),
         ("state", "disk_restored", ("name", "new_volume")),
+        ("state", "file_restored", ("name", "path", "dest")),
         ("host_is_off", True, ("from_node",)),
     ],
 }
@@ -600,11 +603,13 @@ BACKUP_INFO = {
         include={
             "type": "list",
             "elements": "str",
-            "choices": ["backups", "stores", "schedules"],
+            "choices": ["backups", "stores", "schedules", "files"],
             "default": ["backups"],
         },
         name={"type": "str"},
         tenant={"type": "str"},
+        backup={"type": "str"},
+        **_BACKUP_FILE,
         **_STORE,
     )
 }

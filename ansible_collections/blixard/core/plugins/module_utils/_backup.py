@@ -13,6 +13,7 @@ from typing import Iterable
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result, diff
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
 from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError, map_error_fields
+from ansible_collections.blixard.core.plugins.module_utils._exports import restore_backup_file
 from ansible_collections.blixard.core.plugins.module_utils._text import binary_size, format_count, seconds, string_map
 from ansible_collections.blixard.core.plugins.module_utils._vm import find, wait_until
 
@@ -31,6 +32,7 @@ _OPTIONS_BY_STATE = {
         *("networks", "tenant", "start", "host_is_off", "from_node", "new_labels", "drop_labels"),
     ),
     "disk_restored": ("name", "backup", "node", "new_volume", "disk", "tenant"),
+    "file_restored": ("name", "backup", "node", "disk", "partition", "path", "dest"),
     "initialized": ("node",),
 }
 """The options valid for each state. Others are rejected: ignoring them could affect more backups than intended."""
@@ -51,6 +53,7 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
         "verified": _verify,
         "restored": _restore,
         "disk_restored": _restore_disk,
+        "file_restored": _restore_file,
         "initialized": _init,
     }
     with map_error_fields({"backups": "backup", "spec.name": "new_name", "power": "start", "volume": "new_volume"}):
@@ -85,6 +88,8 @@ def _assumed_result(params: dict, missing: str) -> dict:
         taken = [params["name"]] if params["name"] else []
         msg = f"backups of {selected} would be taken"
         return dict(result, changed=True, backups=[], taken=taken, failures={}, diff=shown, msg=msg)
+    if params["state"] == "file_restored":
+        return dict(result, changed=True, restored="", msg=f"{params['dest']} would be written")
     kind = "volume" if params["state"] == "disk_restored" else "vm"
     subject = f"{kind} {params['new_volume'] or params['new_name'] or selected}"
     result.update({kind: None, "diff": diff(subject, None, {"data": f"from the newest backup of {selected}"})})
@@ -100,6 +105,11 @@ def info(client: Client, params: dict) -> dict:
         result.update(backups=reply["backups"], default_backup=_default_backup(reply), warnings=reply["warnings"])
     if "stores" in params["include"]:
         result["stores"] = [store for store in _list_stores(client, params) if params["store"] in (None, store["name"])]
+    if "files" in params["include"]:
+        request = _file_request(params, params["backup"] or "")
+        reply = client.call("VmService/BrowseVmBackup", request, IDLE_TIMEOUT_SECONDS)
+        result.update({key: reply[key] for key in ("files", "partitions", "partition")})
+        result["warnings"] = [*result.get("warnings", ()), *reply["warnings"]]
     if "schedules" in params["include"]:
         reply = client.call("BackupScheduleService/ListBackupSchedules", {"tenant": params["tenant"] or ""})
         result["schedules"] = [
@@ -326,6 +336,16 @@ def _restore_disk(client: Client, params: dict, check_mode: bool) -> dict:
         "msg": f"volume {name} {'would be restored' if check_mode else 'restored'} from backup {last['backup']}",
         "warnings": last["warnings"],
     }
+
+
+def _restore_file(client: Client, params: dict, check_mode: bool) -> dict:
+    request = _file_request(params, _single_backup_id(params))
+    return restore_backup_file(client, request, params["dest"], check_mode)
+
+
+def _file_request(params: dict, backup: str) -> dict:
+    request = dict(_store_fields(params), backup=backup, partition=params["partition"] or 0)
+    return dict(request, **{option: params[option] or "" for option in ("name", "disk", "path")})
 
 
 def _single_backup_id(params: dict) -> str:

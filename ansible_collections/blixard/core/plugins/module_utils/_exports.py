@@ -2,7 +2,7 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Downloads cluster state backups, VM archives and images to local files."""
+"""Downloads cluster state backups, VM archives, images and the files in VM backups to local files."""
 
 from __future__ import annotations
 
@@ -102,6 +102,37 @@ def export_vm(client: Client, params: dict, check_mode: bool) -> dict:
         warning = f"{error.message}. Check mode assumes that an earlier task resolves this"
         return {"changed": True, "msg": f"{dest} would be written", "warnings": [warning]}
     return _result(dest, before, after, check_mode)
+
+
+def restore_backup_file(client: Client, request: dict, dest: str, check_mode: bool) -> dict:
+    """Write a file from a VM backup to `dest`, unless `dest` already has that content."""
+    before = _describe_file(dest)
+
+    def receive(parts: Iterator[dict], target: BinaryIO | None) -> dict:
+        digest, size, backup, part = hashlib.sha256(), 0, "", {"sha256": ""}
+        for part in parts:
+            data = _data(part)
+            digest.update(data)
+            size, backup = size + len(data), backup or part["backup"]
+            if target is not None:
+                with convert_write_errors(dest):
+                    target.write(data)
+        _verify(digest.hexdigest(), part["sha256"], "the file")
+        after = {"size": size, "sha256": part["sha256"]}
+        return dict(_result(dest, before, after, check_mode), restored=backup, warnings=part["warnings"])
+
+    def read(target: BinaryIO | None) -> dict:
+        return client.stream(
+            "VmService/ReadVmBackupFile", request, lambda parts: receive(parts, target), IDLE_TIMEOUT_SECONDS
+        )
+
+    # The hash is known only at the end of the stream, so an existing file is compared in a first pass.
+    if before or check_mode:
+        result = read(None)
+        if check_mode or not result["changed"]:
+            return result
+    with atomic_write(dest) as target:
+        return read(target)
 
 
 def _track_last(parts: Iterator[dict], last: list[dict]) -> Iterator[dict]:

@@ -30,11 +30,13 @@ options:
         O(replace).
       - V(disk_restored) restores one disk from a backup of O(name) to O(new_volume), unless that
         volume exists. The VM is not changed.
+      - V(file_restored) copies O(path) from a backup of O(name) to O(dest), unless O(dest) already
+        has that content. The VM is not changed.
       - V(initialized) initializes the directory of O(store) as a backup store. Do this once and not
         before each backup, so that unmounted storage is detected. The store is encrypted if the
         node's setting C(backup.keys) has a key for it.
     type: str
-    choices: [present, absent, verified, restored, disk_restored, initialized]
+    choices: [present, absent, verified, restored, disk_restored, file_restored, initialized]
     default: present
   name:
     description: Name of the VM. For O(state=restored), the name that the VM had in the backup.
@@ -97,8 +99,25 @@ options:
     type: str
   disk:
     description: >-
-      The volume in the backup that O(state=disk_restored) restores. The default is the root disk.
+      The volume in the backup that O(state=disk_restored) restores, or that has O(path). The default
+      is the root disk.
     type: str
+  partition:
+    description: Number of the partition that has O(path). The default is the largest partition.
+    type: int
+    version_added: "0.12.0"
+  path:
+    description: >-
+      Absolute path of the file or directory that O(state=file_restored) restores, within a partition
+      that has an ext2, ext3, ext4, NTFS or FAT file system.
+    type: str
+    version_added: "0.12.0"
+  dest:
+    description: >-
+      The file that O(state=file_restored) writes with mode 0600, on the host that calls the API. A
+      directory is written as a tar archive.
+    type: path
+    version_added: "0.12.0"
   new_labels:
     description: Labels to set on the restored VM, in addition to those of the backup.
     type: dict
@@ -181,7 +200,7 @@ EXAMPLES = r"""
     new_labels: {purpose: check}
     start: true
 
-- name: Restore the root disk to a volume, to retrieve individual files
+- name: Restore the root disk to a new volume
   blixard.core.blixard_backup:
     name: web1
     state: disk_restored
@@ -245,7 +264,19 @@ volume:
 restored:
   description: ID of the restored backup.
   type: str
-  returned: when a VM or a disk was restored
+  returned: when a VM, a disk or a file was restored
+dest:
+  description: Path of the restored file.
+  type: str
+  returned: when O(state=file_restored)
+size:
+  description: Size of the restored file in bytes.
+  type: int
+  returned: when O(state=file_restored)
+sha256:
+  description: SHA-256 of the restored file.
+  type: str
+  returned: when O(state=file_restored)
 store:
   description: The store, with the keys of RV(blixard.core.blixard_backup_info#module:stores).
   type: dict

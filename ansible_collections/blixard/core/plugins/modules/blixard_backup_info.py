@@ -13,12 +13,13 @@ version_added: "0.10.0"
 description:
   - Lists the backups in a store, the backup stores of a node, and the backup schedules with their
     last result for each VM.
+  - Also lists the files in a backup of O(name), which requires the role operator.
 options:
   include:
     description: The kinds of object to list.
     type: list
     elements: str
-    choices: [backups, stores, schedules]
+    choices: [backups, stores, schedules, files]
     default: [backups]
   name:
     description: Only the backups and schedules of this VM. The VM may have been deleted.
@@ -26,6 +27,22 @@ options:
   tenant:
     description: Only the backups and the schedules of this tenant.
     type: str
+  backup:
+    description: ID of the backup whose files are listed. The default is the newest backup of O(name).
+    type: str
+    version_added: "0.12.0"
+  disk:
+    description: The volume in the backup that has O(path). The default is the root disk.
+    type: str
+    version_added: "0.12.0"
+  partition:
+    description: Number of the partition that has O(path). The default is the largest partition.
+    type: int
+    version_added: "0.12.0"
+  path:
+    description: Absolute path of the directory whose files are listed. The default is the root directory.
+    type: str
+    version_added: "0.12.0"
 attributes:
   check_mode:
     support: full
@@ -88,6 +105,24 @@ schedules:
   type: list
   elements: dict
   returned: when listed in O(include)
+files:
+  description:
+    - The entries of the directory O(path). C(kind) is V(file), V(directory), V(symlink) or V(other).
+    - The guest chose the names, so do not use them as local paths without checking them.
+  type: list
+  elements: dict
+  returned: when listed in O(include)
+  sample: [{name: hosts, kind: file, size_bytes: 220, mode: 420, modified_at_ms: 1801360800000, link_target: ""}]
+partitions:
+  description: The partitions of the disk. C(file_system) is empty if the partition's files cannot be read.
+  type: list
+  elements: dict
+  returned: when O(include) contains V(files)
+  sample: [{number: 1, size_bytes: 21474836480, file_system: ext4}]
+partition:
+  description: Number of the partition whose files are listed.
+  type: int
+  returned: when O(include) contains V(files)
 msg:
   description: A short summary.
   type: str
