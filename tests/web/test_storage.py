@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import hashlib
 import random
+import tarfile
 from pathlib import Path
 
 import pytest
 from playwright.sync_api import expect
 
 from blixard.model.schedule import Retention
+from blixard.model.vm import VmSpec, WaitCondition
+from tests.support.vm.file_systems import HOSTS, ext4
 from tests.support.web.browser import navigate
 from tests.support.web.cluster import WebCluster
 from tests.support.web.dialogs import change, choose, confirm, fill, press, row
@@ -74,6 +77,37 @@ def test_tenant_creates_grows_and_deletes_a_volume(ui: Ui, cluster: WebCluster) 
     fill(dialog, confirmation="acme-data")
     confirm(dialog)
     expect(page.get_by_text("No volumes")).to_be_visible()
+
+
+def test_files_and_a_disk_are_restored_from_a_backup(
+    ui: Ui, cluster: WebCluster, tmp_path: Path
+) -> None:
+    client = cluster.client
+    client.upload_image(ext4(tmp_path), "with-files", "1")
+    client.create_vm(VmSpec(name="with-files", image="with-files:1", memory_mib=64, disk_mib=8))
+    client.wait_vm("with-files", [WaitCondition.DEFINED])
+    menu = f"Actions for the backup {client.backup_vm('with-files', store='nas').id}"
+    page = ui.open("/vms/with-files/backups", user="operator")
+
+    choose(page, menu, "Browse files")
+    with page.expect_download() as archive:
+        page.get_by_role("button", name="Download etc").click()
+    with tarfile.open(archive.value.path()) as members:
+        assert (archive.value.suggested_filename, members.getnames()) == (
+            "etc.tar",
+            [".", "./hosts"],
+        )
+    page.get_by_role("button", name="etc", exact=True).click()
+    with page.expect_download() as file:
+        page.get_by_role("button", name="Download hosts").click()
+    assert file.value.path().read_bytes() == HOSTS
+    press(page, "Close dialog")
+
+    choose(page, menu, "Copy a disk to a volume")
+    confirm(change(page, "backup.restore-disk"))
+    assert client.volume("with-files-restored").size_mib == 8
+    client.delete_volume("with-files-restored")
+    client.delete_vm("with-files", force=True)
 
 
 def test_schedule_is_created_and_stays_paused_when_edited(ui: Ui, cluster: WebCluster) -> None:

@@ -24,7 +24,9 @@ def add_image(cluster: WebCluster, directory: Path, name: str, content: bytes = 
     cluster.client.upload_image(directory / name, name, "1")
 
 
-@scenario("backup.create backup.restore backup.verify backup.delete backup-store.init")
+@scenario(
+    "backup.create backup.restore backup.restore-disk backup.verify backup.delete backup-store.init"
+)
 def backups(cluster: WebCluster, _directory: Path) -> Rounds:
     client = cluster.client
     create_vms(cluster, "save copy discard", labels={"from": "backup"})
@@ -49,6 +51,13 @@ def backups(cluster: WebCluster, _directory: Path) -> Rounds:
         Case("backup.create", "/vms/save/backups", ["Back up now"], {"full": True}, saved),
         case("backup.restore", "copy", "Restore", copy, copied),
         case("backup.restore", "replace", "Restore", replace, {"vm/replace": {"description": ""}}),
+        case(
+            "backup.restore-disk",
+            "copy",
+            "Copy a disk to a volume",
+            {"volume": "rescue", "node": "n2"},
+            {"volume/rescue": {"node": "n2"}},
+        ),
         case("backup.verify", "copy", "Verify", {}, {}),
         case(
             "backup.delete", "discard", "Delete", {}, {"backups/discard": {"incremental": [True]}}

@@ -20,7 +20,8 @@ import {
 import { bytes, count } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useVm } from "../../store/cluster.js";
-import { DeleteBackupDialog, RestoreDialog, VerifyBackupDialog } from "../vm/backup-dialogs.js";
+import { DeleteBackupDialog, RestoreDialog, RestoreDiskDialog, VerifyBackupDialog } from "../vm/backup-dialogs.js";
+import { BackupFilesDialog } from "../vm/backup-files.js";
 import { NoStore, useStores } from "./stores.js";
 
 const ROWS_PER_PAGE = 100;
@@ -68,6 +69,18 @@ const COLUMNS = [
           icon: "restore",
           needs: "VmService/RestoreVm",
           onSelect: () => openDialog(RestoreDialog, { backup }),
+        },
+        {
+          label: "Copy a disk to a volume",
+          icon: "volume",
+          needs: "VmService/RestoreVmDisk",
+          onSelect: () => openDialog(RestoreDiskDialog, { backup }),
+        },
+        {
+          label: "Browse files",
+          icon: "search",
+          needs: "VmService/BrowseVmBackup",
+          onSelect: () => openDialog(BackupFilesDialog, { backup }),
         },
         {
           label: "Verify",

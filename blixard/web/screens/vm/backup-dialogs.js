@@ -149,6 +149,49 @@ export function RestoreDialog({ backup: { id, name, store, created_at_ms }, onCl
   `;
 }
 
+/** @param {Schema<"VmBackup">} backup */
+export function diskOptions({ volumes }) {
+  return [{ value: "", label: "Root disk" }, ...volumes.map((name) => ({ value: name, label: `Volume ${name}` }))];
+}
+
+/** @param {Schema<"RestoreVmDiskProgress">} reply */
+function restoreDiskPlan({ volume, warnings }) {
+  if (!volume) return null;
+  const facts = [["New volume", `${volume.name} on ${volume.node}, ${mib(volume.size_mib)}`]];
+  return html`<${Facts} items=${facts} />${warnings.map((warning) => html`<${Notice} tone="warn">${warning}<//>`)}`;
+}
+
+/** @param {BackupDialogProps} props */
+export function RestoreDiskDialog({ backup, onClose }) {
+  const { id, name, store, created_at_ms } = backup;
+  const [disk, setDisk] = useState("");
+  const [volume, setVolume] = useState(`${name}-restored`);
+  const [node, setNode] = useState("");
+  const hosts = useHostOptions("Automatic");
+  const request = { name, backup: id, store, node, disk, volume };
+  return html`
+    <${ChangeDialog}
+      kind="backup.restore-disk"
+      title="Restore a disk of ${name} as of ${dateTime(created_at_ms)}"
+      confirm="Restore"
+      method="VmService/RestoreVmDisk"
+      request=${volume ? request : null}
+      dryRun
+      plan=${restoreDiskPlan}
+      run=${withProgress("VmService/RestoreVmDisk", request)}
+      summary="The disk becomes a new volume, and ${name} is not changed. ${KEEP_OPEN}"
+      success="Restored the volume ${volume}"
+      onClose=${onClose}
+    >
+      <${SelectField} label="Disk" name="disk" options=${diskOptions(backup)} value=${disk} onChange=${setDisk} />
+      <div class="form-row">
+        <${TextField} label="New volume" name="volume" required value=${volume} onChange=${setVolume} />
+        <${SelectField} label="Host" name="node" options=${hosts} value=${node} onChange=${setNode} />
+      </div>
+    <//>
+  `;
+}
+
 /** @param {StreamItem} item */
 function failIfDamaged({ problem }) {
   if (problem) throw new ApiError({ code: "failed_precondition", message: `The backup is damaged: ${problem}` });

@@ -18,7 +18,14 @@ import {
 } from "../../components/index.js";
 import { bytes, dateTime } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
-import { DeleteBackupDialog, RestoreDialog, TakeBackupDialog, VerifyBackupDialog } from "./backup-dialogs.js";
+import {
+  DeleteBackupDialog,
+  RestoreDialog,
+  RestoreDiskDialog,
+  TakeBackupDialog,
+  VerifyBackupDialog,
+} from "./backup-dialogs.js";
+import { BackupFilesDialog } from "./backup-files.js";
 
 /** @import { TabProps } from "./vm.js" */
 /** @typedef {Schema<"VmBackup">} Backup */
@@ -33,6 +40,16 @@ function columnsFor({ vm, allows }) {
     const opens = (/** @type {typeof RestoreDialog} */ dialog) => () => openDialog(dialog, { backup });
     const items = [
       allows("VmService/RestoreVm") && { label: "Restore", icon: "restore", onSelect: opens(RestoreDialog) },
+      allows("VmService/RestoreVmDisk") && {
+        label: "Copy a disk to a volume",
+        icon: "volume",
+        onSelect: opens(RestoreDiskDialog),
+      },
+      allows("VmService/BrowseVmBackup") && {
+        label: "Browse files",
+        icon: "search",
+        onSelect: opens(BackupFilesDialog),
+      },
       allows("VmService/VerifyVmBackups") && { label: "Verify", icon: "check", onSelect: opens(VerifyBackupDialog) },
       allows("VmService/DeleteVmBackups") && {
         label: "Delete",
