@@ -176,8 +176,8 @@ async def test_tenants_roles_and_policies_apply(node: InProcessNode) -> None:
 async def test_a_manipulated_directory_cannot_escape_the_archive(
     node: InProcessNode, tmp_path: Path
 ) -> None:
-    image = ext4(tmp_path, {"d/UP_UP_escape": b"x", "d/twinB/file": b"y"})
-    commands = "cd d\nsymlink twinA /etc\nsymlink self self\nln /d loop\n"
+    image = ext4(tmp_path, {"d/UP_UP_escape": b"x", "d/twinB/file": b"y", "d/freed": b"z"})
+    commands = "cd d\nsymlink twinA /etc\nsymlink self self\nln /d loop\nfreei freed\n"
     run("debugfs", "-w", "-f", "-", image, given=commands)
     data = image.read_bytes().replace(b"UP_UP_escape", b"../../escape")
     image.write_bytes(data.replace(b"twinA", b"twinB"))

@@ -66,7 +66,7 @@ class _Browser:
         is_directory = inode.kind is FileKind.DIRECTORY
         children = self._list(file_system, inode) if is_directory and not job.wants_content else ()
         if job.wants_content and inode.kind is FileKind.OTHER:
-            message = f"{shown(job.path)} is not a regular file or a directory: {_ALTERNATIVE}"
+            message = f"{shown(job.path)} is a special or unreadable file: {_ALTERNATIVE}"
             raise BlixardError(Code.FAILED_PRECONDITION, message, field="path")
         self._send(m.Found(partitions, chosen.number, file_system.describe(inode), tuple(children)))
         if job.wants_content:

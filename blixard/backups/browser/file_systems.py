@@ -146,7 +146,7 @@ class FileSystem:
         if not int(name.flags) & int(pytsk3.TSK_FS_NAME_FLAG_ALLOC):
             return False
         if meta is None:
-            raise OSError("a directory entry has no readable inode")
+            return True
         if self.kind == "ntfs":
             return int(meta.addr) >= _FIRST_NTFS_USER_FILE and int(meta.type) not in _VIRTUAL
         is_label = "fat" in self.kind and name.name.endswith(b"(Volume Label Entry)")
@@ -154,6 +154,9 @@ class FileSystem:
 
     def _inode(self, name: bytes, file: Any) -> Inode:
         meta = file.info.meta
+        # Without the journal, a new name can refer to an inode that has not been written yet.
+        if meta is None or not int(meta.flags) & int(pytsk3.TSK_FS_META_FLAG_ALLOC):
+            return Inode(name, 0, FileKind.OTHER, 0, 0, 0, 0, 0)
         kind = _KINDS.get(int(meta.type), FileKind.OTHER)
         if self.kind == "ntfs" and any(map(_hides_content, file)):
             kind = FileKind.OTHER

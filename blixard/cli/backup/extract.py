@@ -43,7 +43,7 @@ async def extract(
         ),
     ] = None,
 ) -> None:
-    """Write a backup to disk images, without a cluster.
+    """Restore a backup to disk images, without a cluster.
 
     This command reads the store's directory on this machine, and needs only the store's key. It
     writes each disk as a sparse raw image, and the VM's definition as vm.json.

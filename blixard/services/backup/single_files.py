@@ -72,7 +72,7 @@ async def read_vm_backup_file(
             else:
                 if message.omitted:
                     warnings += (
-                        f"the archive omits special files, such as devices: {message.omitted}",
+                        f"the archive omits special or unreadable files: {message.omitted}",
                     )
                 yield r.VmBackupFilePart(sha256=sha256.hexdigest(), warnings=warnings)
 

@@ -13,7 +13,7 @@ from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.image import Placing
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, VmSpec, WaitCondition
-from blixard.schema.methods import BY_KEY, Kind
+from blixard.schema.methods import BY_KEY, Kind, ResourceKind
 from blixard.security.identity import local
 from blixard.services.base.call import Call
 from blixard.services.base.resources import call_resources, named_records
@@ -91,7 +91,7 @@ NAMED = [
     and "tenant" not in method.request.__struct_fields__
     and method.permission not in {"image.import_path", "member.write"}  # no tenant has these
     and method.name != "GetVmImageUpload"  # concerns the caller's upload, not an image
-    and not method.name.endswith("VmBackups")  # these also cover deleted VMs: see tests/backups
+    and method.resource is not ResourceKind.BACKUPS  # also covers deleted VMs: see tests/backups
     and method.name != "ListBackupJobs"  # the name is a filter, as a restored VM may not exist yet
 ]
 
