@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from blixard.backups.keys import create_key
 from blixard.client import Client
 from blixard.model.vm import DiskSpec, Power, VmSpec, WaitCondition
 from tests.support.programs.daemon import DaemonProcess, scratch_directory
@@ -51,7 +52,8 @@ def test_file_and_root_disk_are_restored_from_a_backup(
 ) -> None:
     monkeypatch.chdir(tmp_path)
     settings = {"vm.backend": "libvirt", "vm.accelerator": "tcg"}
-    settings |= {"backup.stores": f"nas={tmp_path / 'store'}"}
+    create_key(tmp_path / "key")
+    settings |= {"backup.stores": f"nas={tmp_path}/store", "backup.keys": f"nas={tmp_path}/key"}
     with scratch_directory() as root:
         daemon = DaemonProcess(root, name="e2efiles", settings=settings)
         try:
@@ -75,6 +77,10 @@ def test_file_and_root_disk_are_restored_from_a_backup(
                 root_digest = in_guest(client, DIGEST.format("/dev/vda"))
                 client.backup_vm(NAME)
                 in_guest(client, "rm /data/report.txt")
+
+                direct = f"vm backup restore-file {NAME} /report.txt --disk data --to direct.txt"
+                run(daemon, direct.split())
+                assert Path("direct.txt").read_text() == "figures\n"
 
                 for args in documented_commands():
                     if "mount -o ro" in args[-1]:
