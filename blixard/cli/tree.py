@@ -164,7 +164,12 @@ _VOLUME = _group(
     *_commands("vm.volume", "create list show resize delete"),
 )
 _NETWORK = _group(
-    "network", "List the networks that VMs can connect to.", *_commands("vm.network", "list")
+    "network",
+    """Manage the networks that VMs can connect to.
+
+    Connect a VM with 'blixard vm update NAME --nic network=NETWORK'.
+    """,
+    *_commands("cluster.network", "create list show update delete"),
 )
 _BMC = _group(
     "bmc",

@@ -23,6 +23,7 @@ from blixard.client.calls.ha import HaCalls
 from blixard.client.calls.image_copies import ImageCopyCalls
 from blixard.client.calls.images import ImageCalls
 from blixard.client.calls.members import MemberCalls
+from blixard.client.calls.networks import NetworkCalls
 from blixard.client.calls.nodes import NodeCalls
 from blixard.client.calls.operations import OperationCalls
 from blixard.client.calls.schedules import ScheduleCalls
@@ -56,6 +57,7 @@ class AsyncClient(
     ImageCalls,
     ImageCopyCalls,
     VolumeCalls,
+    NetworkCalls,
     AccessCalls,
     SessionCalls,
     ScheduleCalls,

@@ -254,3 +254,7 @@ class Client:
     apply_volume = _blocking(AsyncClient.apply_volume)
     volume = _blocking(AsyncClient.volume)
     volumes = _blocking(AsyncClient.volumes)
+    set_network = _blocking(AsyncClient.set_network)
+    delete_network = _blocking(AsyncClient.delete_network)
+    network = _blocking(AsyncClient.network)
+    networks = _blocking(AsyncClient.networks)

@@ -233,6 +233,9 @@ class NodeMetrics:
             "Guests that this node has restarted after a crash.",
             registry=registry,
         )
+        self.failed_networks = gauge(
+            "blixard_node_failed_networks", "Cluster networks that this node could not update."
+        )
         self.streaming_vms = gauge(
             "blixard_node_streaming_vms", "VMs on this node whose image is still arriving."
         )

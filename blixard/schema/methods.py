@@ -149,6 +149,7 @@ _MEMBER = _Service("MemberService", ServiceGroup.RAFT)
 _AUDIT = _Service("AuditService", ServiceGroup.MONITORING)
 _WATCH = _Service("WatchService", ServiceGroup.MONITORING)
 _USAGE = _Service("UsageService", ServiceGroup.MONITORING, ResourceKind.VM)
+_NETWORK = _Service("NetworkService")
 _CLUSTER, _NODE = _Service("ClusterService"), _Service("NodeService")
 _SESSION = _Service("SessionService")
 _TOKEN, _POLICY, _QUOTA = map(_Service, ("TokenService", "PolicyService", "QuotaService"))
@@ -363,6 +364,10 @@ METHODS: tuple[Method, ...] = (
          needs_quorum=False, resource=ResourceKind.CLUSTER),
     _row(_USAGE, r.ListLocalUsageRequest, r.ListLocalUsageReply, "cluster.migrate",
          needs_quorum=False, resource=ResourceKind.CLUSTER),
+    _row(_NETWORK, r.SetNetworkRequest, r.NetworkReply, "network.write", _REPLICATED),
+    _row(_NETWORK, r.DeleteNetworkRequest, r.NetworkReply, "network.write", _REPLICATED),
+    _row(_NETWORK, r.GetNetworkRequest, r.NetworkReply),
+    _row(_NETWORK, r.ListNetworksRequest, r.ListNetworksReply),
 )  # fmt: skip
 
 BY_KEY: dict[str, Method] = {method.key: method for method in METHODS}

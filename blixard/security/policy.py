@@ -40,6 +40,7 @@ class Permission(StrEnum):
     PLATFORM_WRITE = "platform.write"  # set the CPU baseline and machine type of new VMs
     NODE_WRITE = "node.write"  # cordon and drain nodes, and migrate their VMs back
     PLACEMENT_WRITE = "placement.write"  # set the capacity limits and placement rules
+    NETWORK_WRITE = "network.write"  # create, change and delete cluster networks
 
 
 class Resource(Value, frozen=True):

@@ -27,6 +27,7 @@ from blixard.services.images.orphan_sweep import ImportTracker
 from blixard.services.images.service import ImageService
 from blixard.services.importing import rpcs as importing
 from blixard.services.migration import rpcs as migration
+from blixard.services.network import rpcs as network
 from blixard.services.replication import rpcs as replication
 from blixard.services.tenant_warnings import with_tenant_warnings
 from blixard.services.usage import rpcs as usage
@@ -63,6 +64,7 @@ _SUBJECTS = (
     images,
     importing,
     migration,
+    network,
     replication,
     usage,
     vm,

@@ -17,6 +17,7 @@ from rpds import HashTrieMap, HashTrieSet, Queue
 
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules
+from blixard.model.network import NetworkRecord
 from blixard.model.operation import OperationRecord
 from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
@@ -82,7 +83,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     `operations` and `old_disks` by ID; `platforms` (CPU baselines, which are never removed) by
     number; `rooms` (free disk space) and `cordons` by node; backup `schedules` by name; their
     `runs` by VM UUID; `leases` and `bmcs` by node; `boot_traces` by the image's SHA-256.
-    `ha_disarmed` stops high availability in the whole cluster.
+    `ha_disarmed` stops high availability in the whole cluster. `networks` holds the cluster
+    networks by name, and `last_network_number` is the highest number that a network has ever had.
     """
 
     cluster_id: str = ""
@@ -130,6 +132,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     ha_disarmed: bool = False
     bmcs: HashTrieMap[str, BmcRecord] = HashTrieMap()
     boot_traces: HashTrieMap[str, BootTrace] = HashTrieMap()
+    networks: HashTrieMap[str, NetworkRecord] = HashTrieMap()
+    last_network_number: int = 0
 
     @property
     def platform(self) -> Platform | None:
@@ -155,7 +159,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         return None if uuids is None else self.vms.get(uuids[0])
 
     def vm_by_address(self, address: str) -> VmRecord | None:
-        """Return a VM that has this address on the `nat` network. Rarely, several VMs have it."""
+        """Return a VM that was assigned this address. On `nat`, several VMs can have it."""
         uuids = self.addresses.get(address)
         return None if uuids is None else self.vms.get(uuids[0])
 
@@ -198,6 +202,11 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
         users = [
             vm for vm in self.visible_vms() if any(sha256 == needed for _, needed in vm.images)
         ]
+        return sorted(users, key=lambda vm: vm.name)
+
+    def vms_on_network(self, name: str) -> list[VmRecord]:
+        """Return the VMs of all tenants that have an interface on a network, sorted by name."""
+        users = (vm for vm in self.vms.values() if any(nic.network == name for nic in vm.spec.nics))
         return sorted(users, key=lambda vm: vm.name)
 
     def vms_by_volume(self) -> dict[str, VmRecord]:

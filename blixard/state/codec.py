@@ -17,6 +17,7 @@ from rpds import HashTrieMap, HashTrieSet, Queue
 from blixard.model.base import Value
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules
+from blixard.model.network import NetworkRecord
 from blixard.model.operation import OperationRecord
 from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
@@ -88,6 +89,8 @@ class Snapshot(Value, frozen=True):
     ha_disarmed: bool | UnsetType = UNSET
     bmcs: list[BmcRecord] | UnsetType = UNSET
     boot_traces: list[BootTrace] | UnsetType = UNSET
+    networks: list[NetworkRecord] | UnsetType = UNSET
+    last_network_number: int | UnsetType = UNSET
 
 
 _encoder = msgspec.msgpack.Encoder(order="deterministic")
@@ -155,6 +158,8 @@ def encode_parts(state: ClusterState) -> Iterator[bytes]:
             ha_disarmed=state.ha_disarmed or UNSET,
             bmcs=sorted(state.bmcs.values(), key=lambda record: record.node) or UNSET,
             boot_traces=sorted(state.boot_traces.values(), key=lambda trace: trace.sha256) or UNSET,
+            networks=sorted(state.networks.values(), key=lambda record: record.number) or UNSET,
+            last_network_number=state.last_network_number or UNSET,
         )
     )
 
@@ -244,6 +249,8 @@ def decode(data: bytes) -> ClusterState:
         ha_disarmed=snapshot.ha_disarmed is True,
         bmcs=HashTrieMap({record.node: record for record in snapshot.bmcs or ()}),
         boot_traces=HashTrieMap({trace.sha256: trace for trace in snapshot.boot_traces or ()}),
+        networks=HashTrieMap({record.spec.name: record for record in snapshot.networks or ()}),
+        last_network_number=snapshot.last_network_number or 0,
     )
     return vm_table.with_all_vms(state, snapshot.vms)
 

@@ -20,6 +20,7 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
 from blixard.model.replicated.boot_traces import RecordBootTrace
 from blixard.model.replicated.crashes import RestartCrashedVm
+from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
 from blixard.state import audit_descriptions, failover, feature_levels, liveness
@@ -31,6 +32,7 @@ from blixard.state.images import boot_traces, replicas
 from blixard.state.images import records as images
 from blixard.state.migration import drain as drain_rules
 from blixard.state.migration import operations
+from blixard.state.network import records as networks
 from blixard.state.nodes import clock_skew, enrolments, members, nodes
 from blixard.state.placement import capacity, cordons, platforms
 from blixard.state.replication import old_disks, split_brains
@@ -386,6 +388,15 @@ COMMANDS: Mapping[type, CommandSpec] = {
     bmc.RequestBmcCheck: CommandSpec(bmcs.request_check, "node/{0.node}", level=c.HA_LEVEL),
     bmc.ReportBmcCheck: CommandSpec(
         bmcs.report_check, bmcs.report_audit_resource, bmcs.report_audit_fields, level=c.HA_LEVEL
+    ),
+    PutNetwork: CommandSpec(
+        networks.put, "network/{0.spec.name}", networks.put_audit_fields, level=c.NETWORKS_LEVEL
+    ),
+    DropNetwork: CommandSpec(
+        networks.drop,
+        "network/{0.name}",
+        audit_descriptions.deletion_fields,
+        level=c.NETWORKS_LEVEL,
     ),
     ha.SetHaArmed: CommandSpec(
         arming.set_armed, "cluster/ha", arming.set_armed_audit_fields, level=c.HA_LEVEL

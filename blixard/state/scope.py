@@ -13,6 +13,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
+from blixard.model.network import NetworkRecord
 from blixard.model.operation import OperationRecord
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.schedule import ScheduleRecord
@@ -24,8 +25,8 @@ from blixard.state.cluster import ClusterState
 class ScopedState(ClusterState, frozen=True, kw_only=True):
     """The state as seen by some tenants.
 
-    `images`, `volumes`, `operations`, `old_disks` and `schedules` hold only visible records. `vms`
-    and its indexes are complete, and the methods filter them.
+    `images`, `volumes`, `operations`, `old_disks`, `schedules` and `networks` hold only visible
+    records. `vms` and its indexes are complete, and the methods filter them.
     """
 
     tenants: frozenset[str] = frozenset()
@@ -69,6 +70,7 @@ class Scope:
         self._volumes: tuple[Any, Any] = (None, None)
         self._operations: tuple[Any, Any] = (None, None)
         self._schedules: tuple[Any, HashTrieMap[str, ScheduleRecord]] = (None, HashTrieMap())
+        self._networks: tuple[Any, HashTrieMap[str, NetworkRecord]] = (None, HashTrieMap())
 
     def view(self, state: ClusterState) -> ScopedState:
         """Return the state as the tenants see it."""
@@ -87,6 +89,7 @@ class Scope:
             }
             fields["old_disks"] = HashTrieMap(own)
         fields["schedules"] = self._visible_schedules(state.schedules)
+        fields["networks"] = self._visible_networks(state.networks)
         return ScopedState(**fields, tenants=self._tenants)
 
     def _visible_images(
@@ -113,6 +116,18 @@ class Scope:
             }
             self._schedules = (schedules, HashTrieMap(own))
         return self._schedules[1]
+
+    def _visible_networks(
+        self, networks: HashTrieMap[str, NetworkRecord]
+    ) -> HashTrieMap[str, NetworkRecord]:
+        if self._networks[0] is not networks:
+            usable = {
+                name: network
+                for name, network in networks.items()
+                if any(map(network.spec.admits, self._tenants))
+            }
+            self._networks = (networks, HashTrieMap(usable))
+        return self._networks[1]
 
     def _visible_operations(
         self, operations: HashTrieMap[str, OperationRecord]

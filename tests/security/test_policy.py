@@ -30,6 +30,7 @@ ROLES_BY_PERMISSION = {
     "image.rules": "admin",
     "platform.write": "admin",
     "placement.write": "admin",
+    "network.write": "admin",
     "node.write": "admin operator",
     "cluster.join": "",
     "cluster.renew": "",

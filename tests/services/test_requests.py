@@ -19,6 +19,7 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.foreign import ForeignDomain
 from blixard.model.governing import Amounts
 from blixard.model.image import ImageRules
+from blixard.model.network import NetworkSpec
 from blixard.model.placement import PlacementRules
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.bmc import BmcSettings
@@ -225,6 +226,14 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.MigrateVmRequest(vm_name="old", target_node_id="n4"),
     ),
     "NodeService/CordonNode": (r.CordonNodeRequest(name="n4"), r.CordonNodeRequest(name="n1")),
+    "NetworkService/SetNetwork": (
+        r.SetNetworkRequest(spec=NetworkSpec(name="fresh", subnet="10.20.0.0/24")),
+        r.SetNetworkRequest(spec=NetworkSpec(name="fresh", bridge="br0", vlan=20)),
+    ),
+    "NetworkService/DeleteNetwork": (
+        r.DeleteNetworkRequest(name="old"),
+        r.DeleteNetworkRequest(name="never"),
+    ),
     "NodeService/SetNodeBmc": (
         r.SetNodeBmcRequest(name="n1", settings=BMC, password="one"),
         r.SetNodeBmcRequest(name="n1", settings=BMC, password="two"),
@@ -299,6 +308,7 @@ async def prepare(node: InProcessNode) -> None:
     await node.propose(PutSchedule(spec=SCHEDULE))
     limits = g.SetTenantQuotaRequest(tenant="old", limits=Amounts(vms=1))
     await node.call("QuotaService/SetTenantQuota", limits)
+    await node.call("NetworkService/SetNetwork", r.SetNetworkRequest(spec=NetworkSpec(name="old")))
     await node.apply("plain", image="tiny")
     await node.upgrade_hypervisor()
     for name in ("old", "plain"):

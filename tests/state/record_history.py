@@ -29,6 +29,7 @@ from blixard.model.forward import Forward
 from blixard.model.governing import Amounts, BackupAmounts, QuotaRecord
 from blixard.model.hardware import GuestOs
 from blixard.model.image import ImageRules, ImageStreaming, Placing, SourceFile
+from blixard.model.network import NetworkSpec
 from blixard.model.operation import (
     DataPath,
     DataPathChoice,
@@ -45,6 +46,7 @@ from blixard.model.placement import PlacementRules, PlacementSpec, RoomRecord
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.boot_traces import BootTrace, RecordBootTrace
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
+from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.records import Outcome, TokenRecord, VmRecord, VmReport
 from blixard.model.schedule import BackupScheduleSpec, BeginRun, DropSchedule, EndRun, PutSchedule
 from blixard.model.standby import LoseStandby, ReportStandbys, StandbyRecord
@@ -110,6 +112,7 @@ async def run_scenarios(node: InProcessNode) -> None:
     await image_names(node)
     await platforms(node)
     await addresses(node)
+    await cluster_networks(node)
     await clones_and_forwards(node)
     await migrations(node)
     await full_nodes(node)
@@ -144,6 +147,38 @@ async def live_changes(node: InProcessNode) -> None:
     await saved_guest(node)
     await node.apply("live", state=DesiredState.ABSENT, force=True)
     await node.wait("live", WaitCondition.ABSENT)
+
+
+async def cluster_networks(node: InProcessNode) -> None:
+    """Create networks, connect a VM, and propose changes that the VM or other networks prevent."""
+    overlay = NetworkSpec(name="overlay", subnet="10.30.0.0/24", mtu=1450)
+    theirs = NetworkSpec(name="theirs", bridge="br0", trunk="10-20", tenant="other")
+    for spec in (overlay, theirs):
+        await node.propose(PutNetwork(spec=spec))
+    await node.apply("connected", image="tiny", nics=(NicSpec(network="overlay"),))
+    await node.wait("connected", WaitCondition.DEFINED)
+    vm = node.vm("connected")
+    (nic,) = vm.spec.nics
+    bodies: list[c.Body] = [
+        c.ChangeVm(uuid=vm.uuid, expect_revision=vm.revision, spec=replace(vm.spec, nics=(wrong,)))
+        for wrong in (
+            replace(nic, address="10.31.0.9"),
+            NicSpec(network="theirs", mac=nic.mac),
+            NicSpec(network="never", mac=nic.mac),
+        )
+    ]
+    bodies += [
+        PutNetwork(spec=overlay),
+        PutNetwork(spec=replace(overlay, name="overlapping")),
+        PutNetwork(spec=NetworkSpec(name="nowhere", nodes=("never",))),
+        PutNetwork(spec=replace(overlay, mtu=1400), expect_revision=1),
+        PutNetwork(spec=replace(overlay, tenant="other"), expect_revision=1),
+        PutNetwork(spec=replace(overlay, nodes=("n1",)), expect_revision=1),
+        PutNetwork(spec=replace(theirs, vlan=5), expect_revision=1),
+        *(DropNetwork(name=name) for name in ("overlay", "theirs", "never")),
+    ]
+    for body in bodies:
+        await node.propose(body)
 
 
 async def clones_and_forwards(node: InProcessNode) -> None:

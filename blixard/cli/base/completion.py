@@ -59,6 +59,15 @@ def volume_names(ctx: typer.Context, incomplete: str) -> list[str]:
     return _suggest(ctx, incomplete, names)
 
 
+def network_names(ctx: typer.Context, incomplete: str) -> list[str]:
+    """Return the names of the cluster networks that start with `incomplete`."""
+
+    async def names(client: AsyncClient) -> list[str]:
+        return [network.spec.name for network in await client.networks()]
+
+    return _suggest(ctx, incomplete, names)
+
+
 def node_names(ctx: typer.Context, incomplete: str) -> list[str]:
     """Return the node names that start with `incomplete`."""
 

@@ -24,6 +24,7 @@ from blixard.reconcile.host.autostart_loop import AutostartLoop
 from blixard.reconcile.host.crash_restart_loop import CrashRestartLoop
 from blixard.reconcile.host.disk_space_loop import DiskSpaceLoop, DiskSpacePorts
 from blixard.reconcile.host.nat_loop import NatLoop
+from blixard.reconcile.host.network_loop import NetworkLoop
 from blixard.reconcile.host.start_without_quorum import NoQuorumStarter
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.images.streams import ImageStreams, StreamPorts
@@ -138,6 +139,9 @@ class VmLoops:
             wake_vm=self._vms.wake,
             on_failure=on_failure,
         )
+        self._networks = NetworkLoop(
+            ports, on_round=node.metrics.node.failed_networks.set, on_failure=on_failure
+        )
         self._crash_restarts = CrashRestartLoop(
             ports, on_restart=node.metrics.node.crash_restarts.inc, on_failure=on_failure
         )
@@ -166,6 +170,7 @@ class VmLoops:
     def start(self) -> None:
         """Start the loops."""
         self._permits.open()
+        self._networks.start()
         self._streams.start()
         self._autostart.start()
         self._no_quorum_starter.start()
@@ -202,6 +207,7 @@ class VmLoops:
                 self._volumes,
                 self._disk_space,
                 self._nat,
+                self._networks,
                 *vm_loops,
                 self._replication_target,
                 self._replication_source,

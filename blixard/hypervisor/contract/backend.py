@@ -7,7 +7,7 @@ apply to all methods are documented on :class:`Backend`.
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping
 from enum import StrEnum
 from typing import Protocol
 
@@ -33,6 +33,7 @@ from blixard.hypervisor.contract.snapshots import SnapshotBackend
 from blixard.hypervisor.contract.streaming import StreamingBackend
 from blixard.hypervisor.contract.usage import UsageBackend
 from blixard.hypervisor.contract.volumes import VolumeBackend
+from blixard.hypervisor.networks.table import ClusterNetworks
 from blixard.model.host_cpu import HostOffer
 from blixard.model.image import ImageFormat
 
@@ -366,6 +367,18 @@ class Backend(
 
         Does nothing while the network does not exist. The network is created when the first guest
         needs it, so the caller repeats the call once a guest runs.
+        """
+
+    def use_cluster_networks(self, read: Callable[[], ClusterNetworks]) -> None:
+        """Set the source of the cluster networks. The backend calls `read` from any thread."""
+
+    async def sync_networks(self, names: Collection[str]) -> dict[str, str]:
+        """Update the firewall and the named cluster networks, and remove deleted networks.
+
+        A network that no guest on this host has needed yet is skipped.
+
+        :returns: an error message for each part that failed, keyed by the network's name if the
+            part is an existing network.
         """
 
     def set_fenced(self, uuids: frozenset[str]) -> None:

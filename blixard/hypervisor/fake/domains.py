@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Collection
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -33,7 +33,7 @@ from blixard.hypervisor.fake.usage import FakeUsage
 from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.host.fenced_guests import FencedGuests
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
-from blixard.hypervisor.networks.table import BUILT_IN_ONLY, NetworkTable
+from blixard.hypervisor.networks.table import BUILT_IN_ONLY, ClusterNetworkSource, NetworkTable
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
 from blixard.model.host_cpu import HostCpu, HostOffer
@@ -74,7 +74,9 @@ class FakeDomains:
     ) -> None:
         self.faults = faults or Faults()
         self._store = FakeStore(root)
-        self._networks = networks
+        cluster_networks = ClusterNetworkSource()
+        self.use_cluster_networks = cluster_networks.use
+        self._networks = replace(networks, cluster=cluster_networks)
         self._snapshot_files = SnapshotFiles(root)
         self._facts = facts
         self._shutdown_seconds = shutdown_seconds
@@ -110,6 +112,14 @@ class FakeDomains:
             nat_subnet=table.nat_subnet,
             mtus=mtus(table, self.faults.has_bridge),
         )
+
+    async def sync_networks(self, names: Collection[str]) -> dict[str, str]:
+        bridges = {name: self._networks.host_bridge(name) for name in names}
+        return {
+            name: f"the bridge {bridge!r} of network {name!r} does not exist on this host"
+            for name, bridge in bridges.items()
+            if bridge and not self.faults.has_bridge(bridge)
+        }
 
     async def observe(self, uuid: str) -> Observation | None:
         self._begin_call("observe", check_uuid(uuid))

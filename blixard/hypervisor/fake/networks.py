@@ -16,8 +16,8 @@ def check_bridges(
 ) -> None:
     """Raise FAILED_PRECONDITION for a NIC on a bridge that the host lacks."""
     for index, nic in enumerate(nics):
-        bridge = networks.bridges.get(nic.network)
-        if bridge is not None and not has_bridge(bridge):
+        bridge = networks.host_bridge(nic.network)
+        if bridge and not has_bridge(bridge):
             raise BlixardError(
                 Code.FAILED_PRECONDITION,
                 f"network {nic.network!r} uses the bridge {bridge!r}, which does not exist on "
@@ -34,6 +34,8 @@ def guest_addresses(nics: Sequence[Nic], networks: NetworkTable) -> tuple[str, .
             addresses.append(USER_NETWORK_ADDRESS)
         elif nic.network == NAT_NETWORK:
             addresses.append(_lease_address(nic, networks.nat_subnet))
+        elif nic.address:
+            addresses.append(nic.address)
     return tuple(dict.fromkeys(addresses))
 
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from blixard.hypervisor.contract.backend import Accelerator
 from blixard.hypervisor.libvirt.adoption_calls import AdoptionCalls
 from blixard.hypervisor.libvirt.checkpoints.calls import CheckpointCalls
@@ -28,7 +30,7 @@ from blixard.hypervisor.libvirt.monitor import DomainMonitor
 from blixard.hypervisor.libvirt.power_calls import PowerCalls
 from blixard.hypervisor.libvirt.snapshots.calls import SnapshotCalls
 from blixard.hypervisor.libvirt.streaming_calls import StreamingCalls
-from blixard.hypervisor.networks.table import BUILT_IN_ONLY, NetworkTable
+from blixard.hypervisor.networks.table import BUILT_IN_ONLY, ClusterNetworkSource, NetworkTable
 
 SYSTEM_URI = "qemu:///system"
 SYSTEM_DIRECTORY = Path("/var/lib/libvirt")
@@ -62,6 +64,9 @@ class LibvirtBackend:
         clock_trusted: Callable[[], bool] = lambda: True,
         directory: Path = SYSTEM_DIRECTORY,
     ) -> None:
+        cluster_networks = ClusterNetworkSource()
+        self.use_cluster_networks = cluster_networks.use
+        networks = replace(networks, cluster=cluster_networks)
         connection = Connection(
             uri,
             on_change=self._on_change,
@@ -170,6 +175,7 @@ class LibvirtBackend:
     def _bind_host(self, host: HostCalls, adoption: AdoptionCalls) -> None:
         self.facts = host.facts
         self.set_dns_names = host.set_dns_names
+        self.sync_networks = host.sync_networks
         self.list_foreign = adoption.list_foreign
         self.describe_foreign = adoption.describe_foreign
         self.read_tpm_state = adoption.read_tpm_state

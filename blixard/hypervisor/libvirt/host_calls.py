@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from functools import partial
 
@@ -12,6 +12,7 @@ from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.connection.versions import format_version
 from blixard.hypervisor.libvirt.domain import observe as observing
 from blixard.hypervisor.libvirt.host import host_cpu
+from blixard.hypervisor.libvirt.networks import cluster
 from blixard.hypervisor.libvirt.networks.dhcp import set_dns_names
 from blixard.hypervisor.libvirt.networks.host import describe_host_networks
 from blixard.hypervisor.networks.table import NetworkTable
@@ -19,7 +20,7 @@ from blixard.hypervisor.networks.table import NetworkTable
 
 @dataclass(frozen=True)
 class HostCalls:
-    """Describes the host, and maintains the DNS records of its NAT network."""
+    """Describes the host, and maintains its networks."""
 
     client: LibvirtClient
     accelerator: Accelerator
@@ -43,6 +44,10 @@ class HostCalls:
             nat_subnet=subnet,
             mtus=mtus,
         )
+
+    async def sync_networks(self, names: Collection[str]) -> dict[str, str]:
+        sync = partial(cluster.sync, names=names, table=self.networks, owner=self.client.owner)
+        return await self.client.guest_pool.call("update the cluster networks", sync)
 
     async def set_dns_names(self, names: Mapping[str, str]) -> None:
         check_dns_names(names)

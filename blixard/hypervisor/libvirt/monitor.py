@@ -125,7 +125,7 @@ class DomainMonitor:
         Call this before the guest starts, so that its first DHCP lease is not missed.
         """
         self._addresses.register_macs(domain.uuid, (nic.mac for nic in domain.nics))
-        if any(nic.network == NAT_NETWORK for nic in domain.nics):
+        if any(nic.address or nic.network == NAT_NETWORK for nic in domain.nics):
             self._addresses.watch_leases()
 
     def set_macs(self, uuid: str, macs: Iterable[str]) -> None:

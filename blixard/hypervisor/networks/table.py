@@ -3,12 +3,64 @@
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Callable, Mapping
+from typing import NamedTuple
 
 import msgspec
 
+from blixard.model.network import NetworkRecord
 from blixard.model.vm import BUILT_IN_NETWORKS, NAT_NETWORK, USER_NETWORK
 
 __all__ = ["BUILT_IN_ONLY", "NAT_NETWORK", "USER_NETWORK", "NetworkTable"]
+
+
+class Reservation(NamedTuple):
+    """An interface's address, and the name of its VM."""
+
+    mac: str
+    address: str
+    name: str
+
+
+class ClusterNetwork(msgspec.Struct, frozen=True, kw_only=True):
+    """A cluster network, with everything that one host needs to provide it.
+
+    :param reservations: the interfaces on all nodes that have an address on the network.
+    :param peers: the addresses or names of the other hosts that get the network's broadcasts.
+    """
+
+    record: NetworkRecord
+    reservations: tuple[Reservation, ...] = ()
+    peers: tuple[str, ...] = ()
+
+
+class ClusterNetworks(msgspec.Struct, frozen=True, kw_only=True):
+    """The cluster networks as one node sees them.
+
+    :param last_number: the highest network number that the node's state has seen.
+    :param own_host: the address or name at which the other nodes reach this host.
+    :param trusted_hosts: the addresses or names of the hosts that may send VXLAN packets.
+    """
+
+    by_name: Mapping[str, ClusterNetwork] = {}
+    cluster_id: str = ""
+    last_number: int = 0
+    own_host: str = ""
+    trusted_hosts: tuple[str, ...] = ()
+
+
+class ClusterNetworkSource:
+    """Lets the daemon supply the cluster networks after a backend and its table were built."""
+
+    def __init__(self) -> None:
+        self._read: Callable[[], ClusterNetworks] = ClusterNetworks
+
+    def use(self, read: Callable[[], ClusterNetworks]) -> None:
+        """Read the cluster networks from `read` from now on."""
+        self._read = read
+
+    def __call__(self) -> ClusterNetworks:
+        return self._read()
 
 
 class NetworkTable(msgspec.Struct, frozen=True, kw_only=True):
@@ -19,16 +71,23 @@ class NetworkTable(msgspec.Struct, frozen=True, kw_only=True):
         characters.
     :param nat_subnet: the IPv4 subnet of ``nat``, without host bits, /29 or larger. The host has
         the first address, and guests get the others by DHCP.
+    :param cluster: returns the current cluster networks, which take precedence over `bridges`.
     """
 
     bridges: dict[str, str] = {}
     nat_name: str = "blixard-nat"
     nat_subnet: str = "192.168.147.0/24"
+    cluster: Callable[[], ClusterNetworks] = ClusterNetworks
 
     @property
     def names(self) -> tuple[str, ...]:
-        """The built-in networks, then the configured ones by name."""
-        return (*BUILT_IN_NETWORKS, *sorted(self.bridges))
+        """The built-in networks, then the configured and cluster networks by name."""
+        return (*BUILT_IN_NETWORKS, *sorted({*self.bridges, *self.cluster().by_name}))
+
+    def host_bridge(self, name: str) -> str:
+        """Return the host's own bridge that a network uses, or '' if the network uses none."""
+        network = self.cluster().by_name.get(name)
+        return self.bridges.get(name, "") if network is None else network.record.spec.bridge
 
 
 BUILT_IN_ONLY = NetworkTable()

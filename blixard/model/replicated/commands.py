@@ -31,7 +31,7 @@ from blixard.model.operation import (
 )
 from blixard.model.placement import PlacementRules, RoomRecord
 from blixard.model.platform import Platform
-from blixard.model.replicated import bmc, boot_traces, crashes, ha, sessions
+from blixard.model.replicated import bmc, boot_traces, crashes, ha, networks, sessions
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.members import EnrolmentRecord, MemberPaths, MemberRecord, MemberRole
 from blixard.model.replicated.records import (
@@ -159,6 +159,8 @@ SNAPSHOT_MIGRATION_LEVEL = 18
 """Feature level that adds snapshots of UEFI and TPM guests, and live migration with snapshots."""
 ENCRYPTED_BACKUPS_LEVEL = 18
 """Feature level that adds encrypted backup stores, and the restore of single disks and files."""
+NETWORKS_LEVEL = 18
+"""Feature level that adds cluster networks: bridges with VLANs, and VXLAN networks."""
 
 
 class Initialise(Value, frozen=True, tag="initialise"):
@@ -782,6 +784,8 @@ Body = (
     | sessions.RedeemSignInLink
     | sessions.EndSession
     | boot_traces.RecordBootTrace
+    | networks.PutNetwork
+    | networks.DropNetwork
 )
 
 

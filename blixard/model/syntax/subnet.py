@@ -1,4 +1,4 @@
-"""Computes addresses in the IPv4 subnet of a node's built-in NAT network.
+"""Computes addresses in the IPv4 subnet of the built-in NAT network or of a VXLAN network.
 
 The host has the first address, and guests get the others.
 """
@@ -14,6 +14,14 @@ _UINT32_MASK = (1 << 32) - 1
 def hosts_address(subnet: str) -> str:
     """Return the host's own address in the subnet."""
     return str(IPv4Network(subnet)[1])
+
+
+def host_mac(subnet: str) -> str:
+    """Return the host's MAC address in the subnet, which is the same on all hosts.
+
+    A migrated guest's ARP entry for the host therefore stays valid.
+    """
+    return "02:62:" + IPv4Network(subnet)[1].packed.hex(":")
 
 
 def guests(subnet: str) -> tuple[str, str]:

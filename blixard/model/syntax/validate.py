@@ -13,14 +13,14 @@ from functools import partial
 from typing import Any
 
 from blixard.model.audit import CALLER_MAX
-from blixard.model.errors import invalid
+from blixard.model.errors import BlixardError, invalid
 from blixard.model.forward import FORWARDS
 from blixard.model.placement import PlacementSpec
 from blixard.model.standby import COPIES_MAX, EVERY_SECONDS_MAX
 from blixard.model.syntax.parse import MAC_PATTERN
 from blixard.model.syntax.rule import NO_RULE, Rule, check_fields, optional, or_empty
 from blixard.model.tenant import SHARED
-from blixard.model.vm import NAT_NETWORK, DiskSpec, NicSpec, VmSpec
+from blixard.model.vm import NAT_NETWORK, USER_NETWORK, DiskSpec, NicSpec, VmSpec
 from blixard.model.vm_fields import BY_NAME, FIELDS, STORED_VCPUS_MAX, Field, FieldType
 from blixard.model.volume import SIZE_MIB_MAX
 
@@ -202,7 +202,7 @@ def mac(value: str, field: str = "mac") -> None:
 
 
 def nat_address(value: str, field: str = "address") -> None:
-    """Raise INVALID_ARGUMENT unless the value is an IPv4 address, as network nat requires."""
+    """Raise INVALID_ARGUMENT unless the value is an IPv4 address, as an interface requires."""
     _check_pattern(_IPV4, field, value, "an IPv4 address such as 192.168.147.10")
 
 
@@ -215,11 +215,8 @@ def nics(value: tuple[NicSpec, ...], field: str) -> None:
     for position, nic in enumerate(value):
         where = f"{field}[{position}]"
         check_fields(nic, NIC, f"{where}.")
-        if nic.address and nic.network != NAT_NETWORK:
-            raise invalid(
-                f"{where}.address",
-                f"the cluster assigns addresses only on network nat, not on network {nic.network}",
-            )
+        if nic.address and nic.network == USER_NETWORK:
+            raise no_addresses_error(nic.network, f"{where}.address")
         if nic.forwards and nic.network != NAT_NETWORK:
             raise invalid(
                 f"{where}.forwards",
@@ -230,6 +227,15 @@ def nics(value: tuple[NicSpec, ...], field: str) -> None:
             if value_ and value_ in used_values:
                 raise invalid(f"{where}.{name}", f"{value_} is given twice: it must be unique")
             used_values.add(value_)
+
+
+def no_addresses_error(network: str, field: str) -> BlixardError:
+    """Return the error for an address on a network whose addresses the cluster does not assign."""
+    return invalid(
+        field,
+        "the cluster assigns addresses only on network nat and on VXLAN networks with a subnet, "
+        f"not on network {network}",
+    )
 
 
 def _check_networks(value: tuple[str, ...], field: str) -> None:

@@ -1,1 +1,1 @@
-"""Control loops for the host: autostart, free disk space and the NAT network."""
+"""Control loops for the host: autostart, free disk space and the networks."""

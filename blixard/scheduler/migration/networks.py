@@ -16,6 +16,7 @@ from blixard.model.syntax.subnet import is_guests
 from blixard.model.vm import BUILT_IN_NETWORKS, NAT_NETWORK, NicSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes.addresses import assigned_addresses
+from blixard.state.network.usage import networks_on, path_blocker
 from blixard.state.vm.addresses import is_free_on
 
 
@@ -38,6 +39,7 @@ class NetworkVerdict(Value, frozen=True):
 
 
 def check_networks(
+    state: ClusterState,
     record: VmRecord,
     source: NodeRecord,
     target: NodeRecord,
@@ -54,7 +56,7 @@ def check_networks(
     """
     nics = record.spec.nics
     candidates = (
-        _network_refusal(name, source, target)
+        _network_refusal(state, record, name, source, target)
         for name in dict.fromkeys(nic.network for nic in nics)
     )
     refusals = tuple(
@@ -81,12 +83,16 @@ def conflicting_addresses(state: ClusterState, record: VmRecord, node: str) -> f
     )
 
 
-def _network_refusal(name: str, source: NodeRecord, target: NodeRecord) -> NetworkRefusal | None:
-    if name not in target.all_networks:
-        networks = ", ".join(target.all_networks)
+def _network_refusal(
+    state: ClusterState, vm: VmRecord, name: str, source: NodeRecord, target: NodeRecord
+) -> NetworkRefusal | None:
+    if name not in (offered := networks_on(state, target)):
+        networks = ", ".join(offered)
         message = f"there is no network {name} on node {target.name} (networks: {networks})"
         return NetworkRefusal(message=message)
-    if name in BUILT_IN_NETWORKS:
+    if reason := path_blocker(state, name, target.name, vm.uuid):
+        return NetworkRefusal(message=reason)
+    if name in BUILT_IN_NETWORKS or name in state.networks:
         return None
     if source.mtus is UNSET or target.mtus is UNSET or name not in source.mtus:
         return None  # nodes of older versions do not report MTUs

@@ -174,7 +174,8 @@ def failover_objections(
             yield objection
     if why := start_blocker(new_vm, target, state.platforms):
         yield Objection(why, "node")
-    for refusal in check_networks(new_vm, state.nodes[vm.node], target, is_running=False).refusals:
+    verdict = check_networks(state, new_vm, state.nodes[vm.node], target, is_running=False)
+    for refusal in verdict.refusals:
         yield Objection(refusal.message, "node")
     if new_vm.spec.most_memory_mib > target.memory_mib:
         needs = f"VM {vm.name} needs {new_vm.spec.most_memory_mib} MiB of memory"
@@ -212,6 +213,7 @@ def _failover_notes(
         yield f"the VM's migration ends (operation {vm.moving})"
     conflicts = conflicting_addresses(state, new_vm, new_vm.node)
     yield from check_networks(
+        state,
         new_vm,
         state.nodes[vm.node],
         state.nodes[new_vm.node],

@@ -24,6 +24,7 @@ from blixard.scheduler.replication.failover_fit import is_poor_failover_target
 from blixard.scheduler.vm.disks import check_image_available
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_reason, unreachable_since
+from blixard.state.network.usage import networks_on
 from blixard.state.placement import capacity
 
 REPLACE_UNREACHABLE_MS = 600_000
@@ -203,7 +204,7 @@ def _start_blocker(state: ClusterState, vm: VmRecord, node: str) -> str:
             f"{vm.spec.most_memory_mib} MiB"
         )
     for nic in vm.spec.nics:
-        if nic.network not in record.all_networks:
+        if nic.network not in networks_on(state, record):
             return f"there is no network {nic.network} on node {node}"
     try:
         for key, _ in vm.images:

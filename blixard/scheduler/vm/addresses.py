@@ -1,4 +1,4 @@
-"""Assigns IP addresses to interfaces on the nat network. Pure.
+"""Assigns IP addresses to interfaces on the nat network and on VXLAN networks. Pure.
 
 `nat` is the built-in network on which each node connects its guests through NAT.
 """
@@ -14,10 +14,11 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import ADDRESSES_LEVEL
 from blixard.model.replicated.records import NodeRecord, VmRecord
 from blixard.model.syntax.subnet import guests, in_turn, is_guests
+from blixard.model.syntax.validate import no_addresses_error
 from blixard.model.vm import NAT_NETWORK, NicSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
-from blixard.state.vm.addresses import is_free_on, other_vms_with_address
+from blixard.state.vm.addresses import is_free_on, other_vms_with_address, overlay_subnet
 
 
 def assign_addresses(
@@ -25,27 +26,30 @@ def assign_addresses(
 ) -> tuple[NicSpec, ...]:
     """Return the requested interfaces with IP addresses assigned.
 
-    The interfaces must already have MACs. An interface that stays on nat keeps its address. A new
-    interface gets an address that is unused in the cluster or, failing that, unused on its node. If
-    the node has no free address either, the address is left unset, and the node's DHCP server
-    chooses it.
+    The interfaces must already have MACs. An interface that stays on its network keeps its address.
+    A new interface gets an address that is unused in the cluster. On nat, an address that is unused
+    on the node is the next choice. If the node has no free address either, the address is left
+    unset, and the node's DHCP server chooses it.
 
     :param record: the existing VM, or None for a new VM.
     :raises BlixardError: if an interface cannot have the requested address.
     """
     uuid, current_nics = ("", ()) if record is None else (record.uuid, record.spec.nics)
-    current_addresses = {nic.mac: nic.address for nic in current_nics if nic.network == NAT_NETWORK}
     given = {nic.address for nic in nics if nic.address}
-    used = given | set(current_addresses.values())
+    used = given | {nic.address for nic in current_nics}
     assigned = []
     for position, nic in enumerate(nics):
-        address = nic.address or UNSET
+        address, field = nic.address or UNSET, f"spec.nics[{position}].address"
+        current = {old.mac: old.address for old in current_nics if old.network == nic.network}
+        subnet = overlay_subnet(state, nic.network)
         if address is not UNSET:
-            if address not in current_addresses.values():
-                _check_address(state, node, uuid, address, f"spec.nics[{position}].address")
-        elif nic.network == NAT_NETWORK:
-            if nic.mac in current_addresses and current_addresses[nic.mac] not in given:
-                address = current_addresses[nic.mac]
+            if address not in current.values():
+                _check_address(state, node, uuid, nic.network, address, field)
+        elif subnet or nic.network == NAT_NETWORK:
+            if nic.mac in current and current[nic.mac] not in given:
+                address = current[nic.mac]
+            elif subnet:
+                address = _pick_overlay_address(state, nic, used, field)
             else:
                 address = pick_free_address(state, node, uuid, nic.mac, used)
             used |= {address}
@@ -87,6 +91,21 @@ def pick_free_address(
     return fallback
 
 
+def _pick_overlay_address(
+    state: ClusterState, nic: NicSpec, used_addresses: Set[str | UnsetType], field: str
+) -> str:
+    subnet = overlay_subnet(state, nic.network)
+    for address in in_turn(subnet, nic.mac):
+        if address not in used_addresses and address not in state.addresses:
+            return address
+    raise BlixardError(
+        Code.RESOURCE_EXHAUSTED,
+        f"network {nic.network} has no free address in {subnet}: remove an interface from the "
+        "network, or use a network with a larger subnet",
+        field=field,
+    )
+
+
 def _leased_addresses(state: ClusterState, node: str, uuid: str) -> set[str]:
     """Return the addresses that the node's DHCP server chose for other guests.
 
@@ -102,23 +121,28 @@ def _leased_addresses(state: ClusterState, node: str, uuid: str) -> set[str]:
 
 
 def _check_address(
-    state: ClusterState, node: NodeRecord, uuid: str, address: str, field: str
+    state: ClusterState, node: NodeRecord, uuid: str, network: str, address: str, field: str
 ) -> None:
     """Raise BlixardError unless the VM can have this address."""
+    is_nat = network == NAT_NETWORK
+    subnet = node.nat_subnet if is_nat else overlay_subnet(state, network)
+    if not (is_nat or subnet):
+        raise no_addresses_error(network, field)
     if reason := level_blocker(state, ADDRESSES_LEVEL):
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field=field)
-    if not node.nat_subnet:
+    if not subnet:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"node {node.name} has not reported the subnet of network nat yet: try again",
             field=field,
             retry_after=1.0,
         )
-    if not is_guests(node.nat_subnet, address):
-        first, last = guests(node.nat_subnet)
+    if not is_guests(subnet, address):
+        first, last = guests(subnet)
+        where = f"nat on node {node.name}" if is_nat else network
         raise BlixardError(
             Code.FAILED_PRECONDITION,
-            f"{address} is outside the guest range of network nat on node {node.name}: choose an "
+            f"{address} is outside the guest range of network {where}: choose an "
             f"address from {first} to {last}",
             field=field,
         )

@@ -18,6 +18,7 @@ from blixard.model.syntax import validate
 from blixard.model.vm import NicSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.feature_levels import level_blocker
+from blixard.state.network.usage import networks_on, path_blocker
 from blixard.state.vm import forwards
 
 
@@ -81,13 +82,16 @@ def check_nics(
     for position, nic in enumerate(nics):
         if nic in current:
             continue
-        if nic.network not in node.all_networks:
+        if nic.network not in (offered := networks_on(state, node)):
             raise BlixardError(
                 Code.NOT_FOUND,
                 f"there is no network {validate.shown(nic.network)} on node {node.name} "
-                f"(networks: {', '.join(node.all_networks)})",
+                f"(networks: {', '.join(offered)})",
                 field=f"spec.nics[{position}].network",
             )
+        if reason := path_blocker(state, nic.network, node.name, record.uuid if record else ""):
+            field = f"spec.nics[{position}].network"
+            raise BlixardError(Code.FAILED_PRECONDITION, reason, field=field)
         other = state.vm_by_mac(nic.mac)
         if other is not None and (record is None or other.uuid != record.uuid):
             whose = f"in use by VM {other.name}" if other.name else "taken"

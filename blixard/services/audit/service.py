@@ -54,6 +54,7 @@ _SERVICE_RESOURCE_KINDS = {
     "PolicyService": "policy",
     "QuotaService": "quota",
     "BackupScheduleService": "schedule",
+    "NetworkService": "network",
 }
 _RECORD_RESOURCE_KINDS = {VmRecord: "vm", VolumeRecord: "volume", ImageRecord: "image"}
 _SAFE_NAME = re.compile(r"[A-Za-z0-9._:-]{1,200}")

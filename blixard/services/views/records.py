@@ -30,6 +30,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import replica_nodes_of, source_nodes_of
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.migration.drain import node_state
+from blixard.state.network.usage import networks_on
 from blixard.state.placement.capacity import node_capacity
 from blixard.state.placement.cordons import drain_shutdown_message
 from blixard.state.replication import split_brains
@@ -303,7 +304,7 @@ def node(record: NodeRecord, state: ClusterState, *, vms: int | None = None) -> 
         address=record.address,
         labels=record.labels,
         vms=len(state.vms_on(record.name)) if vms is None else vms,
-        networks=record.all_networks,
+        networks=networks_on(state, record),
         state=node_state(state, record.name),
         reason="" if cordon is None else cordon.reason,
         load=node_capacity(state, record.name),

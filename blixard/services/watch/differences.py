@@ -88,6 +88,7 @@ _TOPICS: Mapping[str, Callable[[ClusterState], tuple[object, ...]]] = {
     "old_disks": lambda state: (state.old_disks,),
     "members": lambda state: (state.members,),
     "bmcs": lambda state: (state.bmcs,),
+    "networks": lambda state: (state.networks,),
     "ha": _ha,
     "rules": lambda state: (state.placement_rules, state.image_rules, state.platforms),
 }

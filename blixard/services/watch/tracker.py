@@ -120,7 +120,7 @@ class Tracker:
         due = {*self._references.changed_nodes, *state.cordons}
         for table in ("nodes", "cordons", "loads", "rooms"):
             due.update(changed_keys(getattr(old, table), getattr(state, table)))
-        if state.placement_rules is not old.placement_rules:
+        if state.placement_rules is not old.placement_rules or state.networks is not old.networks:
             due.update(state.nodes)
         for name in due:
             node = state.nodes.get(name)

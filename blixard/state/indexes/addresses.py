@@ -1,4 +1,4 @@
-"""Index from each address on the `nat` network to the VMs that have the address."""
+"""Index from each assigned address to the VMs that have the address."""
 
 from __future__ import annotations
 

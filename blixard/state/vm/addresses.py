@@ -1,8 +1,9 @@
-"""Rules for assigning addresses on the `nat` network.
+"""Rules for assigning addresses on the `nat` network and on VXLAN networks.
 
 An address belongs to one VM in the whole cluster, so the VM can keep the address on any node. Two
 VMs on different nodes share an address only if their nodes assigned it before the cluster managed
-addresses (feature level ADDRESSES_LEVEL), or if the subnet had no free address left.
+addresses (feature level ADDRESSES_LEVEL), or if the subnet had no free address left. Both
+exceptions apply only to `nat`. Subnets do not overlap, so one index serves all networks.
 
 `nat` is the built-in network on which each node connects its guests through NAT.
 """
@@ -33,6 +34,12 @@ def subnet_of(state: ClusterState, node: str) -> str:
     return subnet or ""
 
 
+def overlay_subnet(state: ClusterState, network: str) -> str:
+    """Return the subnet of a VXLAN network, or '' for any other network."""
+    record = state.networks.get(network)
+    return "" if record is None else record.spec.subnet
+
+
 def other_vms_with_address(state: ClusterState, address: str, uuid: str) -> Iterator[VmRecord]:
     """Yield the VMs that have `address`, except the VM `uuid`."""
     for other in state.addresses.get(address, ()):
@@ -57,8 +64,13 @@ def check(state: ClusterState, vm: VmRecord, old: Iterable[NicSpec]) -> None:
 
     :raises Refused: CONFLICT if the subnet changed or an address was taken after it was chosen.
     """
+    old = tuple(old)
+    for nic in vm.spec.nics:
+        if nic.network in state.networks and nic not in old:
+            _check_cluster_network_address(state, vm, nic)
+    local_nics = (nic for nic in vm.spec.nics if nic.network not in state.networks)
     subnet = subnet_of(state, vm.node)
-    for address in sorted(assigned_addresses(vm.spec.nics) - assigned_addresses(old)):
+    for address in sorted(assigned_addresses(local_nics) - assigned_addresses(old)):
         if not subnet or not is_guests(subnet, address):
             message = f"the subnet of network nat on node {vm.node} has changed"
             raise Refused(Code.CONFLICT, message, field="spec.nics")
@@ -69,6 +81,18 @@ def check(state: ClusterState, vm: VmRecord, old: Iterable[NicSpec]) -> None:
         ):
             message = f"{address} was assigned to another VM concurrently"
             raise Refused(Code.CONFLICT, message, field="spec.nics")
+
+
+def _check_cluster_network_address(state: ClusterState, vm: VmRecord, nic: NicSpec) -> None:
+    subnet = overlay_subnet(state, nic.network)
+    if not (subnet or nic.address):
+        return
+    if not (subnet and nic.address and is_guests(subnet, nic.address)):
+        message = f"the subnet of network {nic.network} has changed"
+        raise Refused(Code.CONFLICT, message, field="spec.nics")
+    if any(other_vms_with_address(state, nic.address, vm.uuid)):
+        message = f"{nic.address} was assigned to another VM concurrently"
+        raise Refused(Code.CONFLICT, message, field="spec.nics")
 
 
 def drop_unusable_addresses(state: ClusterState, vm: VmRecord) -> VmRecord:

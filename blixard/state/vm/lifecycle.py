@@ -21,6 +21,7 @@ from blixard.model.vm_fields import BY_NAME, Change, Field, change_of, differing
 from blixard.state.cluster import ClusterState
 from blixard.state.images import records as images
 from blixard.state.indexes import macs
+from blixard.state.network import usage as networks
 from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, platforms
 from blixard.state.tables import vms as vm_table
@@ -64,6 +65,8 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> RuleRes
         macs.check_unique(state.macs, vm.uuid, (), vm.spec.nics)
     forwards.check(state, (), vm.spec.nics)
     state = platforms.ensure_for_new_vm(state, command, body.platform, vm.platform)
+    if state.last_network_number:
+        networks.check(state, vm, None)
     if command.level >= c.ADDRESSES_LEVEL:
         addresses.check(state, vm, ())
     state, vm = attach_volumes(state, None, vm, body.volumes)
@@ -156,6 +159,8 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
         changed = replace(changed, home=body.home or UNSET)
     if body.tenant is not UNSET and body.tenant != vm.owner:
         state, changed = tenant_transfer.transfer(state, changed, body.tenant)
+    if state.last_network_number and (nics_changed or changed.owner != vm.owner):
+        networks.check(state, changed, vm)
     if body.new_name:
         changed = _with_new_name(state, changed, body.new_name)
     return vm_table.put(state, changed), vm.uuid

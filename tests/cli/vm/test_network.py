@@ -1,4 +1,4 @@
-"""``blixard network``, and the VM option ``--nic``."""
+"""``blixard network list``, and the VM option ``--nic``."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ async def test_interfaces_reach_the_spec_in_order(run: Run, cluster: ApiNode) ->
         (("--nic", "mac=53:54:00:12:34:56"), "nics[0].mac"),
         (("--nic", "network=br/0"), "nics[0].network"),
         (("--nic", "network=nat,address=192.168.147.256"), "nics[0].address"),
-        (("--nic", "network=lan,address=192.168.147.10"), "assigns addresses only on network nat"),
+        (("--nic", "network=user,address=192.168.147.10"), "assigns addresses only on network nat"),
         (("--nic", "network=nat,forward=2222"), "HOST_PORT:GUEST_PORT"),
         (("--nic", "network=nat,forward=5353:53/udp"), "Only TCP"),
         (("--nic", "network=nat,forward=22:2222"), "1024 to 65535"),

@@ -1,9 +1,10 @@
-"""Maintains the DHCP reservations and DNS names of the network behind ``nat``.
+"""Maintains the DHCP reservations and DNS names of ``nat`` and of VXLAN networks.
 
 Every function blocks, may raise libvirtError, and is idempotent. A guest's reservations are stored
 in its mark, the metadata element that Blixard adds to the domain. dnsmasq reads them from a hosts
-file. That file is written when the network is created, and when a guest is defined, changed,
-started or removed.
+file. For ``nat``, that file is written when the network is created, and when a guest is defined,
+changed, started or removed. The files of a VXLAN network list the guests of all nodes, so they are
+written from the cluster state.
 
 virNetworkUpdate is avoided because it briefly removes the network's firewall rules. If a guest
 opens a connection at that moment, NAT is never applied to the connection, and the connection hangs.
@@ -32,12 +33,15 @@ from blixard.hypervisor.libvirt.connection.errors import (
 )
 from blixard.hypervisor.libvirt.definitions import query_mark
 from blixard.hypervisor.libvirt.xml.network import (
+    cluster_dns_domain,
+    cluster_network_name,
     host_xml,
     hosts_text,
     names_text,
     read_hosts,
     read_network,
 )
+from blixard.hypervisor.networks.table import ClusterNetwork
 from blixard.model.syntax.subnet import is_guests
 
 # libvirt's directory for dnsmasq. On some hosts dnsmasq cannot read files elsewhere.
@@ -149,6 +153,44 @@ def set_dns_names(connect: Any, /, *, name: str, owner: str, names: Mapping[str,
             else:
                 file.unlink()
         _reload_dnsmasq(name)
+
+
+def write_cluster_network_files(network: ClusterNetwork, leases: Mapping[str, str] | None) -> None:
+    """Write the reservations and names of a VXLAN network, and have its dnsmasq read them.
+
+    :param leases: the MAC that has leased each address; None if dnsmasq is not running yet.
+    """
+    name = cluster_network_name(network.record.number)
+    known_macs = {reservation.mac for reservation in network.reservations}
+    hosts = {}
+    for mac, address, _ in network.reservations:
+        # dnsmasq withholds an address while a deleted VM's lease lasts, unless one line has both
+        # MACs.
+        holder = (leases or {}).get(address, mac)
+        hosts[mac if holder in known_macs else f"{mac},{holder}"] = address
+    names = {reservation.address: reservation.name for reservation in network.reservations}
+    texts = (hosts_text(hosts), names_text(names, cluster_dns_domain(network.record.spec.name)))
+    with _lock, file_errors("updating the DHCP reservations of guests"):
+        outdated = {
+            file: text
+            for file, text in zip(_files(name), texts, strict=True)
+            if not file.exists() or file.read_text() != text
+        }
+        for file, text in outdated.items():
+            _write(file, text)
+        if outdated and leases is not None:
+            _reload_dnsmasq(name)
+
+
+def remove_files(name: str) -> None:
+    """Remove the reservations and names of a network that no longer exists."""
+    with file_errors("removing the DHCP reservations of a network"):
+        for file in _files(name):
+            file.unlink(missing_ok=True)
+
+
+def _files(name: str) -> tuple[Path, Path]:
+    return hosts_file(name), Path(f"{hosts_file(name)}-names")
 
 
 def _write(file: Path, text: str) -> None:

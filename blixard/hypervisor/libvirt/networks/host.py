@@ -19,14 +19,14 @@ from blixard.hypervisor.libvirt.connection.errors import (
     is_wrong_state,
     suppress_errors,
 )
+from blixard.hypervisor.libvirt.networks import cluster
 from blixard.hypervisor.libvirt.networks.dhcp import create_hosts_file, update_reservations
-from blixard.hypervisor.libvirt.xml.network import nat_xml, read_network
+from blixard.hypervisor.libvirt.xml.network import CLUSTER_NETWORK_PREFIX, nat_xml, read_network
 from blixard.hypervisor.libvirt.xml.nics import BRIDGE, NETWORK, NicDefinition
 from blixard.hypervisor.networks.table import NetworkTable, colliding_route
 from blixard.model.errors import BlixardError, Code
 
 _INTERFACES = Path("/sys/class/net")
-_ROUTES = Path("/proc/net/route")
 
 
 def prepare(
@@ -38,25 +38,26 @@ def prepare(
 ) -> None:
     """Ensure that each NIC's network exists and that DHCP reserves `addresses`, by MAC.
 
-    Raises FAILED_PRECONDITION if a bridge is missing or the NAT network cannot be created.
+    Raises FAILED_PRECONDITION if a bridge is missing or a network cannot be created.
     """
     for index, nic in enumerate(nics):
         if nic.kind == BRIDGE:
             _check_bridge(index, nic.source, table)
         elif nic.kind == NETWORK and nic.source == table.nat_name:
             _ensure_nat(connect, table, owner)
+        elif nic.kind == NETWORK and nic.source.startswith(CLUSTER_NETWORK_PREFIX):
+            cluster.ensure(connect, nic.source, table, owner)
     update_reservations(connect, table.nat_name, owner, addresses)
 
 
 def list_leases(connect: Any, /, *, name: str) -> dict[str, tuple[str, ...]]:
-    """Return a libvirt network's DHCP leases by MAC; empty if the network is not active."""
-    network = _find(connect, name)
-    if network is None:
-        return {}
+    """Return the DHCP leases of the libvirt network `name` and of the cluster networks, by MAC."""
     leases: dict[str, set[str]] = {}
-    with suppress_errors(is_wrong_state, is_no_network):
-        for lease in network.DHCPLeases():
-            leases.setdefault(lease["mac"], set()).add(lease["ipaddr"])
+    for active in connect.listNetworks():
+        if active == name or active.startswith(CLUSTER_NETWORK_PREFIX):
+            with suppress_errors(is_wrong_state, is_no_network):
+                for lease in connect.networkLookupByName(active).DHCPLeases():
+                    leases.setdefault(lease["mac"], set()).add(lease["ipaddr"])
     return {mac: tuple(sorted(addresses)) for mac, addresses in leases.items()}
 
 
@@ -67,7 +68,7 @@ def describe_host_networks(
 
     An existing network keeps the subnet that it was created with, even if the setting has changed.
     """
-    network = _find(connect, table.nat_name)
+    network = cluster.find_network(connect, table.nat_name)
     definition = None if network is None else read_network(network.XMLDesc())
     subnet = (
         definition.subnet
@@ -88,24 +89,25 @@ def _mtu(bridge: str) -> int:
 def _check_bridge(index: int, bridge: str, table: NetworkTable) -> None:
     if (_INTERFACES / bridge / "bridge").is_dir():
         return
-    names = sorted(name for name, configured in table.bridges.items() if configured == bridge)
-    network = names[0] if names else "?"
+    network = next((name for name in table.names if table.host_bridge(name) == bridge), "?")
+    remedy = f"correct [networks.{network}] in the configuration"
+    if network in table.cluster().by_name:
+        remedy = "limit the network to other nodes"
     problem = "is not a bridge" if (_INTERFACES / bridge).exists() else "does not exist"
     raise BlixardError(
         Code.FAILED_PRECONDITION,
         f"network {network!r} uses the bridge {bridge!r}, which {problem} on host "
-        f"{socket.gethostname()}: create the bridge, or correct [networks.{network}] in the "
-        "configuration",
+        f"{socket.gethostname()}: create the bridge, or {remedy}",
         field=f"nics.{index}.network",
     )
 
 
 def _ensure_nat(connect: Any, table: NetworkTable, owner: str) -> None:
-    network = _find(connect, table.nat_name)
+    network = cluster.find_network(connect, table.nat_name)
     if network is not None:
         _check_managed(network, table, owner)
         return
-    route = colliding_route(table.nat_subnet, table.nat_name, _ROUTES.read_text())
+    route = colliding_route(table.nat_subnet, table.nat_name, cluster.ROUTES.read_text())
     if route:
         raise _nat_error(
             f"{table.nat_subnet} overlaps the host's route {route}: set vm.nat_subnet to an "
@@ -120,7 +122,7 @@ def _ensure_nat(connect: Any, table: NetworkTable, owner: str) -> None:
     try:
         connect.networkCreateXMLFlags(xml, libvirt.VIR_NETWORK_CREATE_VALIDATE)
     except libvirt.libvirtError as error:
-        if _find(connect, table.nat_name) is not None:
+        if cluster.find_network(connect, table.nat_name) is not None:
             return  # a concurrent start of another guest created the network
         if "dnsmasq" in str(error):
             raise _nat_error(
@@ -152,9 +154,3 @@ def _nat_error(problem: str) -> BlixardError:
         f"network 'nat' is not available on host {socket.gethostname()}: {problem}",
         field="nics",
     )
-
-
-def _find(connect: Any, name: str) -> Any:
-    with suppress_errors(is_no_network):
-        return connect.networkLookupByName(name)
-    return None

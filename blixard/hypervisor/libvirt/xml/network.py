@@ -1,4 +1,4 @@
-"""Writes and parses the XML of the libvirt network behind ``nat``. No I/O.
+"""Writes and parses the XML of the libvirt networks behind ``nat`` and cluster networks. No I/O.
 
 Source: https://libvirt.org/formatnetwork.html
 """
@@ -13,7 +13,8 @@ from xml.etree.ElementTree import Element, SubElement, indent, register_namespac
 
 from blixard.hypervisor.libvirt.xml.text import from_xml, to_xml
 from blixard.hypervisor.networks.table import NetworkTable
-from blixard.model.syntax.subnet import guests, hosts_address
+from blixard.model.network import NetworkRecord
+from blixard.model.syntax.subnet import guests, host_mac, hosts_address, room
 
 NAMESPACE = "https://blixard.dev/xmlns/network/1"
 DNS_DOMAIN = "blixard.internal"
@@ -21,6 +22,7 @@ DNS_DOMAIN = "blixard.internal"
 
 Guests need one because systemd-resolved does not query DNS for single-label names.
 """
+CLUSTER_NETWORK_PREFIX = "blixard-net-"
 _DNSMASQ = "http://libvirt.org/schemas/network/dnsmasq/1.0"
 _HOSTS_FILE = "dhcp-hostsfile="
 _NAMES_FILE = "addn-hosts="
@@ -36,7 +38,8 @@ class Network(NamedTuple):
 
     `hosts_file` holds the DHCP reservations. A network created before version 0.7.0 has no such
     file, and holds the reservations in its XML (`reservations`, by MAC address). `names_file` holds
-    the guests' DNS names; a network created before version 0.9.0 has none.
+    the guests' DNS names; a network created before version 0.9.0 has none. `cluster_id` is set for
+    a cluster network.
     """
 
     owner: str | None
@@ -44,6 +47,7 @@ class Network(NamedTuple):
     hosts_file: str = ""
     reservations: Mapping[str, str] = {}
     names_file: str = ""
+    cluster_id: str = ""
 
 
 def nat_xml(table: NetworkTable, owner: str, hosts_file: str) -> str:
@@ -56,11 +60,60 @@ def nat_xml(table: NetworkTable, owner: str, hosts_file: str) -> str:
     SubElement(SubElement(root, "metadata"), _MARK, owner=owner)
     SubElement(root, "forward", mode="nat")
     SubElement(root, "bridge", name=table.nat_name, stp="off", delay="0")
-    SubElement(root, "mac", address=_gateway_mac(host))
+    SubElement(root, "mac", address=host_mac(table.nat_subnet))
     prefix = ipaddress.IPv4Network(table.nat_subnet).prefixlen
     address = SubElement(root, "ip", address=host, prefix=str(prefix))
     dhcp = SubElement(address, "dhcp")
     SubElement(dhcp, "range", start=first, end=last)
+    _add_dnsmasq_options(root, hosts_file, DNS_DOMAIN)
+    indent(root)
+    return to_xml(root) + "\n"
+
+
+def cluster_network_name(number: int) -> str:
+    """Return the name of the libvirt network behind a cluster network."""
+    return f"{CLUSTER_NETWORK_PREFIX}{number}"
+
+
+def cluster_network_uuid(record: NetworkRecord, cluster_id: str) -> str:
+    """Return a UUID that changes whenever the libvirt network would have to be created again."""
+    identity = f"{cluster_id}/{record.number}/{record.spec.name}/{record.spec.wiring}"
+    return str(uuid.uuid5(_UUID_NAMESPACE, identity))
+
+
+def cluster_dns_domain(network: str) -> str:
+    """Return the DNS domain of the guests on a VXLAN network."""
+    return f"{network}.{DNS_DOMAIN}"
+
+
+def cluster_network_xml(
+    record: NetworkRecord, *, cluster_id: str, owner: str, bridge: str, mtu: int, hosts_file: str
+) -> str:
+    """Return the XML of an isolated network, for which libvirt routes and forwards nothing."""
+    root = Element("network")
+    SubElement(root, "name").text = cluster_network_name(record.number)
+    SubElement(root, "uuid").text = cluster_network_uuid(record, cluster_id)
+    SubElement(SubElement(root, "metadata"), _MARK, owner=owner, cluster=cluster_id)
+    SubElement(root, "bridge", name=bridge, stp="off", delay="0")
+    SubElement(root, "mtu", size=str(mtu))
+    if subnet := record.spec.subnet:
+        network = ipaddress.IPv4Network(subnet)
+        SubElement(root, "mac", address=host_mac(subnet))
+        SubElement(root, "ip", address=hosts_address(subnet), prefix=str(network.prefixlen))
+        _add_dnsmasq_options(
+            root,
+            hosts_file,
+            cluster_dns_domain(record.spec.name),
+            # No dynamic range: the servers on different hosts would lease the same addresses.
+            f"dhcp-range={network.network_address},static,{network.netmask}",
+            "dhcp-authoritative",  # renew the lease of a guest that comes from another host
+            f"dhcp-lease-max={2 * room(subnet)}",
+        )
+    indent(root)
+    return to_xml(root) + "\n"
+
+
+def _add_dnsmasq_options(root: Element, hosts_file: str, domain: str, *more: str) -> None:
     options = SubElement(root, f"{{{_DNSMASQ}}}options")
     for value in (
         # Identify guests by MAC, because clones of one disk may all send the same client ID.
@@ -69,12 +122,11 @@ def nat_xml(table: NetworkTable, owner: str, hosts_file: str) -> str:
         f"{_NAMES_FILE}{hosts_file}-names",
         # Avoid libvirt's <domain>: dnsmasq would then tie names to leases, which outlive their VMs,
         # and would let each guest register any name in the domain.
-        f"local=/{DNS_DOMAIN}/",
-        f"dhcp-option=option:domain-name,{DNS_DOMAIN}",
+        f"local=/{domain}/",
+        f"dhcp-option=option:domain-name,{domain}",
+        *more,
     ):
         SubElement(options, f"{{{_DNSMASQ}}}option", value=value)
-    indent(root)
-    return to_xml(root) + "\n"
 
 
 def host_xml(mac: str, address: str) -> str:
@@ -87,9 +139,9 @@ def hosts_text(hosts: Mapping[str, str]) -> str:
     return "".join(f"{mac},{address}\n" for mac, address in sorted(hosts.items()))
 
 
-def names_text(names: Mapping[str, str]) -> str:
+def names_text(names: Mapping[str, str], domain: str = DNS_DOMAIN) -> str:
     """Return the content of dnsmasq's names file, in /etc/hosts format."""
-    lines = (f"{address} {name}.{DNS_DOMAIN} {name}\n" for address, name in sorted(names.items()))
+    lines = (f"{address} {name}.{domain} {name}\n" for address, name in sorted(names.items()))
     return "".join(lines)
 
 
@@ -117,12 +169,5 @@ def read_network(xml: str) -> Network:
         hosts_file=files[0] if files else "",
         reservations={host.get("mac", ""): host.get("ip", "") for host in hosts},
         names_file=names[0] if names else "",
+        cluster_id="" if mark is None else mark.get("cluster", ""),
     )
-
-
-def _gateway_mac(address: str) -> str:
-    """Return the gateway's MAC, which is the same on all hosts with the same gateway address.
-
-    A migrated guest's ARP entry for the gateway therefore stays valid.
-    """
-    return "02:62:" + ipaddress.IPv4Address(address).packed.hex(":")

@@ -1,0 +1,190 @@
+"""Provides cluster networks on this host.
+
+Every function blocks and is idempotent. Like ``nat``, each VLAN or VXLAN network is a transient
+libvirt network, which is created when the first guest on this host needs it. libvirt owns the
+bridge and runs dnsmasq, so both outlive blixardd. The network lasts until the host reboots or the
+cluster network is deleted.
+"""
+
+from __future__ import annotations
+
+import socket
+import threading
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import libvirt
+
+from blixard.hypervisor.libvirt.connection.errors import is_no_network, suppress_errors
+from blixard.hypervisor.libvirt.networks import dhcp
+from blixard.hypervisor.libvirt.xml.network import (
+    CLUSTER_NETWORK_PREFIX,
+    cluster_network_name,
+    cluster_network_uuid,
+    cluster_network_xml,
+    read_network,
+)
+from blixard.hypervisor.networks import firewall, links
+from blixard.hypervisor.networks.table import (
+    ClusterNetwork,
+    ClusterNetworks,
+    NetworkTable,
+    colliding_route,
+)
+from blixard.model.errors import BlixardError, Code
+
+ROUTES = Path("/proc/net/route")
+_FIREWALL = "the firewall table for VXLAN"
+
+_lock = threading.Lock()
+
+
+def ensure(connect: Any, libvirt_name: str, table: NetworkTable, owner: str) -> None:
+    """Create or repair the cluster network behind a libvirt network, before a guest connects.
+
+    :raises BlixardError: FAILED_PRECONDITION, with the cause.
+    """
+    with _lock:
+        cluster = table.cluster()
+        for name, network in cluster.by_name.items():
+            if cluster_network_name(network.record.number) == libvirt_name:
+                with _naming_errors(f"network {name!r}"):
+                    if network.record.vni:
+                        _update_firewall(cluster, table)
+                    _ensure_network(connect, network, cluster, owner)
+                return
+    message = f"the cluster network behind the libvirt network {libvirt_name} was deleted"
+    raise BlixardError(Code.FAILED_PRECONDITION, message, field="nics")
+
+
+def sync(
+    connect: Any, /, *, names: Collection[str], table: NetworkTable, owner: str
+) -> dict[str, str]:
+    """Implement `blixard.hypervisor.contract.backend.Backend.sync_networks`."""
+    problems: dict[str, str] = {}
+
+    @contextmanager
+    def collecting(key: str, subject: str) -> Iterator[None]:
+        try:
+            with _lock, _naming_errors(subject):
+                yield
+        except BlixardError as error:
+            problems[key] = error.message
+
+    with collecting("", _FIREWALL):
+        _update_firewall(table.cluster(), table)
+    with _lock:  # `ensure` must not create a network between these two reads
+        cluster, active = table.cluster(), _active_networks(connect, owner)
+    by_number = {network.record.number: name for name, network in cluster.by_name.items()}
+    for number, cluster_id in active.items():
+        name = by_number.get(number) if cluster_id == cluster.cluster_id else None
+        if name is not None and name in names:
+            with collecting(name, f"network {name!r}"):
+                current = table.cluster()
+                if name in current.by_name:
+                    _ensure_network(connect, current.by_name[name], current, owner)
+        elif name is None and _is_deleted(number, cluster_id, cluster):
+            with collecting(cluster_network_name(number), "a deleted network"):
+                _remove(connect, number)
+    return problems
+
+
+def _is_deleted(number: int, cluster_id: str, cluster: ClusterNetworks) -> bool:
+    """Return False for a network that is newer than the state, as while the log is replayed."""
+    if cluster_id == cluster.cluster_id:
+        return number <= cluster.last_number
+    return bool(cluster.cluster_id)  # the host has joined another cluster
+
+
+def _active_networks(connect: Any, owner: str) -> dict[int, str]:
+    """Return the cluster ID of each of this backend's networks, by network number."""
+    active = {}
+    for name in connect.listNetworks():
+        number = name.removeprefix(CLUSTER_NETWORK_PREFIX)
+        if number != name and number.isdecimal():
+            with suppress_errors(is_no_network):
+                definition = read_network(connect.networkLookupByName(name).XMLDesc())
+                if definition.owner == owner:
+                    active[int(number)] = definition.cluster_id
+    return active
+
+
+def _update_firewall(cluster: ClusterNetworks, table: NetworkTable) -> None:
+    if vxlans := [network.record for network in cluster.by_name.values() if network.record.vni]:
+        firewall.ensure_table(vxlans, links.resolve(cluster.trusted_hosts), table.nat_name)
+    elif cluster.last_number:
+        firewall.remove_table()
+
+
+def _ensure_network(
+    connect: Any, network: ClusterNetwork, cluster: ClusterNetworks, owner: str
+) -> None:
+    record = network.record
+    existing = find_network(connect, cluster_network_name(record.number))
+    if existing is not None and read_network(existing.XMLDesc()).owner != owner:
+        message = f"the libvirt network {existing.name()} does not belong to this node: remove it"
+        raise BlixardError(Code.FAILED_PRECONDITION, message)
+    uuid = cluster_network_uuid(record, cluster.cluster_id)
+    if existing is None or existing.UUIDString() != uuid:
+        _remove(connect, record.number)
+        _create(connect, network, cluster.cluster_id, owner)
+    elif record.spec.subnet:
+        leases = {lease["ipaddr"]: lease["mac"] for lease in existing.DHCPLeases()}
+        dhcp.write_cluster_network_files(network, leases)
+    links.isolate_host(record)
+    if record.spec.bridge:
+        links.connect_vlans(record)
+    else:
+        own = next(iter(links.resolve((cluster.own_host,))), None)
+        links.connect_vxlan(record, own, links.resolve(network.peers))
+
+
+def _create(connect: Any, network: ClusterNetwork, cluster_id: str, owner: str) -> None:
+    record, spec = network.record, network.record.spec
+    bridge = links.bridge_name(record.number)
+    if spec.subnet:
+        if route := colliding_route(spec.subnet, bridge, ROUTES.read_text()):
+            message = f"{spec.subnet} overlaps the host's route {route}: use another subnet"
+            raise BlixardError(Code.FAILED_PRECONDITION, message)
+        dhcp.write_cluster_network_files(network, None)
+    xml = cluster_network_xml(
+        record,
+        cluster_id=cluster_id,
+        owner=owner,
+        bridge=bridge,
+        mtu=spec.mtu or links.host_bridge_mtu(spec),
+        hosts_file=str(dhcp.hosts_file(cluster_network_name(record.number))),
+    )
+    connect.networkCreateXMLFlags(xml, libvirt.VIR_NETWORK_CREATE_VALIDATE)
+
+
+def _remove(connect: Any, number: int) -> None:
+    """Remove the libvirt network last, because `sync` finds leftovers only through libvirt."""
+    name = cluster_network_name(number)
+    links.disconnect(number)
+    dhcp.remove_files(name)
+    if (network := find_network(connect, name)) is not None:
+        network.destroy()
+
+
+def find_network(connect: Any, name: str) -> Any:
+    """Return the libvirt network with that name, or None."""
+    with suppress_errors(is_no_network):
+        return connect.networkLookupByName(name)
+    return None
+
+
+@contextmanager
+def _naming_errors(subject: str) -> Iterator[None]:
+    """Add the subject and the host to an error's message."""
+    prefix = f"could not update {subject} on host {socket.gethostname()}"
+    try:
+        yield
+    except BlixardError as error:
+        raise BlixardError(error.code, f"{prefix}: {error.message}", field="nics") from error
+    except libvirt.libvirtError as error:
+        if error.get_error_domain() == libvirt.VIR_FROM_RPC:
+            raise  # libvirtd is unavailable, and the caller retries
+        raise BlixardError(Code.FAILED_PRECONDITION, f"{prefix}: {error}", field="nics") from error

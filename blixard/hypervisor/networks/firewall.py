@@ -1,0 +1,111 @@
+"""Maintains the nftables table that admits VXLAN packets only from cluster nodes.
+
+The table marks the packets of cluster nodes, and each VXLAN device drops unmarked frames. If a
+reload of the host's firewall removes the table, the networks are therefore closed, not open.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import socket
+from collections.abc import Callable, Collection, Iterator
+from contextlib import contextmanager, suppress
+from ipaddress import IPv4Address, IPv6Address
+
+import structlog
+
+from blixard.hypervisor.networks.packet_filters import TRUSTED_MARK
+from blixard.hypervisor.networks.tools import run
+from blixard.model.network import VXLAN_PORT, NetworkRecord
+from blixard.model.syntax.subnet import hosts_address
+
+TABLE = "blixard_vxlan"
+SOURCE_PORTS = (512, 1023)
+"""The source ports of VXLAN packets.
+
+Guests on the networks user and nat send with their host's address, but never from these ports:
+QEMU has no right to use them, and libvirt translates UDP to ports from 1024.
+"""
+_NETLINK_NETFILTER, _NFTABLES_GROUP = 12, 1 << 6  # NFNLGRP_NFTABLES is group 7
+
+_log = structlog.get_logger(__name__)
+
+
+def ensure_table(
+    networks: Collection[NetworkRecord],
+    nodes: Collection[IPv4Address | IPv6Address],
+    nat_bridge: str,
+) -> None:
+    """Replace the table atomically, unless the table is current. Blocks.
+
+    The packets of other VNIs are left alone, so the host can have VXLAN devices of its own.
+    """
+    vnis = [network.vni for network in networks]
+    ours = f"udp dport {VXLAN_PORT} @th,96,24 {{ {', '.join(map(str, sorted(vnis)))} }}"
+    from_nodes = [
+        f"{family} saddr {{ {', '.join(addresses)} }}"
+        for family, version in (("ip", 4), ("ip6", 6))
+        if (addresses := sorted(str(node) for node in nodes if node.version == version))
+    ]
+    ports = "udp sport {}-{}".format(*SOURCE_PORTS)
+    marking = "".join(
+        f"{source} {ports} {ours} meta mark set {TRUSTED_MARK} accept\n" for source in from_nodes
+    )
+    spoofing = "".join(f'iifname "{nat_bridge}" {source} drop\n' for source in from_nodes)
+    # Otherwise a guest on the network user could look up the names of another tenant's VMs.
+    servers = sorted(hosts_address(net.spec.subnet) for net in networks if net.spec.subnet)
+    hiding = f'ip daddr {{ {", ".join(servers)} }} iifname != "bxn*" drop' if servers else ""
+    version = hashlib.sha256(f"{ours}{marking}{spoofing}{hiding}".encode()).hexdigest()[:16]
+    if version in run("nft", "list", "table", "inet", TABLE, check=False):
+        return
+    script = f"""
+        table inet {TABLE}
+        delete table inet {TABLE}
+        table inet {TABLE} {{
+            chain prerouting {{
+                type filter hook prerouting priority -300
+                {spoofing}
+            }}
+            chain input {{
+                type filter hook input priority 200
+                {marking}
+                {hiding}
+                {ours} counter drop comment "{version}"
+            }}
+        }}
+    """
+    run("nft", "--file", "-", stdin=script)
+
+
+def remove_table() -> None:
+    """Remove the table, if the table exists. Blocks."""
+    run("nft", "delete", "table", "inet", TABLE, check=False)
+
+
+@contextmanager
+def watch_ruleset(on_change: Callable[[], None]) -> Iterator[None]:
+    """Call `on_change` on the running event loop after any change to the nftables ruleset."""
+
+    def drain() -> None:
+        with suppress(OSError):  # no more events, or so many that the kernel dropped some
+            while events.recv(1):
+                pass
+        on_change()
+
+    kind = socket.SOCK_RAW | socket.SOCK_NONBLOCK
+    try:
+        events = socket.socket(socket.AF_NETLINK, kind, _NETLINK_NETFILTER)
+    except OSError as error:
+        _log.warning("cannot watch the host's firewall", error=str(error))
+        yield
+        return
+    with events:
+        with suppress(PermissionError):  # a daemon without CAP_NET_ADMIN has no table to restore
+            events.bind((0, _NFTABLES_GROUP))
+        loop = asyncio.get_running_loop()
+        loop.add_reader(events, drain)
+        try:
+            yield
+        finally:
+            loop.remove_reader(events)

@@ -1,0 +1,109 @@
+"""Builds the tc filters that separate a cluster network from its host. Pure.
+
+The filters belong to the network's devices, so a reload of the host's firewall cannot remove them.
+Each filter is a classic BPF program (linux/filter.h), which needs only the classifier cls_bpf and
+is replaced atomically. A program sees a frame from its Ethernet header on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from ipaddress import IPv4Address, IPv4Network
+from typing import NamedTuple
+
+from blixard.model.syntax.subnet import host_mac, hosts_address
+
+TRUSTED_MARK = 0x00000B1D
+"""The mark that the host's firewall gives to the VXLAN packets of cluster nodes."""
+
+_LOAD = {4: 0x20, 2: 0x28, 1: 0x30}  # BPF_LD | BPF_ABS, by size
+_LOAD_LENGTH, _AND, _JUMP_IF_EQUAL, _JUMP_IF_AT_LEAST, _RETURN = 0x80, 0x54, 0x15, 0x35, 0x06
+_PASS, _DROP = 0, 2  # TC_ACT_OK, TC_ACT_SHOT
+_METADATA = 0xFFFFF000  # SKF_AD_OFF
+_MARK, _HAS_VLAN_TAG = _METADATA + 20, _METADATA + 48
+_ALL_BITS = 0xFFFFFFFF
+_DNS, _DHCP = 53, 67
+
+
+class _Match(NamedTuple):
+    """Compares `size` bytes at `offset` with `value`, after applying `mask`."""
+
+    offset: int
+    size: int
+    value: int
+    mask: int = _ALL_BITS
+
+
+_ARP = (_Match(12, 2, 0x0806), _Match(18, 2, 0x0604))  # with Ethernet and IPv4 addresses
+_UDP = (
+    _Match(12, 2, 0x0800),
+    _Match(14, 1, 0x45),  # no IP options, which would move the ports
+    _Match(20, 2, 0, mask=0x3FFF),  # not a fragment
+    _Match(23, 1, 17),
+)
+_ARP_TARGET, _IP_SOURCE, _IP_DESTINATION, _SOURCE_PORT, _DESTINATION_PORT = 38, 26, 30, 34, 36
+
+
+def to_host(subnet: str) -> str:
+    """Return the filter for frames from guests to the host: only ARP, DHCP and DNS pass."""
+    if not subnet:
+        return _program((), _PASS)
+    network, host = IPv4Network(subnet), int(IPv4Address(hosts_address(subnet)))
+    dhcp = (*_UDP, _Match(_DESTINATION_PORT, 2, _DHCP))
+    to_address = _Match(_IP_DESTINATION, 4, host)
+    from_subnet = _Match(_IP_SOURCE, 4, int(network.network_address), int(network.netmask))
+    rules = (
+        (*_ARP, _Match(_ARP_TARGET, 4, host)),
+        (*dhcp, _Match(_IP_DESTINATION, 4, _ALL_BITS)),
+        (*dhcp, to_address, from_subnet),
+        (*_UDP, _Match(_DESTINATION_PORT, 2, _DNS), to_address, from_subnet),
+    )
+    return _program(rules, _PASS)
+
+
+def from_host(subnet: str) -> str:
+    """Return the filter for frames from the host to guests: only ARP and replies pass."""
+    if not subnet:
+        return _program((), _PASS)
+    from_address = _Match(_IP_SOURCE, 4, int(IPv4Address(hosts_address(subnet))))
+    replies = ((*_UDP, from_address, _Match(_SOURCE_PORT, 2, port)) for port in (_DNS, _DHCP))
+    return _program((_ARP, *replies), _PASS)
+
+
+def from_tunnel() -> str:
+    """Return the filter for decapsulated frames: only those with `TRUSTED_MARK` pass."""
+    return _program(((_Match(_MARK, 4, TRUSTED_MARK),),), _PASS)
+
+
+def to_tunnel(subnet: str) -> str:
+    """Return the filter that keeps the host's own frames local.
+
+    All hosts have the same address on the network, and each host answers only its own guests.
+    """
+    if not subnet:
+        return _program((), _DROP)
+    mac = int(host_mac(subnet).replace(":", ""), 16)
+    return _program(((_Match(6, 2, mac >> 32), _Match(8, 4, mac & _ALL_BITS)),), _DROP)
+
+
+def tagged_only() -> str:
+    """Return the filter that drops frames without a VLAN tag."""
+    return _program(((_Match(_HAS_VLAN_TAG, 4, 1),),), _PASS)
+
+
+def _program(rules: Sequence[Sequence[_Match]], verdict: int) -> str:
+    """Return a program in tc's notation: `verdict` if any rule matches, otherwise the opposite."""
+    instructions: list[tuple[int, int, int, int]] = []
+    for rule in rules:
+        # A load beyond the end of the frame would end the program with _PASS.
+        length = max(match.offset + match.size if match.offset < _METADATA else 0 for match in rule)
+        steps = [(_LOAD_LENGTH, 0), (_JUMP_IF_AT_LEAST, length)]
+        for match in rule:
+            masking = [] if match.mask == _ALL_BITS else [(_AND, match.mask)]
+            steps += [(_LOAD[match.size], match.offset), *masking, (_JUMP_IF_EQUAL, match.value)]
+        for index, (code, operand) in enumerate(steps):
+            is_jump = code in {_JUMP_IF_EQUAL, _JUMP_IF_AT_LEAST}
+            instructions.append((code, 0, len(steps) - index if is_jump else 0, operand))
+        instructions.append((_RETURN, 0, 0, verdict))
+    instructions.append((_RETURN, 0, 0, _DROP if verdict == _PASS else _PASS))
+    return ",".join((str(len(instructions)), *(" ".join(map(str, row)) for row in instructions)))

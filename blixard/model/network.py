@@ -1,0 +1,97 @@
+"""Defines cluster networks: the networks that the cluster state describes for all nodes.
+
+The other networks are the built-in ones, and those in a node's settings.
+"""
+
+from __future__ import annotations
+
+from enum import StrEnum
+
+from blixard.model.base import Value
+
+VLAN_MAX = 4094
+MTU_MIN, MTU_MAX = 1280, 9000
+VXLAN_PORT = 4789
+VXLAN_OVERHEAD = {4: 50, 6: 70}
+"""The bytes that VXLAN adds to each packet, by the IP version that connects the hosts."""
+_VNI_BASE = 6_000_000
+"""Keeps Blixard's VNIs away from the small numbers that administrators choose for their own."""
+
+
+class NetworkKind(StrEnum):
+    """How a cluster network connects guests on different hosts."""
+
+    BRIDGE = "bridge"  # through a bridge that exists on each host
+    VXLAN = "vxlan"  # through tunnels between the nodes
+
+
+class NetworkSpec(Value, frozen=True):
+    """The definition of a cluster network. A network without `bridge` is a VXLAN network.
+
+    :param tenant: the only tenant whose VMs may use the network; '' for all tenants.
+    :param nodes: the nodes on which VMs may use the network; empty for all nodes.
+    :param vlan: the VLAN of the guests' untagged frames; 0 for none.
+    :param trunk: the VLANs that guests may tag themselves, such as ``10,20-29``.
+    :param subnet: the IPv4 subnet of a VXLAN network; '' if the cluster assigns no addresses.
+    :param mtu: the MTU of a VXLAN network. In a request, 0 selects the default.
+    """
+
+    name: str = ""
+    tenant: str = ""
+    nodes: tuple[str, ...] = ()
+    bridge: str = ""
+    vlan: int = 0
+    trunk: str = ""
+    subnet: str = ""
+    mtu: int = 0
+
+    @property
+    def kind(self) -> NetworkKind:
+        """The kind of the network."""
+        return NetworkKind.BRIDGE if self.bridge else NetworkKind.VXLAN
+
+    @property
+    def is_plain_bridge(self) -> bool:
+        """Whether guests connect directly to the host's bridge, without VLANs."""
+        return bool(self.bridge) and not (self.vlan or self.trunk)
+
+    @property
+    def wiring(self) -> dict[str, object]:
+        """The fields that a host builds its devices from, which cannot change under a guest."""
+        return {
+            "bridge": self.bridge,
+            "vlan": self.vlan,
+            "trunk": bool(self.trunk),
+            "subnet": self.subnet,
+            "mtu": self.mtu,
+        }
+
+    def admits(self, tenant: str) -> bool:
+        """Return whether the VMs of a tenant may use the network."""
+        return self.tenant in {"", tenant}
+
+
+class NetworkRecord(Value, frozen=True):
+    """A cluster network in the replicated state.
+
+    `number` names the hosts' devices and determines the VNI. A number is never used twice, so a
+    node that has missed a deletion cannot connect the old network to a new one.
+    """
+
+    spec: NetworkSpec
+    number: int
+    revision: int = 1
+
+    @property
+    def vni(self) -> int:
+        """The VXLAN network identifier; 0 for a bridge network."""
+        return 0 if self.spec.bridge else _VNI_BASE + self.number
+
+
+class Network(Value, frozen=True):
+    """A cluster network as the API shows it. `vms` counts the VMs that the caller can see."""
+
+    spec: NetworkSpec = NetworkSpec()
+    kind: NetworkKind = NetworkKind.VXLAN
+    vni: int = 0
+    vms: int = 0

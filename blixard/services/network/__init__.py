@@ -1,0 +1,1 @@
+"""Implements NetworkService, which manages cluster networks."""

@@ -1,0 +1,1 @@
+"""Rules for cluster networks, and for the VMs and nodes that may use them."""
