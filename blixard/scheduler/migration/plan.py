@@ -300,6 +300,7 @@ def _network_verdict(
 ) -> NetworkVerdict:
     """Check the effect of the migration on the VM's networks."""
     return check_networks(
+        state,
         vm,
         state.nodes[vm.node],
         state.nodes[target],

@@ -11,6 +11,7 @@ from xml.etree.ElementTree import Element, SubElement
 import msgspec
 
 from blixard.hypervisor.contract.backend import Domain, Nic
+from blixard.hypervisor.libvirt.xml.network import cluster_network_name
 from blixard.hypervisor.networks.table import NAT_NETWORK, USER_NETWORK, NetworkTable
 from blixard.model.hardware import NicModel
 
@@ -35,12 +36,16 @@ def resolve_nic(nic: Nic, table: NetworkTable) -> NicDefinition:
         return NicDefinition(mac=nic.mac, kind=USER)
     if nic.network == NAT_NETWORK:
         return NicDefinition(mac=nic.mac, kind=NETWORK, source=table.nat_name)
-    return NicDefinition(mac=nic.mac, kind=BRIDGE, source=table.bridges[nic.network])
+    network = table.cluster().by_name.get(nic.network)
+    if network is not None and not network.record.spec.is_plain_bridge:
+        name = cluster_network_name(network.record.number)
+        return NicDefinition(mac=nic.mac, kind=NETWORK, source=name)
+    return NicDefinition(mac=nic.mac, kind=BRIDGE, source=table.host_bridge(nic.network))
 
 
 def dhcp_reservations(nics: Iterable[Nic]) -> dict[str, str]:
     """Return the DHCP reservations of these NICs, by MAC."""
-    return {nic.mac: nic.address for nic in nics if nic.network == NAT_NETWORK and nic.address}
+    return {nic.mac: nic.address for nic in nics if nic.address}
 
 
 def has_boot_roms(domain: Domain) -> bool:
