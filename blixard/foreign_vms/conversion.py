@@ -12,6 +12,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from blixard.foreign_vms.machine import ForeignNic, Machine, MachineFile, sanitize
+from blixard.foreign_vms.vlans import creation_hint
 from blixard.model import hardware
 from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, invalid
@@ -242,6 +243,11 @@ def _nic_differences(machine: Machine, spec: VmSpec) -> Iterator[str]:
             yield (
                 f"interface {position} is on network {nic.network}; it was on "
                 f"{foreign_nic.network or 'user'}"
+            )
+        if nic.network == NicSpec().network and (hint := creation_hint(foreign_nic)):
+            yield (
+                f"to keep the VLANs of interface {position}, create a network ({hint}) and connect "
+                "the interface with blixard vm update --nic"
             )
         if foreign_nic.model != spec.nic_model:
             yield (

@@ -208,6 +208,8 @@ def _read_nic(interface: Element) -> ForeignNic:
     network = [] if kind == "user" else [f"{kind} {source}"]
     if vlans := [tag.get("id", "") for tag in interface.iterfind("vlan/tag")]:
         network.append(f"VLAN {' '.join(vlans)}")
+    is_trunk = len(vlans) > 1 or attribute(interface, "vlan", "trunk") == "yes"
+    native = attribute(interface, "vlan/tag[@nativeMode]", "id") if is_trunk else "".join(vlans)
     if name := attribute(interface, "filterref", "filter"):
         network.append(f"behind the filter {name}")
     return ForeignNic(
@@ -215,4 +217,7 @@ def _read_nic(interface: Element) -> ForeignNic:
         model="virtio" if model.startswith("virtio") else sanitize(model),
         network=", ".join(map(sanitize, network)),
         connected=attribute(interface, "link", "state") != "down",
+        bridge=sanitize(source) if kind == "bridge" else "",
+        vlan=sanitize(native),
+        trunk=",".join(vlan for vlan in vlans if vlan != native),
     )

@@ -55,12 +55,19 @@ class MachineFile(Value, frozen=True):
 
 
 class ForeignNic(Value, frozen=True):
-    """A NIC. `model` is QEMU's name. `network` is descriptive text; '' for user networking."""
+    """A NIC. `model` is QEMU's name. `network` is descriptive text; '' for user networking.
+
+    `vlan` and `trunk` are as in `blixard.model.network.NetworkSpec`, but are not validated.
+    `bridge` is the bridge on the old host, if the description names one.
+    """
 
     mac: str = ""
     model: str = "virtio"
     network: str = ""
     connected: bool = True
+    bridge: str = ""
+    vlan: str = ""
+    trunk: str = ""
 
 
 class Machine(Value, frozen=True):

@@ -69,7 +69,7 @@ Each value is either imported or already true of every Blixard VM.
 """
 _VOLUME_OPTIONS = ("file", "volume", "format", "size")
 _DISK_OPTIONS = (*_VOLUME_OPTIONS, "media", "ro")
-_NIC_OPTIONS = ("model", "macaddr", "bridge", "tag", "firewall", "link_down")
+_NIC_OPTIONS = ("model", "macaddr", "bridge", "tag", "trunks", "firewall", "link_down")
 _OPTIONS = {
     "boot": ("legacy", "order"),
     "efidisk0": (*_VOLUME_OPTIONS, "efitype", "pre-enrolled-keys"),
@@ -239,6 +239,8 @@ def _read_nic(value: str) -> ForeignNic:
             model, mac = name, text
     bridge = f"bridge {options['bridge']}" if "bridge" in options else ""
     vlan = f", VLAN {options['tag']}" if "tag" in options else ""
+    trunk = options.get("trunks", "").replace(";", ",")
+    vlan += f", trunk {trunk}" if trunk else ""
     firewall = ", behind the Proxmox firewall" if _is_true(options.get("firewall")) else ""
     model = "e1000" if model.startswith("e1000-") else model
     return ForeignNic(
@@ -246,6 +248,9 @@ def _read_nic(value: str) -> ForeignNic:
         model=sanitize(model),
         network=sanitize(bridge + vlan + firewall),
         connected=not _is_true(options.get("link_down")),
+        bridge=sanitize(options.get("bridge", "")),
+        vlan=sanitize(options.get("tag", "")),
+        trunk=trunk,
     )
 
 

@@ -37,6 +37,7 @@ from blixard.services.importing import orphans
 from blixard.services.importing.export import scratch_file
 from blixard.services.importing.extra_disks import ExtraDisks, stage_extra_disks
 from blixard.services.importing.register import VmRegistration, created_vm
+from blixard.services.importing.vlans import with_vlan_networks
 
 _log = structlog.get_logger(__name__)
 
@@ -86,6 +87,7 @@ def adopt_vm(
             request.domain, orphans.orphan_predicate(node_ctx)
         )
         domain_spec = conversion.spec_for(machine, request.spec.name, node_ctx.state.macs)
+        domain_spec = with_vlan_networks(ctx, machine, domain_spec)
         spec, volumes = (
             _spec_with_overrides(machine, domain_spec, request),
             [disk.volume for disk in domain_spec.disks],

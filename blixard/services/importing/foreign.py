@@ -39,6 +39,7 @@ from blixard.services.importing.export import scratch_file
 from blixard.services.importing.extra_disks import ExtraDisks
 from blixard.services.importing.foreign_upload import VmDescription
 from blixard.services.importing.register import VmRegistration, created_vm
+from blixard.services.importing.vlans import with_vlan_networks
 from blixard.services.validation.clone import import_overrides
 
 STATE_FILE_BYTES_MAX = 64 << 20
@@ -61,6 +62,7 @@ async def import_foreign_vm(
     spec = conversion.spec_for(
         machine, request.name or conversion.name_for(machine), node_ctx.state.macs
     )
+    spec = with_vlan_networks(ctx, machine, spec)
     networks = conversion.connected_networks(machine, request.networks)
     spec = replace(spec, nics=conversion.assign_networks(spec.nics, networks))
     spec = conversion.with_overrides(spec, import_overrides(request))
