@@ -19,6 +19,7 @@ action_groups:
     - blixard_image_info
     - blixard_image_replica
     - blixard_member
+    - blixard_network
     - blixard_network_info
     - blixard_node
     - blixard_node_info
@@ -81,6 +82,8 @@ plugin_routing:
       redirect: blixard.core.blixard_image_replica
     member:
       redirect: blixard.core.blixard_member
+    network:
+      redirect: blixard.core.blixard_network
     network_info:
       redirect: blixard.core.blixard_network_info
     node:
@@ -166,6 +169,8 @@ plugin_routing:
       redirect: blixard.core.blixard_image_replica
     member:
       redirect: blixard.core.blixard_member
+    network:
+      redirect: blixard.core.blixard_network
     network_info:
       redirect: blixard.core.blixard_network_info
     node:

@@ -555,6 +555,20 @@ BMC = {
 
 CLUSTER_INFO = {"argument_spec": _with_connection()}
 
+NETWORK = {
+    "argument_spec": _with_connection(
+        name={"type": "str", "required": True},
+        state={"type": "str", "choices": ["present", "absent"], "default": "present"},
+        tenant={"type": "str"},
+        nodes={"type": "list", "elements": "str"},
+        subnet={"type": "str"},
+        mtu={"type": "int"},
+        bridge={"type": "str"},
+        vlan={"type": "int"},
+        trunk={"type": "str"},
+    )
+}
+
 NETWORK_INFO = {"argument_spec": _with_connection(name={"type": "str"}, node={"type": "str"})}
 
 _STORE = {"store": {"type": "str"}, "node": {"type": "str"}}

@@ -14,8 +14,10 @@ from contextlib import contextmanager
 
 from ansible_collections.blixard.core.plugins.module_utils._options import option_of, with_options
 
-_CREATABLE_FIELDS = re.compile(r"name|(from_)?snapshot|clone_of|spec\.(name|image|cdrom|disks\[[0-9]+\]\.volume)")
-"""Fields that name resources a task can create: VMs, snapshots, images and volumes."""
+_CREATABLE_FIELDS = re.compile(
+    r"name|(from_)?snapshot|clone_of|spec\.(name|image|cdrom|disks\[[0-9]+\]\.volume|nics\[[0-9]+\]\.network)"
+)
+"""Fields that name resources a task can create: VMs, snapshots, images, volumes and networks."""
 
 
 class ApiError(Exception):

@@ -2,29 +2,65 @@
 # Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
 # SPDX-License-Identifier: BSD-2-Clause
 
-"""Lists the networks that the nodes offer."""
+"""Manages cluster networks, and lists all networks that the nodes offer."""
 
 from __future__ import annotations
 
+from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 from ansible_collections.blixard.core.plugins.module_utils._nodes import LIST
 from ansible_collections.blixard.core.plugins.module_utils._text import format_count
 
 BUILT_IN = ("user", "nat")
+FIELDS = ("name", "tenant", "nodes", "subnet", "mtu", "bridge", "vlan", "trunk")
+
+
+def ensure(client: Client, params: dict, check_mode: bool) -> dict:
+    """Create, change or remove a cluster network, and return the task result.
+
+    :raises ApiError: if an API call fails.
+    """
+    subject = f"network {params['name']}"
+    if params["state"] == "absent":
+        try:
+            reply = client.call("NetworkService/DeleteNetwork", {"name": params["name"], "dry_run": check_mode})
+        except ApiError as error:
+            if error.code != "not_found":
+                raise
+            return dict(change_result(subject, None, None, check_mode), network=None)
+    else:
+        spec = {field: params[field] for field in FIELDS if params[field] is not None}
+        request = {"spec": spec, "update_mask": list(spec), "dry_run": check_mode}
+        reply = client.call("NetworkService/SetNetwork", request)
+    result = change_result(subject, reply["before"] or None, reply["after"] or None, check_mode)
+    return dict(result, network=reply["network"])
 
 
 def info(client: Client, params: dict) -> dict:
     """Return the networks that match all given filters, sorted by name."""
     nodes = client.call(LIST, {})["nodes"]
+    cluster = _cluster_networks(client)
     networks = [
         {
             "name": name,
-            "kind": name if name in BUILT_IN else "bridge",
+            "kind": cluster[name]["kind"] if name in cluster else name if name in BUILT_IN else "bridge",
+            "spec": cluster[name]["spec"] if name in cluster else None,
             "nodes": [node["name"] for node in nodes if name in node["networks"]],
             "missing_on": [node["name"] for node in nodes if name not in node["networks"]],
         }
-        for name in sorted({name for node in nodes for name in node["networks"]})
+        for name in sorted({name for node in nodes for name in node["networks"]}.union(cluster))
         if not params["name"] or name == params["name"]
     ]
     networks = [network for network in networks if not params["node"] or params["node"] in network["nodes"]]
     return {"changed": False, "networks": networks, "msg": format_count(len(networks), "network")}
+
+
+def _cluster_networks(client: Client) -> dict:
+    try:
+        networks = client.call("NetworkService/ListNetworks", {})["networks"]
+    except ApiError as error:
+        if error.code != "not_found":  # an older node does not have the method
+            raise
+        networks = []
+    return {network["spec"]["name"]: network for network in networks}

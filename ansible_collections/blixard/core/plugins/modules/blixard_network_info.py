@@ -11,8 +11,8 @@ module: blixard_network_info
 short_description: List the networks of a Blixard cluster
 version_added: "0.9.0"
 description:
-  - Lists the networks that VMs can connect to, and which nodes have them. Bridges are defined in each node's
-    configuration.
+  - Lists the networks that VMs can connect to, and which nodes have them. These are the built-in networks,
+    the bridges in each node's configuration, and the cluster networks of M(blixard.core.blixard_network).
 options:
   name:
     description: Only the network of this name.
@@ -57,9 +57,13 @@ networks:
       type: str
       sample: lan
     kind:
-      description: V(user), V(nat) or V(bridge).
+      description: V(user), V(nat), V(bridge) or V(vxlan).
       type: str
       sample: bridge
+    spec:
+      description: The definition of a cluster network. Null for any other network.
+      type: dict
+      version_added: "0.12.0"
     nodes:
       description: Nodes that have the network.
       type: list

@@ -191,7 +191,8 @@ argument_specs:
         elements: int
         default: [7001, 7002, 7003, 7004, 8001]
       blixard_udp_ports:
-        description: The UDP ports for QUIC, which the daemon serves if C(transport.mode) enables it.
+        description: >-
+          The UDP ports for QUIC, which the daemon serves if C(transport.mode) enables it. Add 4789 for VXLAN networks.
         type: list
         elements: int
         default: [7002]

@@ -1,0 +1,5 @@
+---
+minor_changes:
+  - blixard_network_info - also list cluster networks, with their definition in ``spec``.
+  - blixard_vm, blixard_vms - check mode assumes that an earlier task creates a missing network.
+  - node role - with nftables, let guests on VXLAN networks reach DHCP and DNS.

@@ -1,0 +1,23 @@
+"""blixard_network and blixard_network_info."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from tests.collection.modules.conftest import Task
+
+
+def test_a_network_is_managed_idempotently(task: Task) -> None:
+    network = partial(task, "network", name="backend")
+    planned = network(check=True, subnet="10.20.0.0/24", tenant="acme")
+    created = network(subnet="10.20.0.0/24", tenant="acme")
+    assert (planned["changed"], planned["diff"]) == (True, created["diff"])
+    assert not network()["changed"]
+    opened = network(tenant="")["network"]["spec"]
+    assert (opened["tenant"], opened["subnet"]) == ("", "10.20.0.0/24")
+    assert network(fails=True, vlan=5)["msg"].startswith("vlan: applies only")
+
+    (listed,) = task("network_info", name="backend")["networks"]
+    assert (listed["kind"], listed["spec"], listed["missing_on"]) == ("vxlan", opened, [])
+    assert network(check=True, state="absent")["changed"]
+    assert [network(state="absent")["changed"] for _ in range(2)] == [True, False]
