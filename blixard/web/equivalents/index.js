@@ -5,6 +5,7 @@
 import { ACCESS_MAPPINGS } from "./access.js";
 import { BACKUP_MAPPINGS } from "./backups.js";
 import { CLUSTER_MAPPINGS } from "./cluster.js";
+import { NETWORK_MAPPINGS } from "./networks.js";
 import { toShell } from "./shell.js";
 import { STORAGE_MAPPINGS } from "./storage.js";
 import { isEmpty } from "./values.js";
@@ -15,7 +16,14 @@ import { Expression, toYaml } from "./yaml.js";
 /** @typedef {import("./values.js").Task} Task */
 /** @typedef {import("./shell.js").Command} Command */
 
-const MAPPINGS = { ...VM_MAPPINGS, ...BACKUP_MAPPINGS, ...STORAGE_MAPPINGS, ...CLUSTER_MAPPINGS, ...ACCESS_MAPPINGS };
+const MAPPINGS = {
+  ...VM_MAPPINGS,
+  ...BACKUP_MAPPINGS,
+  ...STORAGE_MAPPINGS,
+  ...CLUSTER_MAPPINGS,
+  ...ACCESS_MAPPINGS,
+  ...NETWORK_MAPPINGS,
+};
 
 /**
  * Maps one call. A field that the mapping never read would be missing from the task, so that is an error.

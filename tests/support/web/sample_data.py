@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from blixard.client import Client
 from blixard.model.governing import Amounts
 from blixard.model.ha import HaMode, HaState
+from blixard.model.network import NetworkSpec
 from blixard.model.operation import OperationState
 from blixard.model.placement import PlacementSpec
 from blixard.model.schedule import BackupScheduleSpec, Retention
@@ -86,6 +87,8 @@ def fill(client: Client, directory: Path) -> None:
     """
     _upload_images(client, directory)
     client.set_quota(TENANT, Amounts(vms=5, vcpus=8, memory_mib=4096))
+    client.set_network(NetworkSpec(name="backend", subnet="10.20.0.0/24", tenant=TENANT))
+    client.set_network(NetworkSpec(name="dmz", bridge="br0", vlan=20))
     client.set_policy("no-exec-in-acme", _POLICY)
     for spec, node, power, tenant in _VMS:
         client.create_vm(spec, power=power, tenant=tenant, on_node=node)

@@ -1,4 +1,4 @@
-"""The cases for the dialogs of hosts, high availability, operations and access."""
+"""The cases for the dialogs of hosts, high availability, operations, networks and access."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ from typing import Any
 
 from blixard.model.cluster import Role
 from blixard.model.governing import Amounts
+from blixard.model.network import NetworkSpec
 from blixard.model.standby import Protect
 from blixard.model.vm import VmSpec
 from tests.support.clusters.lab_cluster import wait_until
@@ -54,6 +55,28 @@ def access(cluster: WebCluster, _directory: Path) -> Rounds:
         case("quota.remove", "unlimited", ("Actions for unlimited", "Remove"), {}, None),
         case("policy.set", "new", "Add policy", policy, {"text": policy["text"]}),
         case("policy.delete", "deleted", ("Actions for deleted", "Delete"), {}, None),
+    ]
+
+
+@scenario("network.set network.delete")
+def networks(cluster: WebCluster, _directory: Path) -> Rounds:
+    cluster.client.set_network(NetworkSpec(name="deleted"))
+    cluster.client.set_network(
+        NetworkSpec(name="edited", bridge="br0", trunk="10", tenant="acme", nodes=("n1",))
+    )
+
+    def case(kind: str, name: str, step: Any, fields: dict[str, Any], expected: Any) -> Case:
+        return Case(f"network.{kind}", "/networks", [step], fields, {f"network/{name}": expected})
+
+    vxlan = {"spec.name": "backend", "spec.subnet": "10.20.0.0/24", "spec.nodes": "n1, n2"}
+    vlan = {"spec.name": "dmz", "kind": "bridge", "spec.bridge": "br0", "spec.vlan": "20"}
+    edit = {"spec.trunk": "10,20-29", "spec.tenant": "", "spec.nodes": ""}
+    edited = {"trunk": "10,20-29", "tenant": "", "nodes": []}
+    yield [
+        case("set", "backend", "Create network", vxlan, {"mtu": 1450, "nodes": ["n1", "n2"]}),
+        case("set", "dmz", "Create network", vlan, {"bridge": "br0", "vlan": 20}),
+        case("set", "edited", ("Actions for edited", "Edit"), edit, edited),
+        case("delete", "deleted", ("Actions for deleted", "Delete"), {}, None),
     ]
 
 

@@ -1,0 +1,74 @@
+// The dialogs that create, change and delete a cluster network.
+import { useState } from "preact/hooks";
+import { ChangeDialog, NumberField, Segmented, TextField } from "../../components/index.js";
+import { html } from "../../lib/html.js";
+
+/** @typedef {Schema<"NetworkSpec">} Spec */
+
+export const SET = "NetworkService/SetNetwork";
+export const DELETE = "NetworkService/DeleteNetwork";
+
+/** @type {Spec} */
+const BLANK = { name: "", tenant: "", nodes: [], bridge: "", vlan: 0, trunk: "", subnet: "", mtu: 0 };
+const KINDS = [
+  { value: "vxlan", label: "VXLAN" },
+  { value: "bridge", label: "Bridge or VLAN" },
+];
+
+/**
+ * Returns the request that turns `old` into `spec`. Only changed fields are sent, so that a concurrent change stays.
+ * @param {Spec} spec
+ * @param {Spec} [old]
+ */
+function requestFor(spec, old) {
+  if (!old) return { spec, create_only: true };
+  const fields = /** @type {(keyof Spec)[]} */ (Object.keys(BLANK));
+  const changed = fields.filter((field) => String(spec[field]) !== String(old[field]));
+  return changed.length ? { spec, update_mask: changed } : null;
+}
+
+/** @param {{old?: Spec, onClose: () => void}} props Without `old`, the dialog creates a network. */
+export function NetworkDialog({ old, onClose }) {
+  const [values, setValues] = useState(old ?? BLANK);
+  const [kind, setKind] = useState(values.bridge ? "bridge" : "vxlan");
+  const [nodes, setNodes] = useState(values.nodes.join(", "));
+  const isBridge = kind === "bridge";
+  const unused = isBridge ? { subnet: "", mtu: 0 } : { bridge: "", vlan: 0, trunk: "" };
+  const spec = { ...values, ...unused, nodes: nodes.split(/[\s,]+/).filter(Boolean) };
+  const isComplete = spec.name && (spec.bridge || !isBridge);
+
+  /** @param {keyof Spec} field */
+  const bind = (field) => ({
+    name: `spec.${field}`,
+    value: values[field] === 0 ? null : values[field],
+    onChange: (/** @type {string | number | null} */ value) =>
+      setValues((current) => ({ ...current, [field]: value ?? 0 })),
+  });
+  const vxlanFields = html`<div class="form-row">
+      <${TextField} label="Subnet" ...${bind("subnet")} placeholder="10.20.0.0/24" hint="Without a subnet, the network has no DHCP and no DNS." />
+      <${NumberField} label="MTU" ...${bind("mtu")} min=${0} placeholder="Automatic" />
+    </div>
+    <p class="small muted">VXLAN traffic between the hosts is not encrypted.</p>`;
+  const bridgeFields = html`<${TextField} label="Bridge" ...${bind("bridge")} required placeholder="br0" hint="The bridge must exist on each host." />
+    <div class="form-row">
+      <${NumberField} label="VLAN" ...${bind("vlan")} min=${0} placeholder="None" hint="For the guests' untagged frames." />
+      <${TextField} label="Trunk" ...${bind("trunk")} placeholder="10,20-29" hint="The VLANs that guests may tag themselves." />
+    </div>`;
+  return html`<${ChangeDialog} kind="network.set" title=${old ? `Edit ${old.name}` : "Create a network"}
+    confirm=${old ? "Save" : "Create"} dryRun method=${SET} request=${isComplete ? requestFor(spec, old) : null}
+    success=${`${old ? "Changed" : "Created"} the network ${spec.name}`} onClose=${onClose}>
+    ${!old && html`<${TextField} label="Name" ...${bind("name")} required />`}
+    <${Segmented} label="Kind" name="kind" options=${KINDS} value=${kind} onChange=${setKind} />
+    ${isBridge ? bridgeFields : vxlanFields}
+    <div class="form-row">
+      <${TextField} label="Tenant" ...${bind("tenant")} placeholder="All tenants" />
+      <${TextField} label="Hosts" name="spec.nodes" value=${nodes} onChange=${setNodes} placeholder="All hosts" />
+    </div>
+  <//>`;
+}
+
+/** @param {{name: string, onClose: () => void}} props */
+export function DeleteDialog({ name, onClose }) {
+  return html`<${ChangeDialog} kind="network.delete" title=${`Delete ${name}`} confirm="Delete" danger dryRun
+    method=${DELETE} request=${{ name }} success=${`Deleted the network ${name}`} onClose=${onClose} />`;
+}
