@@ -124,9 +124,9 @@ BUILT_IN_NETWORKS = (USER_NETWORK, NAT_NETWORK)
 
 
 class NicSpec(Value, frozen=True):
-    """A network interface on a built-in or configured network. An empty `mac` is generated.
+    """A network interface on any network. An empty `mac` is generated.
 
-    `address` is the interface's address on the built-in network nat. In a request, UNSET means any
+    `address` is the interface's address on nat or on a VXLAN network. In a request, UNSET means any
     address. In a record, UNSET means that the node's DHCP server chooses, as it did before feature
     level 9. In a record, '' means that the VM has moved from another node and cannot keep its
     address. Its current node must then assign a new address.

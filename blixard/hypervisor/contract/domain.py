@@ -16,7 +16,7 @@ class Nic(msgspec.Struct, frozen=True, kw_only=True):
     :param mac: unicast MAC address, lower-case, colon-separated.
     :param network: a name in :class:`blixard.hypervisor.networks.table.NetworkTable`. ``user`` is
         QEMU's user-mode network, which allows only outbound connections.
-    :param address: on ``nat``, the address that DHCP reserves for the guest; '' for a dynamic
+    :param address: the address that DHCP reserves for the guest; '' for a dynamic or unmanaged
         address. An address outside the network's guest range is treated as ''.
     """
 

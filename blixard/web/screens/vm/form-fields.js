@@ -1,6 +1,7 @@
 // The fields of the VM form that are more than one plain input.
 
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
+import { useCall } from "../../api/hooks.js";
 import { Button, Checkbox, Field, IconButton, SelectField, TextArea, TextField } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { formatForwards, parseForwards } from "./form-request.js";
@@ -100,6 +101,7 @@ function Rows({ noun, items, blank, keepOne, onChange, children }) {
 
 /** @param {{nics: Schema<"NicSpec">[], networks: string[], keepOne: boolean, onChange: (nics: Schema<"NicSpec">[]) => void}} props */
 export function NicRows({ nics, networks, keepOne, onChange }) {
+  const clusterNetworks = useCall("NetworkService/ListNetworks", {}).data?.networks ?? [];
   /** @type {(nic: Schema<"NicSpec">, index: number, change: (nic: Schema<"NicSpec">) => void) => Children} */
   const fields = (nic, index, change) => html`
     <${SelectField}
@@ -111,7 +113,7 @@ export function NicRows({ nics, networks, keepOne, onChange }) {
       onChange=${(/** @type {string} */ network) => change({ network, mac: nic.mac })}
     />
     ${
-      nic.network === "nat" &&
+      (nic.network === "nat" || clusterNetworks.some(({ spec }) => spec.name === nic.network && spec.subnet)) &&
       html`
         <${TextField}
           label="IPv4 address"
@@ -120,6 +122,11 @@ export function NicRows({ nics, networks, keepOne, onChange }) {
           value=${nic.address ?? ""}
           onChange=${(/** @type {string} */ address) => change({ ...nic, address })}
         />
+      `
+    }
+    ${
+      nic.network === "nat" &&
+      html`
         <${ParsedField}
           label="Forwarded ports"
           name="spec.nics[${index}].forwards"

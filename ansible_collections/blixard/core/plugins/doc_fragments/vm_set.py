@@ -192,8 +192,8 @@ options:
             description:
               - Network to connect to. V(user) allows outbound connections through the host and no inbound
                 connections. V(nat) also allows connections between its VMs and their host. Other networks
-                are defined in the node's configuration. V(nat) and other networks were added in version
-                0.2.0.
+                come from M(blixard.core.blixard_network) or the node's configuration. V(nat) and other
+                networks were added in version 0.2.0.
             type: str
             default: user
           mac:
@@ -203,7 +203,7 @@ options:
             type: str
           address:
             description:
-              - IPv4 address on the network V(nat), which the guest receives by DHCP. No other VM may
+              - IPv4 address on V(nat) or a VXLAN network, which the guest gets by DHCP. No other VM may
                 have this address. By default, the interface keeps its address or gets a free address.
             type: str
           forwards:
