@@ -38,6 +38,7 @@ BENCHMARKS: Mapping[str, str] = {
     "inventory": "bench.ansible.inventory",
     "lane": "bench.images.transfer",
     "loss": "bench.transport.packet_loss",
+    "overlay": "bench.vm.overlay",
     "place": "bench.vm.placement",
     "plan": "bench.images.planner",
     "protect": "bench.data_protection.replication",
