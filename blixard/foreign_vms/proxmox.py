@@ -246,7 +246,7 @@ def _read_nic(value: str) -> ForeignNic:
     return ForeignNic(
         mac=mac,
         model=sanitize(model),
-        network=sanitize(bridge + vlan + firewall),
+        network=sanitize((bridge + vlan + firewall).removeprefix(", ")),
         connected=not _is_true(options.get("link_down")),
         bridge=sanitize(options.get("bridge", "")),
         vlan=sanitize(options.get("tag", "")),

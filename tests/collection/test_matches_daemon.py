@@ -147,7 +147,7 @@ WITHOUT_A_MODULE = {
         "CreateVolume ResizeVolume DeleteVolume DeleteVmImage PrefetchVmImage PinVmImage "
         "ReplicateVmImage"
     ),
-    "another method returns the same information": "FollowOperation ListVmImageCopies",
+    "another method returns the same information": "FollowOperation ListVmImageCopies GetNetwork",
     "the cluster role uses the CLI for it": "EnterCluster LeaveCluster CreateEnrolment",
     "called between daemons, or done automatically": (
         "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "

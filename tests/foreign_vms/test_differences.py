@@ -224,7 +224,7 @@ def test_onboot_becomes_autostart_and_tags_become_labels() -> None:
     [
         (proxmox("protection: 1", "hugepages: 2", "amd-sev: std"), "protection hugepages amd-sev"),
         (proxmox("future: 1", "numa: 1", "vga: qxl", "[PENDING]"), "future numa vga PENDING"),
-        (proxmox("net0: virtio,mtu=1400,trunks=1;2,rate=5"), "net0 mtu trunks rate"),
+        (proxmox("net0: virtio,mtu=1400,trunks=1;2,rate=5"), "net0 mtu trunk rate"),
         (proxmox("sata1: local:b,serial=X1,future=1"), "sata1 serial future"),
         (proxmox("boot: order=net0;virtio0"), "network"),
         (proxmox("bios: coreboot", "ostype: win12", "onboot: later"), "bios ostype onboot"),

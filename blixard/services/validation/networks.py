@@ -64,7 +64,7 @@ def _check_mask(value: tuple[str, ...], field: str) -> None:
 
 NAME = v.NIC["network"]._replace(required=True)
 MASK = Rule(_check_mask, {"items": {"type": "string", "enum": ["name", *FIELDS]}})
-_SPEC: Mapping[str, Rule] = {
+SPEC: Mapping[str, Rule] = {
     "name": NAME,
     "tenant": optional(TENANT),
     "nodes": Rule(_check_nodes),
@@ -78,7 +78,7 @@ _SPEC: Mapping[str, Rule] = {
 
 def check_set_network(request: r.SetNetworkRequest) -> None:
     """Raise INVALID_ARGUMENT for the first invalid field of the request's definition."""
-    check_fields(request.spec, _SPEC, "spec.")
+    check_fields(request.spec, SPEC, "spec.")
     if request.spec.name in BUILT_IN_NETWORKS:
         raise invalid("spec.name", "this name belongs to a built-in network: choose another name")
 

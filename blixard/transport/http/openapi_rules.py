@@ -15,6 +15,7 @@ from blixard.model.syntax.validate import DISK, NIC, PLACEMENT, PROTECT, SPEC
 from blixard.model.vm_fields import BY_NAME, Field
 from blixard.services.registry import REQUEST_RULES
 from blixard.services.validation.images import IMAGE_RULES, PLACEMENT_FIELDS
+from blixard.services.validation.networks import SPEC as NETWORK
 from blixard.services.validation.placement import LIMITS
 from blixard.services.validation.policies import AMOUNTS, BACKUP_AMOUNTS
 from blixard.services.validation.schedules import RETENTION
@@ -48,6 +49,7 @@ _TABLES: Mapping[str, Mapping[str, Rule]] = {
     "Amounts": AMOUNTS,
     "BackupAmounts": BACKUP_AMOUNTS,
     "BackupScheduleSpec": SCHEDULE,
+    "NetworkSpec": NETWORK,
     "Retention": RETENTION,
     **{request.__name__: rules for request, rules in REQUEST_RULES.items()},
 }

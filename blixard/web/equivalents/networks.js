@@ -13,8 +13,9 @@ function setNetwork({ spec, update_mask, create_only }) {
     : Object.fromEntries(Object.entries(all).filter(([field]) => isEmpty(update_mask) || update_mask.includes(field)));
   const { nodes, ...flags } = fields;
   const node = nodes?.length === 0 ? [""] : nodes;
+  const options = { name, ...fields, tenant: fields.tenant === "" ? "*" : fields.tenant };
   return {
-    task: task(create_only ? "Create the network" : "Change the network", name, "network", { name, ...fields }),
+    task: task(create_only ? "Create the network" : "Change the network", name, "network", options),
     commands: [command(create_only ? "network create" : "network update", [name], { ...flags, node })],
   };
 }

@@ -13,7 +13,7 @@ def test_a_network_is_managed_idempotently(task: Task) -> None:
     created = network(subnet="10.20.0.0/24", tenant="acme")
     assert (planned["changed"], planned["diff"]) == (True, created["diff"])
     assert not network()["changed"]
-    opened = network(tenant="")["network"]["spec"]
+    opened = network(tenant="*")["network"]["spec"]
     assert (opened["tenant"], opened["subnet"]) == ("", "10.20.0.0/24")
     assert network(fails=True, vlan=5)["msg"].startswith("vlan: applies only")
 

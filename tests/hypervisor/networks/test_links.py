@@ -267,7 +267,9 @@ def check_vlan(source: Host, sent_tag: int, target: Host, received_tag: int | No
         if received_tag is None:
             assert not receives(receiver, b"hello", False)
         else:
-            assert receiver.recvfrom(100)[1][2] == socket.PACKET_BROADCAST  # else in another VLAN
+            while not (received := receiver.recvfrom(100))[0].endswith(b"hello"):
+                pass
+            assert received[1][2] == socket.PACKET_BROADCAST  # otherwise it is in another VLAN
     if received_tag:
         ip(target, "link delete tagged")
 

@@ -1,4 +1,7 @@
-"""Two tenants, each with a VXLAN network over three hosts. The tests share the lab, in order."""
+"""Two tenants, each with a VXLAN network over three hosts. The tests share the lab, in order.
+
+Set BLIXARD_LAB to use a new lab that you have started yourself, such as one with Debian 12.
+"""
 
 from __future__ import annotations
 

@@ -167,6 +167,7 @@ WITHOUT_ALTERNATIVE = {
     *("ClusterService/SetImageRules", "ClusterService/RaisePlatform"),
     *("ClusterService/SetPlacementRules", "ClusterService/SetHaArmed"),
     *(f"BackupScheduleService/{verb}BackupSchedule" for verb in ("Set", "Delete", "Prune")),
+    *("NetworkService/SetNetwork", "NetworkService/DeleteNetwork"),
     "ClusterService/JoinCluster",
     *("ClusterService/RenewCertificate", "NodeService/EnterCluster", "NodeService/LeaveCluster"),
     *("NodeService/StartVmAlone", "MemberService/RenewLease"),

@@ -20,6 +20,7 @@ from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
+from blixard.model.network import NetworkSpec
 from blixard.model.replicated.bmc import BmcSettings
 from blixard.model.replicated.members import MemberRole
 from blixard.model.requests import policies as g
@@ -157,6 +158,7 @@ REQUEST_VALUES: dict[str, dict[str, Any]] = {
     "SetMemberRoleRequest": {"role": MemberRole.LEARNER},
     "ResolveOperationRequest": {"host_is_off": True},
     "SetBackupScheduleRequest": {"spec": BackupScheduleSpec(name="nightly")},
+    "SetNetworkRequest": {"spec": NetworkSpec(name="backend")},
     "SetNodeBmcRequest": {
         "settings": BmcSettings(address="127.0.0.1", username="admin", system_uri="/redfish/v1/1")
     },

@@ -123,7 +123,7 @@ def test_rules_name_fields_that_exist() -> None:
         assert field in SCHEMAS[name]["properties"], (cls, field)
     nested_types = {"VmSpec", "NicSpec", "DiskSpec", "Placing", "ImageRules", "Amounts"}
     nested_types |= {"PlacementRules", "PlacementSpec", "Forward", "Protect"}
-    nested_types |= {"BackupScheduleSpec", "Retention", "BackupAmounts"}
+    nested_types |= {"BackupScheduleSpec", "NetworkSpec", "Retention", "BackupAmounts"}
     assert {cls for cls, _ in RULES} - nested_types <= set(classes)
 
 

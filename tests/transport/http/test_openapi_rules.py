@@ -13,6 +13,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.forward import Forward
 from blixard.model.governing import Amounts, BackupAmounts
 from blixard.model.image import ImageRules, Placing
+from blixard.model.network import NetworkSpec
 from blixard.model.placement import PlacementRules, PlacementSpec
 from blixard.model.schedule import BackupScheduleSpec, Retention
 from blixard.model.standby import Protect
@@ -58,6 +59,7 @@ EXTRA_FIELDS: dict[str, dict[str, Any]] = {
     "SetPlacementRulesRequest": {"update_mask": ["strategy"]},
     "ApplyVmImageRequest": {"sha256": SHA, "placing": {}},
     "SetBackupScheduleRequest": {"spec": {"name": "a"}},
+    "SetNetworkRequest": {"spec": {"name": "a"}},
     "GetVmImageRequest": {"name": "a"},
     "PrefetchVmImageRequest": {"on": ["n1"]},
     "PinVmImageRequest": {"on": ["n1"]},
@@ -83,6 +85,7 @@ PARENT_FIELDS = {
     "ImageRules": ("SetImageRulesRequest", "rules"),
     "PlacementRules": ("SetPlacementRulesRequest", "rules"),
     "BackupScheduleSpec": ("SetBackupScheduleRequest", "spec"),
+    "NetworkSpec": ("SetNetworkRequest", "spec"),
     "Amounts": ("SetTenantQuotaRequest", "limits"),
     "BackupAmounts": ("SetTenantQuotaRequest", "backup_limits"),
 }
@@ -207,7 +210,7 @@ def string_fields() -> list[tuple[str, str, bool]]:
     """Return (class, field, whether it is a list) for every string field that has a rule."""
     values = (
         *(VmSpec, NicSpec, Forward, DiskSpec, PlacementSpec, Protect),
-        *(Placing, ImageRules, PlacementRules, Amounts, BackupScheduleSpec, Retention),
+        *(Placing, ImageRules, PlacementRules, Amounts, BackupScheduleSpec, NetworkSpec, Retention),
         BackupAmounts,
     )
     hints = {cls.__name__: typing.get_type_hints(cls) for cls in (*REQUEST_RULES, *values)}

@@ -88,6 +88,11 @@ def sync(
         elif name is None and _is_deleted(number, cluster_id, cluster):
             with collecting(cluster_network_name(number), "a deleted network"):
                 _remove(connect, number)
+    for number in dhcp.networks_with_files() - by_number.keys():
+        stale = cluster_network_name(number)
+        if number <= cluster.last_number and find_network(connect, stale) is None:
+            with collecting(stale, "a deleted network"):
+                _remove(connect, number)
     return problems
 
 
@@ -164,7 +169,7 @@ def _remove(connect: Any, number: int) -> None:
     """Remove the libvirt network last, because `sync` finds leftovers only through libvirt."""
     name = cluster_network_name(number)
     links.disconnect(number)
-    dhcp.remove_files(name)
+    dhcp.remove_files(name, links.bridge_name(number))
     if (network := find_network(connect, name)) is not None:
         network.destroy()
 

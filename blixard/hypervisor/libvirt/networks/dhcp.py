@@ -33,6 +33,7 @@ from blixard.hypervisor.libvirt.connection.errors import (
 )
 from blixard.hypervisor.libvirt.definitions import query_mark
 from blixard.hypervisor.libvirt.xml.network import (
+    CLUSTER_NETWORK_PREFIX,
     cluster_dns_domain,
     cluster_network_name,
     host_xml,
@@ -170,10 +171,11 @@ def write_cluster_network_files(network: ClusterNetwork, leases: Mapping[str, st
         hosts[mac if holder in known_macs else f"{mac},{holder}"] = address
     names = {reservation.address: reservation.name for reservation in network.reservations}
     texts = (hosts_text(hosts), names_text(names, cluster_dns_domain(network.record.spec.name)))
+    files = (hosts_file(name), Path(f"{hosts_file(name)}-names"))
     with _lock, file_errors("updating the DHCP reservations of guests"):
         outdated = {
             file: text
-            for file, text in zip(_files(name), texts, strict=True)
+            for file, text in zip(files, texts, strict=True)
             if not file.exists() or file.read_text() != text
         }
         for file, text in outdated.items():
@@ -182,15 +184,18 @@ def write_cluster_network_files(network: ClusterNetwork, leases: Mapping[str, st
             _reload_dnsmasq(name)
 
 
-def remove_files(name: str) -> None:
-    """Remove the reservations and names of a network that no longer exists."""
-    with file_errors("removing the DHCP reservations of a network"):
-        for file in _files(name):
+def networks_with_files() -> set[int]:
+    """Return the numbers of the cluster networks that have files, which outlive a reboot."""
+    files = DIRECTORY.glob(f"{CLUSTER_NETWORK_PREFIX}*.blixard")
+    numbers = (file.stem.removeprefix(CLUSTER_NETWORK_PREFIX) for file in files)
+    return {int(number) for number in numbers if number.isdecimal()}
+
+
+def remove_files(name: str, bridge: str) -> None:
+    """Remove a network's files, including the leases, which libvirt names after the bridge."""
+    with file_errors("removing the DHCP files of a network"):
+        for file in (*DIRECTORY.glob(f"{bridge}.*"), *DIRECTORY.glob(f"{name}.*")):
             file.unlink(missing_ok=True)
-
-
-def _files(name: str) -> tuple[Path, Path]:
-    return hosts_file(name), Path(f"{hosts_file(name)}-names")
 
 
 def _write(file: Path, text: str) -> None:

@@ -14,6 +14,8 @@ from ansible_collections.blixard.core.plugins.module_utils._text import format_c
 
 BUILT_IN = ("user", "nat")
 FIELDS = ("name", "tenant", "nodes", "subnet", "mtu", "bridge", "vlan", "trunk")
+ALL_TENANTS = "*"
+"""An empty option counts as omitted, so that an empty variable cannot open a network to all tenants."""
 
 
 def ensure(client: Client, params: dict, check_mode: bool) -> dict:
@@ -31,6 +33,8 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
             return dict(change_result(subject, None, None, check_mode), network=None)
     else:
         spec = {field: params[field] for field in FIELDS if params[field] is not None}
+        if spec.get("tenant") == ALL_TENANTS:
+            spec["tenant"] = ""
         request = {"spec": spec, "update_mask": list(spec), "dry_run": check_mode}
         reply = client.call("NetworkService/SetNetwork", request)
     result = change_result(subject, reply["before"] or None, reply["after"] or None, check_mode)

@@ -14,7 +14,8 @@ description:
   - Creates, changes or removes a cluster network. A network with O(bridge) uses that bridge of each
     host. A network without O(bridge) is a VXLAN network between the nodes. VXLAN traffic is not
     encrypted.
-  - Omitted options keep their values. While VMs use the network, only O(tenant), O(nodes) and the
+  - Omitted options keep their values. An empty string clears O(subnet), O(bridge) or O(trunk).
+  - While VMs use the network, only O(tenant), O(nodes) and the
     VLANs of O(trunk) can change, and the network cannot be removed.
   - Requires the role V(admin).
 options:
@@ -28,7 +29,9 @@ options:
     choices: [present, absent]
     default: present
   tenant:
-    description: The only tenant whose VMs may use the network. An empty string admits all tenants.
+    description: >-
+      The only tenant whose VMs may use the network. V(*) admits all tenants, which is the default
+      for a new network.
     type: str
   nodes:
     description: The nodes on which VMs may use the network. An empty list admits all nodes.

@@ -8,7 +8,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
-_EMPTY_IS_A_VALUE = ("cdrom", "content", "description", "drivers", "network_config", "reason", "user_data")
+_EMPTY_IS_A_VALUE = (
+    *("cdrom", "content", "description", "drivers", "network_config", "reason", "user_data"),
+    *("bridge", "subnet", "trunk"),
+)
 _SELECTORS = ("name", "version", "tenants", "prefix")
 """Empty values are kept for these options. Dropping them would make a task act on other or more resources."""
 

@@ -87,7 +87,7 @@ def test_check_mode_foresees_what_earlier_tasks_bring(api, client, code, field, 
 
 
 @pytest.mark.parametrize(
-    ("code", "field"), [("not_found", "spec.nics[0].network"), ("invalid_argument", "spec.image")]
+    ("code", "field"), [("not_found", "on_node"), ("invalid_argument", "spec.image")]
 )
 def test_check_mode_fails_where_no_task_could_help(api, client, code, field):
     api.script(APPLY, error(code, "it is wrong", field=field))
