@@ -6,19 +6,23 @@ import json
 import subprocess
 from collections.abc import Iterator
 from typing import Any
+from uuid import uuid4
 
 import pytest
 
 from blixard.client.blocking import Client
+from blixard.daemon.host.facts import boot_id
 from blixard.model.errors import BlixardError
 from blixard.model.placement import PlacementRules
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from tests.conftest import Daemons
 from tests.support.programs.daemon import ROOT, DaemonProcess
+from tests.support.vm.guard import wait_until
 from tests.system.compatibility.version import (
     RELEASES,
     ROOT_MARK,
     V0_5,
+    V0_10,
     Release,
     rewrite_paths,
     run_workload,
@@ -38,10 +42,19 @@ def differences(old: Any, new: Any, path: str = "") -> Iterator[str]:
         yield f"{path}: {old!r} became {new!r}"
 
 
-def start_on_release_data(daemon: DaemonProcess, release: Release) -> DaemonProcess:
-    """Start the daemon on a copy of a release's data."""
+def start_on_release_data(
+    daemon: DaemonProcess, release: Release, *, rebooted: bool = False
+) -> DaemonProcess:
+    """Start the daemon on a copy of a release's data.
+
+    :param rebooted: whether the host has booted since the release ran. A boot starts VMs.
+    """
     subprocess.run(["tar", "-xJf", release.data, "-C", daemon.root], check=True)
     rewrite_paths(daemon.data_dir, ROOT_MARK, str(daemon.root))
+    boot_record = daemon.data_dir / "boot.json"
+    if boot_record.exists():
+        boot = json.loads(boot_record.read_text())
+        boot_record.write_text(json.dumps(boot | {"id": str(uuid4()) if rebooted else boot_id()}))
     if (daemon.root / "nas").exists():
         daemon.settings["backup.stores"] = f"nas={daemon.root}/nas"
     daemon.start()
@@ -84,6 +97,16 @@ def test_data_of_a_release_is_complete_and_usable(daemons: Daemons, release: Rel
         "encrypted user-data was lost"
     )
     assert (daemon.root / "base.raw").read_bytes() == b"boot" * 2**14
+
+
+def test_upgrade_with_a_reboot_starts_the_vms_that_were_running(daemons: Daemons) -> None:
+    daemon = start_on_release_data(daemons(), V0_10, rebooted=True)
+    seen = json.loads((daemon.data_dir / "seen.json").read_text())
+    revisions = {vm["spec"]["name"]: vm["revision"] for vm in seen["vms"]}
+    with Client(daemon.endpoint) as client:
+        wait_until(lambda: client.vm("web").revision > revisions["web"])
+        client.wait_vm("web", [WaitCondition.RUNNING], timeout_seconds=600.0)
+        assert client.vm("off").revision == revisions["off"]
 
 
 def test_exceeding_capacity_only_warns_until_a_limit_is_set(daemons: Daemons) -> None:
