@@ -298,17 +298,21 @@ async def test_interrupted_event_stream_is_reopened(
     await node.start(serve=False)
     real = node.backend.events
     broken = 2
+    reopened = asyncio.Event()
 
     async def events() -> AsyncIterator[Event]:
         nonlocal broken
         if broken:
             broken -= 1
             raise BlixardError(Code.INTERNAL, "the stream broke")
+        reopened.set()
         async for event in real():
             yield event
 
     node.backend.events = events  # type: ignore[method-assign]
     await node.start_local_loops()
+    # Until then, the resynchronization after each interruption would also find the change.
+    await reopened.wait()
     await node.apply(image="tiny", state=STARTED)
     await wait_settled(node, VmState.RUNNING)
     await node.backend.force_off_externally(node.vm("web1").uuid)
