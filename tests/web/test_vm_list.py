@@ -30,6 +30,7 @@ def batch(cluster: WebCluster) -> Iterator[None]:
     for name in BATCH:
         spec = VmSpec(name=name, image=sample_data.IMAGE, memory_mib=64, labels={"job": name})
         cluster.client.create_vm(spec, power=Power.STOPPED)
+        cluster.client.wait_vm(name, [WaitCondition.STOPPED])
     yield
     for vm in cluster.client.list_vms():
         if vm.spec.name.startswith("batch-"):

@@ -1,4 +1,4 @@
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef, useState } from "preact/hooks";
 import { callToEnd } from "../../api/client.js";
 import { asApiError } from "../../api/errors.js";
 import { reloadAll } from "../../api/hooks.js";
@@ -141,7 +141,8 @@ export function BulkChangeDialog(props) {
   const ready = !confirmed && !planning && planned.length > 0 && (!typeToConfirm || typed.trim() === typeToConfirm);
   const finished = Boolean(confirmed) && results.size === planned.length;
   const failures = [...results.values()].filter((result) => result.status === "failed").length;
-  useEffect(() => {
+  // A plain effect runs after the next paint, and not at all if the user has closed the dialog by then.
+  useLayoutEffect(() => {
     if (finished && !failures) props.onDone?.();
   }, [finished]);
 
