@@ -137,6 +137,8 @@ async def live_changes(node: InProcessNode) -> None:
         {"cdrom": "tiny"},
         {"disks": (), "cdrom": ""},
         {"max_vcpus": 8},
+        {"disk_limit_mib_per_second": 50, "disk_limit_iops": 500},
+        {"nics": (NicSpec(network="nat"),), "network_limit_mbit_per_second": 100},
         {"user_data": "#cloud-config\n"},
         {"user_data": ""},
     ):
@@ -422,7 +424,7 @@ async def groups(node: InProcessNode) -> None:
 
 
 async def hardware(node: InProcessNode) -> None:
-    """Create a Windows VM, add a drivers disc, and try a snapshot, which is refused."""
+    """Create a Windows VM, add a drivers disc, and take a snapshot."""
     await node.apply("desk1", image="tiny", os=GuestOs.WINDOWS_11, memory_mib=64, on_node="n1")
     await node.wait("desk1", WaitCondition.DEFINED)
     await node.apply("desk1", drivers="tiny")
