@@ -174,16 +174,18 @@ class UsageRecorder:
 
     def _write_backlog(self) -> None:
         """Write the queued samples, and measure the file system. Runs in the history thread."""
-        errors = []
+        errors, tried = [], False
         while self._backlog:
             for subject, sample in self._backlog.popleft().items():
+                tried = True
                 try:
                     self._history.add(subject, sample)
                 except OSError as error:  # on a full disk, the files that exist still work
                     errors.append(error)
         if errors and self._can_write:
             _log.warning("failed to write the usage history", error=str(errors[0]))
-        self._can_write = not errors
+        if tried:  # a call without samples does not show that the disk has recovered
+            self._can_write = not errors
         stats = os.statvfs(self._ports.data_dir)
         used = (stats.f_blocks - stats.f_bfree) * stats.f_frsize
         # Like df, leave out the blocks that are reserved for root, which QEMU cannot use.
