@@ -252,7 +252,7 @@ def test_guests_get_dhcp_and_dns_and_shut_down_in_parallel(tmp_path: Path) -> No
         cwd=tmp_path,
         check=True,
     )
-    assert rules.read_text().splitlines()[-2:] == [
+    assert [line for line in rules.read_text().splitlines() if "guests0" in line] == [
         'add rule inet filter blixard iifname "guests0" udp dport { 53, 67 } accept',
         'add rule inet filter blixard iifname "guests0" tcp dport 53 accept',
     ]

@@ -328,8 +328,8 @@ async def test_unresponsive_peer_does_not_delay_cancel_or_close(
 
 
 def _long_refusal(link: Link, sha256: str) -> None:
-    link.receive()
     with suppress(LinkBrokenError):
+        link.receive()
         link.send(m_swarm.encode(m_swarm.Refuse("\x1b[2Jno " * 30_000)))
     link.close()
 
