@@ -27,6 +27,7 @@ from bench.migration.migrators import (
     BlixardGuest,
     MigrationCost,
     VirshGuest,
+    create_shared_pool,
     figures,
     median,
     ratio,
@@ -37,9 +38,10 @@ from blixard.model.errors import BlixardError
 
 RATIO_MAX = 1.0
 BYTES_RATIO_MAX = 1.02
-CASES = {"small": 128, "writing": 1024, "replica": 128}
+CASES = {"small": 128, "writing": 1024, "shared": 128, "replica": 128}
 """The memory of each guest in MiB. The larger guest keeps dirtying its memory.
 
+In the case ``shared``, both sides have their disk on a shared directory and send only memory.
 The case ``replica`` limits the bandwidth, so it runs last: see bench.migration.replica.
 """
 IMAGE_MB = 1000
@@ -76,20 +78,26 @@ def _measure(
 ) -> tuple[dict[str, object], list[Target]]:
     """Return the figures and targets for one case."""
     with ExitStack() as made:
-        vm = BlixardGuest(hosts, f"bench-{case}", CASES[case])
+        pool = create_shared_pool(hosts) if case == "shared" else ""
+        vm = BlixardGuest(hosts, f"bench-{case}", CASES[case], pool=pool)
         made.callback(vm.close)
         twin = VirshGuest(hosts, vm)
         made.callback(twin.close)
         sides: dict[str, Callable[[], MigrationCost]] = {OURS: vm.move}
         sides |= {side: partial(twin.move, method) for side, method in VIRSH_METHODS.items()}
         costs = run_rounds(case, sides, rounds, progress)
-        least_bytes = vm.disk_bytes() + CASES[case] * MIB
-        full_copy_bytes = twin.move(VIRSH_METHODS[BASELINE], FULL).sent_bytes
+        least_bytes, sizes = CASES[case] * MIB, {}
+        if not pool:
+            least_bytes += vm.disk_bytes()
+            full_copy_bytes = twin.move(VIRSH_METHODS[BASELINE], FULL).sent_bytes
+            sizes = {
+                f"{case}_overlay_and_memory_mb": least_bytes / MB,
+                f"{case}_copy_storage_all_mb": full_copy_bytes / MB,
+            }
     results = figures(f"{case}_", costs) | {
         f"{case}_ours_ready_seconds_median": median(costs[OURS], "prepare_seconds"),
         f"{case}_duration_with_preparation_relative_to_{BASELINE}": ratio(costs, "total_seconds"),
-        f"{case}_overlay_and_memory_mb": least_bytes / MB,
-        f"{case}_copy_storage_all_mb": full_copy_bytes / MB,
+        **sizes,
     }
     for side in VIRSH_METHODS:
         for name, field in _FIELDS.items():

@@ -19,6 +19,7 @@ from bench.migration.guest import DOT
 from bench.migration.hosts import IMAGE, MB, Hosts, install_certificates, sent_bytes
 from bench.report import Progress
 from blixard.model.operation import OperationState
+from blixard.model.pool import PoolSpec
 from blixard.model.vm import Power, VmSpec, WaitCondition
 from blixard.security.migration_certificates import SERVER_NAME
 from tests.system.lab.moves.host import Host
@@ -29,6 +30,7 @@ BLOCK_BYTES = 512
 DISK, LOG = "root.qcow2", "console.log"
 INCREMENTAL, FULL = "--copy-storage-inc", "--copy-storage-all"
 OURS = "ours"
+SHARED_PATH = "/mnt/shared"
 
 
 class VirshMethod(NamedTuple):
@@ -81,13 +83,27 @@ class MigrationCost:
         return self.prepare_seconds + self.seconds
 
 
+def create_shared_pool(hosts: Hosts) -> str:
+    """Make the lab's shared directory a pool, and return the pool's name."""
+    spec = PoolSpec(name="shared", path=SHARED_PATH, shared=True, plain_directory=True)
+    hosts.client.set_pool(spec)
+    _wait_until(
+        lambda: not any(node.problem for node in hosts.client.pool(spec.name).nodes),
+        "both hosts can use the pool",
+    )
+    return spec.name
+
+
 class BlixardGuest:
     """A VM of the cluster."""
 
-    def __init__(self, hosts: Hosts, name: str, memory_mib: int, node: str = "") -> None:
+    def __init__(
+        self, hosts: Hosts, name: str, memory_mib: int, node: str = "", *, pool: str = ""
+    ) -> None:
         self._hosts = hosts
+        self.pool = pool
         self.name = name
-        spec = VmSpec(name=name, image=IMAGE, memory_mib=memory_mib)
+        spec = VmSpec(name=name, image=IMAGE, memory_mib=memory_mib, pool=pool)
         hosts.client.create_vm(spec, power=Power.RUNNING, on_node=node)
         hosts.client.wait_vm(name, [WaitCondition.RUNNING], timeout_seconds=WAIT_SECONDS)
         vm = hosts.client.vm(name)
@@ -148,6 +164,12 @@ class VirshGuest:
         backing = root.find("devices/disk/backingStore/source")
         assert backing is not None, "its root disk is built on an image"
         self._base = backing.get("file", "")
+        self._shared_disk = f"{SHARED_PATH}/{self._uuid}.qcow2" if template.pool else ""
+        if self._shared_disk:
+            source = root.findall("devices/disk/source")[0]
+            source.set("file", self._shared_disk)
+            self._create_disk(self.host, self._shared_disk)
+            self.host.run("chown", "libvirt-qemu", self._shared_disk)
         root.remove(next(root.iter("metadata")))
         next(root.iter("name")).text = self.name
         old = next(root.iter("uuid")).text or ""
@@ -170,7 +192,9 @@ class VirshGuest:
         before = sent_bytes(source)
         with measure_downtime(source, target, [self.directory]) as still:
             uri = f"qemu+tcp://{target.name}/system"
-            command = ("virsh", "migrate", *method.flags, storage, self.name, uri)
+            # libvirt does not know that the lab's directory is shared.
+            disks = "--unsafe" if self._shared_disk else storage
+            command = ("virsh", "migrate", *method.flags, disks, self.name, uri)
             source.run(*command, seconds=WAIT_SECONDS)
             ended = time.perf_counter()
         self.host = target
@@ -194,10 +218,11 @@ class VirshGuest:
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(parents=True)
         (directory / "seed.iso").write_bytes(self._seed)
-        host.run(
-            "qemu-img", "create", "-q", "-f", "qcow2", "-F", "raw", "-b", self._base,
-            f"{self.directory}/{DISK}",
-        )  # fmt: skip
+        if not self._shared_disk:
+            self._create_disk(host, f"{self.directory}/{DISK}")
+
+    def _create_disk(self, host: Host, path: str) -> None:
+        host.run("qemu-img", "create", "-q", "-f", "qcow2", "-F", "raw", "-b", self._base, path)
 
 
 def run_rounds(

@@ -155,13 +155,21 @@ _IMAGE = Group(
         ),
     },
 )
+_POOL = _group(
+    "pool",
+    """Manage the storage pools that hold disks.
+
+    Choose a pool, or move a root disk, with 'blixard vm update NAME --pool POOL'.
+    """,
+    *_commands("cluster.pool", "create list show update delete"),
+)
 _VOLUME = _group(
     "volume",
     """Manage data disks that exist independently of VMs.
 
     Attach a volume with 'blixard vm update NAME --volume VOLUME'.
     """,
-    *_commands("vm.volume", "create list show resize delete"),
+    *_commands("vm.volume", "create list show resize move delete"),
 )
 _NETWORK = _group(
     "network",
@@ -306,6 +314,7 @@ ROOT = Group(
             _VM,
             Command("console", "guest.console", "Attach to a VM's serial console."),
             _IMAGE,
+            _POOL,
             _VOLUME,
             _NETWORK,
         ),

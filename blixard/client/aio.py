@@ -26,6 +26,7 @@ from blixard.client.calls.members import MemberCalls
 from blixard.client.calls.networks import NetworkCalls
 from blixard.client.calls.nodes import NodeCalls
 from blixard.client.calls.operations import OperationCalls
+from blixard.client.calls.pools import PoolCalls
 from blixard.client.calls.schedules import ScheduleCalls
 from blixard.client.calls.sessions import SessionCalls
 from blixard.client.calls.snapshots import SnapshotCalls
@@ -56,6 +57,7 @@ class AsyncClient(
     SnapshotCalls,
     ImageCalls,
     ImageCopyCalls,
+    PoolCalls,
     VolumeCalls,
     NetworkCalls,
     AccessCalls,

@@ -41,8 +41,20 @@ def forbidden_guests(instructions: Instructions, now: float) -> frozenset[str]:
     return instructions.lost | instructions.guarded
 
 
+def guests_to_kill(instructions: Instructions, forbidden: frozenset[str]) -> frozenset[str]:
+    """Return the forbidden guests that must never continue."""
+    return instructions.lost | (instructions.shared & forbidden)
+
+
+def unfenced_guests(
+    instructions: Instructions, running: frozenset[str], killed: frozenset[str]
+) -> frozenset[str]:
+    """Return the forbidden guests that may still write. A shared guest must have exited."""
+    return running | (killed & instructions.shared)
+
+
 def may_feed(instructions: Instructions, running: frozenset[str], now: float) -> bool:
-    """Return whether the host may stay up. `running` contains the forbidden guests that run."""
+    """Return whether the host may stay up. `running` is the result of `unfenced_guests`."""
     return lease_holds(instructions, now) or not running
 
 
@@ -59,10 +71,11 @@ def decide(
     """
     forbidden = forbidden_guests(instructions, now)
     running = frozenset(uuid for uuid in forbidden if processes.get(uuid) is ProcessState.RUNNING)
+    kill = guests_to_kill(instructions, forbidden).intersection(processes)
     return Decision(
         freeze=running,
         thaw=frozen - forbidden,
-        kill=instructions.lost.intersection(processes),
-        feed=may_feed(instructions, running, now),
+        kill=kill,
+        feed=may_feed(instructions, unfenced_guests(instructions, running, kill), now),
         frozen=forbidden,
     )

@@ -7,6 +7,7 @@ The instructions are lines of words, because libvirt's hook, a shell script, als
     deadline SECONDS
     watchdog SECONDS [DEVICE]
     guarded UUID
+    shared UUID
     lost UUID
 
 The status is a JSON object. During an upgrade the two programs have different versions, so a reader
@@ -33,11 +34,13 @@ class WatchdogRequest(NamedTuple):
 class Instructions(NamedTuple):
     """What blixardd asks of the guard.
 
-    :param serial: changes whenever `watchdog`, `guarded` or `lost` changes.
+    :param serial: changes whenever anything but the deadline changes.
     :param deadline: the end of the node's lease.
     :param watchdog: None while the node needs no fencing.
     :param guarded: the UUIDs of the guests that may run only until the deadline.
     :param lost: the UUIDs of the guests whose VMs now belong to other nodes.
+    :param shared: the listed guests that have disks on shared pools. They are killed at the
+        deadline, because a frozen process may still have writes under way.
     """
 
     serial: int = 0
@@ -45,6 +48,7 @@ class Instructions(NamedTuple):
     watchdog: WatchdogRequest | None = None
     guarded: frozenset[str] = frozenset()
     lost: frozenset[str] = frozenset()
+    shared: frozenset[str] = frozenset()
 
 
 class Status(NamedTuple):
@@ -58,6 +62,7 @@ class Status(NamedTuple):
     :param alive: the lost guests whose processes still exist.
     :param found_running: the lost guests that were running when the guard killed them.
     :param stopping: the guard is about to exit, and asks blixardd to disarm the VMs.
+    :param kills_shared: the guard enforces `Instructions.shared`, which older versions ignore.
     """
 
     written_at: float = 0.0
@@ -69,6 +74,7 @@ class Status(NamedTuple):
     alive: frozenset[str] = frozenset()
     found_running: frozenset[str] = frozenset()
     stopping: bool = False
+    kills_shared: bool = False
 
     def is_current(self, now: float) -> bool:
         """Return whether the guard has written this status recently."""
@@ -85,6 +91,7 @@ def encode_instructions(instructions: Instructions, boot_id: str) -> str:
     if (watchdog := instructions.watchdog) is not None:
         lines.append(f"watchdog {watchdog.timeout_seconds} {watchdog.device}")
     lines += (f"guarded {uuid}" for uuid in sorted(instructions.guarded))
+    lines += (f"shared {uuid}" for uuid in sorted(instructions.shared))
     lines += (f"lost {uuid}" for uuid in sorted(instructions.lost))
     return "".join(f"{line}\n" for line in lines)
 
@@ -112,6 +119,7 @@ def decode_instructions(text: str, boot_id: str) -> Instructions:
         watchdog=watchdog,
         guarded=frozenset(values.get("guarded", ())),
         lost=frozenset(values.get("lost", ())),
+        shared=frozenset(values.get("shared", ())),
     )
 
 

@@ -39,18 +39,28 @@ class _Stat(NamedTuple):
 class QemuProcesses:
     """The guests' processes on this host."""
 
+    def __init__(self) -> None:
+        self._known: dict[tuple[int, int], str] = {}
+
     def find(self, uuids: Collection[str]) -> list[GuestProcess]:
         """Return the processes of the given guests.
 
         :raises OSError: if a process exists but cannot be examined.
         """
-        found = []
+        found, known = [], {}
         for pid in _numeric_entries(_PROC):
             with suppress(FileNotFoundError, ProcessLookupError):  # the process has just exited
                 stat = _read_stat(_PROC / str(pid))
                 # Check the name first: reading the command line of a hung process can block.
-                if stat.name.startswith(_QEMU_NAMES) and (uuid := _guest_uuid(pid)) in uuids:
-                    found.append(GuestProcess(uuid, pid, stat.start_time, _process_state(pid)))
+                if not stat.name.startswith(_QEMU_NAMES):
+                    continue
+                # A killed process loses its command line at once, although a thread may wait for
+                # a write for much longer. The process counts until all threads have exited.
+                uuid = _guest_uuid(pid) or self._known.get((pid, stat.start_time), "")
+                if uuid in uuids and (states := set(_thread_states(pid)) - _EXITED):
+                    known[pid, stat.start_time] = uuid
+                    found.append(GuestProcess(uuid, pid, stat.start_time, combined_state(states)))
+        self._known = known
         return found
 
     def send(self, process: GuestProcess, signal_number: signal.Signals) -> None:
@@ -78,13 +88,13 @@ def combined_state(thread_states: Collection[bytes]) -> ProcessState:
     return ProcessState.STOPPED if live <= _STOPPED else ProcessState.RUNNING
 
 
-def _process_state(pid: int) -> ProcessState:
+def _thread_states(pid: int) -> list[bytes]:
     tasks = _PROC / str(pid) / "task"
     states = []
     for thread in _numeric_entries(tasks):
         with suppress(FileNotFoundError, ProcessLookupError):
             states.append(_read_stat(tasks / str(thread)).state)
-    return combined_state(states)
+    return states
 
 
 def _numeric_entries(directory: Path) -> Iterator[int]:

@@ -54,7 +54,7 @@ class Guard:
         self._watchdog = watchdog
         self._clock = clock
         previous = files.read_status() or Status()
-        self.status = previous._replace(error="", stopping=False)
+        self.status = previous._replace(error="", stopping=False, kills_shared=True)
         if not watchdog.is_open:
             self.status = self.status._replace(device="", timeout_seconds=0)
         # If the instructions are unreadable, the guests that are frozen must stay frozen.

@@ -164,7 +164,7 @@ class Autostart(StrEnum):
 class VmSpec(Value, frozen=True):
     """A VM's desired configuration. See `blixard.model.vm_fields` for units, defaults, limits.
 
-    `protect` holds the replication settings.
+    `protect` holds the replication settings. `pool` is the storage pool of the root disk.
     """
 
     name: str = ""
@@ -206,6 +206,7 @@ class VmSpec(Value, frozen=True):
     disk_limit_mib_per_second: int = 0
     disk_limit_iops: int = 0
     network_limit_mbit_per_second: int = 0
+    pool: str = ""
 
     @property
     def allowed_loss_seconds(self) -> int:
@@ -237,6 +238,7 @@ class VmStatus(Value, frozen=True):
     describes which of the VM's own disks failed their check; '' for none. `ha` is None for a VM
     without high availability. `crash_restarts` counts the restarts after a crash of the guest.
     `streaming` is true until the root disk of a VM that started without its image is local.
+    `pool` is the storage pool that holds the root disk now.
     """
 
     state: VmState = VmState.CREATING
@@ -253,6 +255,7 @@ class VmStatus(Value, frozen=True):
     ha: VmHa | None = None
     crash_restarts: int = 0
     streaming: bool = False
+    pool: str = ""
 
 
 class SnapshotState(StrEnum):

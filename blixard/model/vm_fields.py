@@ -19,7 +19,7 @@ from blixard.model.ha import MAX_LOSS_SECONDS_MAX, HaMode, OnCrash
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.image import ImageStreaming
 from blixard.model.quiesce import Quiesce
-from blixard.model.replicated.commands import RATE_LIMITS_LEVEL, STREAMING_LEVEL
+from blixard.model.replicated.commands import POOLS_LEVEL, RATE_LIMITS_LEVEL, STREAMING_LEVEL
 from blixard.model.standby import COPIES_MAX, PROTECT_LEVEL
 from blixard.model.vm import Autostart, Firmware, Graphics, VmSpec
 
@@ -568,6 +568,19 @@ FIELDS: tuple[Field, ...] = (
         maximum=io_limits.NETWORK_MBIT_PER_SECOND_MAX,
         redefines=True,
         changes_from_level=RATE_LIMITS_LEVEL,
+    ),
+    Field(
+        name="pool",
+        type=FieldType.STRING,
+        help=(
+            "Storage pool of the root disk and of new volumes; default is the node's data "
+            "directory. A change moves the root disk, also while the guest runs."
+        ),
+        example="fast",
+        change=Change.LIVE,
+        default_text="the node's data directory",
+        maximum=63,
+        changes_from_level=POOLS_LEVEL,
     ),
 )
 

@@ -22,12 +22,16 @@ class RecoveryRecord(Value, frozen=True):
 
     `copy_at_ms` is the time of the replica's checkpoint. The replica node may have a newer
     checkpoint than the state lists, so this time is final only once the replica is promoted.
+
+    `awaits_takeover` is UNSET for a failover to a replica. For a VM on a shared pool, it is True
+    until the new node has taken the disks over, and False afterwards.
     """
 
     source: str
     epoch: int
     at_ms: int
     copy_at_ms: int
+    awaits_takeover: bool | UnsetType = UNSET
 
 
 class VmRecovery(Value, frozen=True):
@@ -36,7 +40,7 @@ class VmRecovery(Value, frozen=True):
     Data that the guest wrote after `copy_at_ms` is lost. `notes` lists any other losses. `starts`
     means that the guest is started on the target. `off_since` means that the guest has been stopped
     since `copy_at_ms`, as confirmed by the VM's node. The guest has then written nothing that the
-    replica lacks.
+    replica lacks. `from_pool` means that the VM keeps its disks on shared pools, and loses nothing.
     """
 
     name: str = ""
@@ -47,6 +51,7 @@ class VmRecovery(Value, frozen=True):
     starts: bool = False
     notes: tuple[str, ...] = ()
     off_since: bool = False
+    from_pool: bool = False
 
 
 class OldDiskState(StrEnum):
@@ -115,7 +120,9 @@ class OldDisk(Value, frozen=True):
 
 
 class RecoverVm(Value, frozen=True, tag="recover_vm"):
-    """Fails a VM over: assigns the VM and its run permit to `node`, which has a replica.
+    """Fails a VM over: assigns the VM and its run permit to `node`.
+
+    That node has a replica, or the shared pool of the root disk.
 
     `host_is_off` is an operator's confirmation that the VM's host is fenced. Without that
     confirmation, the VM's node must have reported that the disks are lost and that no guest runs on

@@ -7,6 +7,7 @@ from enum import StrEnum
 from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
+from blixard.model.pool import IN_DATA_DIRECTORY, DiskLocation
 from blixard.model.tenant import named
 
 MIB = 1024 * 1024
@@ -27,7 +28,8 @@ class Volume(Value, frozen=True):
 
     `size_mib` is the requested size, and `seen_mib` is the size of the file; they differ until a
     resize completes. `attached_to` is the VM that has the volume, or whose guest has not released
-    it yet.
+    it yet. `pool` is the requested storage pool, and `current_pool` holds the file; they differ
+    until a move completes.
     """
 
     name: str = ""
@@ -41,6 +43,8 @@ class Volume(Value, frozen=True):
     revision: int = 0
     created_at_ms: int = 0
     tenant: str = ""
+    pool: str = ""
+    current_pool: str = ""
 
 
 class VolumeReport(Value, frozen=True):
@@ -52,7 +56,11 @@ class VolumeReport(Value, frozen=True):
 
 
 class VolumeRecord(Value, frozen=True):
-    """A volume in the replicated state; `revision` counts its changes by callers."""
+    """A volume in the replicated state; `revision` counts its changes by callers.
+
+    `pool` is the requested storage pool, and `file_location` is where the file is. Both are UNSET
+    for the data directory.
+    """
 
     name: str
     uuid: str
@@ -63,6 +71,13 @@ class VolumeRecord(Value, frozen=True):
     created_at_ms: int = 0
     report: VolumeReport = VolumeReport()
     tenant: str | UnsetType = UNSET
+    pool: str | UnsetType = UNSET
+    file_location: DiskLocation | UnsetType = UNSET
+
+    @property
+    def location(self) -> DiskLocation:
+        """The location of the volume's file."""
+        return self.file_location or IN_DATA_DIRECTORY
 
     @property
     def owner(self) -> str:

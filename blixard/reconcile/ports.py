@@ -15,6 +15,7 @@ from blixard.model.replicated.records import Outcome, VmRecord
 from blixard.reconcile.fencing import Fencing, NoFencing
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.images.streams import ImageStreams
+from blixard.reconcile.pools.access import PoolAccess
 from blixard.reconcile.vm_locks import VmLocks
 from blixard.reconcile.volume_files import VolumeFiles
 from blixard.replication.store import ReplicaStore
@@ -35,6 +36,7 @@ class ReconcilePorts:
 
     `read_index` returns once the local state includes everything committed before the call.
     `user_data(record)` decrypts a VM's sealed user-data, or raises FAILED_PRECONDITION.
+    `files` has a VM's paths in the data directory, and `pools.paths` those of disks in any pool.
 
     `slots` is a semaphore that a task acquires in order to create, start or remove something. The
     task must not wait for other tasks while it holds a slot. `held_back` contains the VMs that wait
@@ -55,6 +57,7 @@ class ReconcilePorts:
     user_data: Callable[[VmRecord], str]
     backend: Backend
     volumes: VolumeFiles
+    pools: PoolAccess
     permits: PermitFiles
     replicas: ReplicaStore
     slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(WORKER_CONCURRENCY))

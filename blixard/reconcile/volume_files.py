@@ -9,6 +9,8 @@ from blixard.hypervisor.contract.backend import Backend, Disk
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.model.errors import BlixardError, Code
 from blixard.model.volume import MIB, VolumeRecord
+from blixard.reconcile.pools.access import PoolAccess
+from blixard.state.pools.disks import volume_disk
 
 
 class VolumeFiles:
@@ -17,22 +19,20 @@ class VolumeFiles:
     Operations on one volume run in order. An attach therefore waits for a resize that began while
     the volume was detached. If a resize runs after the attach, the resize is performed through the
     VM's domain.
-
-    :param path: returns the path of a volume's file, given the volume's UUID.
     """
 
-    def __init__(self, backend: Backend, path: Callable[[str], Path]) -> None:
+    def __init__(self, backend: Backend, pools: PoolAccess) -> None:
         self._backend = backend
-        self._path = path
+        self._pools = pools
         self._serial = KeyedQueue()
 
-    def path(self, uuid: str) -> Path:
-        """Return the path of the volume with this UUID."""
-        return self._path(uuid)
+    def path(self, volume: VolumeRecord) -> Path:
+        """Return the path of a volume's file."""
+        return self._pools.paths.disk(volume_disk(volume))
 
     def disk(self, volume: VolumeRecord, *, read_only: bool) -> Disk:
         """Return the volume as a disk of a domain."""
-        return Disk(name=volume.name, path=str(self._path(volume.uuid)), read_only=read_only)
+        return Disk(name=volume.name, path=str(self.path(volume)), read_only=read_only)
 
     async def ensure_exists(self, volume: VolumeRecord) -> int:
         """Create the volume's file if the volume is new, and return its actual size in MiB.
@@ -50,16 +50,17 @@ class VolumeFiles:
         """
         await self._serial.run(volume.uuid, self._grow(volume, attached_vm))
 
-    async def remove(self, volume: VolumeRecord) -> None:
-        """Remove the file."""
-        await self.discard(volume.uuid)
+    async def discard(self, uuid: str, *, with_shared: bool = False) -> None:
+        """Remove this node's files of a volume that belongs to another node or no longer exists.
 
-    async def discard(self, uuid: str) -> None:
-        """Remove the file of a volume that belongs to another node or no longer exists."""
-        await self._serial.run(uuid, self._backend.remove_volume(str(self._path(uuid))))
+        :param with_shared: include shared pools. Only for a volume that no longer exists.
+        """
+        layouts = await self._pools.available_layouts(with_shared=with_shared)
+        for layout in (self._pools.paths.data, *layouts):
+            await self._serial.run(uuid, self._backend.remove_volume(str(layout.volume(uuid))))
 
     async def _ensure_exists(self, volume: VolumeRecord) -> int:
-        path = str(self._path(volume.uuid))
+        path = str(self.path(volume))
         try:
             size = await self._backend.volume_bytes(path)
             if size is None and volume.made:
@@ -72,7 +73,7 @@ class VolumeFiles:
         return size // MIB
 
     async def _grow(self, volume: VolumeRecord, attached_vm: Callable[[], str]) -> None:
-        path = str(self._path(volume.uuid))
+        path = str(self.path(volume))
         try:
             await self._backend.grow_volume(path, volume.size_mib * MIB, attached_vm())
         except BlixardError as error:

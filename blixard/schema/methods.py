@@ -149,6 +149,7 @@ _MEMBER = _Service("MemberService", ServiceGroup.RAFT)
 _AUDIT = _Service("AuditService", ServiceGroup.MONITORING)
 _WATCH = _Service("WatchService", ServiceGroup.MONITORING)
 _USAGE = _Service("UsageService", ServiceGroup.MONITORING, ResourceKind.VM)
+_POOL = _Service("PoolService")
 _NETWORK = _Service("NetworkService")
 _CLUSTER, _NODE = _Service("ClusterService"), _Service("NodeService")
 _SESSION = _Service("SessionService")
@@ -364,6 +365,10 @@ METHODS: tuple[Method, ...] = (
          needs_quorum=False, resource=ResourceKind.CLUSTER),
     _row(_USAGE, r.ListLocalUsageRequest, r.ListLocalUsageReply, "cluster.migrate",
          needs_quorum=False, resource=ResourceKind.CLUSTER),
+    _row(_POOL, r.SetPoolRequest, r.PoolReply, "pool.write", _REPLICATED),
+    _row(_POOL, r.DeletePoolRequest, r.PoolReply, "pool.write", _REPLICATED),
+    _row(_POOL, r.GetPoolRequest, r.PoolReply),
+    _row(_POOL, r.ListPoolsRequest, r.ListPoolsReply),
     _row(_NETWORK, r.SetNetworkRequest, r.NetworkReply, "network.write", _REPLICATED),
     _row(_NETWORK, r.DeleteNetworkRequest, r.NetworkReply, "network.write", _REPLICATED),
     _row(_NETWORK, r.GetNetworkRequest, r.NetworkReply),

@@ -28,6 +28,7 @@ from blixard.services.images.service import ImageService
 from blixard.services.importing import rpcs as importing
 from blixard.services.migration import rpcs as migration
 from blixard.services.network import rpcs as network
+from blixard.services.pools import rpcs as pools
 from blixard.services.replication import rpcs as replication
 from blixard.services.tenant_warnings import with_tenant_warnings
 from blixard.services.usage import rpcs as usage
@@ -65,6 +66,7 @@ _SUBJECTS = (
     importing,
     migration,
     network,
+    pools,
     replication,
     usage,
     vm,

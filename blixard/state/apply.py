@@ -15,6 +15,7 @@ from typing import NamedTuple
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import Outcome
+from blixard.state import pool_requests
 from blixard.state.access import quotas
 from blixard.state.cluster import ClusterState
 from blixard.state.commands import COMMANDS
@@ -79,6 +80,8 @@ def apply(state: ClusterState, command: c.Command) -> ApplyResult:
         spec = COMMANDS[type(command.body)]
         spec.check_proposer(state, command, command.body)
         after, key = spec.rule(state, command, command.body)
+        if command.level >= c.POOLS_LEVEL:
+            pool_requests.check(state, after, command.body)
         if command.level >= c.PLACEMENT_LEVEL:
             capacity.check(state, after, command.body)
         state = after

@@ -14,6 +14,7 @@ from msgspec.structs import asdict, replace
 from blixard.model.governing import Amounts, BackupAmounts
 from blixard.model.image import Placing
 from blixard.model.operation import ENDED, OperationState, StepRecord, StepState
+from blixard.model.pool import DEFAULT_POOL
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups
 from blixard.model.replicated.records import ImageRecord, TokenRecord, VmRecord
@@ -92,8 +93,9 @@ def deletion_fields(before: ClusterState, command: c.Command, body: object) -> t
 def resize_fields(
     before: ClusterState, command: c.Command, body: c.ChangeVolume
 ) -> tuple[str, ...]:
-    """Return the volume's new size."""
-    return (f"size_mib={body.size_mib}",) if command.level >= c.TELLING_LEVEL else ()
+    """Return the volume's new size, and its new pool."""
+    pool = () if body.pool is UNSET else (f"pool={body.pool or DEFAULT_POOL}",)
+    return (f"size_mib={body.size_mib}", *pool) if command.level >= c.TELLING_LEVEL else ()
 
 
 def put_image_fields(before: ClusterState, command: c.Command, body: c.PutImage) -> tuple[str, ...]:

@@ -21,6 +21,7 @@ from blixard.model.network import NetworkRecord
 from blixard.model.operation import OperationRecord
 from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
+from blixard.model.pool import PoolRecord
 from blixard.model.replicated.bmc import BmcRecord
 from blixard.model.replicated.boot_traces import BootTrace
 from blixard.model.replicated.ha import LeaseRecord
@@ -82,7 +83,8 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     Keys of the other tables: `launches` by ``IMAGE@NODE`` (see :mod:`blixard.state.images.usage`);
     `operations` and `old_disks` by ID; `platforms` (CPU baselines, which are never removed) by
     number; `rooms` (free disk space) and `cordons` by node; backup `schedules` by name; their
-    `runs` by VM UUID; `leases` and `bmcs` by node; `boot_traces` by the image's SHA-256.
+    `runs` by VM UUID; `leases` and `bmcs` by node; `boot_traces` by the image's SHA-256;
+    storage `pools` by name.
     `ha_disarmed` stops high availability in the whole cluster. `networks` holds the cluster
     networks by name, and `last_network_number` is the highest number that a network has ever had.
     """
@@ -132,6 +134,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     ha_disarmed: bool = False
     bmcs: HashTrieMap[str, BmcRecord] = HashTrieMap()
     boot_traces: HashTrieMap[str, BootTrace] = HashTrieMap()
+    pools: HashTrieMap[str, PoolRecord] = HashTrieMap()
     networks: HashTrieMap[str, NetworkRecord] = HashTrieMap()
     last_network_number: int = 0
 

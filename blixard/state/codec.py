@@ -21,6 +21,7 @@ from blixard.model.network import NetworkRecord
 from blixard.model.operation import OperationRecord
 from blixard.model.placement import CordonRecord, PlacementRules, RoomRecord
 from blixard.model.platform import Platform
+from blixard.model.pool import PoolRecord
 from blixard.model.replicated.bmc import BmcRecord
 from blixard.model.replicated.boot_traces import BootTrace
 from blixard.model.replicated.commands import FEATURE_LEVEL
@@ -89,6 +90,7 @@ class Snapshot(Value, frozen=True):
     ha_disarmed: bool | UnsetType = UNSET
     bmcs: list[BmcRecord] | UnsetType = UNSET
     boot_traces: list[BootTrace] | UnsetType = UNSET
+    pools: list[PoolRecord] | UnsetType = UNSET
     networks: list[NetworkRecord] | UnsetType = UNSET
     last_network_number: int | UnsetType = UNSET
 
@@ -158,6 +160,7 @@ def encode_parts(state: ClusterState) -> Iterator[bytes]:
             ha_disarmed=state.ha_disarmed or UNSET,
             bmcs=sorted(state.bmcs.values(), key=lambda record: record.node) or UNSET,
             boot_traces=sorted(state.boot_traces.values(), key=lambda trace: trace.sha256) or UNSET,
+            pools=[state.pools[name] for name in sorted(state.pools)] or UNSET,
             networks=sorted(state.networks.values(), key=lambda record: record.number) or UNSET,
             last_network_number=state.last_network_number or UNSET,
         )
@@ -249,6 +252,7 @@ def decode(data: bytes) -> ClusterState:
         ha_disarmed=snapshot.ha_disarmed is True,
         bmcs=HashTrieMap({record.node: record for record in snapshot.bmcs or ()}),
         boot_traces=HashTrieMap({trace.sha256: trace for trace in snapshot.boot_traces or ()}),
+        pools=HashTrieMap({pool.spec.name: pool for pool in snapshot.pools or ()}),
         networks=HashTrieMap({record.spec.name: record for record in snapshot.networks or ()}),
         last_network_number=snapshot.last_network_number or 0,
     )

@@ -17,13 +17,14 @@ from blixard.model import vm_recovery as recovery
 from blixard.model.disk_damage import ReportDiskDamage
 from blixard.model.replicated import bmc, ha
 from blixard.model.replicated import commands as c
+from blixard.model.replicated import pools as pool_commands
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
 from blixard.model.replicated.boot_traces import RecordBootTrace
 from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
-from blixard.state import audit_descriptions, failover, feature_levels, liveness
+from blixard.state import audit_descriptions, disk_moves, failover, feature_levels, liveness
 from blixard.state.access import policies, quotas, sessions, tokens
 from blixard.state.backup import imports, restores, schedules
 from blixard.state.cluster import ClusterState
@@ -35,6 +36,7 @@ from blixard.state.migration import operations
 from blixard.state.network import records as networks
 from blixard.state.nodes import clock_skew, enrolments, members, nodes
 from blixard.state.placement import capacity, cordons, platforms
+from blixard.state.pools import records as pools
 from blixard.state.replication import old_disks, split_brains
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.vm import addresses, clones, crashes, disk_damage, permits, snapshots, volumes
@@ -388,6 +390,29 @@ COMMANDS: Mapping[type, CommandSpec] = {
     bmc.RequestBmcCheck: CommandSpec(bmcs.request_check, "node/{0.node}", level=c.HA_LEVEL),
     bmc.ReportBmcCheck: CommandSpec(
         bmcs.report_check, bmcs.report_audit_resource, bmcs.report_audit_fields, level=c.HA_LEVEL
+    ),
+    pool_commands.PutPool: CommandSpec(
+        pools.put, "pool/{0.spec.name}", pools.put_audit_fields, level=c.POOLS_LEVEL
+    ),
+    pool_commands.DropPool: CommandSpec(
+        pools.drop, "pool/{0.name}", audit_descriptions.deletion_fields, level=c.POOLS_LEVEL
+    ),
+    pool_commands.ReportPool: CommandSpec(pools.report, "", level=c.POOLS_LEVEL),
+    pool_commands.BeginDiskMove: CommandSpec(
+        disk_moves.begin, "", check_proposer=disk_moves.check_proposer, level=c.POOLS_LEVEL
+    ),
+    pool_commands.EndDiskMove: CommandSpec(
+        disk_moves.end,
+        disk_moves.audit_resource,
+        disk_moves.audit_fields,
+        check_proposer=disk_moves.check_proposer,
+        level=c.POOLS_LEVEL,
+    ),
+    pool_commands.ForgetObsoleteDisk: CommandSpec(
+        disk_moves.forget_obsolete,
+        "",
+        check_proposer=disk_moves.check_proposer,
+        level=c.POOLS_LEVEL,
     ),
     PutNetwork: CommandSpec(
         networks.put, "network/{0.spec.name}", networks.put_audit_fields, level=c.NETWORKS_LEVEL

@@ -1,4 +1,6 @@
-"""Failover rules: transfer a VM and its run permit to a node that has a replica.
+"""Failover rules: transfer a VM and its run permit to a node that has its disks.
+
+That node has a replica of the disks, or the shared pool that holds them.
 
 In a migration the source confirms that the guest has left, but a failover has no such confirmation.
 A failover therefore has one of three preconditions: an operator confirms that the old host is off,
@@ -14,16 +16,18 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from datetime import UTC, datetime
 
-from msgspec import UNSET
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
 from blixard.model.operation import OperationState
+from blixard.model.pool import DiskLocation
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import DiskSpec, Power, VmState
 from blixard.model.vm_recovery import FinishRecovery, RecoverVm, RecoveryRecord
+from blixard.state import disk_moves as moves
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import failover as automatic
 from blixard.state.indexes import node_load
@@ -33,6 +37,7 @@ from blixard.state.migration import operations
 from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, capacity
 from blixard.state.placement.cordons import cordon_message
+from blixard.state.pools import failover as shared
 from blixard.state.replication import old_disks
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.tables import vms as vm_table
@@ -53,11 +58,11 @@ def fail_over(state: ClusterState, command: c.Command, body: RecoverVm) -> RuleR
         automatic.check_fenced(state, vm, body.expired_renewal)
     if reason := failover_blocker(state, vm, host_is_off=body.host_is_off or is_automatic):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name")
-    replica = vm.standby_on(body.node)
+    replica = replica_on(state, vm, body.node)
     if replica is None or not replica.is_whole or replica.node == vm.node:
         raise Refused(Code.CONFLICT, f"node {body.node} has no complete replica of VM {vm.name}")
     if is_automatic:
-        automatic.check_max_loss(state, vm, replica)
+        automatic.check_loss(state, vm, replica)
     overrides_cordon = body.forced and command.level >= c.INTEGRITY_LEVEL
     cordoned = "" if overrides_cordon else cordon_message(state, body.node)
     if reason := unreachable_reason(state, body.node) or cordoned:
@@ -85,6 +90,11 @@ def failover_blocker(state: ClusterState, vm: VmRecord, *, host_is_off: bool) ->
         return f"VM {vm.name} is being deleted"
     if vm.moving is not UNSET and not host_is_off:
         return permits.busy_message(state, vm)
+    if vm.location.is_shared and not host_is_off:
+        return (
+            f"the disks of VM {vm.name} are on a shared pool, and node {vm.node} could still write "
+            "to them: use blixard vm migrate while that node is reachable"
+        )
     return resolve_advice(state, vm)
 
 
@@ -121,6 +131,26 @@ def has_shut_itself_down(state: ClusterState, vm: VmRecord) -> bool:
     return stopped and vm.power is not Power.STOPPED
 
 
+def replica_on(state: ClusterState, vm: VmRecord, node: str) -> StandbyRecord | None:
+    """Return the disks from which `node` would run the VM after a failover, or None."""
+    return shared.as_replica(state, vm, node) if vm.location.is_shared else vm.standby_on(node)
+
+
+def failover_sources(state: ClusterState, vm: VmRecord) -> list[StandbyRecord]:
+    """Return `replica_on` for each node that has the VM's complete disks, best first."""
+    if not vm.location.is_shared:
+        return newest_replicas(state, vm)
+    return sorted(
+        shared.as_replicas(state, vm),
+        key=lambda replica: (
+            bool(unreachable_reason(state, replica.node)),
+            state.loads.get(replica.node, node_load.ZERO_LOAD).memory_mib
+            / (state.nodes[replica.node].memory_mib or 1),
+            replica.node,
+        ),
+    )
+
+
 def newest_replicas(state: ClusterState, vm: VmRecord) -> list[StandbyRecord]:
     """Return the VM's complete replicas, newest first. Replicas on unreachable nodes come last."""
     return sorted(
@@ -139,14 +169,9 @@ def fail_over_removed_node(state: ClusterState, node: str) -> ClusterState:
     The VMs stay stopped, because removing a node does not confirm that its host is off.
     """
     for vm in sorted(state.vms_on(node), key=lambda vm: vm.uuid):
-        if survives_node_removal(vm):
-            state = transfer_to_replica(state, vm, newest_replicas(state, vm)[0], Power.STOPPED)
+        if not vm.deleting and (sources := failover_sources(state, vm)):
+            state = transfer_to_replica(state, vm, sources[0], Power.STOPPED)
     return state
-
-
-def survives_node_removal(vm: VmRecord) -> bool:
-    """Return whether the VM survives the removal of its node."""
-    return not vm.deleting and vm.has_copy
 
 
 def record_after_failover(
@@ -159,32 +184,50 @@ def record_after_failover(
         spec, cdrom = replace(spec, cdrom=""), UNSET
     if drivers is not UNSET and not is_image_available(state, drivers, vm.node):
         spec, drivers = replace(spec, drivers=""), UNSET
-    epoch = vm.permit_epoch + 1
+    epoch, is_shared = vm.permit_epoch + 1, vm.location.is_shared
+    message = (
+        "taking over the shared disks" if is_shared else "promoting the replica to the VM's disk"
+    )
+    # Snapshots include all volumes, so they are of no use without one of them.
+    keeps_snapshots = is_shared and spec.disks == vm.spec.disks
     return replace(
-        replica_rules.without_replica(vm, vm.node),  # Left by an earlier, unfinished failover.
-        spec=spec,
+        # A replica on the old node was left by an earlier, unfinished failover.
+        replace(vm, standbys=UNSET) if is_shared else replica_rules.without_replica(vm, vm.node),
+        spec=spec if is_shared else replace(spec, pool=""),
+        root_location=_location_after_failover(vm.location, is_shared=is_shared),
         cdrom_sha256=cdrom,
         drivers_sha256=drivers,
         node=replica.node,
         epoch=epoch,
         recovery=RecoveryRecord(
-            source=vm.node, epoch=epoch, at_ms=state.clock_ms, copy_at_ms=replica.taken_at_ms
+            source=vm.node,
+            epoch=epoch,
+            at_ms=state.clock_ms,
+            copy_at_ms=replica.taken_at_ms,
+            awaits_takeover=is_shared or UNSET,
         ),
         power=power,
         power_generation=vm.power_generation + 1,
         revision=vm.revision + 1,
         config_revision=vm.config_revision + 1,
         report=VmReport(
-            message=stored_message(state.level, "promoting the replica to the VM's disk"),
+            message=stored_message(state.level, message),
             power_generation=vm.power_generation,
         ),
         reboot_revision=UNSET,
         action=UNSET,
-        snapshots=UNSET,
+        snapshots=vm.snapshots if keeps_snapshots else UNSET,
         revert=UNSET,
         detaching=UNSET,
         moving=UNSET,
     )
+
+
+def _location_after_failover(old: DiskLocation, *, is_shared: bool) -> DiskLocation | UnsetType:
+    """Return a disk's new location. A replica is promoted within the data directory."""
+    if is_shared:
+        return moves.abandoned(old)
+    return UNSET if old == DiskLocation() else DiskLocation(turn=old.turn + 1)
 
 
 def _replicated_disks(
@@ -206,8 +249,16 @@ def transfer_to_replica(
 ) -> ClusterState:
     """Transfer the VM, its replicated volumes and the run permit to the replica's node."""
     names = [disk.volume for disk in _replicated_disks(state, vm, replica)]
-    state = fence_old_node(state, vm, names, f"VM {vm.name} failed over to its replica")
+    reason = f"VM {vm.name} failed over to its replica"
+    if vm.location.is_shared:
+        reason = f"VM {vm.name} failed over to node {replica.node}"
+    state = fence_old_node(state, vm, names, reason)
     new = record_after_failover(state, state.vms[vm.uuid], replica, power)
+    for volume in [state.volumes[name] for name in names]:
+        location = _location_after_failover(volume.location, is_shared=vm.location.is_shared)
+        pool = volume.pool if vm.location.is_shared else UNSET
+        relocated = replace(volume, pool=pool, file_location=location)
+        state = replace(state, volumes=state.volumes.insert(volume.name, relocated))
     return vm_table.put(
         _transfer_volumes(state, names, replica.node), addresses.drop_unusable_addresses(state, new)
     )
@@ -259,6 +310,8 @@ def finish(state: ClusterState, command: c.Command, body: FinishRecovery) -> Rul
             Code.CONFLICT, f"VM {vm.name} is not waiting for the promotion of that replica"
         )
     done = replace(vm.recovery, copy_at_ms=body.copy_at_ms)
+    if done.awaits_takeover is True:
+        done = replace(done, awaits_takeover=False)
     state = _transfer_volumes(state, [disk.volume for disk in vm.spec.disks], vm.node)
     new = replace(
         replica_rules.without_replica(vm, vm.node), recovery=done, revision=vm.revision + 1
@@ -284,6 +337,7 @@ def audit_fields(before: ClusterState, command: c.Command, body: RecoverVm) -> t
         f"to={body.node}",
         evidence if body.expired_renewal is UNSET else f"lease_expired={vm.node}",
         *(() if replica is None else (_replica_time_field(replica.taken_at_ms),)),
+        *((f"pool={vm.location.pool}",) if vm.location.is_shared else ()),
         *(("forced",) if body.forced else ()),
     )
 

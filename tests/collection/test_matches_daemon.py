@@ -147,7 +147,9 @@ WITHOUT_A_MODULE = {
         "CreateVolume ResizeVolume DeleteVolume DeleteVmImage PrefetchVmImage PinVmImage "
         "ReplicateVmImage"
     ),
-    "another method returns the same information": "FollowOperation ListVmImageCopies GetNetwork",
+    "another method returns the same information": (
+        "FollowOperation GetPool ListVmImageCopies GetNetwork"
+    ),
     "the cluster role uses the CLI for it": "EnterCluster LeaveCluster CreateEnrolment",
     "called between daemons, or done automatically": (
         "JoinCluster RenewCertificate AdmitMigration MeasureVm LocateMember VerifyVmImage "

@@ -26,6 +26,7 @@ from blixard.model import (
 )
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
+from blixard.model.pool import PoolNode
 from blixard.model.schedule import Retention, ScheduledVm
 from blixard.model.standby import Standby
 from blixard.schema import convert
@@ -46,7 +47,7 @@ VALUES = sorted(
         and item is not Value
         and not item.__name__.endswith("Record")
     }
-    | {Retention, ScheduledVm, Standby},  # their modules also contain commands
+    | {PoolNode, Retention, ScheduledVm, Standby},  # their modules also contain commands
     key=lambda cls: cls.__name__,
 )
 
@@ -102,6 +103,8 @@ def _values(cls: type[Value]) -> st.SearchStrategy[Value]:
 
 
 def _strategy_for(hint: typing.Any, proto_type: int) -> st.SearchStrategy[typing.Any]:
+    if hint == dict[str, int]:  # a map of sizes, which are unsigned
+        return st.dictionaries(st.text(), st.integers(*_INTEGERS["uint32"]), max_size=3)
     if hint is int:
         low, high = _INTEGERS[{13: "uint32", 4: "uint64", 3: "int64"}[proto_type]]
         return st.integers(low, high)

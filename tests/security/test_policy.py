@@ -29,6 +29,7 @@ ROLES_BY_PERMISSION = {
     "quota.write": "admin",
     "image.rules": "admin",
     "platform.write": "admin",
+    "pool.write": "admin",
     "placement.write": "admin",
     "network.write": "admin",
     "node.write": "admin operator",

@@ -21,6 +21,7 @@ from blixard.model.governing import Amounts
 from blixard.model.image import ImageRules
 from blixard.model.network import NetworkSpec
 from blixard.model.placement import PlacementRules
+from blixard.model.pool import PoolSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.bmc import BmcSettings
 from blixard.model.replicated.members import MemberRole
@@ -225,6 +226,11 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.MigrateVmRequest(vm_name="plain", target_node_id="n4"),
         r.MigrateVmRequest(vm_name="old", target_node_id="n4"),
     ),
+    "PoolService/SetPool": (
+        r.SetPoolRequest(spec=PoolSpec(name="fresh", path="/nonexistent/a")),
+        r.SetPoolRequest(spec=PoolSpec(name="fresh", path="/nonexistent/b")),
+    ),
+    "PoolService/DeletePool": (r.DeletePoolRequest(name="old"), r.DeletePoolRequest(name="never")),
     "NodeService/CordonNode": (r.CordonNodeRequest(name="n4"), r.CordonNodeRequest(name="n1")),
     "NetworkService/SetNetwork": (
         r.SetNetworkRequest(spec=NetworkSpec(name="fresh", subnet="10.20.0.0/24")),
@@ -308,6 +314,8 @@ async def prepare(node: InProcessNode) -> None:
     await node.propose(PutSchedule(spec=SCHEDULE))
     limits = g.SetTenantQuotaRequest(tenant="old", limits=Amounts(vms=1))
     await node.call("QuotaService/SetTenantQuota", limits)
+    old_pool = PoolSpec(name="old", path="/nonexistent/old")
+    await node.call("PoolService/SetPool", r.SetPoolRequest(spec=old_pool))
     await node.call("NetworkService/SetNetwork", r.SetNetworkRequest(spec=NetworkSpec(name="old")))
     await node.apply("plain", image="tiny")
     await node.upgrade_hypervisor()

@@ -43,7 +43,9 @@ from blixard.model.operation import (
     StepState,
 )
 from blixard.model.placement import PlacementRules, PlacementSpec, RoomRecord
+from blixard.model.pool import PoolReport, PoolSpec
 from blixard.model.replicated import commands as c
+from blixard.model.replicated import pools
 from blixard.model.replicated.boot_traces import BootTrace, RecordBootTrace
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
@@ -112,6 +114,7 @@ async def run_scenarios(node: InProcessNode) -> None:
     await image_names(node)
     await platforms(node)
     await addresses(node)
+    await storage_pools(node)
     await cluster_networks(node)
     await clones_and_forwards(node)
     await migrations(node)
@@ -149,6 +152,32 @@ async def live_changes(node: InProcessNode) -> None:
     await saved_guest(node)
     await node.apply("live", state=DesiredState.ABSENT, force=True)
     await node.wait("live", WaitCondition.ABSENT)
+
+
+async def storage_pools(node: InProcessNode) -> None:
+    """Create a pool, move a VM into it, and propose changes that the VM prevents."""
+    directory = node.root / "pool"
+    directory.mkdir()
+    spec = PoolSpec(name="nas", path=str(directory), shared=True, plain_directory=True)
+    await node.call("PoolService/SetPool", r.SetPoolRequest(spec=spec))
+    await node.apply("pooled", image="tiny")
+    await node.wait("pooled", WaitCondition.DEFINED)
+    await node.apply("pooled", pool="nas")
+    async for _ in node.consensus.watch():
+        if (location := node.vm("pooled").location).pool and location.obsolete is None:
+            break
+    pool_id, disk = node.state.pools["nas"].id, pools.DiskRef(uuid=node.vm("pooled").uuid)
+    for body in (
+        pools.PutPool(spec=replace(spec, path="/other"), id=pool_id, expect_revision=1),
+        pools.PutPool(spec=replace(spec, tenant="other"), id=pool_id, expect_revision=1),
+        pools.ReportPool(name="nas", id=pool_id, report=PoolReport(token="other")),
+        pools.BeginDiskMove(disk=disk, turn=0, target=""),
+        pools.EndDiskMove(disk=disk, turn=location.turn, moved=True),
+        pools.DropPool(name="nas"),
+        pools.PutPool(spec=replace(spec, name="unused"), id="0" * 16),
+        pools.DropPool(name="unused"),
+    ):
+        await node.propose(body)
 
 
 async def cluster_networks(node: InProcessNode) -> None:

@@ -50,6 +50,15 @@ def image_references(ctx: typer.Context, incomplete: str) -> list[str]:
     return _suggest(ctx, incomplete, names)
 
 
+def pool_names(ctx: typer.Context, incomplete: str) -> list[str]:
+    """Return the names of the storage pools that start with `incomplete`."""
+
+    async def names(client: AsyncClient) -> list[str]:
+        return [pool.spec.name for pool in await client.pools()]
+
+    return _suggest(ctx, incomplete, names)
+
+
 def volume_names(ctx: typer.Context, incomplete: str) -> list[str]:
     """Return the volume names that start with `incomplete`."""
 

@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 from msgspec.structs import replace
 
-from blixard.cli.base.completion import image_references, volume_names
+from blixard.cli.base.completion import image_references, pool_names, volume_names
 from blixard.cli.base.values import (
     mapping,
     mbit_per_second,
@@ -45,7 +45,8 @@ _FIELD_NAME = re.compile(rf"(?<![\w-])(?:{'|'.join(_FLAGS)})\b")
 OPTION_GROUPS = {
     "Identity options": "--name --description --label --labels --no-labels --tenant",
     "CPU and memory options": "--vcpus --memory --max-vcpus --max-memory --platform",
-    "Storage options": "--image --image-streaming --disk --volume --no-volumes --cdrom --snapshot",
+    "Storage options": "--image --image-streaming --pool --disk --volume --no-volumes --cdrom "
+    "--snapshot",
     "Network options": "--nic --no-nics --network",
     "I/O limit options": "--disk-rate-limit --disk-iops-limit --network-rate-limit",
     "First boot (cloud-init) options": "--hostname --ssh-key --password --packages --user-data "
@@ -175,6 +176,10 @@ MaxLoss = Annotated[
 ]
 OnCrashOption = Annotated[
     OnCrash | None, typer.Option("--on-crash", help=field_help("on_crash"), show_default=False)
+]
+PoolOption = Annotated[
+    str | None,
+    typer.Option("--pool", metavar="POOL", help=field_help("pool"), autocompletion=pool_names),
 ]
 ImageStreamingOption = Annotated[
     ImageStreaming | None,

@@ -151,6 +151,8 @@ def _format_result(reply: RecoverVmReply, *, dry_run: bool) -> str:
         return f"{vm.spec.name} is on {vm.node}: nothing to do"
     age = roughly(max(failover.at_ms - failover.copy_at_ms, 0) / 1000)
     replica = f"its replica of {format_time(failover.copy_at_ms)}"
+    if failover.from_pool:
+        replica = "its disks on a shared pool"
     if not reply.changed:
         return (
             f"{failover.name} has already failed over to {failover.target}, from {replica}: "
@@ -159,6 +161,8 @@ def _format_result(reply: RecoverVmReply, *, dry_run: bool) -> str:
     lost = f"{replica}, {age} old: later writes on {failover.source} are lost"
     if failover.off_since:
         lost = f"{replica}: the VM has been stopped since then, so no data is lost"
+    if failover.from_pool:
+        lost = replica
     if dry_run:
         return f"{failover.name} would fail over to {failover.target} from {lost}"
     return f"{failover.name} is {vm.status.state.value} on {failover.target}, from {lost}"

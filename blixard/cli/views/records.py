@@ -74,6 +74,7 @@ def vm_details(vm: Vm, *, exists: bool = True) -> str:
             ("platform", f"{vm.platform} (CPU baseline)" if vm.platform else ""),
             ("addresses", ", ".join(status.addresses)),
             ("guest agent", "connected" if status.agent_connected else ""),
+            ("pool", vm.status.pool if exists else spec.pool),
             ("interfaces", ", ".join(map(format_interface, spec.nics))),
             ("forwards", ", ".join(_format_forwards(spec))),
             ("I/O limits", _format_io_limits(spec)),

@@ -6,7 +6,7 @@ from typing import Annotated
 
 import typer
 
-from blixard.cli.base.completion import volume_names
+from blixard.cli.base.completion import pool_names, volume_names
 from blixard.cli.base.options import Tenant, TenantFilter, command
 from blixard.cli.base.progress import spinner
 from blixard.cli.base.session import Session
@@ -31,6 +31,15 @@ Size = Annotated[
         help="Size of the volume, such as 10GiB or 512MiB.",
     ),
 ]
+Pool = Annotated[
+    str,
+    typer.Option(
+        "--pool",
+        metavar="POOL",
+        help="Storage pool of the volume; default is the node's data directory.",
+        autocompletion=pool_names,
+    ),
+]
 Timeout = Annotated[
     int | None,
     typer.Option(
@@ -47,6 +56,7 @@ async def create(
     wait: Wait = True,
     wait_timeout: Timeout = None,
     tenant: Tenant = "",
+    pool: Pool = "",
 ) -> None:
     """Create an empty volume.
 
@@ -54,7 +64,7 @@ async def create(
         blixard volume create data --size 10GiB
     """
     with spinner(f"creating {name}", quiet=session.settings.quiet):
-        volume = await session.client.create_volume(name, size, tenant=tenant)
+        volume = await session.client.create_volume(name, size, tenant=tenant, pool=pool)
         volume = await _wait_applied(session, volume, wait, wait_timeout)
     session.show_result(volume, _format_status(volume))
 
@@ -104,6 +114,21 @@ async def resize(
         volume = await session.client.resize_volume(name, size)
         volume = await _wait_applied(session, volume, wait, wait_timeout)
     session.show_result(volume, _format_status(volume))
+
+
+@command("volume move")
+async def move(session: Session, name: Name, pool: Pool) -> None:
+    """Move a volume to another storage pool.
+
+    The move continues in the background, also while a guest uses the volume.
+
+    Examples:
+        blixard volume move data --pool nas
+    """
+    await session.client.volume(name)  # NOT_FOUND, instead of a request for a size
+    reply = await session.client.apply_volume(name, pool=pool)
+    status = "is moving to" if reply.changed else "already has the pool"
+    session.show_result(reply.volume or {}, f"{name} {status} {pool}")
 
 
 @command("volume delete", prompt="Permanently delete volume {name} and its data")
@@ -166,6 +191,7 @@ def _details(volume: Volume) -> str:
             ("state", volume.state.value),
             ("message", volume.message),
             ("node", volume.node),
+            ("pool", volume.current_pool),
             ("size", format_mib(volume.size_mib)),
             ("size so far", "" if grown else format_mib(volume.seen_mib)),
             ("attached to", volume.attached_to),

@@ -10,9 +10,11 @@ from blixard.model.volume import Volume
 class VolumeCalls(Calls):
     """AsyncClient's methods for volumes."""
 
-    async def create_volume(self, name: str, size_mib: int, *, tenant: str = "") -> Volume:
+    async def create_volume(
+        self, name: str, size_mib: int, *, tenant: str = "", pool: str = ""
+    ) -> Volume:
         """Create an empty volume. Use `volume` with `wait_seconds` to wait until it is ready."""
-        request = r.CreateVolumeRequest(name=name, size_mib=size_mib, tenant=tenant)
+        request = r.CreateVolumeRequest(name=name, size_mib=size_mib, tenant=tenant, pool=pool)
         return _volume_of(await self._unary(request, r.VolumeReply))
 
     async def resize_volume(self, name: str, size_mib: int) -> Volume:
@@ -35,10 +37,15 @@ class VolumeCalls(Calls):
         absent: bool = False,
         dry_run: bool = False,
         tenant: str = "",
+        pool: str = "",
     ) -> r.ApplyVolumeReply:
-        """Bring a volume to the declared state. `dry_run` only reports what would change."""
+        """Bring a volume to the declared state. `dry_run` only reports what would change.
+
+        :param pool: the storage pool, or ``default`` for the data directory. A change moves the
+            volume. '' leaves the volume where it is.
+        """
         request = r.ApplyVolumeRequest(
-            name=name, size_mib=size_mib, absent=absent, dry_run=dry_run, tenant=tenant
+            name=name, size_mib=size_mib, absent=absent, dry_run=dry_run, tenant=tenant, pool=pool
         )
         return await self._unary(request, r.ApplyVolumeReply)
 

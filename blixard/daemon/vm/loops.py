@@ -25,11 +25,13 @@ from blixard.reconcile.host.crash_restart_loop import CrashRestartLoop
 from blixard.reconcile.host.disk_space_loop import DiskSpaceLoop, DiskSpacePorts
 from blixard.reconcile.host.nat_loop import NatLoop
 from blixard.reconcile.host.network_loop import NetworkLoop
+from blixard.reconcile.host.pool_loop import PoolLoop
 from blixard.reconcile.host.start_without_quorum import NoQuorumStarter
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.images.streams import ImageStreams, StreamPorts
 from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.reconcile.migration.ports import MigrationPorts
+from blixard.reconcile.pools.access import PoolAccess
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.replication.old_disk_loop import OldDiskLoop
 from blixard.reconcile.replication.ports import ReplicationPorts
@@ -74,6 +76,9 @@ class VmLoops:
                 on_resume=node.metrics.node.streaming_resumes.inc,
             )
         )
+        pools = PoolAccess(
+            settings.node.name, layout, lambda: node.state, node.consensus.read_index
+        )
         ports = ReconcilePorts(
             node=settings.node.name,
             state=lambda: node.state,
@@ -85,7 +90,8 @@ class VmLoops:
             streams=self._streams,
             user_data=partial(_user_data, secrets),
             backend=backend,
-            volumes=VolumeFiles(backend, layout.volume),
+            volumes=VolumeFiles(backend, pools),
+            pools=pools,
             permits=self._permits,
             replicas=ReplicaStore(layout, backend, images.path),
             fencing=fencing,
@@ -145,6 +151,14 @@ class VmLoops:
         self._crash_restarts = CrashRestartLoop(
             ports, on_restart=node.metrics.node.crash_restarts.inc, on_failure=on_failure
         )
+        self._pools = PoolLoop(
+            ports,
+            # The disks of the fake backend never open their base images.
+            images="" if backend.name == "fake" else str(images.root),
+            metrics=node.metrics.pools,
+            wake_vm=partial(self._vms.wake, urgent=True),
+            on_failure=on_failure,
+        )
         self._old_disks = OldDiskLoop(ports, layout, on_failure=on_failure)
         self._no_quorum_starter = NoQuorumStarter(
             ports, data_dir / "alone.json", on_failure=on_failure
@@ -175,6 +189,7 @@ class VmLoops:
         self._autostart.start()
         self._no_quorum_starter.start()
         self._old_disks.start()
+        self._pools.start()
         self._volumes.start()
         self._disk_space.start()
         self._nat.start()
@@ -204,6 +219,7 @@ class VmLoops:
             )
             for loop in (
                 self._streams,
+                self._pools,
                 self._volumes,
                 self._disk_space,
                 self._nat,

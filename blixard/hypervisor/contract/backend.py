@@ -29,6 +29,7 @@ from blixard.hypervisor.contract.domain import (
     Seed,
 )
 from blixard.hypervisor.contract.migration import MigrationBackend
+from blixard.hypervisor.contract.pools import PoolBackend
 from blixard.hypervisor.contract.snapshots import SnapshotBackend
 from blixard.hypervisor.contract.streaming import StreamingBackend
 from blixard.hypervisor.contract.usage import UsageBackend
@@ -94,7 +95,8 @@ class Observation(msgspec.Struct, frozen=True, kw_only=True):
         ``memory``, ``vcpus``, ``disks``, ``cards`` (NICs).
     :param addresses: the guest's IP addresses; empty while off.
     :param pid: identifies the current boot and differs after every start; None while off.
-    :param disk_bytes: virtual size of the root disk; None if unknown.
+    :param disk_bytes: virtual size of the root disk; None if unknown, as it may be for a disk in a
+        storage pool.
     :param agent_connected: a guest agent has opened its channel, although it may still be
         unresponsive. ``addresses`` holds the agent's last report, if there is one.
     :param macs: the MAC addresses in the persistent definition and in the running guest.
@@ -204,6 +206,7 @@ class Backend(
     CheckpointBackend,
     UsageBackend,
     StreamingBackend,
+    PoolBackend,
     Protocol,
 ):
     """Runs guests on one host.

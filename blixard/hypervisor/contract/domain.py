@@ -29,7 +29,8 @@ class Nic(msgspec.Struct, frozen=True, kw_only=True):
 class Overlay(msgspec.Struct, frozen=True, kw_only=True):
     """The root disk: a qcow2 file that stores the differences from a read-only base image.
 
-    :param path: absolute path of the overlay, inside the domain's directory.
+    :param path: absolute path of the overlay, inside the domain's directory or a storage pool.
+        undefine() never removes or changes a file in a pool that is shared.
     :param base_path: absolute path of the base image, which is never written.
     :param base_format: ``raw`` or ``qcow2``; never probed from the content.
     :param size_bytes: virtual size; a multiple of 512 and at least the size of the base.
@@ -136,3 +137,8 @@ class Domain(msgspec.Struct, frozen=True, kw_only=True):
     hyperv: bool = False
     drivers: Cdrom | None = None
     io_limits: IoLimits = IoLimits()
+
+    @property
+    def disk_paths(self) -> tuple[str, ...]:
+        """The files of the root disk and of the volumes."""
+        return self.overlay.path, *(disk.path for disk in self.disks)

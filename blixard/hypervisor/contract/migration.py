@@ -19,6 +19,8 @@ from blixard.model.errors import BlixardError, Code
 
 UNRESPONSIVE_FIELD = "process"
 """The `field` of errors about a guest whose process hangs."""
+MIXED_POOLS = "it has snapshots, and only some of its disks are on shared pools"
+"""Why such a guest can only migrate offline."""
 
 
 class TargetLayout(msgspec.Struct, frozen=True, kw_only=True):
@@ -39,6 +41,7 @@ class TargetLayout(msgspec.Struct, frozen=True, kw_only=True):
         are empty. See `blixard.hypervisor.contract.changes`.
     :param accepts_snapshots: whether a live migration may bring the guest's snapshots. If not, the
         live migration of a guest with snapshots fails.
+    :param root_path: the root disk, if it is in a storage pool.
     """
 
     name: str
@@ -53,6 +56,7 @@ class TargetLayout(msgspec.Struct, frozen=True, kw_only=True):
     drivers_path: str = ""
     since: str = ""
     accepts_snapshots: bool = False
+    root_path: str = ""
 
 
 class MigrationSockets(msgspec.Struct, frozen=True, kw_only=True):
@@ -140,7 +144,7 @@ class MigrationBackend(Protocol):
         networks. Leftovers of an earlier attempt, including a paused guest, are removed first. If
         an old disk were reused, the guest would see old data in the blocks that the migration does
         not write. Call this only for a VM that has no run permit here. A running guest is left
-        unchanged and causes FAILED_PRECONDITION.
+        unchanged and causes FAILED_PRECONDITION. Shared disks are neither changed nor sent.
 
         :param domain: its root disk must have the same size as on the source.
         :param volume_bytes: the virtual size of each volume, by name.

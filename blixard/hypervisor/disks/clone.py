@@ -86,12 +86,14 @@ async def create_atomically(
 ) -> bool:
     """Run `work` in an empty directory, and remove all of its files unless it returns True."""
     directory = Path(domain.directory)
-    copies = [Path(path) for path in clone_source.volumes.values()]
+    copies = [Path(path) for path in (*clone_source.volumes.values(), domain.overlay.path)]
+    root_directory = copies[-1].parent  # differs from `directory` in a storage pool
 
     def clear() -> None:
         for copy in copies:
             remove_volume(copy)
-        remove_directory(directory)
+        for own_directory in {directory, root_directory}:
+            remove_directory(own_directory)
 
     def prepare() -> None:
         clear()

@@ -62,7 +62,7 @@ async def copy_root_disk(
         return True
     if not await asyncio.to_thread(inspect, replace(domain.overlay, path=str(source))):
         raise BlixardError(Code.FAILED_PRECONDITION, f"the disk to copy, {source}, is missing")
-    directory = Path(domain.directory)
+    directory = Path(domain.overlay.path).parent
     created, complete = False, False
     try:
         created = await in_thread(lambda: make_directory(directory))

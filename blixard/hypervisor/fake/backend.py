@@ -22,6 +22,7 @@ from blixard.hypervisor.fake.machine import apply_resize
 from blixard.hypervisor.fake.migration import FakeMigration
 from blixard.hypervisor.fake.networks import check_bridges
 from blixard.hypervisor.fake.overlay import make_placeholder, placeholder_bytes
+from blixard.hypervisor.fake.pools import FakePools
 from blixard.hypervisor.fake.power import FakePower
 from blixard.hypervisor.fake.snapshots import FakeSnapshots
 from blixard.hypervisor.fake.store import DomainRecord
@@ -52,6 +53,7 @@ class FakeBackend(
     FakeChanges,
     FakeCheckpoints,
     FakeStreaming,
+    FakePools,
 ):
     """A backend that stores domains as files under ``root``. Only one may be open per directory.
 

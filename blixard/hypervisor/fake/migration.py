@@ -34,10 +34,10 @@ from blixard.hypervisor.fake.overlay import make_placeholder
 from blixard.hypervisor.fake.snapshot_files import StoredSnapshot
 from blixard.hypervisor.fake.store import DomainRecord
 from blixard.hypervisor.host.check import check_domain, check_uuid
-from blixard.hypervisor.host.domain_dir import prepare_storage, remove_storage
+from blixard.hypervisor.host.domain_dir import incoming_domain, prepare_storage, remove_storage
 from blixard.hypervisor.host.files import write_private
 from blixard.hypervisor.host.keyed_queue import run_uninterrupted
-from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.host.layout import VmFiles, is_shared
 from blixard.model.errors import BlixardError, Code
 
 REASON_MIGRATING = "migrating to another host"
@@ -137,10 +137,10 @@ class FakeMigration(FakeDomains):
             del self._records[domain.uuid]
         await asyncio.to_thread(self._snapshot_files.remove_all, domain.uuid)
         await remove_storage(domain.directory)
+        domain = await asyncio.to_thread(incoming_domain, domain)
         async with prepare_storage(domain, make_placeholder):
             for disk in domain.disks:
                 path = Path(disk.path)
-                await asyncio.to_thread(path.unlink, missing_ok=True)
                 await asyncio.to_thread(fake_volumes.create_volume, path, volume_bytes[disk.name])
 
     async def _send_live(
@@ -358,10 +358,12 @@ def _transfer_disks(record: DomainRecord, target: Domain) -> DomainRecord:
 
 
 def _copy_disks(source_domain: Domain, target_domain: Domain) -> None:
-    _copy_guest_writes(Path(source_domain.overlay.path), Path(target_domain.overlay.path))
+    if not is_shared(target_domain.overlay.path):
+        _copy_guest_writes(Path(source_domain.overlay.path), Path(target_domain.overlay.path))
     sources = {disk.name: Path(disk.path) for disk in source_domain.disks}
     for disk in target_domain.disks:
-        if (source := sources.get(disk.name)) is not None and source.exists():
+        source = sources.get(disk.name)
+        if source is not None and source.exists() and not is_shared(source):
             Path(disk.path).write_bytes(source.read_bytes())
 
 

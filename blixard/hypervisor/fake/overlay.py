@@ -8,6 +8,7 @@ from pathlib import Path
 from blixard.fileio import sparse
 from blixard.hypervisor.contract.backend import Overlay
 from blixard.hypervisor.host.files import file_errors, write_private
+from blixard.hypervisor.host.layout import is_shared
 from blixard.model.errors import BlixardError, Code
 
 
@@ -29,6 +30,9 @@ def is_placeholder(overlay: Overlay) -> bool:
         return False
     size = placeholder_bytes(path)
     base = _first_line(path).partition(" bytes on ")[2]
+    # Fake nodes share one host, so their image directories differ.
+    if is_shared(path) and Path(base).name == Path(overlay.base_path).name:
+        base = overlay.base_path
     for field, actual, expected in (
         ("size_bytes", max(size, overlay.size_bytes), overlay.size_bytes),
         ("base_path", base, overlay.base_path),

@@ -10,7 +10,7 @@ from collections.abc import Collection, Mapping
 from pathlib import Path, PurePosixPath
 
 from blixard.hypervisor.contract.backend import Domain, Nic, Overlay, Seed
-from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.host.layout import VmFiles, enclosing_pool
 from blixard.model.errors import invalid
 from blixard.model.syntax.validate import nat_address, vm_name
 from blixard.model.vm import BUILT_IN_NETWORKS, USER_NETWORK, Firmware
@@ -130,7 +130,8 @@ def _check_seed(seed: Seed, directory: PurePosixPath) -> None:
 
 
 def _check_overlay(overlay: Overlay, directory: PurePosixPath) -> None:
-    _check_inside("overlay.path", overlay.path, directory)
+    if enclosing_pool(Path(check_path("overlay.path", overlay.path))) is None:
+        _check_inside("overlay.path", overlay.path, directory)
     base = check_path("overlay.base_path", overlay.base_path)
     if base.is_relative_to(directory):
         raise invalid(

@@ -7,6 +7,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from blixard.hypervisor.contract.backend import Domain, Overlay, Seed
 from blixard.hypervisor.host import streaming_disk
 from blixard.hypervisor.host.files import (
@@ -15,7 +17,7 @@ from blixard.hypervisor.host.files import (
     remove_directory,
     write_private,
 )
-from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.host.layout import VmFiles, is_shared
 from blixard.hypervisor.host.seed import build_seed
 from blixard.model.errors import BlixardError, Code
 
@@ -59,6 +61,8 @@ async def _prepare(domain: Domain, make_overlay: OverlayFactory, undo: AsyncExit
     directory = Path(domain.directory)
     if await asyncio.to_thread(make_directory, directory):
         undo.push_async_callback(asyncio.to_thread, remove_directory, directory)
+    if Path(domain.overlay.path).parent != directory:
+        await asyncio.to_thread(_prepare_pool, domain)
     if await make_overlay(domain.overlay):
         undo.push_async_callback(_unlink, domain.overlay.path)
         # Check `must_exist` only after `make_overlay` has run. An earlier check would miss a disk
@@ -69,6 +73,33 @@ async def _prepare(domain: Domain, make_overlay: OverlayFactory, undo: AsyncExit
         await asyncio.to_thread(streaming_disk.begin, VmFiles(directory))
     if domain.seed is not None and await asyncio.to_thread(_write_seed, domain.seed):
         undo.push_async_callback(_unlink, domain.seed.path)
+
+
+def _prepare_pool(domain: Domain) -> None:
+    """Prepare for a root disk in a storage pool."""
+    disk = Path(domain.overlay.path)
+    # Never create a disk that should exist, not even briefly. An NFS client can have a stale
+    # "not found" in its cache, and the new file would replace the real disk.
+    if domain.overlay.must_exist and not disk.exists():
+        raise BlixardError(Code.UNAVAILABLE, f"the disk {disk} is missing from its pool")
+    make_directory(disk.parent)
+    base = Path(domain.overlay.base_path).name
+    write_private(VmFiles(Path(domain.directory)).base_note, base.encode())
+
+
+def incoming_domain(domain: Domain) -> Domain:
+    """Remove the old disks of a migrating domain from this host. Blocks.
+
+    Shared disks are in use on the source. They are left alone, and the result requires them.
+    """
+    for path in domain.disk_paths:
+        if not is_shared(path):
+            Path(path).unlink(missing_ok=True)
+        elif not Path(path).exists():
+            raise BlixardError(Code.UNAVAILABLE, f"the disk {path} is missing from its pool")
+    return replace(
+        domain, overlay=replace(domain.overlay, must_exist=is_shared(domain.overlay.path))
+    )
 
 
 def _write_seed(seed: Seed) -> bool:

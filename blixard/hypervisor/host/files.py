@@ -11,6 +11,7 @@ from pathlib import Path
 
 from blixard.fileio.descriptors import closing_fd
 from blixard.fileio.sync import sync_directory
+from blixard.hypervisor.host.layout import enclosing_pool
 from blixard.model.errors import BlixardError, Code
 
 # Traversable so that the hypervisor's user can reach its files, but not listable.
@@ -66,9 +67,12 @@ def write_private(path: Path, content: bytes) -> None:
 
 
 def make_directory(path: Path) -> bool:
-    """Create the directory and its parents, and make it traversable. Return True if it is new."""
+    """Create the directory and its parents, and make it traversable. Return True if it is new.
+
+    In a storage pool no parent is created, so nothing is written below a missing mount.
+    """
     try:
-        path.mkdir(parents=True)
+        path.mkdir(parents=enclosing_pool(path) is None)
     except FileExistsError:
         created = False
     else:

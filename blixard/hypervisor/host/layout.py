@@ -14,6 +14,8 @@
           rollback.note        the disks may still have the rollback points of such a migration
           snapshot-<name>.state  the UEFI variables and the TPM state of a snapshot
           snapshots.note       the snapshots' metadata while a live migration keeps it from libvirt
+          move.note            the guest is paused to switch a disk to another storage pool
+          base.note            the name of the base image, if the root disk is in a storage pool
           seed.iso             the cloud-init seed
           console.log          the serial log, rotated to ``console.log.0`` and so on;
                                see blixard.services.guest.console_log
@@ -26,13 +28,44 @@
       standby/
         <uuid>/                the replica of another node's VM; see blixard.replication.index
 
+    <pool>/blixard-shared-<id>/ or blixard-local-<id>-<node>/
+      vms/<uuid>/
+        root.qcow2             a root disk; the VM's other files stay in its data directory
+        boot-<epoch>.state     copies of the files that another node needs for a failover from a
+        snapshots-<epoch>.state  shared pool; see blixard.reconcile.vm.takeover
+      volumes/<uuid>.qcow2     a volume
+      nodes/<node>.<token>     proves which file system a node sees
+      images.note              the image directory that the disks of a shared pool refer to
+
 """
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 _OVERLAY_PREFIX, _CHANGES_PREFIX = "overlay-", "changes-"
+_POOL_ROOT = re.compile(r"blixard-(shared|local)-[0-9a-f]{16}(-.+)?")
+
+
+def pool_root(path: str, pool_id: str, node: str, *, shared: bool) -> Path:
+    """Return the directory in which a node keeps the files of a storage pool.
+
+    A local pool has a directory for each node, so that nodes never overwrite each other's disks,
+    even if the pool is on a shared file system by mistake.
+    """
+    return Path(path, f"blixard-shared-{pool_id}" if shared else f"blixard-local-{pool_id}-{node}")
+
+
+def enclosing_pool(path: Path) -> Path | None:
+    """Return the `pool_root` that contains a path, or None."""
+    return next((parent for parent in path.parents if _POOL_ROOT.fullmatch(parent.name)), None)
+
+
+def is_shared(path: Path | str) -> bool:
+    """Return whether a file is in a shared pool, so that another host may be using the file."""
+    root = enclosing_pool(Path(path))
+    return root is not None and root.name.startswith("blixard-shared-")
 
 
 def is_overlay(path: Path) -> bool:
@@ -41,11 +74,16 @@ def is_overlay(path: Path) -> bool:
 
 
 class VmFiles:
-    """The paths of one VM's files, which need not exist."""
+    """The paths of one VM's files, which need not exist.
 
-    def __init__(self, directory: Path) -> None:
+    :param disk: the root disk, if it is in a storage pool.
+    """
+
+    def __init__(self, directory: Path, disk: Path | None = None) -> None:
         self.directory = directory
-        self.disk = directory / "root.qcow2"
+        self.disk = disk or directory / "root.qcow2"
+        self.base_note = directory / "base.note"
+        self.move_note = directory / "move.note"
         self.streaming_disk = directory / "streaming.qcow2"
         self.switch_note = directory / "switch.note"
         self.switch_scratch = directory / "switch.scratch"
@@ -96,7 +134,7 @@ class VmFiles:
 
 
 class Layout:
-    """Paths under a node's data directory. No I/O."""
+    """Paths under a node's data directory, or under a `pool_root`. No I/O."""
 
     def __init__(self, data: Path) -> None:
         self.vms = data / "vms"

@@ -27,6 +27,7 @@ from blixard.hypervisor.libvirt.migration.incoming import IncomingMigrations
 from blixard.hypervisor.libvirt.migration.listeners import MigrationListeners
 from blixard.hypervisor.libvirt.migration.outgoing import OutgoingMigrations
 from blixard.hypervisor.libvirt.monitor import DomainMonitor
+from blixard.hypervisor.libvirt.pool_calls import PoolCalls
 from blixard.hypervisor.libvirt.power_calls import PowerCalls
 from blixard.hypervisor.libvirt.snapshots.calls import SnapshotCalls
 from blixard.hypervisor.libvirt.streaming_calls import StreamingCalls
@@ -106,6 +107,7 @@ class LibvirtBackend:
         self._bind_snapshots(SnapshotCalls(client, self.jobs, exports, networks))
         self._bind_checkpoints(CheckpointCalls(exports))
         self._bind_streaming(StreamingCalls(client, self.jobs))
+        self._bind_pools(PoolCalls(client, exports))
         self._bind_changes(ChangesCalls(client, exports, directory))
         self._bind_migration(
             OutgoingMigrations(client, exports),
@@ -221,6 +223,10 @@ class LibvirtBackend:
         self.listen_for_image = streaming.listen_for_image
         self.end_streaming = streaming.end_streaming
 
+    def _bind_pools(self, pools: PoolCalls) -> None:
+        self.move_disk = pools.move_disk
+        self.finish_disk_move = pools.finish_disk_move
+
     def _bind_changes(self, changes: ChangesCalls) -> None:
         self.inspect_changes = changes.inspect_changes
         self.split_changes = changes.split_changes
@@ -240,3 +246,5 @@ class LibvirtBackend:
         self.receive = incoming.receive
         self.has_arrived = incoming.has_arrived
         self.restore_snapshots = incoming.restore_snapshots
+        self.export_snapshots = outgoing.export_snapshots
+        self.import_snapshots = incoming.import_snapshots

@@ -16,6 +16,7 @@ from blixard.hypervisor.host import image_socket
 from blixard.hypervisor.host.check import check_directory, check_domain, check_name, check_uuid
 from blixard.hypervisor.host.domain_dir import prepare_storage, remove_storage
 from blixard.hypervisor.host.files import supports_direct_io
+from blixard.hypervisor.host.layout import is_shared
 from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
 from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
 from blixard.hypervisor.libvirt.client import LibvirtClient
@@ -26,6 +27,7 @@ from blixard.hypervisor.libvirt.migration.listeners import MigrationListeners
 from blixard.hypervisor.libvirt.monitor import DomainMonitor
 from blixard.hypervisor.libvirt.xml.domain import CacheMode, domain_xml
 from blixard.hypervisor.networks.table import NetworkTable
+from blixard.model.errors import BlixardError, Code
 
 
 @dataclass(frozen=True)
@@ -123,6 +125,12 @@ class DomainCalls:
 async def _cache_mode(domain: Domain) -> CacheMode:
     """Choose the cache mode: O_DIRECT if the overlay, base image and volumes all support it."""
     direct = await asyncio.to_thread(_can_use_direct_io, domain)
+    if not direct and any(map(is_shared, domain.disk_paths)):
+        raise BlixardError(
+            Code.FAILED_PRECONDITION,
+            "a VM on a shared pool needs O_DIRECT for its image and for all of its disks: keep "
+            "them on file systems that support it",
+        )
     return CacheMode.NONE if direct else CacheMode.WRITEBACK
 
 

@@ -24,7 +24,7 @@ from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain.base_switch import BaseSwitch
 from blixard.hypervisor.libvirt.domain.lookup import require_managed
-from blixard.hypervisor.libvirt.migration.live import process_owner
+from blixard.hypervisor.libvirt.domain.shared_disks import process_owner
 from blixard.model.errors import BlixardError, Code
 from blixard.model.syntax.sizes import format_bytes
 

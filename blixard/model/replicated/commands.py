@@ -31,7 +31,7 @@ from blixard.model.operation import (
 )
 from blixard.model.placement import PlacementRules, RoomRecord
 from blixard.model.platform import Platform
-from blixard.model.replicated import bmc, boot_traces, crashes, ha, networks, sessions
+from blixard.model.replicated import bmc, boot_traces, crashes, ha, networks, pools, sessions
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.members import EnrolmentRecord, MemberPaths, MemberRecord, MemberRole
 from blixard.model.replicated.records import (
@@ -159,6 +159,8 @@ SNAPSHOT_MIGRATION_LEVEL = 18
 """Feature level that adds snapshots of UEFI and TPM guests, and live migration with snapshots."""
 ENCRYPTED_BACKUPS_LEVEL = 18
 """Feature level that adds encrypted backup stores, and the restore of single disks and files."""
+POOLS_LEVEL = 18
+"""Feature level that adds storage pools."""
 NETWORKS_LEVEL = 18
 """Feature level that adds cluster networks: bridges with VLANs, and VXLAN networks."""
 
@@ -362,11 +364,12 @@ class CreateVolume(Value, frozen=True, tag="create_volume"):
 
 
 class ChangeVolume(Value, frozen=True, tag="change_volume"):
-    """Resizes a volume that is at `expect_revision`."""
+    """Resizes a volume that is at `expect_revision`, and requests its move to `pool`, if set."""
 
     name: str
     expect_revision: int
     size_mib: int
+    pool: str | UnsetType = UNSET
 
 
 class DeleteVolume(Value, frozen=True, tag="delete_volume"):
@@ -783,6 +786,12 @@ Body = (
     | sessions.CreateSession
     | sessions.RedeemSignInLink
     | sessions.EndSession
+    | pools.PutPool
+    | pools.DropPool
+    | pools.ReportPool
+    | pools.BeginDiskMove
+    | pools.EndDiskMove
+    | pools.ForgetObsoleteDisk
     | boot_traces.RecordBootTrace
     | networks.PutNetwork
     | networks.DropNetwork

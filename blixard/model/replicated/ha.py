@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from msgspec import UNSET, UnsetType
+
 from blixard.model.base import Value
 from blixard.model.ha import FencedBy, LeaseState
 
@@ -62,10 +64,14 @@ class ArmVms(Value, frozen=True, tag="arm_vms"):
     `epochs` maps each VM's UUID to the epoch of its run permit. A VM that no longer belongs to the
     node at that epoch is skipped. `turn` is `LeaseRecord.turn` at the time of the proposal. A
     delayed command therefore cannot arm a VM that the node has since taken off the guard's list.
+
+    `shared` lists the guests that the guard kills instead of freezing them. A VM on a shared pool
+    is armed only if it is in this list.
     """
 
     epochs: dict[str, int]
     turn: int
+    shared: tuple[str, ...] | UnsetType = UNSET
 
 
 class DisarmVms(Value, frozen=True, tag="disarm_vms"):

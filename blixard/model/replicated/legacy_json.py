@@ -8,6 +8,7 @@ same request.
 from __future__ import annotations
 
 _EMPTY_REQUEST_SUFFIXES = (
+    b',"pool":""}',
     b',"newest_first":false,"limit":0}',
     b',"native_tls":""}',
     b',"probe_target":""}',
@@ -42,6 +43,7 @@ _EMPTY_REQUEST_SUFFIXES = (
 Newer fields are always encoded last.
 """
 _EMPTY_SPEC_SUFFIXES = (
+    b',"pool":""}',
     b',"streaming":false}',
     b',"disk_limit_mib_per_second":0,"disk_limit_iops":0,"network_limit_mbit_per_second":0}',
     b',"image_streaming":"inherit"}',

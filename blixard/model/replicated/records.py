@@ -15,8 +15,10 @@ from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.disk_damage import DiskDamageRecord
 from blixard.model.errors import Code
+from blixard.model.ha import HaMode, OnCrash
 from blixard.model.host_cpu import HostCpu, HostOffer
 from blixard.model.image import ImageFormat, Placing, SourceFile
+from blixard.model.pool import IN_DATA_DIRECTORY, DiskLocation
 from blixard.model.replicated.crashes import CrashRecord
 from blixard.model.replicated.secret import Sealed
 from blixard.model.replicated.snapshots import RevertOrder, SnapshotRecord
@@ -141,7 +143,10 @@ class VmRecord(Value, frozen=True):
 
     `armed_epoch` is the epoch of the run permit for which the VM's node has armed the VM; UNSET if
     it is disarmed. `failover_ages_ms` are the ages of the state at its last automatic failovers.
-    `crash` is UNSET unless the guest has crashed while `spec.on_crash` was RESTART.
+    `crash` is UNSET unless the guest has crashed while `restarts_after_crash` was true.
+
+    `root_location` is where the root disk is, which differs from `spec.pool` until the disk has
+    moved; UNSET for a disk that has always been in the data directory.
     """
 
     name: str
@@ -184,6 +189,22 @@ class VmRecord(Value, frozen=True):
     armed_epoch: int | UnsetType = UNSET
     failover_ages_ms: tuple[int, ...] | UnsetType = UNSET
     crash: CrashRecord | UnsetType = UNSET
+    root_location: DiskLocation | UnsetType = UNSET
+
+    @property
+    def location(self) -> DiskLocation:
+        """The location of the root disk."""
+        return self.root_location or IN_DATA_DIRECTORY
+
+    @property
+    def restarts_after_crash(self) -> bool:
+        """Whether the node restarts a guest whose process has died.
+
+        The guard kills an armed guest on a shared pool when the lease ends, so such a guest must
+        restart if the node regains its lease before a failover.
+        """
+        is_killed_by_guard = self.spec.ha is HaMode.RESTART and self.location.is_shared
+        return is_killed_by_guard or self.spec.on_crash is OnCrash.RESTART
 
     @property
     def owner(self) -> str:
@@ -265,8 +286,10 @@ class VmRecord(Value, frozen=True):
 
     @property
     def recovering(self) -> bool:
-        """Whether the VM's node has yet to promote its replica to be the VM's disks."""
-        return self.recovery is not UNSET and self.standby_on(self.node) is not None
+        """Whether the VM's node has yet to promote its replica, or to take over shared disks."""
+        return self.recovery is not UNSET and (
+            self.recovery.awaits_takeover is True or self.standby_on(self.node) is not None
+        )
 
     @property
     def rest(self) -> str:

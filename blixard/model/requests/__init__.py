@@ -23,6 +23,7 @@ from blixard.model.requests.network import *
 from blixard.model.requests.operation import *
 from blixard.model.requests.placement import *
 from blixard.model.requests.platform import *
+from blixard.model.requests.pool import *
 from blixard.model.requests.schedule import *
 from blixard.model.requests.session import *
 from blixard.model.requests.snapshot import *

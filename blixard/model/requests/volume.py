@@ -10,6 +10,7 @@ class CreateVolumeRequest(Value, frozen=True):
     name: str = ""
     size_mib: int = 0
     tenant: str = ""
+    pool: str = ""
 
 
 class ResizeVolumeRequest(Value, frozen=True):
@@ -24,13 +25,14 @@ class DeleteVolumeRequest(Value, frozen=True):
 
 
 class ApplyVolumeRequest(Value, frozen=True):
-    """`size_mib` 0 leaves the size of a volume as it is. `dry_run` changes nothing."""
+    """`size_mib` 0 and an empty `pool` leave those values unchanged. `dry_run` changes nothing."""
 
     name: str = ""
     size_mib: int = 0
     absent: bool = False
     dry_run: bool = False
     tenant: str = ""
+    pool: str = ""
 
 
 class ApplyVolumeReply(Value, frozen=True):

@@ -463,6 +463,8 @@ def _field_rule(row: Field) -> Rule:
         return Rule(image_reference, or_empty(IMAGE_REFERENCE.keywords))
     if row.name in {"cdrom", "drivers"}:
         return optional(IMAGE_REFERENCE)
+    if row.name == "pool":
+        return optional(VM_NAME)
     if row.name == "hostname":
         return optional(_string_rule(hostname, _DNS_NAME.pattern))
     if row.type is FieldType.STRING_MAP:

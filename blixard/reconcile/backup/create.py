@@ -44,6 +44,7 @@ from blixard.model.requests import BackupJob
 from blixard.model.vm import VmState
 from blixard.model.vm_backup import VmBackup
 from blixard.reconcile.backup.ports import BackupPorts
+from blixard.state.pools import disks as pools
 from blixard.state.vm.streaming import streaming_blocker
 
 _log = structlog.get_logger(__name__)
@@ -222,14 +223,17 @@ class _BackupJob:
         )
 
     async def _wait_until_settled(self) -> VmRecord:
-        """Wait until the VM is created, has its image, and is not migrating.
+        """Wait until the VM is created, has its image, and neither migrates nor moves a disk.
 
-        :raises BlixardError: if the VM was deleted or has left this node.
+        :raises BlixardError: if the VM was deleted or has left this node, or if a pool is missing.
         """
         async for _ in self._ports.watch():
             vm = self._current_vm()
             is_created = vm.report.state is not VmState.CREATING and not streaming_blocker(vm)
-            if vm.moving is UNSET and is_created:
+            state = self._ports.state()
+            if reason := pools.node_blocker(state, vm, vm.node):
+                raise BlixardError(Code.UNAVAILABLE, reason)
+            if vm.moving is UNSET and is_created and pools.moving_disk(state, vm) is None:
                 return vm
         raise BlixardError(Code.UNAVAILABLE, "this node is stopping", retry_after=1.0)
 

@@ -103,6 +103,17 @@ def with_lost_guests(instructions: Instructions, state: ClusterState, node: str)
     return instructions._replace(guarded=instructions.guarded - lost, lost=instructions.lost | lost)
 
 
+def can_be_listed(vm: VmRecord, instructions: Instructions, *, kills_shared: bool) -> bool:
+    """Return whether the guard can fence the guest as its pool requires.
+
+    A guest whose root disk has moved to or from a shared pool is disarmed and listed again.
+    """
+    if vm.location.is_shared and not kills_shared:
+        return False
+    is_listed = vm.uuid in instructions.guarded
+    return not is_listed or vm.location.is_shared == (vm.uuid in instructions.shared)
+
+
 def plan_arming(
     state: ClusterState,
     node: str,
@@ -113,6 +124,7 @@ def plan_arming(
     acknowledged: bool,
     now: float,
     now_ms: int,
+    kills_shared: bool = True,
 ) -> ArmingPlan:
     """Return the node's next steps.
 
@@ -120,13 +132,16 @@ def plan_arming(
     :param acknowledged: whether the guard enforces `instructions`.
     :param now: the time on the clock of the lease.
     :param now_ms: the node's wall clock.
+    :param kills_shared: whether the guard can fence a guest on a shared pool.
     """
     owned = {vm.uuid: vm for vm in vms}
     armed = {uuid for uuid, vm in owned.items() if vm.is_armed}
     wanted = {
         uuid
         for uuid, vm in owned.items()
-        if ability.guard and not arming_blocker(state, vm, now_ms)
+        if ability.guard
+        and not arming_blocker(state, vm, now_ms)
+        and can_be_listed(vm, instructions, kills_shared=kills_shared)
     }
     # Listing a running guest without a lease would freeze the guest.
     is_ready = (

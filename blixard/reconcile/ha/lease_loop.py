@@ -14,6 +14,7 @@ from contextlib import suppress
 from typing import Any
 
 import structlog
+from msgspec import UNSET
 
 from blixard.aiokit.tasks import spawn
 from blixard.guard.messages import Instructions
@@ -252,8 +253,9 @@ class LeaseLoop:
 
     def _instruct(self, instructions: Instructions) -> None:
         """Instruct the guard. After a failure the old instructions apply, which is always safe."""
+        shared = instructions.shared & (instructions.guarded | instructions.lost)
         try:
-            self.guard.instruct(instructions)
+            self.guard.instruct(instructions._replace(shared=shared))
         except BlixardError as error:
             _log.error("failed to instruct the guard", error=str(error))
 
@@ -280,16 +282,24 @@ class LeaseLoop:
             acknowledged=self.guard.is_acknowledged,
             now=self.guard.clock(),
             now_ms=self._ports.now_ms(),
+            kills_shared=self.guard.status is not None and self.guard.status.kills_shared,
         )
 
     def _start_arming(self, plan: ArmingPlan) -> None:
         instructions = self.guard.instructions
-        self._instruct(instructions._replace(guarded=instructions.guarded | plan.to_list))
+        shared = {uuid for uuid in plan.to_list if self._vms.vms[uuid].location.is_shared}
+        self._instruct(
+            instructions._replace(
+                guarded=instructions.guarded | plan.to_list, shared=instructions.shared | shared
+            )
+        )
         if plan.to_disarm:
             self._arming_task = self._spawn(self._disarm(plan.to_disarm))
         elif plan.to_arm:
             turn = self._ports.state().leases[self._ports.node].turn
-            self._arming_task = self._spawn(self._arm(ArmVms(epochs=plan.to_arm, turn=turn)))
+            killed = tuple(sorted(instructions.shared.intersection(plan.to_arm)))
+            command = ArmVms(epochs=plan.to_arm, turn=turn, shared=killed or UNSET)
+            self._arming_task = self._spawn(self._arm(command))
 
     async def _arm(self, command: ArmVms) -> None:
         if await self._commit(command):

@@ -61,14 +61,14 @@ def pending_space_report(state: ClusterState, current: RoomRecord) -> ReportRoom
         current = replace(current, replica_disk=UNSET)
     if (
         recorded is not None
-        and _is_close((recorded.disk_mib, recorded.free_mib), (current.disk_mib, current.free_mib))
-        and _is_close(recorded.replica_disk or (0, 0), current.replica_disk or (0, 0))
+        and is_close((recorded.disk_mib, recorded.free_mib), (current.disk_mib, current.free_mib))
+        and is_close(recorded.replica_disk or (0, 0), current.replica_disk or (0, 0))
     ):
         return None
     return ReportRoom(room=current)
 
 
-def _is_close(reported: tuple[int, int], current: tuple[int, int]) -> bool:
+def is_close(reported: tuple[int, int], current: tuple[int, int]) -> bool:
     """Return whether two (size, free space) pairs are close enough to need no report."""
     changed = abs(reported[1] - current[1])
     return reported == current or (

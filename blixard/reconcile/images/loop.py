@@ -271,5 +271,8 @@ def _decision_inputs(state: ClusterState, node: str) -> tuple[object, ...]:
         state.image_rules,
         state.vms_by_node.get(node),
         state.replicas_by_node.get(node),
+        # Arming a VM on a shared pool makes this node a target of its failover.
+        state.armed_by_node if state.pools else None,
+        state.pools,
         state.level,
     )

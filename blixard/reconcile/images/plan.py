@@ -28,6 +28,7 @@ from blixard.state.images.replicas import (
     matching_selector,
 )
 from blixard.state.images.sources import source_nodes
+from blixard.state.pools.failover import vms_covered_by
 
 ZONE, REGION = "zone", "region"
 """The node labels that identify failure domains."""
@@ -72,6 +73,7 @@ def wanted_images(
     predicted, waited = predict_images(state, node), missing_ms or {}
     replicated_vms = (state.vms[uuid] for uuid in sorted(state.replicas_by_node.get(node, ())))
     needed_by_replicas = {sha256: vm for vm in replicated_vms for _, sha256 in vm.images}
+    for_failover = {sha256: vm for vm in vms_covered_by(state, node) for _, sha256 in vm.images}
     wanted = []
     for sha256, records in records_by_sha256(state).items():
         complete = source_nodes(records)
@@ -88,6 +90,9 @@ def wanted_images(
                     Priority.BOOT,
                     f"{vm_name} needs the image, and the local replica is damaged or missing",
                 )
+        if reason is None and sha256 in for_failover:
+            vm_name = describe_vm(state, for_failover[sha256])
+            reason = Priority.REPLICA, f"a failover of {vm_name} needs the image"
         if reason is None and sha256 in needed_by_replicas:
             reason = (
                 Priority.REPLICA,

@@ -33,6 +33,7 @@ from blixard.reconcile.migration.target import (
     advance_migration,
     remove_stale_sockets,
 )
+from blixard.reconcile.vm.pool_files import discard_root_disk
 
 _log = structlog.get_logger(__name__)
 
@@ -330,7 +331,7 @@ class _Participant:
         """Remove this node's leftover files of the migration.
 
         The VM's files are obsolete if the VM belongs to another node, or if it is failing over to
-        this node and gets its disks from a replica.
+        this node and gets its disks from a replica or a shared pool. Shared disks always stay.
         """
         vms, permits = self._ports.vms, self._ports.permits
         permits.remove_migration_ticket(operation.vm, operation.id)
@@ -340,6 +341,7 @@ class _Participant:
         if vm is None or vm.node != vms.node or failing_over:
             permits.revoke(operation.vm)
             await vms.backend.undefine(operation.vm, str(vms.files(operation.vm).directory))
+            await discard_root_disk(vms, operation.vm)
             known = {volume.uuid: volume.node for volume in vms.state().volumes.values()}
             for uuid in operation.volumes if isinstance(operation.volumes, tuple) else ():
                 if known.get(uuid) != vms.node or failing_over:

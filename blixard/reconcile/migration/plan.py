@@ -13,6 +13,7 @@ from msgspec import UNSET
 from blixard.model.operation import MigrationWay, OperationRecord, OperationState
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
+from blixard.reconcile.vm.plan import is_forced_off
 
 _S = OperationState
 
@@ -57,11 +58,6 @@ def aborted_state(migration: OperationRecord, vm: VmRecord) -> OperationState:
     """Return the final state of an aborted migration. A missed deadline is a failure."""
     failed = migration.overdue is not UNSET and not cancel_reason(migration, vm)
     return _S.FAILED if failed else _S.CANCELLED
-
-
-def is_forced_off(vm: VmRecord) -> bool:
-    """Return whether a forced stop or a forced deletion of the VM is pending."""
-    return vm.stop_force and (vm.deleting or (vm.power is Power.STOPPED and not vm.settled))
 
 
 def cancel_reason(operation: OperationRecord, vm: VmRecord) -> str:

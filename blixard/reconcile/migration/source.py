@@ -34,7 +34,7 @@ from blixard.model.operation import (
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Power
 from blixard.reconcile.migration.data_path import Connection, connect
-from blixard.reconcile.migration.plan import abort_reason, aborted_state, is_forced_off
+from blixard.reconcile.migration.plan import abort_reason, aborted_state
 from blixard.reconcile.migration.ports import MigrationPorts
 from blixard.reconcile.migration.progress import TransferProgress
 from blixard.reconcile.migration.shutdown import shut_down
@@ -43,7 +43,9 @@ from blixard.reconcile.migration.source_lost import has_ended_after_transfer
 from blixard.reconcile.migration.target import advance_migration, remove_stale_sockets
 from blixard.reconcile.vm.disk_checks import check_before_start
 from blixard.reconcile.vm.migration_files import restore_source
+from blixard.reconcile.vm.plan import is_forced_off
 from blixard.scheduler.placement.replica_warnings import has_replica_on
+from blixard.state.pools.disks import disks_of
 
 _log = structlog.get_logger(__name__)
 
@@ -127,6 +129,13 @@ class MigrationSource:
             return
         changes = SourceChanges(self._ports, vm, self._latest_operation)
         try:
+            # An offline migration does not touch shared disks, so a VM can leave a node that has
+            # lost the mount.
+            await self._ports.vms.pools.require(
+                disk
+                for disk in disks_of(self._ports.vms.state(), vm)
+                if operation.way is MigrationWay.LIVE or not disk.location.is_shared
+            )
             if not await changes.check():
                 return
             # The migration uses up the VM's replica on the target, which may be the last good copy.

@@ -15,6 +15,7 @@ from blixard.model.operation import MigrationWay, OperationRecord
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.plan import is_off
+from blixard.state.pools.disks import has_shared_disk
 
 
 async def has_ended_after_transfer(
@@ -28,15 +29,12 @@ async def has_ended_after_transfer(
     """
     if operation.arrived is not True or operation.way is not MigrationWay.LIVE:
         return False
+    if has_shared_disk(ports.state(), vm):
+        return False  # A file server's timestamps prove nothing, so the guest boots again here.
     observed = await ports.backend.observe(vm.uuid)
     if observed is None or not is_off(observed):
         return False
-    volumes = ports.state().volumes
-    disks = [ports.files(vm.uuid).disk]
-    disks += (
-        Path(ports.volumes.disk(volumes[disk.volume], read_only=disk.read_only).path)
-        for disk in vm.spec.disks
-    )
+    disks = list(ports.pools.paths.disks(vm).values())
     disks += await asyncio.to_thread(ports.files(vm.uuid).overlays)
     return await asyncio.to_thread(_last_write_ms, disks) < operation.since_ms
 

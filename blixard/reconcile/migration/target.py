@@ -13,7 +13,7 @@ import structlog
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from blixard.hypervisor.contract.backend import Disk
+from blixard.hypervisor.contract.backend import Disk, DomainState
 from blixard.hypervisor.contract.migration import TargetLayout
 from blixard.hypervisor.contract.native_tls import NativeRequest
 from blixard.hypervisor.host import migration_sockets
@@ -43,6 +43,7 @@ from blixard.reconcile.migration.ports import MigrationPorts, TargetOffer, decod
 from blixard.reconcile.vm.desired import desired_domain
 from blixard.reconcile.vm.domain_names import available_name
 from blixard.reconcile.vm.migration_files import keep_replica, restore_snapshots
+from blixard.state.pools.disks import disks_of
 from blixard.state.vm.addresses import drop_unusable_addresses
 
 _log = structlog.get_logger(__name__)
@@ -75,6 +76,7 @@ class MigrationTarget:
         await self._image_holds.aclose()
         vms = self._ports.vms
         await vms.fencing.admit(vm.uuid)
+        await vms.pools.require(disks_of(vms.state(), vm))
         disks, sizes = self._volumes(vm)
         local_vm = drop_unusable_addresses(vms.state(), replace(vm, node=operation.target))
         domain = await self._image_holds.enter_async_context(
@@ -144,6 +146,8 @@ class MigrationTarget:
         """Let the guest run here, now that this node owns the VM, and complete the migration."""
         started_at = time.monotonic()
         self._ports.permits.grant(vm.uuid, vm.permit_epoch)
+        if operation.way is MigrationWay.RESTART:
+            await self._discard_stale_memory(vm)
         if should_run_on_target(operation, vm):
             await self._ports.vms.backend.start(vm.uuid)
         downtime_ms = operation.progress.downtime_ms + round((time.monotonic() - started_at) * 1000)
@@ -158,6 +162,16 @@ class MigrationTarget:
     async def close(self) -> None:
         """Release the images that were held for the guest."""
         await self._image_holds.aclose()
+
+    async def _discard_stale_memory(self, vm: VmRecord) -> None:
+        """End the guest of a live migration that the state has turned into a restart.
+
+        See `blixard.state.migration.operations.has_stale_memory`.
+        """
+        backend = self._ports.vms.backend
+        observed = await backend.observe(vm.uuid)
+        if observed is not None and observed.state is DomainState.PAUSED:
+            await backend.destroy(vm.uuid)
 
     def _volumes(self, vm: VmRecord) -> tuple[tuple[Disk, ...], dict[str, int]]:
         """Return the VM's volumes as disks on this node, and their sizes in bytes."""

@@ -11,6 +11,7 @@ from blixard.model.standby import DAMAGED, FULL, StandbyRecord
 from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of
+from blixard.state.pools.disks import node_blocker
 from blixard.state.vm.disk_damage import known_damage
 from blixard.state.vm.permits import busy_message
 
@@ -35,7 +36,7 @@ def is_replication_paused(state: ClusterState, vm: VmRecord) -> bool:
         or vm.report.state is VmState.CREATING
         or vm.clone_of is not UNSET
         or vm.reverting_to is not None
-        or bool(busy_message(state, vm))
+        or bool(busy_message(state, vm) or node_blocker(state, vm, vm.node))
     )
 
 

@@ -145,8 +145,9 @@ class Replicator:
             await self._drop_replica_nodes(set(self._replica_states))
             self._release_flush_waiters(self._flush_requests)
             return math.inf
+        paths = self._ports.vms.pools.paths
         size = (
-            await in_thread(partial(_allocated_bytes, self._disk_files(vm)))
+            await in_thread(partial(_allocated_bytes, list(paths.disks(vm).values())))
             if _is_size_unknown(vm)
             else 0
         )
@@ -359,16 +360,6 @@ class Replicator:
             if chain.startswith(CHAIN_PREFIX):
                 await backend.delete_chain(self._uuid, chain)
         self._chains = wanted
-
-    def _disk_files(self, vm: VmRecord) -> list[Path]:
-        ports = self._ports.vms
-        volumes = (ports.state().volumes.get(disk.volume) for disk in vm.spec.disks)
-        paths = (
-            ports.volumes.disk(volume, read_only=True).path
-            for volume in volumes
-            if volume is not None
-        )
-        return [ports.files(vm.uuid).disk, *map(Path, paths)]
 
 
 def _with_checkpoint(

@@ -18,6 +18,7 @@ from blixard.model.volume import MIB
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.domain import build_domain
 from blixard.reconcile.vm.image_progress import ReportCallback
+from blixard.state.pools.disks import disks_of
 from blixard.state.vm.clones import cloning_blocker, snapshots_blocker
 from blixard.state.vm.streaming import streaming_blocker
 
@@ -57,10 +58,11 @@ async def clone_disks(
         raise BlixardError(Code.FAILED_PRECONDITION, reason)
     if reason := streaming_blocker(source):
         raise BlixardError(Code.UNAVAILABLE, reason, retry_after=1.0)
+    await ports.pools.require(disks_of(ports.state(), source))
     clone_source = None if cloning is UNSET else _clone_source(ports, source, cloning)
     progress = _CloneProgress(ports, record, source.name, report, is_closing)
     async with ports.images.hold(record.image_sha256) as image:
-        domain = build_domain(record, ports.files(record.uuid), image, user_data="")
+        domain = build_domain(record, ports.pools.paths.files(record), image, user_data="")
         if clone_source is None:
             complete = await ports.backend.copy_disk(domain, source.uuid, progress.on_progress)
         else:

@@ -54,7 +54,7 @@ async def desired_domain(
         user_data = ports.user_data(record)
         domain = build_domain(
             record,
-            ports.files(record.uuid),
+            ports.pools.paths.files(record),
             image,
             user_data,
             disks=disks,

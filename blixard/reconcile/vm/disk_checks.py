@@ -8,7 +8,7 @@ because a write to a truncated file can extend the file and hide the damage.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterator
+from collections.abc import Mapping
 from pathlib import Path
 
 import structlog
@@ -21,7 +21,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.reconcile.local_vms import LocalVms
 from blixard.reconcile.ports import ReconcilePorts
-from blixard.state.cluster import ClusterState
+from blixard.state.pools.disks import disks_of
 from blixard.state.vm.disk_damage import describe_damage, known_damage
 from blixard.state.vm.permits import busy_message
 
@@ -30,25 +30,15 @@ RETRY_SECONDS = 30.0
 _log = structlog.get_logger(__name__)
 
 
-def disk_files(
-    state: ClusterState, vm: VmRecord, root: Path, volume_path: Callable[[str], Path]
-) -> Iterator[tuple[str, Path]]:
-    """Yield (volume name, file) for each disk of a VM. The root disk's name is ''."""
-    yield "", root
-    for disk in vm.spec.disks:
-        if (volume := state.volumes.get(disk.volume)) is not None:
-            yield volume.name, volume_path(volume.uuid)
-
-
 async def find_damage(
-    backend: CheckpointBackend, uuid: str, files: Iterator[tuple[str, Path]]
+    backend: CheckpointBackend, uuid: str, files: Mapping[str, Path]
 ) -> tuple[DiskDamageRecord, ...]:
-    """Check the given disks of a VM and return the damage found.
+    """Check the disks of a VM, as `DiskPaths.disks` lists them, and return the damage found.
 
     :raises BlixardError: if a check could not run.
     """
     damage = []
-    for volume, path in list(files):
+    for volume, path in files.items():
         if problem := await backend.check_disk(str(path), uuid=uuid):
             damage.append(DiskDamageRecord(volume=volume, problem=problem))
     return tuple(damage)
@@ -128,5 +118,5 @@ async def _check_suspect(ports: ReconcilePorts, vm: VmRecord) -> bool:
 
 
 async def _find_vm_damage(ports: ReconcilePorts, vm: VmRecord) -> tuple[DiskDamageRecord, ...]:
-    files = disk_files(ports.state(), vm, ports.files(vm.uuid).disk, ports.volumes.path)
-    return await find_damage(ports.backend, vm.uuid, files)
+    await ports.pools.require_own(disks_of(ports.state(), vm))
+    return await find_damage(ports.backend, vm.uuid, ports.pools.paths.disks(vm))

@@ -236,6 +236,11 @@ def after_button_press(record: VmRecord, stopping: GracefulStop | None, now: flo
     )
 
 
+def is_forced_off(vm: VmRecord) -> bool:
+    """Return whether a forced stop or a forced deletion of the VM is pending."""
+    return vm.stop_force and (vm.deleting or (vm.power is Power.STOPPED and not vm.settled))
+
+
 def is_off(observed: Observation) -> bool:
     """Return whether the domain is stopped or has failed."""
     return observed.state in _OFF

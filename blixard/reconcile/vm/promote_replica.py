@@ -8,6 +8,7 @@ from blixard.model.replicated.records import VmRecord
 from blixard.model.vm_recovery import FinishRecovery
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.disk_checks import report_damage
+from blixard.reconcile.vm.takeover import take_over
 from blixard.state.cluster import ClusterState
 from blixard.state.replication.old_disks import old_files_blocker
 from blixard.state.tables.operations import leftover_operation
@@ -36,7 +37,7 @@ async def wait_for_old_files(ports: ReconcilePorts, uuid: str) -> None:
 
 
 async def promote_to_disks(ports: ReconcilePorts, record: VmRecord) -> None:
-    """Promote the replica and propose `FinishRecovery`. Safe to repeat after a crash.
+    """Promote the replica, or take shared disks over, and propose `FinishRecovery`. Idempotent.
 
     Promotion is attempted even for a VM that is being deleted, because its volumes outlive it.
 
@@ -45,12 +46,16 @@ async def promote_to_disks(ports: ReconcilePorts, record: VmRecord) -> None:
     assert record.recovery, "a failover is in progress"
     all_volumes, copy_at_ms = ports.state().volumes, record.recovery.copy_at_ms
     try:
-        async with ports.images.hold(record.image_sha256):
-            volumes = [all_volumes[disk.volume].uuid for disk in record.spec.disks]
-            copy_at_ms = (await ports.replicas.promote(record, volumes)).taken_at_ms
+        if record.location.is_shared:
+            await take_over(ports, record)
+        else:
+            async with ports.images.hold(record.image_sha256):
+                volumes = [all_volumes[disk.volume].uuid for disk in record.spec.disks]
+                copy_at_ms = (await ports.replicas.promote(record, volumes)).taken_at_ms
     except BlixardError as error:
         if not record.deleting:
-            why = f"failed to promote the VM's replica: {error.message}"
+            action = "take the VM over" if record.location.is_shared else "promote the VM's replica"
+            why = f"failed to {action}: {error.message}"
             raise BlixardError(error.code, why) from error
     await report_damage(ports, record, ())  # the damaged disks stayed on the old node
     await ports.propose(
@@ -65,7 +70,7 @@ async def check_root_disk_exists(ports: ReconcilePorts, record: VmRecord) -> Non
 
     :raises BlixardError: FAILED_PRECONDITION if the disk is gone.
     """
-    disk = ports.files(record.uuid).disk
+    disk = ports.pools.paths.files(record).disk
     if record.has_copy and not await in_thread(disk.exists):
         raise BlixardError(
             Code.FAILED_PRECONDITION,

@@ -35,5 +35,5 @@ async def install_restored_files(ports: ReconcilePorts, record: VmRecord) -> Non
             "and restore it again",
         )
     for uuid in restoring.volumes:
-        await ports.volumes.discard(uuid)
+        await ports.volumes.discard(uuid, with_shared=restoring.host_is_off is not True)
     await ports.propose(VmRestored(uuid=record.uuid))

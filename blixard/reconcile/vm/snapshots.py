@@ -24,6 +24,7 @@ from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.vm import Firmware, Power, SnapshotState
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.plan import Step
+from blixard.state.pools.disks import disks_of
 
 _log = structlog.get_logger(__name__)
 
@@ -124,6 +125,9 @@ class SnapshotReconciler:
             or step in urgent_steps
         ):
             return False
+        pooled = (disk.location.pool for disk in disks_of(self._ports.state(), record))
+        if await self._ports.pools.blocker(pooled):
+            return False  # The worker is woken when the pool is available again.
         # The hypervisor's list is incomplete until `restore_snapshots` has succeeded.
         if await in_thread(self._ports.files(self._uuid).snapshot_note.exists):
             return False

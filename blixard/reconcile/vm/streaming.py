@@ -54,9 +54,10 @@ async def uses_streaming(
     """Return whether the VM's next definition reads the image over NBD.
 
     Only a new root disk begins to stream. The switch copies the overlay, which is slow for a large
-    disk and would drop its snapshots and dirty bitmaps.
+    disk and would drop its snapshots and dirty bitmaps. A disk in a storage pool waits for its
+    image, because the switch needs the disk in the VM's directory.
     """
-    if observed is not None and not observed.streaming:
+    if record.location.pool or (observed is not None and not observed.streaming):
         return False
     files = ports.files(record.uuid)
     if await in_thread(files.streaming_disk.exists):

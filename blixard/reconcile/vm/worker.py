@@ -17,7 +17,6 @@ from blixard.aiokit.tasks import cancel_and_wait, spawn
 from blixard.hypervisor.contract.backend import Disk, Domain, DomainState, Observation
 from blixard.hypervisor.host.console_boot import mark_boot
 from blixard.model.errors import BlixardError, Code
-from blixard.model.ha import OnCrash
 from blixard.model.replicated.commands import (
     PLATFORM_LEVEL,
     SAVED_LEVEL,
@@ -32,6 +31,7 @@ from blixard.reconcile.vm.addresses import plan_addresses
 from blixard.reconcile.vm.clone import clone_disks
 from blixard.reconcile.vm.desired import desired_domain
 from blixard.reconcile.vm.disk_checks import check_before_start
+from blixard.reconcile.vm.disk_moves import DiskMover
 from blixard.reconcile.vm.domain_names import substitute_name, with_available_name
 from blixard.reconcile.vm.image_progress import ImageProgressReporter
 from blixard.reconcile.vm.image_wait import ImageWaiter
@@ -48,6 +48,7 @@ from blixard.reconcile.vm.plan import (
     failure_report,
     has_power_mismatch,
     is_disk_too_small,
+    is_forced_off,
     is_off,
     is_update_due,
     observation_report,
@@ -56,6 +57,7 @@ from blixard.reconcile.vm.plan import (
     restart_stopped_report,
     without_domain,
 )
+from blixard.reconcile.vm.pool_files import remove_vm, with_disk_size
 from blixard.reconcile.vm.promote_replica import (
     check_root_disk_exists,
     has_old_files,
@@ -73,6 +75,7 @@ from blixard.reconcile.vm.revert import (
 )
 from blixard.reconcile.vm.snapshots import TRANSIENT_CODES, SnapshotReconciler, is_due_when_settled
 from blixard.reconcile.vm.streaming import streaming_message, switch_if_stored, uses_streaming
+from blixard.state.pools.disks import disks_of, moving_disk
 
 _log = structlog.get_logger(__name__)
 
@@ -87,6 +90,7 @@ AUTOSTART_WAIT_MESSAGE = (
 _STEPS_NEEDING_IMAGE = {Step.DEFINE, Step.START, Step.REVERT}
 _STEPS_ASSIGNING_ADDRESSES = {Step.NOTHING, Step.DEFINE, Step.START}
 _STEPS_NEEDING_SLOT = {Step.DEFINE, Step.UPDATE, Step.GROW_DISK, Step.START, Step.REMOVE}
+_STEPS_WRITING_DISKS = {*_STEPS_NEEDING_IMAGE, Step.UPDATE, Step.GROW_DISK, Step.CLONE}
 
 
 class NextRound(NamedTuple):
@@ -120,6 +124,7 @@ class VmWorker:
         self._last_step: Step | None = None
         self._repeats = 0
         self._snapshots = SnapshotReconciler(uuid, ports)
+        self._mover = DiskMover(ports, self._report_move)
         self._images = ImageWaiter(uuid, ports, self._report)
         self._has_no_domain = False
         self._closing = False
@@ -179,7 +184,10 @@ class VmWorker:
         """Observe the domain once and execute at most one step."""
         self._has_no_domain = False  # Unknown if the observation fails.
         await finish_interrupted_work(self._ports, record)
+        if await self._settle_disk_move(record):
+            return NextRound(0.0)
         observed = await self._ports.backend.observe(self._uuid)
+        observed = await with_disk_size(self._ports, record, observed)
         self._has_no_domain = observed is None
         if observed is None or is_off(observed):
             self._stopping = None
@@ -220,14 +228,40 @@ class VmWorker:
                     await hook(self._uuid)
             await self._report(record, report)
             due = planned.step is Step.NOTHING and is_due_when_settled(record)
+            if planned.step is Step.NOTHING and not due:
+                disks = disks_of(self._ports.state(), record)
+                return NextRound(await self._mover.advance(disks, record))
             return NextRound(0.0) if due else NextRound(planned.wake_seconds)
         _log.info("vm step", vm=record.name, uuid=self._uuid, step=planned.step.value)
         await self._check_and_execute(planned.step, record, observed)
         return self._next_round_after(planned)
 
+    async def _settle_disk_move(self, record: VmRecord) -> bool:
+        """End an interrupted move of a disk, and return whether there was one."""
+        state, backend = self._ports.state(), self._ports.backend
+        # QEMU may hang on the pool that it copies to, and the move cannot end before it has exited.
+        if (
+            is_forced_off(record)
+            and moving_disk(state, record)
+            and await backend.observe(self._uuid)
+        ):
+            await backend.destroy(self._uuid)
+        disks = disks_of(state, record)
+        if record.deleting and any(
+            name not in state.pools for disk in disks for name in disk.pools
+        ):
+            return False  # A lost pool was deleted.
+        return await self._mover.settle(disks, record)
+
+    async def _report_move(self, message: str) -> None:
+        if (record := self._ports.state().vms.get(self._uuid)) is not None:
+            await self._report(record, replace(record.report, message=message))
+
     def _with_notes(self, record: VmRecord, observed: Observation, report: VmReport) -> VmReport:
         """Add the messages of the VM's image stream and of other loops to a report."""
         notes = [report.message]
+        if report.state is not VmState.FAILED:
+            notes.append(self._mover.note)
         # A failed VM's message is carried over from report to report, and must not keep growing.
         if observed.streaming and report.state is not VmState.FAILED:
             notes.append(streaming_message(self._ports, record, observed))
@@ -254,6 +288,9 @@ class VmWorker:
     async def _check_and_execute(
         self, step: Step, record: VmRecord, observed: Observation | None
     ) -> None:
+        disks = disks_of(self._ports.state(), record)
+        if step in _STEPS_WRITING_DISKS:
+            await self._ports.pools.require(disks)
         # Fetch the images before taking a concurrency slot, because a fetch can take a long time.
         if step in _STEPS_NEEDING_IMAGE:
             await check_root_disk_exists(self._ports, record)
@@ -269,13 +306,15 @@ class VmWorker:
         elif step is Step.UPDATE:
             self._is_streamed = await uses_streaming(self._ports, record, observed)
         if step in _STEPS_NEEDING_SLOT:
-            async with self._ports.slots:
+            async with self._ports.pools.slots(disks) or self._ports.slots:
                 await self._execute(step, record, observed)
         else:
             await self._execute(step, record, observed)
 
     async def _execute(self, step: Step, record: VmRecord, observed: Observation | None) -> None:
         backend = self._ports.backend
+        if step in _STEPS_WRITING_DISKS:  # Again, because the image may have taken long to arrive.
+            await self._ports.pools.require_own(disks_of(self._ports.state(), record))
         if step in STEPS_NEEDING_PERMIT:
             await self._ports.fencing.admit(self._uuid)
             require_permit(self._ports, self._uuid)
@@ -284,7 +323,7 @@ class VmWorker:
             self._stopping = after_button_press(record, self._stopping, time.monotonic())
             await backend.shutdown(self._uuid)
         elif step is Step.REMOVE:
-            await backend.undefine(self._uuid, str(self._files.directory))
+            await remove_vm(self._ports, record, observed)
             await self._ports.propose(RemoveVm(uuid=self._uuid))
         elif step is Step.DEFINE:
             await self._define(record, observed)
@@ -371,7 +410,9 @@ class VmWorker:
             # Require the disk again here. `virsh undefine --remove-all-storage` can remove it just
             # after `check_root_disk_exists` has passed, and a new, empty disk would then be
             # replicated over the good replica.
-            overlay = replace(domain.overlay, must_exist=record.has_copy)
+            # A disk that has changed its pool or its host is never created again either.
+            has_moved = record.location.turn or (record.location.is_shared and record.permit_epoch)
+            overlay = replace(domain.overlay, must_exist=record.has_copy or bool(has_moved))
             backend = self._ports.backend
             await with_available_name(
                 backend,
@@ -405,7 +446,7 @@ class VmWorker:
         after = await self._ports.backend.observe(self._uuid)
         if after is None:
             return
-        if after.state is DomainState.FAILED and record.spec.on_crash is OnCrash.RESTART:
+        if after.state is DomainState.FAILED and record.restarts_after_crash:
             # The guest has started and crashed already. Report the start, so that the next report
             # counts as a crash and not as a failed start.
             after = replace(after, state=DomainState.RUNNING, reason="")

@@ -16,7 +16,10 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import Body, RemoveVolume, ReportVolume
 from blixard.model.volume import VolumeRecord, VolumeReport, VolumeState
 from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.disk_moves import WAIT_SECONDS, DiskMover, has_work
+from blixard.reconcile.vm.pool_files import remove_disk
 from blixard.state import failover
+from blixard.state.pools.disks import volume_disk
 from blixard.state.vm.clones import volume_awaits_clone
 
 _log = structlog.get_logger(__name__)
@@ -79,6 +82,7 @@ class _VolumeWorker:
         self._name, self._uuid = volume.name, volume.uuid
         self._ports = ports
         self.wakeup = asyncio.Event()
+        self._mover = DiskMover(ports)
         self._task = spawn(self._run(), name=f"volume {self._name}", on_failure=on_failure)
 
     async def close(self) -> None:
@@ -86,22 +90,40 @@ class _VolumeWorker:
 
     async def _run(self) -> None:
         failures = 0
+        wait: float | None = None
         while True:
-            await self._wait_for_wakeup(failures)
+            await self._wait_for_wakeup(failures, wait)
             volume = self._ports.state().volumes.get(self._name)
             if volume is None or volume.uuid != self._uuid:
                 continue  # The volume is gone, and the loop will close this worker.
             try:
-                async with self._ports.slots:
-                    await self._reconcile(volume)
+                wait = await self._run_round(volume)
                 failures = 0
             except BlixardError as error:
                 failures += 1
                 _log.warning("volume step failed", volume=self._name, error=str(error))
                 await self._report_error(volume, error)
 
-    async def _wait_for_wakeup(self, failures: int) -> None:
-        seconds = RETRY_SECONDS[min(failures, len(RETRY_SECONDS)) - 1] if failures else None
+    async def _run_round(self, volume: VolumeRecord) -> float | None:
+        """Reconcile and move the volume. Return the seconds until the next round, if one is due."""
+        ports, disk = self._ports, volume_disk(volume)
+        is_own_move = (
+            has_work(disk) or disk.location.target is not None
+        ) and not self._attached_vm()
+        if is_own_move and not volume.deleting and await self._mover.settle([disk], None):
+            return 0.0
+        if not volume.deleting:
+            await ports.pools.require_own([disk])
+        async with ports.pools.slots([disk]) or ports.slots:
+            await self._reconcile(volume)
+        if volume.deleting or not has_work(disk):
+            return None
+        # The worker of the VM moves an attached volume, but the volume may be detached first.
+        return await self._mover.advance([disk], None) if is_own_move else WAIT_SECONDS
+
+    async def _wait_for_wakeup(self, failures: int, seconds: float | None) -> None:
+        if failures:
+            seconds = RETRY_SECONDS[min(failures, len(RETRY_SECONDS)) - 1]
         try:
             async with asyncio.timeout(seconds):
                 await self.wakeup.wait()
@@ -113,7 +135,7 @@ class _VolumeWorker:
         """Create, grow or remove the volume's file as needed, and report the result."""
         files = self._ports.volumes
         if volume.deleting:
-            await files.remove(volume)
+            await remove_disk(self._ports, volume_disk(volume))
             await self._propose(RemoveVolume(name=volume.name, uuid=volume.uuid))
             return
         if volume_awaits_clone(self._ports.state(), volume.name):

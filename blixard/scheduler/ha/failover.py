@@ -66,7 +66,9 @@ def assign(
     for vm in in_start_order(state, vms):
         assignment = assign_vm(state, vm, failed_at_ms=failed_at_ms, age_ms=age_ms, timings=timings)
         assignments.append(assignment)
-        if not assignment.finishes_migration and (replica := vm.standby_on(assignment.target)):
+        if not assignment.finishes_migration and (
+            replica := assignment.target and failover.replica_on(state, vm, assignment.target)
+        ):
             state = failover.transfer_to_replica(state, vm, replica, _power(state, vm))
     return assignments
 
@@ -84,12 +86,14 @@ def assign_vm(
     if vm.moving is not UNSET and failover.resolve_advice(state, vm):
         target = state.operations[vm.moving].target
         return Assignment(vm, target, starts=starts(state, vm), finishes_migration=True)
-    reasons = []
-    for replica in failover.newest_replicas(state, vm):
-        if not requirements.is_within_max_loss(vm, replica, failed_at_ms):
+    reasons, is_shared = [], vm.location.is_shared
+    if is_shared and (reason := requirements.disks_blocker(state, vm, failed_at_ms)):
+        return Assignment(vm, reason=reason)
+    for replica in failover.failover_sources(state, vm):
+        if not (is_shared or requirements.is_within_max_loss(vm, replica, failed_at_ms)):
             continue
         if not (reason := _target_blocker(state, vm, replica)):
-            loss_ms = requirements.loss_ms(vm, replica, failed_at_ms)
+            loss_ms = 0 if is_shared else requirements.loss_ms(vm, replica, failed_at_ms)
             return Assignment(vm, replica.node, loss_ms, starts=starts(state, vm))
         reasons.append(reason)
     return Assignment(
@@ -104,7 +108,8 @@ def _power(state: ClusterState, vm: VmRecord) -> Power:
 def _target_blocker(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -> str:
     lease = state.leases.get(replica.node)
     if lease is not None and lease.state is not LeaseState.ACTIVE:
-        return f"the lease of replica node {replica.node} is {lease.state.replace('_', ' ')}"
+        role = "node" if vm.location.is_shared else "replica node"
+        return f"the lease of {role} {replica.node} is {lease.state.replace('_', ' ')}"
     new = failover.record_after_failover(state, vm, replica, _power(state, vm))
     objections = failover_objections(state, vm, new, failover.vms_left_on(state, vm.node))
     return next((objection.reason for objection in objections), "")

@@ -9,6 +9,7 @@ from blixard.model.replicated.commands import ONTO_REPLICA_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.state.cluster import ClusterState
+from blixard.state.pools.disks import disks_of
 from blixard.state.vm.disk_damage import known_damage
 
 
@@ -21,6 +22,8 @@ def replica_blocker(state: ClusterState, vm: VmRecord, target: str) -> str:
         return "a node of the cluster runs an older version"
     if not replica.is_whole:
         return "the replica is damaged" if replica.is_damaged else "the replica is not complete"
+    if any(disk.location.pool for disk in disks_of(state, vm)):
+        return "the VM has a disk in a storage pool, and the replica is in the data directory"
     if vm.kept_snapshots:
         return "the replica lacks the VM's snapshots"
     if known_damage(vm):

@@ -9,6 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, Reason
+from blixard.model.pool import describe_pool
 from blixard.model.replicated.commands import INTEGRITY_LEVEL
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
@@ -21,7 +22,9 @@ from blixard.scheduler.placement.platform import start_blocker
 from blixard.state.cluster import ClusterState
 from blixard.state.failover import (
     failover_blocker,
+    failover_sources,
     has_shut_itself_down,
+    is_image_available,
     newest_replicas,
     power_after_failover,
     record_after_failover,
@@ -29,6 +32,7 @@ from blixard.state.failover import (
 from blixard.state.liveness import unreachable_reason
 from blixard.state.placement import capacity
 from blixard.state.placement.cordons import cordon_message
+from blixard.state.pools import disks as pools
 
 _STOPPED_GUEST_NOTE = (
     "the guest was stopped when node {node} was last reachable, and the replica has all writes up "
@@ -125,6 +129,7 @@ def failover_summary(vm: VmRecord) -> VmRecovery:
         at_ms=vm.recovery.at_ms,
         copy_at_ms=vm.recovery.copy_at_ms,
         starts=vm.power is not Power.STOPPED,
+        from_pool=vm.recovery.awaits_takeover is not UNSET,
     )
 
 
@@ -135,10 +140,16 @@ def _candidate_replicas(
 
     :raises BlixardError: if there are none.
     """
-    complete = newest_replicas(state, vm)
+    complete = failover_sources(state, vm)
     if node and node not in state.nodes:
         why = f"there is no node {node} (nodes: {', '.join(sorted(state.nodes))})"
         raise BlixardError(Code.NOT_FOUND, why, field="node")
+    if vm.location.is_shared and not any(node in {"", source.node} for source in complete):
+        why = (node and pools.node_blocker(state, vm, node)) or (
+            f"no other node can use the disks of VM {vm.name}: see 'blixard pool show "
+            f"{vm.location.pool}'"
+        )
+        raise BlixardError(Code.FAILED_PRECONDITION, why, field="node")
     if not complete:
         flag = " --host-is-off" if host_is_off else ""
         why = (
@@ -163,6 +174,8 @@ def failover_objections(
     :param following: the UUIDs of VMs whose current node does not count for affinity.
     """
     target = state.nodes[new_vm.node]
+    if vm.location.is_shared and not is_image_available(state, vm.image_sha256, vm.node):
+        yield Objection(f"only node {vm.node} has the image {vm.image}", "node", is_hard=False)
     general = placement.placement_objections(state, new_vm, new_vm.node, following)
     cordoned = cordon_message(state, new_vm.node)
     for objection in general:
@@ -196,13 +209,23 @@ def _failover_notes(
             yield f"a newer replica is on {other.node}{unreachable_note}"
     for disk in vm.spec.disks:
         if disk not in new_vm.spec.disks:
+            source = "on a shared pool" if vm.location.is_shared else "in the replica"
             yield (
-                f"volume {disk.volume} is not in the replica: the volume is detached and stays on "
+                f"volume {disk.volume} is not {source}: the volume is detached and stays on "
                 f"{vm.node}"
             )
-    if vm.kept_snapshots:
+    if vm.kept_snapshots and not new_vm.kept_snapshots:
         names = ", ".join(snapshot.name for snapshot in vm.kept_snapshots)
-        yield f"replicas do not include snapshots: the VM loses {names}"
+        why = (
+            "a volume is missing" if vm.location.is_shared else "replicas do not include snapshots"
+        )
+        yield f"{why}: the VM loses {names}"
+    for stored in () if vm.location.is_shared else pools.disks_of(state, vm):
+        if stored.requested_pool:
+            yield (
+                f"{stored.description} is now in the data directory: request "
+                f"{describe_pool(stored.requested_pool)} again to move it back"
+            )
     for old_disc, new_disc in (
         (vm.spec.cdrom, new_vm.spec.cdrom),
         (vm.spec.drivers, new_vm.spec.drivers),

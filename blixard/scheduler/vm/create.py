@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.ha import HaMode
 from blixard.model.placement import ANY_NODE, PlacementSpec
+from blixard.model.pool import stored_pool_name
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.standby import Protect
@@ -22,6 +23,7 @@ from blixard.scheduler.vm import addresses, ha_checks, hardware, nics, spec_chec
 from blixard.scheduler.vm.disks import check_image_available, find_image, resolve_media
 from blixard.scheduler.vm.update import DeclaredVm, DesiredVm, VmPlan
 from blixard.state.cluster import ClusterState
+from blixard.state.pools import disks as pools
 
 SECTOR_BYTES = 512
 
@@ -39,11 +41,18 @@ def draft_record(state: ClusterState, desired: DesiredVm) -> VmRecord:
         )
     image = find_image(state, desired.spec.image, "spec.image", desired.tenant)
     spec = _with_defaults(state, desired, image)
+    if desired.has_saved_spec and spec.pool and spec.pool not in state.pools:
+        # A backup or an archive must be usable in a cluster that lacks the pool.
+        spec = replace(spec, pool="", ha=spec.ha if spec.protect.copies else HaMode.NONE)
     spec_checks.check_feature_level(state, spec)
+    pool = state.pools.get(spec.pool)
+    if spec.pool and (pool is None or (desired.tenant and not pool.spec.admits(desired.tenant))):
+        message = f"there is no pool {spec.pool}: see 'blixard pool list'"
+        raise BlixardError(Code.NOT_FOUND, message, field="spec.pool")
     spec_checks.check_limits(spec, desired.given)
     spec_checks.check_network_limit(spec)
     hardware.check_devices(spec)
-    ha_checks.check_spec(spec)
+    ha_checks.check_spec(state, spec)
     power = Power.STOPPED
     if desired.state in {DesiredState.STARTED, DesiredState.RESTARTED}:
         power = Power.RUNNING
@@ -59,6 +68,7 @@ def draft_record(state: ClusterState, desired: DesiredVm) -> VmRecord:
         power=power,
         power_generation=int(power is Power.RUNNING),
         tenant=stored(desired.tenant),
+        root_location=pools.new_location(state, spec.pool),
     )
 
 
@@ -67,6 +77,8 @@ def plan_create(state: ClusterState, desired: DesiredVm, draft: VmRecord, node_n
 
     :raises BlixardError: if the node cannot take it.
     """
+    if reason := pools.access_blocker(state, [draft.spec.pool], node_name):
+        raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.pool")
     warnings = placement.check_new_vm(state, draft, node_name, clone=bool(desired.clone_of))
     warnings += check_replication(state, node_name, draft.spec.protect.copies)
     image = state.images[draft.image]
@@ -125,6 +137,7 @@ def _with_defaults(state: ClusterState, desired: DesiredVm, image: ImageRecord) 
         disk_mib=-(-_disk_bytes(spec, image) // MIB),
         nics=nics.assign_macs(state, spec.name, wanted, ()),
         disks=disks,
+        pool=stored_pool_name(spec.pool),
         placement=spec.placement.in_order() if "placement" in desired.given else PlacementSpec(),
         protect=spec.protect.complete() if "protect" in desired.given else Protect(),
     )

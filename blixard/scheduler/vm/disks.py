@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code, invalid
 from blixard.model.image import ImageFormat
+from blixard.model.pool import describe_pool, stored_pool_name
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.syntax import validate
@@ -17,7 +18,10 @@ from blixard.model.vm import DiskSpec, VmSpec
 from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of_record
+from blixard.state.liveness import unreachable_reason
+from blixard.state.pools.disks import access_blocker, new_location
 from blixard.state.vm.disk_damage import known_damage
+from blixard.state.vm.volumes import is_reachable_from
 
 
 @dataclass(frozen=True)
@@ -63,12 +67,16 @@ def resolve_media(
                     f"there is no volume {disk.volume}: set size_mib to create it",
                     field=f"{field}.volume",
                 )
-            volume = _new_volume(disk.volume, disk.size_mib, node)
+            volume = _new_volume(state, disk.volume, disk.size_mib, node, spec.pool)
             created.append(volume)
         else:
             attached_vm = attached_vms.get(disk.volume)
             _check_attachable(
-                volume, None if attached_vm is record else attached_vm, node, f"{field}.volume"
+                state,
+                volume,
+                None if attached_vm is record else attached_vm,
+                node,
+                f"{field}.volume",
             )
         disks.append(_with_volume_size(disk, volume, f"{field}.size_mib"))
     spec = replace(spec, disks=tuple(disks))
@@ -77,9 +85,18 @@ def resolve_media(
     return ResolvedMedia(spec, tuple(created), cdrom_sha256=cdrom, drivers_sha256=drivers or UNSET)
 
 
-def _new_volume(name: str, size_mib: int, node: str) -> VolumeRecord:
+def _new_volume(
+    state: ClusterState, name: str, size_mib: int, node: str, pool: str
+) -> VolumeRecord:
     """Return the record of a volume to create. The proposing node generates its UUID."""
-    return VolumeRecord(name=name, uuid="", node=node, size_mib=size_mib)
+    return VolumeRecord(
+        name=name,
+        uuid="",
+        node=node,
+        size_mib=size_mib,
+        pool=pool or UNSET,
+        file_location=new_location(state, pool),
+    )
 
 
 def is_same_disc(record: VmRecord, reference: str, drive: str = "cdrom") -> bool:
@@ -109,9 +126,12 @@ def plan_volume(
     size_mib: int = 0,
     absent: bool = False,
     node: str,
+    pool: str = "",
 ) -> VolumePlan:
     """Plan the change that brings a volume to its desired state.
 
+    :param node: the node for a new volume, unless only other nodes can use its pool.
+    :param pool: the requested storage pool; '' for no change.
     :raises BlixardError: if that is impossible; the error names the field.
     """
     volume = state.volumes.get(name)
@@ -120,14 +140,30 @@ def plan_volume(
     if volume is None:
         if not size_mib:
             raise invalid("size_mib", f"missing: required because volume {name} does not exist yet")
-        created = _new_volume(name, size_mib, node)
+        pool = stored_pool_name(pool)
+        created = _new_volume(state, name, size_mib, _node_with_pool(state, pool, node), pool)
         return VolumePlan(c.CreateVolume(volume=created), None, created, ("create",))
     _check_not_deleting(volume, "name")
-    if size_mib in {0, volume.size_mib}:
-        return VolumePlan(None, volume, volume)
-    _check_growth(volume, size_mib, "size_mib")
-    body = c.ChangeVolume(name=name, expect_revision=volume.revision, size_mib=size_mib)
-    return VolumePlan(body, volume, replace(volume, size_mib=size_mib), ("grow",))
+    after = replace(volume, size_mib=size_mib or volume.size_mib)
+    _check_growth(volume, after.size_mib, "size_mib")
+    actions = [] if after == volume else ["grow"]
+    body = c.ChangeVolume(name=name, expect_revision=volume.revision, size_mib=after.size_mib)
+    if pool and stored_pool_name(pool) != (volume.pool or ""):
+        pool = stored_pool_name(pool)
+        after, body = replace(after, pool=pool or UNSET), replace(body, pool=pool)
+        actions.append(f"move to {describe_pool(pool)}")
+    return VolumePlan(body if actions else None, volume, after, tuple(actions))
+
+
+def _node_with_pool(state: ClusterState, pool: str, preferred: str) -> str:
+    """Return the first node that can use the pool, trying `preferred` first."""
+    usable = (
+        node
+        for node in (preferred, *sorted(state.nodes))
+        if not access_blocker(state, [pool], node)
+        and (node == preferred or not unreachable_reason(state, node))
+    )
+    return next(usable, preferred)
 
 
 def _plan_volume_deletion(volume: VolumeRecord | None) -> VolumePlan:
@@ -158,10 +194,10 @@ def _check_replica_kept(record: VmRecord, spec: VmSpec) -> None:
 
 
 def _check_attachable(
-    volume: VolumeRecord, attached_vm: VmRecord | None, node: str, field: str
+    state: ClusterState, volume: VolumeRecord, attached_vm: VmRecord | None, node: str, field: str
 ) -> None:
     _check_not_deleting(volume, field)
-    if volume.node != node:
+    if not is_reachable_from(state, volume, node):
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"volume {volume.name} is on node {volume.node}, but the VM is on node {node}",

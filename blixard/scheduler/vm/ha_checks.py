@@ -7,17 +7,28 @@ from blixard.model.ha import HaMode
 from blixard.model.vm import VmSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import requirements
+from blixard.state.pools.disks import is_shared
 
 
-def check_spec(spec: VmSpec) -> None:
-    """Check that a spec with high availability has replicas that can be recent enough."""
+def check_spec(state: ClusterState, spec: VmSpec) -> None:
+    """Check that a spec with high availability has shared disks, or recent enough replicas."""
     if spec.ha is not HaMode.RESTART:
+        return
+    if is_shared(state, spec.pool):
+        for volume in filter(None, (state.volumes.get(disk.volume) for disk in spec.disks)):
+            if not is_shared(state, volume.pool or ""):
+                raise BlixardError(
+                    Code.FAILED_PRECONDITION,
+                    f"high availability needs all disks on shared pools: move volume {volume.name} "
+                    f"to pool {spec.pool} first, or set ha to none",
+                    field="spec.ha",
+                )
         return
     if not spec.protect.copies:
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             "high availability starts the VM from a replica, and the VM has none: set "
-            "protect.copies to 1 or more (--copies 1), or set ha to none",
+            "protect.copies to 1 or more (--copies 1), use a shared pool, or set ha to none",
             field="spec.ha",
             reason=Reason.HA_NEEDS_REPLICA,
         )

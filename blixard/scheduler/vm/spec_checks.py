@@ -21,6 +21,7 @@ _FIELD_LEVELS = {
     "protect": PROTECT_LEVEL,
     **dict.fromkeys(quiesce.FIELDS, c.INTEGRITY_LEVEL),
     **dict.fromkeys(ha.FIELDS, c.HA_LEVEL),
+    "pool": c.POOLS_LEVEL,
     "image_streaming": c.STREAMING_LEVEL,
     **dict.fromkeys(io_limits.FIELDS, c.RATE_LIMITS_LEVEL),
 }

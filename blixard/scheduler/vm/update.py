@@ -18,6 +18,7 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.ha import HaMode
 from blixard.model.placement import ANY_NODE, NodeVerdict
 from blixard.model.platform import PlatformWish
+from blixard.model.pool import stored_pool_name
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.syntax import validate
@@ -221,7 +222,7 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         spec_checks.check_limits(spec, desired.given)
         spec_checks.check_network_limit(spec)
         hardware.check_devices(spec)
-        ha_checks.check_spec(spec)
+        ha_checks.check_spec(state, spec)
     if spec.ha is HaMode.RESTART and record.spec.ha is HaMode.NONE:
         ha_checks.check_cluster(state, record.node)
     path_warnings: tuple[str, ...] = ()
@@ -321,6 +322,8 @@ def _merge_spec(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
     values = {name: getattr(desired.spec, name) for name in desired.given - {"user_data"}}
     if "placement" in values:
         values["placement"] = desired.spec.placement.in_order()
+    if "pool" in values:
+        values["pool"] = stored_pool_name(desired.spec.pool)
     if "protect" in values:
         values["protect"] = desired.spec.protect.complete()
     for name, value in list(values.items()):

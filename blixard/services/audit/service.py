@@ -53,6 +53,7 @@ _SERVICE_RESOURCE_KINDS = {
     "MemberService": "member",
     "PolicyService": "policy",
     "QuotaService": "quota",
+    "PoolService": "pool",
     "BackupScheduleService": "schedule",
     "NetworkService": "network",
 }

@@ -17,6 +17,7 @@ from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.records import VmRecord
 from blixard.reconcile.backup.ports import BackupPorts
 from blixard.reconcile.cluster.clock_skew import Clocks
+from blixard.reconcile.pools.paths import DiskPaths
 from blixard.security.audit.trail import AuditTrail
 from blixard.security.secretbox import SecretBox
 from blixard.services.base.pending_placements import PendingPlacements
@@ -80,6 +81,11 @@ class NodeContext:
         :raises BlixardError: UNAVAILABLE until the hypervisor is available.
         """
         return self.guest_ports().hypervisor
+
+    @property
+    def disk_paths(self) -> DiskPaths:
+        """The paths of the local root disks and volumes, in whichever pool they are."""
+        return DiskPaths(self.state, self.node, self.files)
 
     def vm_directory(self, uuid: str) -> Path:
         """Return the directory that holds the files of a local VM."""

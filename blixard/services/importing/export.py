@@ -32,6 +32,7 @@ from blixard.model.vm import Firmware
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.services.images.progress import TaskResult, run_with_progress
+from blixard.state.pools.disks import node_blocker
 from blixard.state.vm.clones import OFF_STATES, disk_in_use_blocker
 from blixard.state.vm.permits import busy_error_reason, busy_message
 from blixard.state.vm.streaming import streaming_blocker
@@ -50,7 +51,7 @@ async def export_vm(ctx: CallContext, request: r.ExportVmRequest) -> AsyncIterat
         raise BlixardError(
             Code.FAILED_PRECONDITION, reason, field="name", reason=busy_error_reason(record)
         )
-    if reason := streaming_blocker(record):
+    if reason := streaming_blocker(record) or node_blocker(node_ctx.state, record, record.node):
         raise BlixardError(Code.UNAVAILABLE, reason, field="name", retry_after=1.0)
     async with scratch_file(node_ctx) as file:
         items = run_with_progress(

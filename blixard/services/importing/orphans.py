@@ -7,10 +7,12 @@ and backing images are kept until an operator adopts or discards them.
 from __future__ import annotations
 
 from collections.abc import Collection
+from contextlib import suppress
 from pathlib import Path
 
 from blixard.hypervisor.contract.adoption import OrphanPredicate
 from blixard.hypervisor.disks.overlay import read_header
+from blixard.hypervisor.host.layout import VmFiles
 from blixard.model.errors import BlixardError
 from blixard.model.foreign import ForeignDomain
 from blixard.services.base.node_context import NodeContext
@@ -48,6 +50,10 @@ def orphaned_volumes(node_ctx: NodeContext) -> tuple[ForeignDomain, ...]:
 def orphan_backing_images(vm_root: Path, known: Collection[str]) -> frozenset[str]:
     """Return the SHA-256 of each backing image of an orphaned VM's disks. Blocking."""
     hashes = set()
+    for note in vm_root.glob(f"*/{VmFiles(Path()).base_note}"):  # The disk is in a storage pool.
+        if note.parent.name not in known:
+            with suppress(OSError):
+                hashes.add(note.read_text())
     for disk in vm_root.glob("*/*.qcow2"):
         if disk.parent.name not in known:
             try:

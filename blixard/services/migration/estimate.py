@@ -11,7 +11,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from blixard.hypervisor.contract.migration import UNRESPONSIVE_FIELD
+from blixard.hypervisor.contract.migration import MIXED_POOLS, UNRESPONSIVE_FIELD
+from blixard.hypervisor.host.layout import is_shared
 from blixard.model import requests as r
 from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import (
@@ -32,6 +33,7 @@ from blixard.scheduler.placement.onto_replica import replica_blocker, uses_repli
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.state.cluster import ClusterState
+from blixard.state.pools import disks as pools
 
 MEASURE_TIMEOUT_SECONDS = 5.0
 """How long a node may take to measure a VM. After that, planning continues without the result."""
@@ -161,10 +163,11 @@ async def measure_vm(ctx: CallContext, request: r.MeasureVmRequest) -> r.Measure
 async def _measure_local_vm(
     node_ctx: NodeContext, vm: VmRecord, probe_target: str
 ) -> r.MeasureVmReply:
-    volumes = [
-        node_ctx.files.volume(node_ctx.state.volumes[disk.volume].uuid) for disk in vm.spec.disks
-    ]
-    size = await asyncio.to_thread(_allocated_bytes, node_ctx.files.vm(vm.uuid).directory, volumes)
+    directory = node_ctx.vm_directory(vm.uuid)
+    may_hang = pools.node_blocker(node_ctx.state, vm, vm.node)
+    disks = () if may_hang else node_ctx.disk_paths.disks(vm).values()
+    copied = [path for path in disks if path.parent != directory and not is_shared(path)]
+    size = await asyncio.to_thread(_allocated_bytes, directory, copied)
     replicas = [
         ReplicaMeasurement(
             node=replica.node, use=await node_ctx.guest_ports().migrations.replica_use(vm, replica)
@@ -187,8 +190,11 @@ async def _measure_local_vm(
 def _snapshot_blocker(state: ClusterState, vm: VmRecord) -> str:
     """Return why the VM's snapshots prevent a live migration; '' if they do not."""
     count = sum(snapshot.state is not SnapshotState.FAILED for snapshot in vm.kept_snapshots)
-    if not count or vm.power is Power.STOPPED or state.level >= SNAPSHOT_MIGRATION_LEVEL:
+    if not count or vm.power is Power.STOPPED:
         return ""
+    if state.level >= SNAPSHOT_MIGRATION_LEVEL:
+        kinds = {disk.location.is_shared for disk in pools.disks_of(state, vm)}
+        return MIXED_POOLS if len(kinds) > 1 else ""
     return (
         f"it has {count} snapshot{'s' * (count > 1)}, which cannot be live-migrated while a node "
         "of the cluster runs an older version"

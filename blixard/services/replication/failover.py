@@ -25,7 +25,7 @@ from blixard.services.replication.newer_backups import newer_backup_note, newest
 from blixard.services.views import records as views
 from blixard.services.views.disk_damage import describe_disk_damage
 from blixard.state.cluster import ClusterState
-from blixard.state.failover import has_shut_itself_down
+from blixard.state.failover import failover_blocker, has_shut_itself_down
 from blixard.state.liveness import unreachable_reason
 
 DISK_CHECK_TIMEOUT_SECONDS = 45.0
@@ -174,6 +174,13 @@ async def _disk_loss(
     :raises BlixardError: if the node is unreachable and its host is not confirmed to be off.
     """
     if not (observation := unreachable_reason(node_ctx.state, vm.node)):
+        if reason := vm.location.is_shared and failover_blocker(
+            node_ctx.state, vm, host_is_off=False
+        ):
+            if not request.host_is_off:
+                raise BlixardError(Code.FAILED_PRECONDITION, reason, field="name")
+            await wait_until_unreachable(node_ctx, vm.node, f"node {vm.node} is reachable")
+            return None
         try:
             return await lost_disks(node_ctx, vm)
         except BlixardError as error:
@@ -256,10 +263,11 @@ async def _check_local_disks(
 
 def _disk_files(node_ctx: NodeContext, vm: VmRecord) -> Iterator[tuple[str, Path]]:
     """Yield the description and path of each disk that has been created for a VM."""
-    yield "the root disk", node_ctx.files.vm(vm.uuid).disk
+    paths = node_ctx.disk_paths.disks(vm)
+    yield "the root disk", paths[""]
     for disk in vm.spec.disks:
         if (volume := node_ctx.state.volumes[disk.volume]).made:
-            yield f"volume {volume.name}", node_ctx.files.volume(volume.uuid)
+            yield f"volume {volume.name}", paths[volume.name]
 
 
 def _missing_disks(files: Mapping[str, Path]) -> list[str]:

@@ -31,6 +31,7 @@ _FIELD_LEVELS = {
     "new_labels": c.INTEGRITY_LEVEL,
     "drop_labels": c.INTEGRITY_LEVEL,
     "witness": c.HA_LEVEL,
+    "pool": c.POOLS_LEVEL,
 }
 _SPEC_FIELD_LEVELS = {
     "autostart": c.AUTOSTART_LEVEL,
@@ -41,6 +42,7 @@ _SPEC_FIELD_LEVELS = {
     "protect": PROTECT_LEVEL,
     **dict.fromkeys(quiesce.FIELDS, c.INTEGRITY_LEVEL),
     **dict.fromkeys(ha.FIELDS, c.HA_LEVEL),
+    "pool": c.POOLS_LEVEL,
     "image_streaming": c.STREAMING_LEVEL,
     **dict.fromkeys(io_limits.FIELDS, c.RATE_LIMITS_LEVEL),
 }

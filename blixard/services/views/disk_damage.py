@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from blixard.model.replicated.records import VmRecord
-from blixard.reconcile.vm.disk_checks import disk_files, find_damage
+from blixard.reconcile.vm.disk_checks import find_damage
 from blixard.services.base.node_context import NodeContext
 from blixard.state.vm.disk_damage import describe_damage, known_damage
 
@@ -13,7 +13,7 @@ async def describe_disk_damage(node_ctx: NodeContext, vm: VmRecord, *, power_off
 
     :param power_off: power off a guest that still runs on a damaged disk.
     """
-    files = disk_files(node_ctx.state, vm, node_ctx.files.vm(vm.uuid).disk, node_ctx.files.volume)
+    files = node_ctx.disk_paths.disks(vm)
     disks = known_damage(vm) or await find_damage(node_ctx.hypervisor(), vm.uuid, files)
     if disks and power_off:
         await node_ctx.guest_ports().power_off(vm.uuid)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Iterator
 from enum import Enum
 from functools import cache, lru_cache
 from typing import Any
@@ -27,12 +28,14 @@ from blixard.services.base.yaml_text import dump
 from blixard.services.views.ha import vm_ha
 from blixard.services.views.replication import replication_status
 from blixard.state.cluster import ClusterState
+from blixard.state.disk_moves import move_blocker
 from blixard.state.images.sources import replica_nodes_of, source_nodes_of
 from blixard.state.liveness import unreachable_reason, unreachable_since
 from blixard.state.migration.drain import node_state
 from blixard.state.network.usage import networks_on
 from blixard.state.placement.capacity import node_capacity
 from blixard.state.placement.cordons import drain_shutdown_message
+from blixard.state.pools import disks as pools
 from blixard.state.replication import split_brains
 from blixard.state.vm import crashes, disk_damage
 
@@ -49,6 +52,7 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
         drain_shutdown_message(state, record),
         report.message,
         crashes.describe(state, record),
+        *_pool_messages(record, state),
         split_brain,
     )
     reported = VmStatus(
@@ -63,6 +67,7 @@ def status(record: VmRecord, state: ClusterState) -> VmStatus:
         machine=report.machine or "",
         crash_restarts=record.crash.restarts if record.crash else 0,
         streaming=report.streaming is True,
+        pool=record.location.pool,
         protection=replication_status(record, state, now_ms),
         ha=vm_ha(record, state, now_ms),
         disk_damage=disk_damage.describe_damage(disk_damage.known_damage(record)),
@@ -96,6 +101,19 @@ def deleted_vm(uuid: str, name: str) -> Vm:
     return Vm(
         uuid=uuid, spec=VmSpec(name=name), status=VmStatus(state=VmState.DELETING, message=message)
     )
+
+
+def _pool_messages(record: VmRecord, state: ClusterState) -> Iterator[str]:
+    """Yield the problems of the VM's pools, and the state of its disk moves."""
+    if not state.pools:
+        return
+    if (problem := pools.node_blocker(state, record, record.node)) not in record.report.message:
+        yield problem
+    for disk in pools.disks_of(state, record):
+        if move := pools.describe_move(disk):
+            is_waiting = disk.location.target is None and not disk.location.error
+            reason = move_blocker(state, disk, record) if is_waiting else ""
+            yield f"{move} (waiting: {reason})" if reason else move
 
 
 def vm(record: VmRecord, state: ClusterState) -> Vm:
@@ -168,7 +186,7 @@ def _spec_entry(name: str, value: Any) -> str:
     elif name == "protect":
         return _yaml_entry(name, value) if value.copies else ""
     elif (name in (*hardware.FIELDS, *quiesce.FIELDS) and value == BY_NAME[name].default) or (
-        name in (*ha.FIELDS, "image_streaming", *io_limits.FIELDS)
+        name in (*ha.FIELDS, "image_streaming", "pool", *io_limits.FIELDS)
         and value == getattr(_EMPTY, name)
     ):
         return ""
@@ -268,6 +286,7 @@ def volume(record: VolumeRecord, attached_vm: VmRecord | None) -> Volume:
     damage = (
         "" if attached_vm is None else disk_damage.describe_volume_damage(attached_vm, record.name)
     )
+    move = pools.describe_move(pools.volume_disk(record))
     return Volume(
         name=record.name,
         uuid=record.uuid,
@@ -275,17 +294,22 @@ def volume(record: VolumeRecord, attached_vm: VmRecord | None) -> Volume:
         size_mib=record.size_mib,
         seen_mib=record.report.size_mib,
         state=VolumeState.FAILED if damage else record.state,
-        message="; ".join(filter(None, (damage, record.report.message))),
+        message="; ".join(filter(None, (damage, record.report.message, move))),
         attached_to="" if attached_vm is None else attached_vm.name,
         revision=record.revision,
         created_at_ms=record.created_at_ms,
         tenant=record.owner,
+        pool=record.pool or "",
+        current_pool=record.location.pool,
     )
 
 
 def volume_yaml(record: VolumeRecord | None) -> str:
     """Return a volume's declared state as YAML; '' if there is no volume."""
-    return "" if record is None else dump({"name": record.name, "size_mib": record.size_mib})
+    if record is None:
+        return ""
+    pool = {"pool": record.pool} if record.pool else {}
+    return dump({"name": record.name, "size_mib": record.size_mib, **pool})
 
 
 def node(record: NodeRecord, state: ClusterState, *, vms: int | None = None) -> Node:

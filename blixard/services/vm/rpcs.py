@@ -202,13 +202,17 @@ RPCS = (
         _snapshots.wait_vm_snapshot,
         {**_SNAPSHOT, "timeout_seconds": seconds(WAIT_SECONDS_MAX)},
     ),
-    Rpc(r.CreateVolumeRequest, _volumes.create_volume, {**OWNER, **_VOLUME}),
+    Rpc(
+        r.CreateVolumeRequest,
+        _volumes.create_volume,
+        {**OWNER, **_VOLUME, "pool": optional(VM_NAME)},
+    ),
     Rpc(r.ResizeVolumeRequest, _volumes.resize_volume, _VOLUME),
     Rpc(r.DeleteVolumeRequest, _volumes.delete_volume, NAME),
     Rpc(
         r.ApplyVolumeRequest,
         _volumes.apply_volume,
-        {**OWNER, "name": VM_NAME, "size_mib": optional(VOLUME_SIZE, 0)},
+        {**OWNER, "name": VM_NAME, "size_mib": optional(VOLUME_SIZE, 0), "pool": optional(VM_NAME)},
         check=_check_apply_volume,
     ),
     Rpc(

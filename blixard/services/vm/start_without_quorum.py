@@ -15,6 +15,7 @@ from blixard.services.audit.service import record_start_without_quorum
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext
 from blixard.services.views import records as views
+from blixard.state.pools.disks import has_shared_disk, moving_disk
 
 QUORUM_TIMEOUT_SECONDS = 5.0
 """How long to wait for a quorum. If the cluster has quorum, the call is rejected."""
@@ -56,6 +57,13 @@ def _start_blocker(node_ctx: NodeContext, vm: VmRecord) -> str:
         return f"VM {vm.name} is on {vm.node}: only that node can start it without quorum"
     if vm.deleting:
         return f"VM {vm.name} is being deleted"
+    if has_shared_disk(node_ctx.state, vm):
+        return (
+            f"VM {vm.name} has a disk on a shared pool, which another node may be writing: restore "
+            "the quorum, or if the other nodes are lost for good, run 'blixardd --recover'"
+        )
+    if moving_disk(node_ctx.state, vm) is not None:
+        return f"a disk of VM {vm.name} is moving to another pool: restore the quorum"
     if vm.moving is not UNSET:
         return f"VM {vm.name} is migrating, and only the other node may have its complete data"
     return ""

@@ -43,7 +43,7 @@ class VolumeService:
                     field="name",
                     reason=Reason.NAME_IN_USE,
                 )
-            return _plan(ctx, state, request.name, size_mib=request.size_mib)
+            return _plan(ctx, state, request.name, size_mib=request.size_mib, pool=request.pool)
 
         await ctx.commit(lambda state: Decision(body=make_plan(state).body))
         return r.VolumeReply(volume=_volume_view(ctx.node_ctx, request.name))
@@ -79,7 +79,14 @@ class VolumeService:
         node_ctx = ctx.node_ctx
 
         def make_plan(state: ClusterState) -> VolumePlan:
-            return _plan(ctx, state, request.name, size_mib=request.size_mib, absent=request.absent)
+            return _plan(
+                ctx,
+                state,
+                request.name,
+                size_mib=request.size_mib,
+                absent=request.absent,
+                pool=request.pool,
+            )
 
         if request.dry_run:
             plan = make_plan(node_ctx.state)
@@ -156,11 +163,17 @@ def _require_volume(state: ClusterState, name: str) -> None:
 
 
 def _plan(
-    ctx: CallContext, state: ClusterState, name: str, *, size_mib: int = 0, absent: bool = False
+    ctx: CallContext,
+    state: ClusterState,
+    name: str,
+    *,
+    size_mib: int = 0,
+    absent: bool = False,
+    pool: str = "",
 ) -> VolumePlan:
     """Plan a volume change. A new volume is placed on the node that the client called."""
     node = ctx.call.entry_node or ctx.node_ctx.node
-    return plan_volume(state, name, size_mib=size_mib, absent=absent, node=node)
+    return plan_volume(state, name, size_mib=size_mib, absent=absent, node=node, pool=pool)
 
 
 def _volume_view(node_ctx: NodeContext, name: str) -> Volume | None:

@@ -87,6 +87,7 @@ _TOPICS: Mapping[str, Callable[[ClusterState], tuple[object, ...]]] = {
     "schedules": lambda state: (state.schedules, state.runs),
     "old_disks": lambda state: (state.old_disks,),
     "members": lambda state: (state.members,),
+    "pools": lambda state: (state.pools,),
     "bmcs": lambda state: (state.bmcs,),
     "networks": lambda state: (state.networks,),
     "ha": _ha,

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from blixard.model.errors import Code
 from blixard.model.governing import QUOTAS_MAX, Amounts, BackupAmounts, QuotaRecord
+from blixard.model.pool import ANY_TENANT
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.model.taken import Taken, taken
@@ -25,6 +26,7 @@ from blixard.model.volume import MIB, VolumeRecord
 from blixard.state.backup import restores
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+from blixard.state.pools.disks import disks_in
 from blixard.state.vm.tenant_transfer import transferred_images
 
 RuleResult = tuple[ClusterState, str]
@@ -146,6 +148,30 @@ def check(state: ClusterState, body: c.Body, level: int) -> None:
                 "more requested",
                 field=field,
             )
+
+
+def check_pool(
+    before: ClusterState, after: ClusterState, pool: str, tenant: str, field: str
+) -> None:
+    """Check a command's effect against the tenant's quota in a storage pool.
+
+    :raises Refused: RESOURCE_EXHAUSTED if the command takes the tenant above the limit.
+    """
+    pool_quotas = after.pools[pool].spec.quotas_mib
+    default = 0 if tenant in {DEFAULT, SHARED} else pool_quotas.get(ANY_TENANT, 0)
+    if not (limit := pool_quotas.get(tenant, default)):
+        return
+    used, wanted = (
+        sum(disk.size_mib for disk in disks_in(state, pool) if disk.tenant == tenant)
+        for state in (before, after)
+    )
+    if wanted > max(used, limit):
+        raise Refused(
+            Code.RESOURCE_EXHAUSTED,
+            f"the quota of tenant {tenant} in pool {pool} is {limit} MiB: {used} used, "
+            f"{wanted - used} more requested",
+            field=field,
+        )
 
 
 def added_usage(state: ClusterState, body: c.Body, level: int) -> tuple[str, Amounts]:

@@ -26,9 +26,13 @@ def import_vm(
     state, _ = images.put(
         restores.remove_replaced_vm(state, body), command, c.PutImage(image=image)
     )
-    state, key = vms.create(
-        state, command, c.CreateVm(vm=body.vm, volumes=body.volumes, platform=body.platform)
+    # The files are in the data directory, and their node then moves them to the requested pools.
+    creation = c.CreateVm(
+        vm=replace(body.vm, root_location=UNSET),
+        volumes=tuple(replace(volume, file_location=UNSET) for volume in body.volumes),
+        platform=body.platform,
     )
+    state, key = vms.create(state, command, creation)
     return (state if old is None else restores.inherit_revisions(state, old)), key
 
 

@@ -9,6 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code, Reason
+from blixard.model.pool import DiskLocation
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
 from blixard.model.replicated.records import Restoring, VmRecord, VmReport
@@ -53,6 +54,11 @@ def takeover_blocker(state: ClusterState, vm: VmRecord, node: str) -> str:
     """
     if not unreachable_reason(state, vm.node):
         return f"node {vm.node} is reachable, so its host is not off"
+    if vm.location.is_shared:
+        return (
+            f"the root disk of VM {vm.name} is on the shared pool {vm.location.pool}: run "
+            f"'blixard vm recover {vm.name} --host-is-off' first, or restore under another name"
+        )
     if reason := failover.resolve_advice(state, vm):
         return reason
     operation = leftover_operation(state, vm.uuid, node)
@@ -149,6 +155,11 @@ def inherit_revisions(state: ClusterState, old: VmRecord) -> ClusterState:
             epoch=old.epoch if new.node == old.node else old.permit_epoch + 1,
             home=old.home,
             recovery=old.recovery,
+            root_location=DiskLocation(
+                obsolete=old.location.pool or None, turn=old.location.turn + 1
+            )
+            if old.root_location
+            else UNSET,
         ),
     )
 

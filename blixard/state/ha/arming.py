@@ -43,11 +43,17 @@ def arm(state: ClusterState, command: c.Command, body: ArmVms) -> RuleResult:
         raise Refused(Code.CONFLICT, "high availability is disarmed in this cluster")
     for uuid, epoch in sorted(body.epochs.items()):
         vm = state.vms.get(uuid)
-        if vm and (vm.node, vm.permit_epoch, vm.spec.ha) == (lease.node, epoch, HaMode.RESTART):
+        is_current = vm and (vm.node, vm.permit_epoch) == (lease.node, epoch)
+        if vm and is_current and vm.spec.ha is HaMode.RESTART and is_fencing_enough(vm, body):
             state = vm_table.put(state, replace(vm, armed_epoch=epoch))
     # The node's last renewal may be old. Counting this command as a sign of life gives the guard
     # the complete time to fence the newly armed guests.
     return leases.put(state, leases.renewed(lease)), lease.node
+
+
+def is_fencing_enough(vm: VmRecord, body: ArmVms) -> bool:
+    """Return whether the guard's treatment fits the VM: a guest on a shared pool must be killed."""
+    return not vm.location.is_shared or vm.uuid in (body.shared or ())
 
 
 def disarm(state: ClusterState, command: c.Command, body: DisarmVms) -> RuleResult:

@@ -11,6 +11,7 @@ from blixard.model.standby import StandbyRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import requirements
 from blixard.state.outcome import Refused
+from blixard.state.pools.failover import local_volume_blocker
 from blixard.state.tables import vms as vm_table
 
 FAILOVERS_KEPT = 4
@@ -41,6 +42,14 @@ def check_enabled(state: ClusterState, vm: VmRecord) -> None:
     """Refuse a failover after an operator has turned high availability off."""
     if state.ha_disarmed or vm.spec.ha is not HaMode.RESTART:
         raise Refused(Code.CONFLICT, f"high availability was turned off for VM {vm.name}")
+
+
+def check_loss(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -> None:
+    """Refuse a failover that would lose more data than the VM's settings allow."""
+    if not vm.location.is_shared:
+        check_max_loss(state, vm, replica)
+    elif reason := local_volume_blocker(state, vm):
+        raise Refused(Code.CONFLICT, reason)
 
 
 def check_max_loss(state: ClusterState, vm: VmRecord, replica: StandbyRecord) -> None:

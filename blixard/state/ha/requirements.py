@@ -1,4 +1,4 @@
-"""What a VM needs for high availability: three voters, fencing, and a recent replica."""
+"""What a VM needs for high availability: three voters, fencing, and a replica or a pool."""
 
 from __future__ import annotations
 
@@ -6,6 +6,7 @@ from blixard.model.ha import VOTERS_MIN, HaMode
 from blixard.model.replicated.records import VmRecord
 from blixard.model.standby import StandbyRecord
 from blixard.state.cluster import ClusterState
+from blixard.state.pools import failover as shared
 
 DISARMED = "high availability is disarmed in this cluster: run 'blixard cluster ha arm'"
 
@@ -84,4 +85,13 @@ def arming_blocker(state: ClusterState, vm: VmRecord, now_ms: int) -> str:
         return "the VM is being deleted"
     if state.ha_disarmed:
         return DISARMED
-    return quorum_blocker(state) or fencing_blocker(state, vm.node) or replica_blocker(vm, now_ms)
+    return (
+        quorum_blocker(state) or fencing_blocker(state, vm.node) or disks_blocker(state, vm, now_ms)
+    )
+
+
+def disks_blocker(state: ClusterState, vm: VmRecord, at_ms: int) -> str:
+    """Return why no other node has usable disks of the VM after a failure at `at_ms`, or ''."""
+    if vm.location.is_shared:
+        return shared.arming_blocker(state, vm)
+    return replica_blocker(vm, at_ms)

@@ -21,6 +21,7 @@ from blixard.model.tenant import SHARED
 from blixard.state.cluster import ClusterState
 from blixard.state.images.witnesses import with_witness
 from blixard.state.outcome import Refused
+from blixard.state.pools.failover import vms_covered_by
 
 RuleResult = tuple[ClusterState, str]
 
@@ -60,6 +61,7 @@ def image_users_on(state: ClusterState, node: str) -> dict[str, VmRecord]:
     vms += sorted(
         (state.vms[uuid] for uuid in state.replicas_by_node.get(node, ())), key=lambda vm: vm.name
     )
+    vms += vms_covered_by(state, node)
     for vm in vms:
         for _, sha256 in vm.images:
             users.setdefault(sha256, vm)
@@ -67,8 +69,9 @@ def image_users_on(state: ClusterState, node: str) -> dict[str, VmRecord]:
 
 
 def is_used_on(state: ClusterState, node: str, sha256: str) -> bool:
-    """Return whether a VM or a VM's replica on the node needs the image content."""
-    uuids = chain(state.vms_by_node.get(node, ()), state.replicas_by_node.get(node, ()))
+    """Return whether a VM on the node, or a VM that may fail over to it, needs the image."""
+    covered = (vm.uuid for vm in vms_covered_by(state, node))
+    uuids = chain(state.vms_by_node.get(node, ()), state.replicas_by_node.get(node, ()), covered)
     return any(needed == sha256 for uuid in uuids for _, needed in state.vms[uuid].images)
 
 

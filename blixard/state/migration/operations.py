@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from blixard.model.errors import Code, Reason
 from blixard.model.operation import (
     ENDED,
+    MigrationWay,
     OperationRecord,
     OperationState,
     ReplicaPlanRecord,
@@ -32,6 +33,7 @@ from blixard.state.liveness import unreachable_reason
 from blixard.state.migration import drain as drain_rules
 from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, cordons
+from blixard.state.pools import disks as pools
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.replication.old_disks import old_files_blocker
 from blixard.state.tables import vms as vm_table
@@ -115,6 +117,8 @@ def migration_blocker(state: ClusterState, vm: VmRecord, target: str) -> str:
     if target == vm.node:
         return f"VM {vm.name} is already on node {target}"
     if reason := cordons.cordon_message(state, target):
+        return reason
+    if reason := pools.node_blocker(state, vm, target):
         return reason
     if vm.report.state is VmState.CREATING or vm.clone_of is not UNSET:
         return f"VM {vm.name} has no disk yet: wait until the disk is created"
@@ -287,9 +291,20 @@ def resolve(state: ClusterState, command: c.Command, body: c.ResolveOperation) -
     if operation.replica is not UNSET:
         # The source may have begun to merge its disks again before its host failed.
         operation = replace(operation, replica=replace(operation.replica, reversed=None))
+    if operation.way is MigrationWay.LIVE and has_stale_memory(state, operation):
+        operation = replace(operation, way=MigrationWay.RESTART)
     return _transfer_to_target(
         state, replace(operation, state=_S.COMPLETING, since_ms=state.clock_ms, message=message)
     )
+
+
+def has_stale_memory(state: ClusterState, operation: OperationRecord) -> bool:
+    """Return whether the guest must boot again if its migration's source never confirms it.
+
+    The source may have resumed its guest and written to a shared disk. The memory on the target
+    would not match that disk, and resuming it would corrupt the guest's file systems.
+    """
+    return pools.has_shared_disk(state, permits.require_vm(state, operation.vm))
 
 
 def check_cleanup_proposer(state: ClusterState, command: c.Command, body: c.TidyOperation) -> None:

@@ -12,11 +12,13 @@ from msgspec.structs import replace
 from rpds import HashTrieMap
 
 from blixard.model.replicated.commands import INTEGRITY_LEVEL
+from blixard.state import disk_moves as moves
 from blixard.state import failover
 from blixard.state.cluster import ClusterState
 from blixard.state.images import boot_traces
 from blixard.state.images.replicas import without_replica
 from blixard.state.migration import operations
+from blixard.state.pools import records as pools
 from blixard.state.replication import replicas as replica_rules
 from blixard.state.replication.last_copies import vms_with_last_replica_on
 from blixard.state.tables import vms as vm_table
@@ -36,9 +38,11 @@ def describe_data_loss(
         last_replica_reasons = (
             vms_with_last_replica_on(state, node) if state.level >= INTEGRITY_LEVEL else {}
         )
-    after_failover = failover.fail_over_removed_node(state, node)
+    after_failover = _with_survivors_reassigned(state, node)
     surviving_vms = [
-        vm.name for vm in state.vms_sorted() if vm.node == node != after_failover.vms[vm.uuid].node
+        vm.name
+        for vm in state.vms_sorted()
+        if vm.node == node != after_failover.vms[vm.uuid].node and not vm.location.is_shared
     ]
     kinds = {
         "VMs": [vm.name for vm in after_failover.vms_sorted() if vm.node == node],
@@ -66,6 +70,21 @@ def _join_truncated(names: list[str]) -> str:
     return ", ".join(names[:NAMES_SHOWN]) + (" ..." if len(names) > NAMES_SHOWN else "")
 
 
+def _with_survivors_reassigned(state: ClusterState, node: str) -> ClusterState:
+    """Return the state in which other nodes have the node's replicated VMs and shared disks."""
+    state = failover.fail_over_removed_node(state, node)
+    for volume in state.volumes_sorted() if state.pools else ():
+        if volume.node == node and volume.location.is_shared:
+            pool = state.pools.get(volume.location.pool)
+            if others := [other for other in (pool.verified if pool else ()) if other != node]:
+                location = moves.abandoned(volume.location)
+                moved = replace(
+                    volume, node=others[0], revision=volume.revision + 1, file_location=location
+                )
+                state = replace(state, volumes=state.volumes.insert(volume.name, moved))
+    return state
+
+
 def without_node(state: ClusterState, node: str) -> ClusterState:
     """Return the state after a node and its disks are gone.
 
@@ -73,7 +92,7 @@ def without_node(state: ClusterState, node: str) -> ClusterState:
     volumes are removed, as are images that had their only replica on the node. The node is removed
     from the replica lists of all other images. VMs whose home was this node no longer have a home.
     """
-    state = failover.fail_over_removed_node(state, node)
+    state = pools.without_node(_with_survivors_reassigned(state, node), node)
     if node in state.vms_by_node:
         state = vm_table.with_all_vms(state, [vm for vm in state.vms.values() if vm.node != node])
     for vm in [vm for vm in state.vms.values() if vm.home == node]:

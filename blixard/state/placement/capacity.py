@@ -24,6 +24,7 @@ from blixard.state.cluster import ClusterState
 from blixard.state.ha import reservation
 from blixard.state.indexes import node_load
 from blixard.state.outcome import Refused
+from blixard.state.pools import disks as pools
 from blixard.state.scope import ScopedState
 
 RuleResult = tuple[ClusterState, str]
@@ -234,6 +235,8 @@ def disk_space_blocker(
 
     :param extra_bytes: bytes to be copied to the node, in addition to the images that it lacks.
     """
+    if reason := _pool_space_blocker(state, node, vm):
+        return reason
     disk_space = state.rooms.get(node)
     if disk_space is None:
         return ""
@@ -246,6 +249,20 @@ def disk_space_blocker(
         f"the disk of node {node} has {free} MiB available: the files of VM {vm.name} need "
         f"{needed_mib}"
     )
+
+
+def _pool_space_blocker(state: ClusterState, node: str, vm: VmRecord) -> str:
+    """Return why a pool lacks space for the disks that a new or migrating VM brings, or ''."""
+    if not state.pools:
+        return ""
+    if vm.uuid not in state.vms:
+        return pools.space_blocker(state, vm.spec.pool, node)
+    locations = (disk.location for disk in pools.disks_of(state, vm))
+    for name in sorted({location.pool for location in locations if not location.is_shared} - {""}):
+        needed_mib = _ceil_mib(_remaining_migration_bytes(state, node, vm, name))
+        if reason := pools.space_blocker(state, name, node, needed_mib):
+            return reason
+    return ""
 
 
 def _without_reservations(load: node_load.Load) -> node_load.Load:
@@ -303,12 +320,13 @@ def _missing_images(state: ClusterState, node: str, vm: VmRecord) -> dict[str, i
     }
 
 
-def _remaining_migration_bytes(state: ClusterState, node: str, vm: VmRecord) -> int:
-    """Return the bytes that a migration still has to send to `node`, as its source reported."""
+def _remaining_migration_bytes(state: ClusterState, node: str, vm: VmRecord, pool: str = "") -> int:
+    """Return the bytes that a migration still has to send to a pool of `node`."""
     migration = None if vm.moving is UNSET else state.operations.get(vm.moving)
     if migration is None or migration.target != node or vm.node == node:
         return 0
-    return max(migration.progress.bytes_total - migration.progress.bytes_done, 0)
+    remaining = max(migration.progress.bytes_total - migration.progress.bytes_done, 0)
+    return pools.copied_share(state, vm, pool, remaining) if state.pools else remaining
 
 
 def _ceil_mib(size_bytes: int) -> int:

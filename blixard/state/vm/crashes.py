@@ -11,7 +11,6 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from blixard.model.errors import Code
-from blixard.model.ha import OnCrash
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.crashes import CrashRecord, RestartCrashedVm
 from blixard.model.replicated.records import VmRecord
@@ -33,7 +32,7 @@ def with_crash_recorded(old: VmRecord, new: VmRecord, now_ms: int) -> VmRecord:
 
     A restart that fails counts as a crash too, so that the node keeps trying.
     """
-    if new.spec.on_crash is not OnCrash.RESTART or new.state is not VmState.FAILED:
+    if not new.restarts_after_crash or new.state is not VmState.FAILED:
         return new
     last = old.crash or CrashRecord(power_generation=0, at_ms=0)
     is_restart = last.restarted and last.power_generation == new.power_generation
@@ -55,7 +54,7 @@ def pending_crash(vm: VmRecord) -> CrashRecord | None:
     crash = vm.crash
     if crash is UNSET or crash.restarted or crash.power_generation != vm.power_generation:
         return None
-    is_wanted = vm.spec.on_crash is OnCrash.RESTART and vm.power is Power.RUNNING
+    is_wanted = vm.restarts_after_crash and vm.power is Power.RUNNING
     return crash if is_wanted and vm.state is VmState.FAILED else None
 
 

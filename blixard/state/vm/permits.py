@@ -10,10 +10,12 @@ from typing import Any
 from msgspec import UNSET
 
 from blixard.model.errors import Code, Reason
+from blixard.model.pool import describe_pool
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+from blixard.state.pools.disks import moving_disk
 
 
 def require_vm(state: ClusterState, uuid: str) -> VmRecord:
@@ -40,11 +42,18 @@ def check_proposer(state: ClusterState, command: c.Command, body: Any) -> None:
 
 
 def busy_message(state: ClusterState, vm: VmRecord) -> str:
-    """Return a reason if a failover, restore or migration of the VM is in progress, or else ''."""
+    """Return a reason during a failover, restore, disk move or migration of the VM, or else ''."""
+    if vm.recovering and vm.location.is_shared:
+        return f"VM {vm.name} is failing over: wait until the failover is complete"
     if vm.recovering:
         return f"VM {vm.name} is failing over to its replica: wait until the failover is complete"
     if vm.restoring is not UNSET:
         return f"VM {vm.name} is being restored from a backup: try again later"
+    if (disk := moving_disk(state, vm)) is not None:
+        return (
+            f"{disk.description} is moving to {describe_pool(disk.location.target or '')}: wait "
+            "until the move is complete, or cancel it by requesting the disk's current pool"
+        )
     if vm.moving is UNSET:
         return ""
     operation = state.operations[vm.moving]
@@ -62,7 +71,7 @@ def busy_error_reason(vm: VmRecord) -> str:
 def check_idle(state: ClusterState, vm: VmRecord) -> None:
     """Check that the VM is not busy.
 
-    :raises Refused: FAILED_PRECONDITION during a failover, restore or migration.
+    :raises Refused: FAILED_PRECONDITION during a failover, restore, disk move or migration.
     """
     if reason := busy_message(state, vm):
         raise Refused(Code.FAILED_PRECONDITION, reason, field="name", reason=busy_error_reason(vm))

@@ -11,9 +11,10 @@ from msgspec.structs import replace
 from blixard.model.errors import Code, Reason
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
-from blixard.model.volume import VolumeRecord, VolumeReport
+from blixard.model.volume import VolumeRecord, VolumeReport, VolumeState
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused
+from blixard.state.pools.disks import access_blocker
 from blixard.state.tables import vms as vm_table
 from blixard.state.vm import clones, permits
 
@@ -26,7 +27,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVolume) -> Rul
 
 
 def change(state: ClusterState, command: c.Command, body: c.ChangeVolume) -> RuleResult:
-    """Grow a volume, if the volume has not changed since the proposer's decision."""
+    """Grow a volume or request its move, if it has not changed since the proposer's decision."""
     volume = _require_volume(state, body.name)
     if volume.revision != body.expect_revision:
         raise Refused(Code.CONFLICT, f"volume {volume.name} was changed concurrently")
@@ -39,6 +40,12 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVolume) -> Rul
             "shrink",
             field="size_mib",
         )
+    if body.pool is not UNSET:
+        volume = replace(volume, pool=body.pool or UNSET)
+        if body.size_mib == volume.size_mib:
+            if (vm := state.vm_by_volume(volume.name)) is not None:  # Its worker moves the volume.
+                state = vm_table.put(state, replace(vm, revision=vm.revision + 1))
+            return _put(state, _with_size(volume, body.size_mib)), volume.name
     return _grow(state, volume, body.size_mib), volume.name
 
 
@@ -111,6 +118,9 @@ def attach_volumes(
     attached_vms = state.vms_by_volume()  # Called only once, because it scans all VMs.
     for disk in new.spec.disks:
         volume = _require_attachable(state, disk.volume, new, attached_vms.get(disk.volume))
+        if volume.node != new.node:  # A shared volume goes to the node of its VM.
+            volume = replace(volume, node=new.node, revision=volume.revision + 1)
+            state = _put(state, volume)
         if disk.size_mib < volume.size_mib:
             raise Refused(Code.CONFLICT, f"volume {volume.name} was resized concurrently")
         if disk.size_mib > volume.size_mib:
@@ -118,12 +128,28 @@ def attach_volumes(
     return state, _with_detaching(old, new)
 
 
+def is_reachable_from(state: ClusterState, volume: VolumeRecord, node: str) -> bool:
+    """Return whether a VM on `node` can attach the volume.
+
+    A shared volume changes its node only while that node has no work left on the file.
+    """
+    if volume.node == node:
+        return True
+    location = volume.location
+    is_idle = volume.settled and volume.report.state is VolumeState.READY
+    is_idle = is_idle and location.target is None and location.pool == (volume.pool or "")
+    return location.is_shared and is_idle and not access_blocker(state, [location.pool], node)
+
+
 def _require_attachable(
     state: ClusterState, name: str, vm: VmRecord, attached_vm: VmRecord | None
 ) -> VolumeRecord:
     volume = state.volumes.get(name)
-    if volume is None or volume.deleting or volume.node != vm.node:
+    if volume is None or volume.deleting or not is_reachable_from(state, volume, vm.node):
         raise Refused(Code.CONFLICT, f"volume {name} was changed concurrently", field="spec.disks")
+    if attached_vm is None and volume.location.target is not None:
+        message = f"volume {name} is moving to another pool: wait until the move is complete"
+        raise Refused(Code.FAILED_PRECONDITION, message, field="spec.disks")
     if volume.tenant != vm.tenant:
         raise Refused(
             Code.FAILED_PRECONDITION,

@@ -18,6 +18,7 @@ from blixard.services.validation.images import IMAGE_RULES, PLACEMENT_FIELDS
 from blixard.services.validation.networks import SPEC as NETWORK
 from blixard.services.validation.placement import LIMITS
 from blixard.services.validation.policies import AMOUNTS, BACKUP_AMOUNTS
+from blixard.services.validation.pools import SPEC as POOL
 from blixard.services.validation.schedules import RETENTION
 from blixard.services.validation.schedules import SPEC as SCHEDULE
 
@@ -49,6 +50,7 @@ _TABLES: Mapping[str, Mapping[str, Rule]] = {
     "Amounts": AMOUNTS,
     "BackupAmounts": BACKUP_AMOUNTS,
     "BackupScheduleSpec": SCHEDULE,
+    "PoolSpec": POOL,
     "NetworkSpec": NETWORK,
     "Retention": RETENTION,
     **{request.__name__: rules for request, rules in REQUEST_RULES.items()},

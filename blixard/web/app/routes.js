@@ -26,6 +26,7 @@ export const ROUTES = [
   { path: "/images", section: "images", load: () => import("../screens/images/images.js") },
   { path: "/images/:name/:version", section: "images", load: () => import("../screens/images/image.js") },
   { path: "/volumes", section: "volumes", load: () => import("../screens/volumes/volumes.js") },
+  { path: "/pools", section: "pools", load: () => import("../screens/pools/pools.js") },
   { path: "/backups/:tab?", section: "backups", load: () => import("../screens/backups/backups.js") },
   { path: "/access/:tab?", section: "access", load: () => import("../screens/access/access.js") },
   { path: "/audit", section: "audit", load: () => import("../screens/audit/audit.js") },
@@ -52,6 +53,7 @@ export const SECTIONS = [
   { id: "ha", label: "High availability", icon: "shield", group: "Compute", needs: "ClusterService/GetHaStatus" },
   { id: "images", label: "Images", icon: "image", group: "Storage", needs: "VmImageService/ListVmImages" },
   { id: "volumes", label: "Volumes", icon: "volume", group: "Storage", needs: "VolumeService/ListVolumes" },
+  { id: "pools", label: "Pools", icon: "volume", group: "Storage", needs: "PoolService/ListPools" },
   { id: "backups", label: "Backups", icon: "backup", group: "Storage", needs: "VmService/ListVmBackups" },
   {
     id: "operations",

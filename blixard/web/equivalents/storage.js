@@ -129,17 +129,42 @@ function setImageRules({ rules, update_mask }) {
 }
 
 /** `context.is_new`: no volume has this name yet. @type {Mapping} */
-function applyVolume({ name, size_mib, tenant, absent }, { is_new }) {
+function applyVolume({ name, size_mib, tenant, pool, absent }, { is_new }) {
   if (absent) {
     return {
       task: task("Delete the volume", name, "volume", { name, state: "absent" }),
       commands: [command("volume delete", [name], { yes: true })],
     };
   }
-  const shared = { size: size(size_mib), ...nonEmpty({ tenant: is_new && tenant }) };
+  if (pool && !is_new) {
+    return {
+      task: task("Move the volume", name, "volume", { name, pool }),
+      commands: [command("volume move", [name], { pool })],
+    };
+  }
+  const shared = { size: size(size_mib), ...nonEmpty({ tenant: is_new && tenant, pool }) };
   return {
     task: task(`${is_new ? "Create" : "Resize"} the volume`, name, "volume", { name, ...shared }),
     commands: [command(`volume ${is_new ? "create" : "resize"}`, [name], shared)],
+  };
+}
+
+/** @type {Mapping} */
+function setPool({ spec, update_mask, create_only }) {
+  const { name, ...all } = spec;
+  /** @type {Record<string, any>} */
+  const fields = create_only
+    ? nonEmpty(all)
+    : Object.fromEntries(Object.entries(all).filter(([field]) => isEmpty(update_mask) || update_mask.includes(field)));
+  const { nodes, quotas_mib, ...flags } = fields;
+  const sizes = Object.entries(quotas_mib ?? {}).map(([tenant, mib]) => [tenant, size(mib)]);
+  const quotas = quotas_mib && Object.fromEntries(sizes);
+  const quota = quotas_mib && (sizes.length ? sizes.map((pair) => pair.join("=")) : [""]);
+  const options = { name, ...flags, nodes, quotas, ...(flags.tenant === "" && { tenant: "*" }) };
+  const node = nodes?.length === 0 ? [""] : nodes;
+  return {
+    task: task(create_only ? "Create the pool" : "Change the pool", name, "pool", options),
+    commands: [command(create_only ? "pool create" : "pool update", [name], { ...flags, node, quota })],
   };
 }
 
@@ -155,4 +180,10 @@ export const STORAGE_MAPPINGS = {
   }),
   "ClusterService/SetImageRules": setImageRules,
   "VolumeService/ApplyVolume": applyVolume,
+
+  "PoolService/SetPool": setPool,
+  "PoolService/DeletePool": ({ name }) => ({
+    task: task("Delete the pool", name, "pool", { name, state: "absent" }),
+    commands: [command("pool delete", [name], { yes: true })],
+  }),
 };

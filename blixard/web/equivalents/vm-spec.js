@@ -120,6 +120,7 @@ const FIELDS = {
   ha: simple("ha"),
   max_loss_seconds: simple("max_loss", duration),
   on_crash: simple("on_crash"),
+  pool: simple("pool", (name) => name || "default"),
   image_streaming: simple("image_streaming"),
   disk_limit_mib_per_second: simple("disk_rate_limit", size),
   disk_limit_iops: simple("disk_iops_limit", integer),

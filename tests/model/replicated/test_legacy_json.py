@@ -37,6 +37,8 @@ NEWER_FIELDS_BY_REQUEST = {
     r.JoinClusterRequest: {"shows", "witness", "relays", "relay_connected"},
     r.RenewCertificateRequest: set[str](),
     r.CreateSignInLinkRequest: set[str](),
+    r.ApplyVolumeRequest: {"tenant", "pool"},
+    r.CreateVolumeRequest: {"tenant", "pool"},
     r.ListUsageRequest: set[str](),
     r.ListLocalUsageRequest: set[str](),
     r.ListAuditEventsRequest: {"until_ms", "principal", "tenant", "method", "result", "from_index"}
@@ -59,7 +61,7 @@ def test_empty_newer_fields_are_left_out(cls: type[Value]) -> None:
 def test_spec_without_newer_values_has_its_older_form() -> None:
     """Fields are removed from a nested spec, but not from a string that resembles them."""
     newer = {"autostart", "autostart_order", "autostart_delay_seconds", "placement"}
-    newest = {*hardware.FIELDS, "protect", *quiesce.FIELDS, *ha.FIELDS, "image_streaming"}
+    newest = {*hardware.FIELDS, "protect", *quiesce.FIELDS, *ha.FIELDS, "image_streaming", "pool"}
     newest |= set(io_limits.FIELDS)
     spec = VmSpec(name="web1", description='","autostart":"previous","autostart_order":0,')
     request = r.CreateVmRequest(spec=spec, power=Power.RUNNING)

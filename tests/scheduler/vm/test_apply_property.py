@@ -187,6 +187,7 @@ def test_apply_is_idempotent_and_matches_its_dry_run(
             "ha",
             "max_loss_seconds",
             "on_crash",
+            "pool",
             "image_streaming",
             *io_limits.FIELDS,
         )

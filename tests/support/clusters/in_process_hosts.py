@@ -17,6 +17,7 @@ from uuid import NAMESPACE_DNS, uuid5
 
 from msgspec import UNSET
 from msgspec.structs import replace
+from prometheus_client import CollectorRegistry
 
 from blixard.aiokit.watermark import Watermark
 from blixard.consensus.core.messages import ConfState
@@ -45,13 +46,16 @@ from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import ImageRecord, NodeRecord, Outcome, VmRecord
 from blixard.model.tunnel import TunnelOffer
 from blixard.model.vm import Power, VmSpec, VmState
+from blixard.observability.pool_metrics import PoolMetrics
 from blixard.reconcile.drain.deadline_loop import DeadlineLoop
 from blixard.reconcile.drain.loop import BatchLoop, BatchPorts
 from blixard.reconcile.host.crash_restart_loop import CrashRestartLoop
+from blixard.reconcile.host.pool_loop import PoolLoop
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.images.streams import ImageStreams, StreamPorts
 from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.reconcile.migration.ports import MigrationPorts
+from blixard.reconcile.pools.access import PoolAccess
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.replication.old_disk_loop import OldDiskLoop
 from blixard.reconcile.replication.ports import AdmitCallback, ReplicationPorts
@@ -216,6 +220,7 @@ class Host:
         self.permits.open()
         self.backend = FakeBackend(self.root / "fake", faults=self.faults)
         await self.backend.open()
+        pools = PoolAccess(self.name, self.layout, lambda: self.log.state, self.read_index)
         ports = ReconcilePorts(
             node=self.name,
             state=lambda: self.log.state,
@@ -227,7 +232,8 @@ class Host:
             streams=no_streams(),
             user_data=lambda record: "",
             backend=self.backend,
-            volumes=VolumeFiles(self.backend, self.layout.volume),
+            volumes=VolumeFiles(self.backend, pools),
+            pools=pools,
             permits=self.permits,
             replicas=ReplicaStore(self.layout, self.backend, lambda _: self.root.parent / "tiny"),
         )
@@ -258,6 +264,14 @@ class Host:
         )
         self.plans = BatchLoop(plans, on_failure=self.defects.append)
         self.deadlines = DeadlineLoop(plans, on_failure=self.defects.append)
+        self.pools = PoolLoop(
+            ports,
+            images="",
+            metrics=PoolMetrics(CollectorRegistry()),
+            wake_vm=self.vms.wake,
+            on_failure=self.defects.append,
+        )
+        self.pools.start()
         self.old_disks = OldDiskLoop(ports, self.layout, on_failure=self.defects.append)
         self.old_disks.start()
         self.crash_restarts = CrashRestartLoop(
@@ -285,6 +299,7 @@ class Host:
 
     async def stop(self) -> None:
         await self.crash_restarts.close()
+        await self.pools.close()
         await self.old_disks.close()
         await self.source_loop.close()
         self.replica_transport.admit = None

@@ -21,6 +21,7 @@ ROUTES = (
     "/hosts/n1/vms",
     "/hosts/n1/network",
     "/hosts/n1/images",
+    "/pools",
     "/networks",
     "/ha",
     "/images",

@@ -21,6 +21,7 @@ from blixard.model.base import Value
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code
 from blixard.model.network import NetworkSpec
+from blixard.model.pool import PoolSpec
 from blixard.model.replicated.bmc import BmcSettings
 from blixard.model.replicated.members import MemberRole
 from blixard.model.requests import policies as g
@@ -157,6 +158,7 @@ REQUEST_VALUES: dict[str, dict[str, Any]] = {
     "CreateTokenRequest": {"role": Role.VIEWER},
     "SetMemberRoleRequest": {"role": MemberRole.LEARNER},
     "ResolveOperationRequest": {"host_is_off": True},
+    "SetPoolRequest": {"spec": PoolSpec(name="fast", path="/nonexistent/fast")},
     "SetBackupScheduleRequest": {"spec": BackupScheduleSpec(name="nightly")},
     "SetNetworkRequest": {"spec": NetworkSpec(name="backend")},
     "SetNodeBmcRequest": {

@@ -12,6 +12,7 @@ from blixard.guard import decision
 from blixard.guard.messages import Instructions
 from blixard.model.ha import LeaseState
 from blixard.model.replicated.ha import LeaseRecord, RenewLease
+from blixard.reconcile.ha import arming as arming_plan
 from blixard.reconcile.ha import guard_link, lease_loop
 from blixard.reconcile.ha.lease_loop import LeaseLoop
 from blixard.scheduler.ha import expiry
@@ -19,7 +20,7 @@ from blixard.scheduler.ha.timings import HaTimings
 from blixard.state.ha import arming, failover, leases
 from tests.system.sim.ha.daemon import DaemonModel
 from tests.system.sim.ha.search import HaSearch
-from tests.system.sim.ha.world import Event
+from tests.system.sim.ha.world import Event, Storage
 from tests.system.sim.planted_model import ModelDefect
 
 
@@ -29,9 +30,12 @@ class HaDefect(ModelDefect):
 
     events: tuple[Event, ...] = ()
     has_watchdog: bool = True
+    storage: Storage = Storage.REPLICAS
 
     def model_check(self) -> HaSearch:
-        return HaSearch(len(self.events), self.events, has_watchdog=self.has_watchdog)
+        return HaSearch(
+            len(self.events), self.events, has_watchdog=self.has_watchdog, storage=self.storage
+        )
 
 
 def _returning(value: object) -> Callable[..., object]:
@@ -166,6 +170,22 @@ HA_DEFECTS = (
         "watchdog_fed_beside_a_guest",
         ((decision, "may_feed", _returning(value=True)),),
         events=(Event.FREEZE_FAILURE,),
+    ),
+    HaDefect(
+        "shared_guest_is_only_frozen",
+        ((decision, "guests_to_kill", lambda instructions, _: instructions.lost),),
+        storage=Storage.SHARED,
+    ),
+    HaDefect(
+        "watchdog_fed_before_a_shared_guest_exits",
+        ((decision, "unfenced_guests", lambda _instructions, running, _killed: running),),
+        events=(Event.SLOW_EXIT,),
+        storage=Storage.SHARED,
+    ),
+    HaDefect(
+        "shared_guest_armed_with_an_old_guard",
+        ((arming_plan, "can_be_listed", _returning(value=True)),),
+        storage=Storage.SHARED_OLD_GUARD,
     ),
     HaDefect(
         "hook_ignores_the_lease",

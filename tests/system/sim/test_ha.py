@@ -6,7 +6,7 @@ import pytest
 
 from tests.system.sim.ha.__main__ import main
 from tests.system.sim.ha.search import HaSearch
-from tests.system.sim.ha.world import Event
+from tests.system.sim.ha.world import Event, Storage
 from tests.system.sim.planted import find_defect
 from tests.system.sim.planted_ha import HA_DEFECTS, HaDefect
 
@@ -15,13 +15,25 @@ def test_invariants_hold_for_partitions_and_hung_daemons(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     assert main(["--events", "0"]) == 0
-    assert capsys.readouterr().out.count("deep, exhaustive: held") == 2
+    assert capsys.readouterr().out.count("deep, exhaustive: held") == 3
 
 
 def test_invariants_hold_for_a_power_loss_or_a_hung_guard() -> None:
     found = HaSearch(1, (Event.POWER_LOSS, Event.GUARD_HANG)).run()
     assert found.exhaustive
     assert found.worlds > 5000
+
+
+def test_guard_that_cannot_kill_gets_no_guest_on_a_shared_pool() -> None:
+    assert HaSearch(0, storage=Storage.SHARED_OLD_GUARD).run().exhaustive
+
+
+@pytest.mark.long
+@pytest.mark.slow
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("has_watchdog", [True, False], ids=["watchdog", "bmc"])
+def test_invariants_hold_on_a_shared_pool(has_watchdog: bool) -> None:
+    assert HaSearch(1, has_watchdog=has_watchdog, storage=Storage.SHARED).run().exhaustive
 
 
 @pytest.mark.long

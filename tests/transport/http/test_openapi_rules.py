@@ -15,6 +15,7 @@ from blixard.model.governing import Amounts, BackupAmounts
 from blixard.model.image import ImageRules, Placing
 from blixard.model.network import NetworkSpec
 from blixard.model.placement import PlacementRules, PlacementSpec
+from blixard.model.pool import PoolSpec
 from blixard.model.schedule import BackupScheduleSpec, Retention
 from blixard.model.standby import Protect
 from blixard.model.vm import DiskSpec, NicSpec, VmSpec
@@ -58,6 +59,7 @@ EXTRA_FIELDS: dict[str, dict[str, Any]] = {
     "CreateVmRequest": {"spec": {**VALID_VALUES["spec"], "image": "d"}},
     "SetPlacementRulesRequest": {"update_mask": ["strategy"]},
     "ApplyVmImageRequest": {"sha256": SHA, "placing": {}},
+    "SetPoolRequest": {"spec": {"name": "a"}},
     "SetBackupScheduleRequest": {"spec": {"name": "a"}},
     "SetNetworkRequest": {"spec": {"name": "a"}},
     "GetVmImageRequest": {"name": "a"},
@@ -84,6 +86,7 @@ PARENT_FIELDS = {
     "Placing": ("ApplyVmImageRequest", "placing"),
     "ImageRules": ("SetImageRulesRequest", "rules"),
     "PlacementRules": ("SetPlacementRulesRequest", "rules"),
+    "PoolSpec": ("SetPoolRequest", "spec"),
     "BackupScheduleSpec": ("SetBackupScheduleRequest", "spec"),
     "NetworkSpec": ("SetNetworkRequest", "spec"),
     "Amounts": ("SetTenantQuotaRequest", "limits"),
@@ -209,7 +212,7 @@ def test_every_tenant_field_has_a_rule() -> None:
 def string_fields() -> list[tuple[str, str, bool]]:
     """Return (class, field, whether it is a list) for every string field that has a rule."""
     values = (
-        *(VmSpec, NicSpec, Forward, DiskSpec, PlacementSpec, Protect),
+        *(VmSpec, NicSpec, Forward, DiskSpec, PlacementSpec, PoolSpec, Protect),
         *(Placing, ImageRules, PlacementRules, Amounts, BackupScheduleSpec, NetworkSpec, Retention),
         BackupAmounts,
     )

@@ -8,6 +8,7 @@ from typing import Any
 from blixard.model.cluster import Role
 from blixard.model.governing import Amounts
 from blixard.model.network import NetworkSpec
+from blixard.model.pool import PoolSpec
 from blixard.model.standby import Protect
 from blixard.model.vm import VmSpec
 from tests.support.clusters.lab_cluster import wait_until
@@ -55,6 +56,30 @@ def access(cluster: WebCluster, _directory: Path) -> Rounds:
         case("quota.remove", "unlimited", ("Actions for unlimited", "Remove"), {}, None),
         case("policy.set", "new", "Add policy", policy, {"text": policy["text"]}),
         case("policy.delete", "deleted", ("Actions for deleted", "Delete"), {}, None),
+    ]
+
+
+@scenario("pool.set pool.delete volume.move")
+def pools(cluster: WebCluster, directory: Path) -> Rounds:
+    client = cluster.client
+    absent = str(directory / "absent")
+    client.set_pool(PoolSpec(name="deleted", path=absent))
+    client.set_pool(PoolSpec(name="edited", path=absent, tenant="acme", nodes=("n1",)))
+    client.set_pool(PoolSpec(name="fast", path=str(directory), plain_directory=True))
+    client.create_volume("data", 8)
+
+    def case(kind: str, name: str, step: Any, fields: dict[str, Any], expected: Any) -> Case:
+        return Case(f"pool.{kind}", "/pools", [step], fields, {f"pool/{name}": expected})
+
+    nas = {"spec.name": "nas", "spec.path": absent, "spec.shared": True}
+    edit = {"spec.tenant": "", "spec.nodes": "", "spec.quotas_mib": "acme=2"}
+    edited = {"tenant": "", "nodes": [], "quotas_mib": {"acme": 2048}}
+    moved = {"volume/data": {"pool": "fast"}}
+    yield [
+        case("set", "nas", "Create pool", nas, {"shared": True}),
+        case("set", "edited", ("Actions for edited", "Edit"), edit, edited),
+        case("delete", "deleted", ("Actions for deleted", "Delete"), {}, None),
+        Case("volume.move", "/volumes", [("Actions for data", "Move")], {"pool": "fast"}, moved),
     ]
 
 

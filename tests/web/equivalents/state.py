@@ -91,6 +91,7 @@ def read_state(client: Client, calls: Path) -> State:
     state |= {
         f"quota/{quota.tenant}": _plain(quota.limits) for quota in client.quotas() if quota.own
     }
+    state |= {f"pool/{pool.spec.name}": _plain(pool.spec) for pool in client.pools()}
     state |= {f"network/{network.spec.name}": _plain(network.spec) for network in client.networks()}
     state["sessions"] = {"roles": sorted(session.role.value for session in client.sessions())}
     state |= {f"policy/{policy.name}": {"text": policy.text} for policy in client.policies()}

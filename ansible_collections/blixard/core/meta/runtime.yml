@@ -29,6 +29,8 @@ action_groups:
     - blixard_operation_wait
     - blixard_policy
     - blixard_policy_info
+    - blixard_pool
+    - blixard_pool_info
     - blixard_quota
     - blixard_quota_info
     - blixard_token
@@ -102,6 +104,10 @@ plugin_routing:
       redirect: blixard.core.blixard_policy
     policy_info:
       redirect: blixard.core.blixard_policy_info
+    pool:
+      redirect: blixard.core.blixard_pool
+    pool_info:
+      redirect: blixard.core.blixard_pool_info
     quota:
       redirect: blixard.core.blixard_quota
     quota_info:
@@ -189,6 +195,10 @@ plugin_routing:
       redirect: blixard.core.blixard_policy
     policy_info:
       redirect: blixard.core.blixard_policy_info
+    pool:
+      redirect: blixard.core.blixard_pool
+    pool_info:
+      redirect: blixard.core.blixard_pool_info
     quota:
       redirect: blixard.core.blixard_quota
     quota_info:

@@ -22,7 +22,7 @@ from blixard.hypervisor.libvirt.definitions import definition_xml
 from blixard.hypervisor.libvirt.domain.lookup import require_managed
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.xml.disks import is_volume, target
-from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, parse_xml
+from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, domain_directory, parse_xml
 from blixard.model.errors import BlixardError, Code
 
 
@@ -53,11 +53,7 @@ class DomainDisks(NamedTuple):
     saved: bool
     nvram_path: str
     disks: tuple[ObservedDisk, ...]
-
-    @property
-    def directory(self) -> Path:
-        """The domain's directory."""
-        return Path(self.disks[0].path).parent
+    directory: Path
 
     @property
     def writable(self) -> list[ObservedDisk]:
@@ -100,6 +96,7 @@ def inspect_disks(connect: Any, /, *, uuid: str, owner: str) -> DomainDisks:
         domain_id=domain_id,
         saved=domain_id is None and is_saved(domain),
         nvram_path=root.findtext("os/nvram", ""),
+        directory=domain_directory(root),
         disks=tuple(sorted(disks, key=lambda disk: disk.name != ROOT_DISK)),
     )
 

@@ -108,7 +108,7 @@ class DiskCloner:
 
         A snapshot never changes, so it can be copied while the guest is using the files.
         """
-        scratch = Path(domain.directory, _SCRATCH)
+        scratch = Path(domain.overlay.path).with_name(_SCRATCH)
 
         async def check_unchanged() -> None:
             current = await self._inspect_source(clone_source)
@@ -161,7 +161,7 @@ class DiskCloner:
         The job merges the base image into its copy of the root disk, so that copy is turned back
         into an overlay afterwards.
         """
-        scratch = Path(domain.directory, _SCRATCH)
+        scratch = Path(domain.overlay.path).with_name(_SCRATCH)
         paths = (source_state.root, domain.overlay.base_path, *clone_source.volumes)
         sizes = await asyncio.to_thread(
             lambda: {path: allocated_bytes(Path(path)) for path in paths}

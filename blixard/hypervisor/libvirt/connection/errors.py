@@ -59,6 +59,8 @@ _EXHAUSTION_ERRORS = (errno.ENOMEM, errno.ENOSPC, errno.EDQUOT, errno.EMFILE)
 # carry the errno.
 _EXHAUSTION_TEXTS = tuple(os.strerror(number) for number in _EXHAUSTION_ERRORS)
 
+_LOCK_ERROR_TEXT = "Is another process using the image"
+
 # libvirt runs tc to enforce a network rate limit, and has no error code for a failure of tc. The
 # message contains the command that failed, or the name of the missing program.
 _TC_COMMAND = re.compile(r"\btc (?:qdisc|class|filter) add |bin/tc\b|'tc' in path")
@@ -137,6 +139,9 @@ def _error_code(error: libvirt.libvirtError, message: str) -> Code:
         return Code.RESOURCE_EXHAUSTED
     if any(text in message for text in _EXHAUSTION_TEXTS):
         return Code.RESOURCE_EXHAUSTED
+    if _LOCK_ERROR_TEXT in message:
+        # After a host has lost power, an NFS server keeps that host's locks for a while.
+        return Code.UNAVAILABLE
     code = _CODES.get(number)
     if code is not None:
         return code

@@ -20,7 +20,7 @@ from blixard.hypervisor.host import streaming_disk
 from blixard.hypervisor.host.files import write_private
 from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.libvirt.definitions import definition_xml
-from blixard.hypervisor.libvirt.domain import lifecycle
+from blixard.hypervisor.libvirt.domain import block_copy, lifecycle
 from blixard.hypervisor.libvirt.domain.lookup import require_managed
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
 from blixard.hypervisor.libvirt.xml import root_disk
@@ -33,9 +33,6 @@ COPY_WAIT_SECONDS = 2.0
 
 _POLL_SECONDS = 0.05
 _RESUME = b"resume"
-# No synchronous writes: libvirt attaches the copy's base image only at the pivot, so QEMU would
-# fill the rest of a partly written cluster with zeros.
-_COPY_FLAGS = libvirt.VIR_DOMAIN_BLOCK_COPY_SHALLOW | libvirt.VIR_DOMAIN_BLOCK_COPY_TRANSIENT_JOB
 
 
 class SwitchState(NamedTuple):
@@ -78,7 +75,7 @@ class BaseSwitch:
                 "lose them: delete those snapshots",
             )
         target = root_disk.copy_target_xml(self._overlay.path, self._overlay)
-        flags = _COPY_FLAGS | libvirt.VIR_DOMAIN_BLOCK_COPY_REUSE_EXT
+        flags = block_copy.FLAGS | libvirt.VIR_DOMAIN_BLOCK_COPY_REUSE_EXT
         domain.blockCopy(ROOT_DISK, target, None, flags)
 
     def pivot_when_ready(self, connect: Any, *, resume_after_error: bool) -> bool:
@@ -128,22 +125,8 @@ class BaseSwitch:
         self._resume(connect)
 
     def refresh_security_profile(self, connect: Any) -> None:
-        """Make libvirt write an active guest's AppArmor profile again.
-
-        At a pivot, libvirt writes the profile while the definition still names the old files. QEMU
-        keeps its open files, but could not reopen them, as it does during a migration. libvirt has
-        no call that rewrites a profile, but does so when a block copy is cancelled.
-        """
-        scratch = self._files.switch_scratch
-        try:
-            self._cancel_copy(connect)  # left by a daemon that crashed here
-            scratch.unlink(missing_ok=True)
-            throttle = {libvirt.VIR_DOMAIN_BLOCK_COPY_BANDWIDTH: 1 << 20}
-            target = root_disk.copy_target_xml(str(scratch))
-            self._domain(connect).blockCopy(ROOT_DISK, target, throttle, _COPY_FLAGS)
-            self._cancel_copy(connect)
-        finally:
-            scratch.unlink(missing_ok=True)
+        """Call `block_copy.refresh_security_profile` for the active guest."""
+        block_copy.refresh_security_profile(self._domain(connect), self._files)
 
     def _conclude_pivot(self, connect: Any) -> bool:
         """Commit or undo, depending on the file that the guest now uses. Return True on commit."""

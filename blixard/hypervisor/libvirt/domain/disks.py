@@ -17,6 +17,7 @@ from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain
 from blixard.hypervisor.contract.io_limits import IoLimits
 from blixard.hypervisor.disks.volume_files import require_size
 from blixard.hypervisor.libvirt.connection.errors import RETRY_AFTER_SECONDS
+from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu
 from blixard.hypervisor.libvirt.xml import disks as disks_xml
 from blixard.hypervisor.libvirt.xml.domain import CacheMode
 from blixard.hypervisor.libvirt.xml.io_limits import add_disk_limits
@@ -107,6 +108,7 @@ def _detach(running: Any, to_detach: dict[str, Element]) -> list[str]:
 
 def _attach(running: Any, disk: Disk, cache: CacheMode, limits: IoLimits) -> None:
     require_size(Path(disk.path))
+    give_to_qemu(running.connect(), paths=[disk.path])
     root = _live_xml(running)
     bus = disks_xml.disk_bus(root)
     if bus is DiskBus.SATA:

@@ -13,6 +13,7 @@ from typing import Any, Protocol
 import libvirt
 
 from blixard.hypervisor.contract.backend import Domain, DomainState
+from blixard.hypervisor.host.layout import is_shared
 from blixard.hypervisor.libvirt.connection.errors import (
     is_no_domain,
     is_no_snapshot,
@@ -30,12 +31,15 @@ from blixard.hypervisor.libvirt.domain.lookup import (
     require_managed,
 )
 from blixard.hypervisor.libvirt.domain.observe import disk_size
+from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu
 from blixard.hypervisor.libvirt.domain.states import domain_state
 from blixard.hypervisor.libvirt.networks.dhcp import update_reservations
 from blixard.hypervisor.libvirt.networks.host import prepare
 from blixard.hypervisor.libvirt.pci_addresses import with_current_addresses
+from blixard.hypervisor.libvirt.xml.disks import disk_paths
 from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK
 from blixard.hypervisor.libvirt.xml.nics import dhcp_reservations
+from blixard.hypervisor.libvirt.xml.text import from_xml
 from blixard.hypervisor.networks.table import NetworkTable
 from blixard.model.errors import BlixardError, Code
 
@@ -92,6 +96,7 @@ def start(connect: Any, /, *, uuid: str, owner: str, networks: NetworkTable) -> 
         definition = read_persistent_definition(domain)
         prepare(connect, definition.nics, networks, owner, definition.addresses)
         check_volumes(domain)
+        give_to_qemu(connect, paths=_disk_paths(domain))
         with translate_firmware_errors():
             _call_idempotently(domain.create, lambda: _is_in_state(domain, DomainState.RUNNING))
 
@@ -232,8 +237,10 @@ def delete_volume_snapshots(domain: Any) -> None:
     Volumes outlive the domain, and would keep its snapshots. QEMU identifies the snapshots in a
     file by name. If another domain later attached the volume and took a snapshot with the same
     name, a revert would restore the older snapshot.
+
+    Shared disks are left alone, because the VM may be running on another host.
     """
-    if not has_volumes(domain):
+    if not has_volumes(domain) or any(map(is_shared, _disk_paths(domain))):
         return
     for snapshot in domain.listAllSnapshots():
         with suppress_errors(is_no_snapshot):
@@ -253,6 +260,10 @@ def open_console(connect: Any, stream: Any, /, *, uuid: str, owner: str, force: 
         )
     flags = libvirt.VIR_DOMAIN_CONSOLE_FORCE if force else libvirt.VIR_DOMAIN_CONSOLE_SAFE
     domain.openConsole(None, stream, flags)
+
+
+def _disk_paths(domain: Any) -> list[str]:
+    return disk_paths(from_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE)))
 
 
 def _resume_if_paused(domain: Any) -> None:

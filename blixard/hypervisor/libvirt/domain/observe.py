@@ -12,7 +12,7 @@ import structlog
 from blixard.hypervisor.contract.backend import ACTIVE_STATES, DomainState, Observation
 from blixard.hypervisor.disks.overlay import read_header
 from blixard.hypervisor.host import streaming_disk
-from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.host.layout import VmFiles, enclosing_pool
 from blixard.hypervisor.libvirt.connection.errors import (
     is_connection_lost,
     is_no_domain,
@@ -131,7 +131,7 @@ def _observe(domain: Any, definitions: DefinitionCache) -> Observation | None:
         revision=revision,
         addresses=addresses.all,
         pid=pid,
-        disk_bytes=disk_size(definition),
+        disk_bytes=None if _is_in_pool(definition) else disk_size(definition),
         running_revision=None if live is None else live.revision,
         boot_revision=None if live is None else live.boot_revision or None,
         changed=definition.changed,
@@ -151,7 +151,14 @@ def _observe(domain: Any, definitions: DefinitionCache) -> Observation | None:
     )
 
 
+def _is_in_pool(definition: Definition) -> bool:
+    """Return whether the root disk is in a pool, which may hang and must not be touched here."""
+    return enclosing_pool(Path(definition.disk_path)) is not None
+
+
 def _is_streaming(definition: Definition) -> bool:
+    if _is_in_pool(definition):
+        return False
     directory = Path(definition.disk_path).parent
     try:
         return bool(definition.disk_path) and streaming_disk.is_streaming(VmFiles(directory))

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable, Mapping
 from contextlib import ExitStack, suppress
 from dataclasses import dataclass
 from functools import partial
+from itertools import filterfalse
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 
@@ -16,15 +17,15 @@ from blixard.hypervisor.contract.migration import MigrationSockets, TargetLayout
 from blixard.hypervisor.disks.offline_stream import TransferManifest
 from blixard.hypervisor.disks.overlay import check_base, check_existing, ensure_overlay, read_header
 from blixard.hypervisor.disks.qemu_img import rebase_qcow2
-from blixard.hypervisor.disks.volume_files import create_volume, remove_volume
+from blixard.hypervisor.disks.volume_files import create_volume
 from blixard.hypervisor.host import migration_sockets
 from blixard.hypervisor.host.check import check_domain, check_path, check_uuid
-from blixard.hypervisor.host.domain_dir import prepare_storage, remove_storage
+from blixard.hypervisor.host.domain_dir import incoming_domain, prepare_storage, remove_storage
 from blixard.hypervisor.host.files import file_errors, make_directory, supports_direct_io
-from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.host.layout import VmFiles, enclosing_pool, is_shared
 from blixard.hypervisor.libvirt.client import LibvirtClient
 from blixard.hypervisor.libvirt.domain import lifecycle as domains
-from blixard.hypervisor.libvirt.domain import tpm_state
+from blixard.hypervisor.libvirt.domain import shared_disks, tpm_state
 from blixard.hypervisor.libvirt.domain.managed_save import save_path
 from blixard.hypervisor.libvirt.migration import console_history, offline_files, snapshots
 from blixard.hypervisor.libvirt.migration import live as migration
@@ -77,6 +78,29 @@ class IncomingMigrations:
             self.client.guest_pool, f"restore the snapshots of domain {uuid}", uuid, restore
         )
 
+    async def import_snapshots(self, domain: Domain, metadata: bytes) -> None:
+        check_domain(domain, self.networks.names)
+        layout = await self._layout(domain, live=False)
+        relocated = offline_files.relocate_metadata(offline_files.decode_metadata(metadata), layout)
+        await asyncio.to_thread(snapshots.write_note, VmFiles(Path(domain.directory)), relocated)
+
+    async def _layout(self, domain: Domain, *, live: bool) -> TargetLayout:
+        nics = {nic.mac: resolve_nic(nic, self.networks) for nic in domain.nics}
+        return TargetLayout(
+            name=domain.name,
+            directory=domain.directory,
+            root_path=domain.overlay.path if enclosing_pool(Path(domain.overlay.path)) else "",
+            base_path=domain.overlay.base_path,
+            cdrom_path="" if domain.cdrom is None else domain.cdrom.path,
+            drivers_path="" if domain.drivers is None else domain.drivers.path,
+            volumes={disk.name: disk.path for disk in domain.disks},
+            cards={mac: (definition.kind, definition.source) for mac, definition in nics.items()},
+            owner=self.client.owner,
+            direct_io=await asyncio.to_thread(_can_use_direct_io, domain),
+            live=live,
+            accepts_snapshots=True,
+        )
+
     async def _receive(
         self,
         domain: Domain,
@@ -99,6 +123,7 @@ class IncomingMigrations:
         )
         await self.client.stop_pool.call(f"remove the leftovers of domain {domain.uuid}", remove)
         await remove_storage(domain.directory)
+        domain = await asyncio.to_thread(incoming_domain, domain)
         await asyncio.to_thread(tpm_state.remove, domain.uuid, self.client.tpm_state_directory)
         await asyncio.to_thread(tpm_state.prepare, domain, self.client.tpm_state_directory)
         nics = {nic.mac: resolve_nic(nic, self.networks) for nic in domain.nics}
@@ -111,19 +136,10 @@ class IncomingMigrations:
         )
         await self.client.guest_pool.call("prepare the networks", prepare_networks)
         self.monitor.set_macs(domain.uuid, nics)
-        layout = TargetLayout(
-            name=domain.name,
-            directory=domain.directory,
-            base_path=domain.overlay.base_path,
-            cdrom_path="" if domain.cdrom is None else domain.cdrom.path,
-            drivers_path="" if domain.drivers is None else domain.drivers.path,
-            volumes={disk.name: disk.path for disk in domain.disks},
-            cards={mac: (definition.kind, definition.source) for mac, definition in nics.items()},
-            owner=self.client.owner,
-            direct_io=await asyncio.to_thread(_can_use_direct_io, domain),
-            live=live,
-            accepts_snapshots=True,
-        )
+        layout = await self._layout(domain, live=live)
+        if live and any(map(is_shared, domain.disk_paths)):
+            check_owner = partial(shared_disks.check_owner, paths=domain.disk_paths)
+            await self.client.guest_pool.call("examine the shared disks", check_owner)
         await self._create_socket_directory(domain.uuid, sockets)
         self.monitor.add(domain.uuid)
         if live:
@@ -138,13 +154,13 @@ class IncomingMigrations:
         """Create empty disks for the migration to fill."""
         async with prepare_storage(domain, ensure_overlay):
             for disk in domain.disks:
-                await asyncio.to_thread(remove_volume, Path(disk.path))
-                await create_volume(Path(disk.path), volume_bytes[disk.name])
+                if not is_shared(disk.path):
+                    await create_volume(Path(disk.path), volume_bytes[disk.name])
 
     async def _create_socket_directory(self, uuid: str, sockets: MigrationSockets) -> None:
         self.listeners.sockets[uuid] = sockets
         uid, gid = await self.client.connection.call(
-            "report the user that runs guests", migration.process_owner
+            "report the user that runs guests", shared_disks.process_owner
         )
         await asyncio.to_thread(migration_sockets.make_directory, sockets, uid=uid, gid=gid)
 
@@ -154,7 +170,6 @@ class IncomingMigrations:
         """Prepare the directories and start listening for the domain's files."""
         async with prepare_storage(domain, _check_base_only):
             for disk in domain.disks:
-                await asyncio.to_thread(remove_volume, Path(disk.path))
                 await asyncio.to_thread(make_directory, Path(disk.path).parent)
             path_for = partial(offline_files.target_path, domain=domain)
             accept = partial(self._accept_domain, domain, layout)
@@ -182,7 +197,8 @@ class IncomingMigrations:
                 await asyncio.to_thread(console_history.compact, log)
 
         def expects_more(manifest: TransferManifest) -> bool:
-            return any(offline_files.is_domain_file(file.name) for file in manifest.files)
+            names = (file.name for file in manifest.files)
+            return bool(manifest.notes) or any(map(offline_files.is_domain_file, names))
 
         remove_socket = partial(socket_path.unlink, missing_ok=True)
         self.listeners.live[domain.uuid] = OfflineReceiver(
@@ -247,7 +263,11 @@ async def _rebase_root_disk(overlay: Overlay) -> None:
     header = await asyncio.to_thread(read_header, path)
     if header is None:
         raise BlixardError(Code.INVALID_ARGUMENT, "the migration did not include a root disk")
-    if (header.backing_path, header.backing_format) != (overlay.base_path, overlay.base_format):
+    is_rebased = (header.backing_path, header.backing_format) == (
+        overlay.base_path,
+        overlay.base_format,
+    )
+    if not (is_rebased or is_shared(path)):
         await rebase_qcow2(path, overlay.base_path, overlay.base_format)
         header = await asyncio.to_thread(read_header, path)
         assert header is not None, "the disk existed before the rebase"
@@ -260,12 +280,12 @@ def _can_use_direct_io(domain: Domain) -> bool:
     The disks do not exist yet, so temporary files are tested in their place.
     """
     directories = {
-        Path(domain.directory).parent,
+        Path(domain.overlay.path).parent.parent,
         *(Path(disk.path).parent for disk in domain.disks),
     }
     with ExitStack() as probes:
         files = [Path(domain.overlay.base_path)]
-        for directory in directories:
+        for directory in filterfalse(is_shared, directories):  # Shared pools are known to work.
             make_directory(directory)
             files.append(Path(probes.enter_context(NamedTemporaryFile(dir=directory)).name))
         return supports_direct_io(*files)

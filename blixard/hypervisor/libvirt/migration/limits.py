@@ -9,6 +9,7 @@ from __future__ import annotations
 from contextlib import suppress
 from typing import Any
 
+from blixard.hypervisor.host.layout import is_shared
 from blixard.hypervisor.libvirt.checkpoints.bitmaps import inspect_disks, qmp_command
 from blixard.hypervisor.libvirt.domain.lookup import require_managed
 from blixard.hypervisor.libvirt.migration.progress import (
@@ -31,11 +32,11 @@ def inspect_workload(connect: Any, /, *, uuid: str, owner: str) -> Workload:
     if domain_disks.domain_id is None:
         return Workload()  # libvirt refuses the migration, with its own error
     parameters = qmp_command(require_managed(connect, uuid, owner), "query-migrate-parameters")
+    copied = [disk for disk in domain_disks.writable if not is_shared(disk.path)]
     return Workload(
-        disks=max(1, len(domain_disks.writable)),
+        disks=max(1, len(copied)),
         bitmap_bytes=sum(
-            len(disk.bitmaps) * -(-disk.size_bytes // BITMAP_GRANULARITY)
-            for disk in domain_disks.writable
+            len(disk.bitmaps) * -(-disk.size_bytes // BITMAP_GRANULARITY) for disk in copied
         ),
         accepts_rate=_ASSUMED_RATE in parameters,
     )

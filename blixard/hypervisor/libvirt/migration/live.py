@@ -37,7 +37,7 @@ from blixard.hypervisor.libvirt.domain.states import INCOMING_PAUSE_REASONS, dom
 from blixard.hypervisor.libvirt.domain.unresponsive import unresponsive_reason
 from blixard.hypervisor.libvirt.migration import limits as migration_limits
 from blixard.hypervisor.libvirt.migration.progress import JobStats, QemuLimits, parse_job_stats
-from blixard.hypervisor.libvirt.migration.xml import host_dependency, relocate_domain
+from blixard.hypervisor.libvirt.migration.xml import disks_to_copy, host_dependency, relocate_domain
 from blixard.hypervisor.libvirt.xml.domain import parse_xml
 from blixard.model.errors import BlixardError, Code
 
@@ -57,6 +57,7 @@ FLAGS = (
     | libvirt.VIR_MIGRATE_AUTO_CONVERGE
 )
 
+_COPY_DISKS = libvirt.VIR_MIGRATE_NON_SHARED_INC | libvirt.VIR_MIGRATE_NON_SHARED_SYNCHRONOUS_WRITES
 _PAUSED_FOR_MIGRATION = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_MIGRATION)
 _MIGRATED_AWAY = (libvirt.VIR_DOMAIN_SHUTOFF, libvirt.VIR_DOMAIN_SHUTOFF_MIGRATED)
 _STILL_PAUSED_TEXT = "paused due to previous migration"
@@ -84,7 +85,18 @@ def migrate(
     live = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_MIGRATABLE)
     persistent = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_INACTIVE)
     relocate = partial(relocate_domain, layout=layout, disks_sent=disks_sent)
-    parameters, flags = data_path_options(sockets, native)
+    options, flags = data_path_options(sockets, native)
+    parameters: dict[str, Any] = dict(options)
+    flags |= FLAGS
+    if (copied := disks_to_copy(live)) is not None:
+        # libvirt calls a migration unsafe unless it knows the file system to be shared. The nodes
+        # have proved that the pool is shared, and `disks_to_copy` has checked the cache mode.
+        flags |= libvirt.VIR_MIGRATE_UNSAFE
+        if copied:
+            parameters[libvirt.VIR_MIGRATE_PARAM_MIGRATE_DISKS] = copied
+        else:
+            flags &= ~_COPY_DISKS
+            del parameters[libvirt.VIR_MIGRATE_PARAM_DISKS_URI]
     parameters |= {
         libvirt.VIR_MIGRATE_PARAM_DEST_NAME: layout.name,
         libvirt.VIR_MIGRATE_PARAM_DEST_XML: relocate(live),
@@ -94,7 +106,7 @@ def migrate(
     activate_disks(domain)
     target = f"qemu+unix:///system?socket={sockets.control}"
     try:
-        domain.migrateToURI3(target, parameters, FLAGS | flags)
+        domain.migrateToURI3(target, parameters, flags)
     except libvirt.libvirtError as error:
         if _STILL_PAUSED_TEXT not in str(error):
             raise
@@ -263,16 +275,6 @@ def console_log(connect: Any, /, *, uuid: str, owner: str) -> str:
 def domain_name(connect: Any, /, *, uuid: str, owner: str) -> str:
     """Return the domain's name on this host."""
     return str(require_managed(connect, uuid, owner).name())
-
-
-def process_owner(connect: Any, /) -> tuple[int, int]:
-    """Return the uid and gid under which libvirt runs guests."""
-    root = parse_xml(connect.getCapabilities())
-    for model in root.iterfind("host/secmodel"):
-        if model.findtext("model") == "dac":
-            uid, gid = model.findtext("baselabel", "+0:+0").split(":")
-            return int(uid), int(gid)
-    return 0, 0
 
 
 def _has_outgoing_job(domain: Any) -> bool:

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.contract.migration import TargetLayout
-from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.host.layout import VmFiles, is_shared
 from blixard.hypervisor.libvirt.checkpoints.disk_readers import STAMP_FILE
 from blixard.hypervisor.libvirt.domain import tpm_state
 from blixard.hypervisor.libvirt.domain.lifecycle import UNDEFINE_KEEP_FILES
@@ -24,10 +24,11 @@ from blixard.hypervisor.libvirt.domain.lookup import require_managed
 from blixard.hypervisor.libvirt.domain.managed_save import save_path
 from blixard.hypervisor.libvirt.migration.xml import relocate_domain, relocate_snapshot
 from blixard.hypervisor.libvirt.xml.disks import volume_name, volumes
-from blixard.hypervisor.libvirt.xml.domain import parse_xml, root_disk_path
+from blixard.hypervisor.libvirt.xml.domain import domain_directory, parse_xml, root_disk_path
 from blixard.model.errors import BlixardError, Code
 
 _DOMAIN_FILE_PREFIX = "own/"
+ROOT_FILE = _DOMAIN_FILE_PREFIX + VmFiles(Path()).disk.name
 VOLUME_PREFIX, MEMORY_FILE = "volume/", "memory"
 _SECURE = libvirt.VIR_DOMAIN_XML_SECURE
 
@@ -75,7 +76,7 @@ def read_metadata(domain: Any) -> DomainMetadata:
     Raises FAILED_PRECONDITION if libvirt lacks snapshots since an earlier migration.
     """
     xml = domain.XMLDesc(_SECURE | libvirt.VIR_DOMAIN_XML_INACTIVE)
-    if VmFiles(Path(root_disk_path(parse_xml(xml))).parent).snapshot_note.exists():
+    if VmFiles(domain_directory(parse_xml(xml))).snapshot_note.exists():
         raise BlixardError(
             Code.FAILED_PRECONDITION,
             f"the snapshots of domain {domain.name()} have not been restored after its last "
@@ -107,9 +108,13 @@ def decode_metadata(data: bytes) -> DomainMetadata:
 
 
 def transfer_names(root: Element, own_files: Iterable[Path]) -> dict[str, Path]:
-    """Return files of the domain's directory, and its volumes, by their names in a transfer."""
+    """Return files of the domain's directory, and its volumes, by their names in a transfer.
+
+    Files in shared pools are omitted.
+    """
     files = {_DOMAIN_FILE_PREFIX + path.name: path for path in own_files}
-    return files | {VOLUME_PREFIX + volume_name(disk): Path(path) for path, disk in volumes(root)}
+    files |= {VOLUME_PREFIX + volume_name(disk): Path(path) for path, disk in volumes(root)}
+    return {name: path for name, path in files.items() if not is_shared(path)}
 
 
 def is_domain_file(name: str) -> bool:
@@ -146,19 +151,21 @@ def read_only_volumes(connect: Any, /, *, uuid: str, owner: str) -> dict[str, Pa
     return {
         VOLUME_PREFIX + volume_name(disk): Path(path)
         for path, disk in volumes(root)
-        if disk.find("readonly") is not None
+        if disk.find("readonly") is not None and not is_shared(path)
     }
 
 
 def _domain_files(root: Element) -> Iterator[Path]:
-    """Yield the files in the domain's directory.
+    """Yield the root disk and the files in the domain's directory.
 
     The cloud-init seed is omitted, because the target generates its own.
     """
     disk = root_disk_path(root)
     seeds = {source.get("file") for source in root.iterfind("devices/disk/source")} - {disk}
-    for path in sorted(Path(disk).parent.iterdir()):
-        if path.is_file() and str(path) not in seeds:
+    directory = domain_directory(root)
+    # The directory may have an obsolete copy of a root disk that has moved to a storage pool.
+    for path in sorted({*directory.iterdir()} - {VmFiles(directory).disk} | {Path(disk)}):
+        if is_shared(path) or (path.is_file() and str(path) not in seeds):
             yield path
 
 
@@ -169,6 +176,15 @@ def target_path(name: str, domain: Domain) -> Path:
     by domain name. Until this domain is defined, a file in that directory could therefore affect
     another domain with the same name.
     """
+    path = _target_path(name, domain)
+    if is_shared(path):
+        raise BlixardError(Code.INVALID_ARGUMENT, f"a migration must not replace the file {path}")
+    return path
+
+
+def _target_path(name: str, domain: Domain) -> Path:
+    if name == ROOT_FILE:
+        return Path(domain.overlay.path)
     if name == MEMORY_FILE:
         return Path(domain.directory) / MEMORY_FILE
     if name.startswith(VOLUME_PREFIX):

@@ -98,6 +98,10 @@ class OutgoingMigrations:
         await self._check_responsive(uuid)
         return await self._client.guest_pool.call(f"inspect domain {uuid}", query)
 
+    async def export_snapshots(self, uuid: str) -> bytes:
+        metadata = await self._call("list the snapshots", check_uuid(uuid), snapshots.read_metadata)
+        return msgspec.msgpack.encode(metadata)
+
     async def _check_responsive(self, uuid: str) -> None:
         if reason := await self._unresponsive_reason(uuid):
             raise unresponsive_error(reason)
@@ -127,7 +131,7 @@ class OutgoingMigrations:
             notes = b""
             files = await self._call("list the volumes", uuid, offline_files.read_only_volumes)
         progress = _CombinedProgress(on_progress)
-        if files:
+        if files or notes:
             offline_sender = OfflineSender(limits, progress.on_files)
             transfer = offline_sender.run(sockets.files, files, notes, _do_nothing)
             if not await self._track_outgoing(uuid, offline_sender, transfer):
@@ -153,7 +157,7 @@ class OutgoingMigrations:
                 layout=layout,
                 sockets=sockets,
                 native=native,
-                disks_sent=with_snapshots,
+                disks_sent=with_snapshots and offline_files.ROOT_FILE in files,
             ),
             limits,
             progress.on_guest,

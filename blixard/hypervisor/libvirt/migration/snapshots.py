@@ -11,6 +11,7 @@ If a function takes a ``virConnect``, it blocks and may raise libvirtError.
 from __future__ import annotations
 
 import asyncio
+from itertools import filterfalse
 from pathlib import Path
 from typing import Any
 
@@ -19,9 +20,10 @@ import msgspec
 
 from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.domain import Domain
+from blixard.hypervisor.contract.migration import MIXED_POOLS
 from blixard.hypervisor.disks import bitmap_files
-from blixard.hypervisor.host.files import file_errors, write_private
-from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.host.files import file_errors, make_directory, write_private
+from blixard.hypervisor.host.layout import VmFiles, is_shared
 from blixard.hypervisor.libvirt.checkpoints.activation import activate_disks
 from blixard.hypervisor.libvirt.checkpoints.bitmaps import inspect_disks
 from blixard.hypervisor.libvirt.domain.lookup import find_managed, require_managed
@@ -41,7 +43,7 @@ def freeze_disks(connect: Any, /, *, uuid: str, owner: str) -> dict[str, Path]:
     """Put an active guest's disks on overlays.
 
     Returns the files that contain the snapshots, under names that `offline_files.target_path`
-    accepts. `ChangesBackend.merge_changes` removes the overlays.
+    accepts. `ChangesBackend.merge_changes` removes the overlays. Shared disks need no overlay.
     """
     domain = require_managed(connect, uuid, owner)
     if domain.isActive():
@@ -55,6 +57,10 @@ def freeze_disks(connect: Any, /, *, uuid: str, owner: str) -> dict[str, Path]:
             raise BlixardError(Code.CONFLICT, f"the disks of domain {uuid} are already split")
         own_files = (Path(disks.disks[0].path), *files.snapshot_states())
         frozen = offline_files.transfer_names(parse_xml(domain.XMLDesc()), own_files)
+        if any(is_shared(disk.path) for disk in disks.disks):
+            if all(is_shared(disk.path) for disk in disks.disks):
+                return frozen  # The target sees the snapshots in the same files.
+            raise BlixardError(Code.FAILED_PRECONDITION, MIXED_POOLS)
         overlays.create(connect, uuid=uuid, owner=owner, disks=disks)
         sync_directory(files.directory)
     return frozen
@@ -63,7 +69,7 @@ def freeze_disks(connect: Any, /, *, uuid: str, owner: str) -> dict[str, Path]:
 def set_aside(connect: Any, /, *, uuid: str, owner: str, metadata: DomainMetadata) -> None:
     """Move the snapshots' metadata from libvirt to a file. The disks keep the snapshots."""
     domain = require_managed(connect, uuid, owner)
-    _write_note(domain_files(domain), metadata)
+    write_note(domain_files(domain), metadata)
     for snapshot in domain.listAllSnapshots():
         snapshot.delete(libvirt.VIR_DOMAIN_SNAPSHOT_DELETE_METADATA_ONLY)
 
@@ -71,10 +77,10 @@ def set_aside(connect: Any, /, *, uuid: str, owner: str, metadata: DomainMetadat
 async def accept(domain: Domain, metadata: DomainMetadata) -> None:
     """On the target: prepare the received disks for libvirt's copy, and store the metadata."""
     writable = (domain.overlay.path, *(disk.path for disk in domain.disks if not disk.read_only))
-    for path in writable:
+    for path in filterfalse(is_shared, writable):
         # libvirt does not migrate a bitmap if the target's disk has a bitmap of that name.
         await bitmap_files.drop(Path(path), bitmap_files.is_checkpoint_bitmap)
-    await asyncio.to_thread(_write_note, VmFiles(Path(domain.directory)), metadata)
+    await asyncio.to_thread(write_note, VmFiles(Path(domain.directory)), metadata)
 
 
 def restore(connect: Any, /, *, uuid: str, owner: str, files: VmFiles) -> None:
@@ -88,6 +94,8 @@ def restore(connect: Any, /, *, uuid: str, owner: str, files: VmFiles) -> None:
         sync_directory(files.directory)
 
 
-def _write_note(files: VmFiles, metadata: DomainMetadata) -> None:
+def write_note(files: VmFiles, metadata: DomainMetadata) -> None:
+    """Store the metadata for `restore`."""
     with file_errors("saving the snapshots' metadata"):
+        make_directory(files.directory)
         write_private(files.snapshot_note, msgspec.msgpack.encode(metadata))

@@ -12,8 +12,15 @@ from pathlib import Path, PurePosixPath
 from xml.etree.ElementTree import Element
 
 from blixard.hypervisor.contract.migration import TargetLayout
-from blixard.hypervisor.host.layout import is_overlay
-from blixard.hypervisor.libvirt.xml.disks import CDROM, DRIVERS, is_volume, target, volume_name
+from blixard.hypervisor.host.layout import is_overlay, is_shared
+from blixard.hypervisor.libvirt.xml.disks import (
+    CDROM,
+    DRIVERS,
+    disk_paths,
+    is_volume,
+    target,
+    volume_name,
+)
 from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, CacheMode
 from blixard.hypervisor.libvirt.xml.metadata import NAMESPACE
 from blixard.hypervisor.libvirt.xml.nics import USER, interfaces, read_nic
@@ -38,6 +45,20 @@ def relocate_domain(xml: str, layout: TargetLayout, *, disks_sent: bool = False)
         raise _not_migratable_error("the disks on the source and on the target do not match")
     _relocate(root, layout)
     return to_xml(root)
+
+
+def disks_to_copy(xml: str) -> list[str] | None:
+    """Return the targets of the writable disks that are not shared; None if no disk is shared."""
+    root = from_xml(xml)
+    if not any(map(is_shared, disk_paths(root))):
+        return None
+    copied = []
+    for disk in root.iterfind("devices/disk[source]"):
+        if not is_shared(disk.findall("source")[0].get("file", "")):
+            copied += [target(disk)] if disk.find("readonly") is None else []
+        elif disk.find("driver[@cache='none']") is None:
+            raise _not_migratable_error(f"its shared disk {target(disk)} uses the host's cache")
+    return copied
 
 
 def remove_overlays(root: Element) -> bool:
@@ -178,9 +199,14 @@ def _relocate_disk(disk: Element, mapper: _PathMapper, layout: TargetLayout) -> 
         volume = volume_name(disk)
         if volume not in layout.volumes:
             raise _not_migratable_error(f"it still has volume {volume}, which is to be detached")
-        source.set("file", layout.volumes[volume])
+        path = layout.volumes[volume]
+    elif name == ROOT_DISK and layout.root_path:
+        path = layout.root_path
     else:
-        source.set("file", mapper.translate(source.get("file", ""), f"its disk {name}"))
+        path = mapper.translate(source.get("file", ""), f"its disk {name}")
+    if path != source.get("file") and (is_shared(path) or is_shared(source.get("file", ""))):
+        raise _not_migratable_error(f"the hosts disagree about the pool of its disk {name}")
+    source.set("file", path)
     if name == ROOT_DISK:
         _relocate_base(disk, layout)
     driver = disk.find("driver")

@@ -17,14 +17,14 @@ from blixard.hypervisor.host.layout import VmFiles
 from blixard.hypervisor.host.nvram_tpm import SnapshotBootState
 from blixard.hypervisor.libvirt.domain import tpm_state
 from blixard.hypervisor.libvirt.snapshots.uefi import variables_path
-from blixard.hypervisor.libvirt.xml.domain import parse_xml, root_disk_path
+from blixard.hypervisor.libvirt.xml.domain import domain_directory, parse_xml
 from blixard.model.errors import BlixardError
 
 
 def domain_files(domain: Any) -> VmFiles:
     """Return the paths in a virDomain's directory."""
     definition = parse_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
-    return VmFiles(Path(root_disk_path(definition)).parent)
+    return VmFiles(domain_directory(definition))
 
 
 def save(domain: Any, name: str, tpm_directory: Path) -> None:

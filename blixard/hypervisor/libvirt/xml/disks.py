@@ -10,6 +10,7 @@ from string import ascii_lowercase
 from xml.etree.ElementTree import Element, SubElement
 
 from blixard.hypervisor.contract.backend import Cdrom, Disk, Domain
+from blixard.hypervisor.host.layout import is_shared
 from blixard.hypervisor.libvirt.xml.hardware import set_disk_target
 from blixard.model.hardware import DiskBus
 from blixard.model.syntax.validate import disk_serial
@@ -37,7 +38,7 @@ def disk_element(disk: Disk, target: str, cache: str, bus: DiskBus = DiskBus.VIR
         error_policy="stop",
         discard="unmap",
     )
-    SubElement(element, "source", file=disk.path)
+    element.append(source_element(disk.path))
     SubElement(element, "backingStore")
     set_disk_target(element, target, bus)
     if disk.read_only:
@@ -45,6 +46,19 @@ def disk_element(disk: Disk, target: str, cache: str, bus: DiskBus = DiskBus.VIR
     SubElement(element, "serial").text = disk_serial(disk.name)
     SubElement(element, "alias", name=_ALIAS + disk.name)
     return element
+
+
+def source_element(path: str) -> Element:
+    """Return a disk's source. See `blixard.hypervisor.libvirt.domain.shared_disks`."""
+    source = Element("source", file=path)
+    if is_shared(path):
+        SubElement(source, "seclabel", model="dac", relabel="no")
+    return source
+
+
+def disk_paths(root: Element) -> list[str]:
+    """Return the files of all disks and drives in a domain's XML."""
+    return [source.get("file", "") for source in root.iterfind("devices/disk/source")]
 
 
 def copy_queues(root: Element, disk: Element) -> None:

@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 from enum import StrEnum
+from pathlib import Path
 from xml.etree.ElementTree import Element, ParseError, SubElement, indent, register_namespace
 
 import msgspec
@@ -226,6 +227,13 @@ def revert_xml(request_number: int) -> str:
 def _revert_request_number(root: Element) -> int:
     note = root.find(f"metadata/{_REVERT}")
     return 0 if note is None else parse_number(note.get("order", ""))
+
+
+def domain_directory(root: Element) -> Path:
+    """Return a domain's directory, which holds the root disk unless that is in a storage pool."""
+    mark = root.find(f"metadata/{_MARK}")
+    directory = None if mark is None else mark.get("directory")
+    return Path(directory) if directory else Path(root_disk_path(root)).parent
 
 
 def root_disk_path(root: Element) -> str:

@@ -8,6 +8,7 @@ from xml.etree.ElementTree import Element, SubElement
 from blixard.hypervisor.contract.backend import Domain, Overlay
 from blixard.hypervisor.host.image_socket import socket_path
 from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.libvirt.xml.disks import source_element
 from blixard.hypervisor.libvirt.xml.text import to_xml
 
 ROOT_DISK = "vda"
@@ -48,14 +49,14 @@ def copy_target_xml(path: str, overlay: Overlay | None = None) -> str:
     """Return the target of a block copy: the qcow2 file `path`, with the base of `overlay`."""
     disk = Element("disk", type="file")
     SubElement(disk, "driver", name="qemu", type="qcow2")
-    SubElement(disk, "source", file=path)
+    disk.append(source_element(path))
     if overlay is not None:
         disk.append(_local_base(overlay))
     return to_xml(disk)
 
 
 def _local_sources(overlay: Overlay) -> tuple[Element, Element]:
-    return Element("source", file=overlay.path), _local_base(overlay)
+    return source_element(overlay.path), _local_base(overlay)
 
 
 def _local_base(overlay: Overlay) -> Element:

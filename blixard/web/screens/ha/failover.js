@@ -28,7 +28,7 @@ export function FailedHostNotice({ node }) {
 function describeFailover({ recovery }) {
   if (!recovery) return "Nothing to change";
   const lag = duration(Math.max(0, recovery.at_ms - recovery.copy_at_ms) / 1000);
-  const loss = recovery.off_since ? "and loses no data" : `from a replica that is ${lag} old`;
+  const loss = recovery.off_since || recovery.from_pool ? "and loses no data" : `from a replica that is ${lag} old`;
   const action = recovery.starts ? "Starts on" : "Stays stopped, and fails over to";
   return [`${action} ${recovery.target} ${loss}`, ...recovery.notes].join(". ");
 }

@@ -84,13 +84,17 @@ export function MigrateDialog({ vm: { name, node, state }, onClose }) {
 /** @param {ReplyOf<"VmService/RecoverVm">} reply */
 function failoverPlan({ recovery }) {
   if (!recovery) return html`<${PlanList} items=${[{ icon: "ok", text: "Nothing would change." }]} />`;
-  const { source, target, copy_at_ms, off_since, starts, notes } = recovery;
+  const { source, target, copy_at_ms, off_since, from_pool, starts, notes } = recovery;
   const facts = [
     ["Route", `${source} → ${target}`],
     ["Replica taken", html`<${Time} ms=${copy_at_ms} />`],
     [
       "Data loss",
-      off_since ? "None: the guest has been off since then" : "Everything that the guest wrote after that time",
+      from_pool
+        ? "None: the disks are on a shared pool"
+        : off_since
+          ? "None: the guest has been off since then"
+          : "Everything that the guest wrote after that time",
     ],
     ["Afterwards", starts ? `The guest boots on ${target}` : "The VM stays stopped"],
   ];

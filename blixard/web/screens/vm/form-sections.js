@@ -4,6 +4,7 @@ import { useCall } from "../../api/hooks.js";
 import { Card, Checkbox, NumberField, SelectField, TextField } from "../../components/index.js";
 import { html } from "../../lib/html.js";
 import { useNodes } from "../../store/cluster.js";
+import { PoolField } from "../pools/pool-field.js";
 import { CHOICES } from "./choices.js";
 import { NicRows, ParsedField, SizeField, VolumeRows } from "./form-fields.js";
 import { formatPairs, parseList, parsePairs } from "./form-request.js";
@@ -93,6 +94,7 @@ export function ResourcesSection(props) {
           />
           ${sizeField("memory_mib", "Memory")}${sizeField("disk_mib", "Root disk")}
         </div>
+        <${PoolField} hint="For the root disk and new volumes. A change moves the root disk." ...${bind(props, "pool", "")} />
         <${SelectField}
           label="CD-ROM"
           options=${[{ value: "", label: "Empty" }, ...new Set([...discs, draft.cdrom].filter(Boolean))]}

@@ -104,6 +104,7 @@ function Hardware({ vm: { spec, status, image } }) {
     ["vCPUs", amount(vcpus, status.vcpus, max_vcpus, String)],
     ["Memory", amount(memory_mib, status.memory_mib, max_memory_mib, mib)],
     ["Root disk", html`${mib(disk_mib)} <span class="muted">${`on ${choice("disk_bus")}, from ${image}`}</span>`],
+    status.pool && ["Storage pool", status.pool],
     disks.length > 0 && ["Volumes", list(volumes)],
     (spec.cdrom || spec.drivers) && ["CD-ROM", list([spec.cdrom, spec.drivers].filter(Boolean))],
     ["Network", list(nics.map(describeNic))],

@@ -23,6 +23,7 @@ import { count, mib } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useSynced, useVolumes } from "../../store/cluster.js";
 import { TenantField } from "../access/tenant-field.js";
+import { PoolField } from "../pools/pool-field.js";
 
 /** @typedef {{volume: Schema<"Volume">, onClose: () => void}} VolumeDialogProps */
 
@@ -66,6 +67,13 @@ const COLUMNS = [
     sort: (volume) => volume.node,
     cell: (volume) => html`<${HostLink} name=${volume.node} />`,
   },
+  {
+    id: "pool",
+    label: "Pool",
+    wide: true,
+    sort: (volume) => volume.current_pool,
+    cell: (volume) => volume.current_pool,
+  },
   { id: "tenant", label: "Tenant", wide: true, sort: (volume) => volume.tenant, cell: (volume) => volume.tenant },
   {
     id: "created",
@@ -86,6 +94,12 @@ const COLUMNS = [
           icon: "edit",
           needs: "VolumeService/ResizeVolume",
           onSelect: () => openDialog(ResizeDialog, { volume }),
+        },
+        {
+          label: "Move",
+          icon: "edit",
+          needs: "VolumeService/ResizeVolume",
+          onSelect: () => openDialog(MoveDialog, { volume }),
         },
         {
           label: "Delete",
@@ -133,11 +147,13 @@ function CreateDialog({ onClose }) {
   const [name, setName] = useState("");
   const [gib, setGib] = useState(10);
   const [tenant, setTenant] = useState("");
-  const request = name && gib ? { name, size_mib: Math.ceil(gib * 1024), tenant } : null;
+  const [pool, setPool] = useState("");
+  const request = name && gib ? { name, size_mib: Math.ceil(gib * 1024), tenant, ...(pool && { pool }) } : null;
   return html`<${ChangeDialog} kind="volume.create" title="Create a volume" confirm="Create" dryRun method=${APPLY}
     request=${request} context=${{ is_new: true }} success=${`Created the volume ${name}`} onClose=${onClose}>
     <${TextField} label="Name" name="name" required value=${name} onChange=${setName} />
     <${NumberField} label="Size" name="size_mib" unit="GiB" min=${0} step="any" required value=${gib} onChange=${setGib} />
+    <${PoolField} name="pool" value=${pool} onChange=${setPool} />
     <${TenantField} value=${tenant} onChange=${setTenant} hint="Only a VM of the same tenant can use the volume." />
   <//>`;
 }
@@ -150,6 +166,17 @@ function ResizeDialog({ volume, onClose }) {
     request=${request} success=${`Growing ${volume.name}`} onClose=${onClose}>
     <${NumberField} label="New size" name="size_mib" unit="GiB" min=${0} step="any" required value=${gib} onChange=${setGib}
       hint=${`The volume has ${mib(volume.size_mib)}, and cannot shrink. Grow the guest's file system afterwards.`} />
+  <//>`;
+}
+
+/** @param {VolumeDialogProps} props */
+function MoveDialog({ volume, onClose }) {
+  const [pool, setPool] = useState(volume.pool);
+  const request = pool === volume.pool ? null : { name: volume.name, pool: pool || "default" };
+  return html`<${ChangeDialog} kind="volume.move" title=${`Move ${volume.name}`} confirm="Move" dryRun method=${APPLY}
+    request=${request} success=${`Moving ${volume.name}`} onClose=${onClose}>
+    <p>The volume moves to another storage pool in the background, also while a guest uses it.</p>
+    <${PoolField} name="pool" value=${pool} onChange=${setPool} />
   <//>`;
 }
 

@@ -17,6 +17,7 @@ import sys
 import time
 
 from tests.system.sim.ha.search import HaSearch
+from tests.system.sim.ha.world import Storage
 from tests.system.sim.model_check import InvariantError
 
 
@@ -25,10 +26,14 @@ def main(arguments: list[str] | None = None) -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.system.sim.ha")
     parser.add_argument("--events", type=int, default=1, metavar="N", help="(default: 1)")
     options = parser.parse_args(arguments)
-    for fencing, has_watchdog in (("a watchdog", True), ("a BMC that cuts the power", False)):
+    for fencing, has_watchdog, storage in (
+        ("a watchdog", True, Storage.REPLICAS),
+        ("a BMC that cuts the power", False, Storage.REPLICAS),
+        ("a watchdog and a shared pool", True, Storage.SHARED),
+    ):
         started = time.process_time()
         try:
-            found = HaSearch(options.events, has_watchdog=has_watchdog).run()
+            found = HaSearch(options.events, has_watchdog=has_watchdog, storage=storage).run()
         except InvariantError as error:
             print(f"FAIL with {fencing}: {error}")
             return 1

@@ -31,9 +31,12 @@ WATCHDOG_TICKS = 3
 class _Host:
     """The guard's files, the guest's process and the watchdog device, during one check."""
 
-    def __init__(self, node: Node, guest: Guest, *, is_open: bool, can_freeze: bool) -> None:
+    def __init__(
+        self, node: Node, guest: Guest, *, is_open: bool, can_freeze: bool, can_exit: bool
+    ) -> None:
         self.node, self.guest, self.is_open, self.is_fed = node, guest, is_open, False
         self._can_freeze = can_freeze
+        self._can_exit = can_exit
 
     def read_instructions(self) -> Instructions:
         return self.node.instructions
@@ -52,7 +55,7 @@ class _Host:
 
     def send(self, process: GuestProcess, signal_number: signal.Signals) -> None:
         if signal_number is signal.SIGKILL:
-            self.guest = Guest.OFF
+            self.guest = Guest.OFF if self._can_exit else Guest.FROZEN
         elif signal_number is signal.SIGCONT and self.guest is Guest.FROZEN:
             self.guest = Guest.RUNNING
         elif signal_number is signal.SIGSTOP and self._can_freeze:
@@ -82,7 +85,8 @@ class _Host:
 class GuardModel:
     """Each check runs in a new `Guard`, so the model includes a restart between any two checks."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, is_old: bool = False) -> None:
+        self._is_old = is_old
         self._check = lru_cache(maxsize=None)(_check)
 
     def checked(self, world: World) -> World:
@@ -90,16 +94,23 @@ class GuardModel:
         if world.guard is GuardMode.INACTIVE:
             return world
         node = world.node
+        instructions = node.instructions
+        if self._is_old:  # It ignores the lines that it does not know.
+            instructions = instructions._replace(shared=frozenset())
         host = self._check(
-            Node(0, None, node.instructions, node.status, node.has_watchdog),
+            Node(0, None, instructions, node.status, node.has_watchdog),
             world.guest,
             world.guard,
             is_open=world.watchdog != CLOSED,
             can_freeze=world.can_freeze,
+            can_exit=world.can_exit,
         )
+        status = host.node.status
+        if self._is_old and status is not None:
+            status = status._replace(kills_shared=False)
         watchdog = WATCHDOG_TICKS if host.is_fed else world.watchdog
         return world._replace(
-            node=node._replace(status=host.node.status),
+            node=node._replace(status=status),
             guest=host.guest,
             watchdog=watchdog if host.is_open else CLOSED,
         )
@@ -108,6 +119,8 @@ class GuardModel:
         """Yield the guard's transitions in the absence of faults."""
         if not world.is_powered:
             return
+        if not world.can_exit:
+            yield "the write completes", world._replace(can_exit=True)
         status = world.node.status
         if world.guard is GuardMode.INACTIVE:
             yield "the guard continues", self.checked(world._replace(guard=GuardMode.RUNNING))
@@ -125,8 +138,10 @@ class GuardModel:
             yield "the guard exits", after._replace(guard=GuardMode.INACTIVE, watchdog=watchdog)
 
 
-def _check(node: Node, guest: Guest, mode: GuardMode, *, is_open: bool, can_freeze: bool) -> _Host:
-    host = _Host(node, guest, is_open=is_open, can_freeze=can_freeze)
+def _check(
+    node: Node, guest: Guest, mode: GuardMode, *, is_open: bool, can_freeze: bool, can_exit: bool
+) -> _Host:
+    host = _Host(node, guest, is_open=is_open, can_freeze=can_freeze, can_exit=can_exit)
     guard = Guard(cast("GuardFiles", host), host, host, lambda: NOW)
     if mode is GuardMode.STOPPING:
         guard.request_disarm()

@@ -6,10 +6,12 @@ from functools import lru_cache
 from typing import NamedTuple
 
 import msgspec
+from msgspec import UNSET
 from msgspec.structs import replace
 from rpds import HashTrieMap
 
 from blixard.model.ha import HaMode
+from blixard.model.pool import DiskLocation, PoolRecord, PoolReport, PoolSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.bmc import BmcRecord, BmcSettings, BmcState
 from blixard.model.replicated.ha import BanRenewals, ExpireLease, LiftBan
@@ -42,8 +44,9 @@ class Commit(NamedTuple):
 class Log:
     """Numbers the states and the commands, so that a world consists of small values."""
 
-    def __init__(self, *, may_power_off: bool) -> None:
-        self.states = States(_first_state(may_power_off))
+    def __init__(self, *, may_power_off: bool, is_shared: bool = False) -> None:
+        state = _first_state(may_power_off)
+        self.states = States(_on_shared_pool(state) if is_shared else state)
         self._commands: list[c.Body] = []
         self._numbers: dict[bytes, int] = {}
         self._apply = lru_cache(maxsize=None)(self._applied)
@@ -98,7 +101,7 @@ class Log:
 
 def _check_failover(before: ClusterState, body: RecoverVm) -> None:
     replica = before.vms[VM].standby_on(body.node)
-    if replica is None or replica.taken_at_ms < 0:
+    if not before.vms[VM].location.is_shared and (replica is None or replica.taken_at_ms < 0):
         raise InvariantError("the VM fails over to a replica that is older than max_loss")
     if before.ha_disarmed:
         raise InvariantError("the VM fails over although the cluster is disarmed")
@@ -122,3 +125,21 @@ def _first_state(may_power_off: bool) -> ClusterState:
     )
     state = replace(state, members=HashTrieMap(members), bmcs=HashTrieMap({HOME: bmc}))
     return vm_table.put(state, replace(vm, spec=spec))
+
+
+def _on_shared_pool(state: ClusterState) -> ClusterState:
+    """Return the state in which the VM has no replicas, and its disk on a pool of all nodes."""
+    pool = PoolRecord(
+        spec=PoolSpec(name="nas", path="/mnt/nas", shared=True),
+        id="0" * 16,
+        reports={node: PoolReport(token=node) for node in NODES},
+        verified=tuple(NODES),
+    )
+    vm = state.vms[VM]
+    moved = replace(
+        vm,
+        spec=replace(vm.spec, pool="nas", protect=Protect()),
+        standbys=UNSET,
+        root_location=DiskLocation(pool="nas", is_shared=True),
+    )
+    return vm_table.put(replace(state, pools=HashTrieMap({"nas": pool})), moved)

@@ -24,6 +24,7 @@ from tests.system.sim.ha.world import (
     GuardMode,
     Guest,
     Node,
+    Storage,
     Transition,
     World,
     after_tick,
@@ -42,16 +43,25 @@ class HaSearch(ModelCheck[World]):
     start its copy at any moment. Liveness: from every world, the daemon and the guard can get the
     guest running and armed again, or end the old guest, without a reset or a failover.
 
+    On a shared pool, not even a frozen process may be left, because it may have a write under way.
+
     :param has_watchdog: if false, n1 has no watchdog, and the leader may cut its power instead.
     """
 
     def __init__(
-        self, events: int, kinds: Collection[Event] = tuple(Event), *, has_watchdog: bool = True
+        self,
+        events: int,
+        kinds: Collection[Event] = tuple(Event),
+        *,
+        has_watchdog: bool = True,
+        storage: Storage = Storage.REPLICAS,
     ) -> None:
+        self._storage = storage
+        self._is_shared = storage is not Storage.REPLICAS
         self._kinds = frozenset(kinds)
-        self._log = log = Log(may_power_off=not has_watchdog)
+        self._log = log = Log(may_power_off=not has_watchdog, is_shared=self._is_shared)
         self._runner = asyncio.Runner()
-        self._guard = GuardModel()
+        self._guard = GuardModel(is_old=storage is Storage.SHARED_OLD_GUARD)
         self._daemon = DaemonModel(log, self._runner, self._delay)
         self._leader = LeaderModel(log, self._delay)
         first = log.states.first
@@ -78,6 +88,8 @@ class HaSearch(ModelCheck[World]):
     def violation(self, world: World) -> str:
         if world.guest is Guest.RUNNING and (node := self._log.vm(world.log).node) != HOME:
             return f"the guest runs on {HOME} and on {node}"
+        if self._is_shared and world.guest and (node := self._log.vm(world.log).node) != HOME:
+            return f"a process on {HOME} can still write to the disk that {node} uses"
         return ""
 
     def is_terminal(self, world: World) -> bool:
@@ -87,7 +99,8 @@ class HaSearch(ModelCheck[World]):
         if vm.node != HOME:
             return world.guest is Guest.OFF
         blocker = arming_blocker(self._log.states[world.log], vm, WALL_CLOCK_MS)
-        return world.guest is Guest.RUNNING and vm.is_armed == (not blocker)
+        can_arm = not blocker and self._storage is not Storage.SHARED_OLD_GUARD
+        return world.guest is Guest.RUNNING and vm.is_armed == can_arm
 
     def _ticks(self, world: World) -> Iterator[Transition]:
         """Let time pass. An active guard checks at the end and at the start of each tick."""
@@ -138,7 +151,8 @@ class HaSearch(ModelCheck[World]):
                 for replica in vm.kept_standbys
             )
             report = ReportStandbys(uuid=VM, epoch=vm.permit_epoch, standbys=replicas)
-            yield Event.REPLICA_LAG, "", self._request(world, report)
+            if replicas:
+                yield Event.REPLICA_LAG, "", self._request(world, report)
         if not world.is_powered:
             return
         yield Event.POWER_LOSS, "", powered_off(world)
@@ -146,6 +160,8 @@ class HaSearch(ModelCheck[World]):
         if world.guard is GuardMode.RUNNING:
             yield Event.GUARD_STOP, "", world._replace(guard=GuardMode.STOPPING)
         yield Event.FREEZE_FAILURE, "", world._replace(can_freeze=False)
+        if self._is_shared:
+            yield Event.SLOW_EXIT, "", world._replace(can_exit=False)
         yield Event.GUEST_EXIT, "", world._replace(guest=Guest.OFF)
         if world.node.daemon is not None:
             yield Event.DAEMON_CRASH, "", _without_daemon(world)

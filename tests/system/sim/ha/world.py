@@ -31,9 +31,18 @@ class Event(Enum):
     GUARD_STOP = "the guard is asked to stop"
     FREEZE_FAILURE = "the guest ignores SIGSTOP"
     GUEST_EXIT = "the guest exits"
+    SLOW_EXIT = "a write on a shared pool keeps the guest from exiting"
     DELAY = "a command is delayed"
     REPLICA_LAG = "the replicas fall behind or catch up"
     SWITCH = "an operator disarms or arms the cluster"
+
+
+class Storage(Enum):
+    """Where the VM's disks are."""
+
+    REPLICAS = "replicas"
+    SHARED = "a shared pool"
+    SHARED_OLD_GUARD = "a shared pool and a guard that cannot kill"
 
 
 class Guest(IntEnum):
@@ -103,6 +112,7 @@ class World(NamedTuple):
     has_permit: bool = True
     delayed: tuple[int, ...] = ()
     was_cut: bool = False
+    can_exit: bool = True
 
 
 Transition = tuple[str, World]

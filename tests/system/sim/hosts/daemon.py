@@ -22,6 +22,7 @@ from blixard.reconcile.host.autostart_loop import AutostartLoop
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.migration.loop import MigrationLoop
 from blixard.reconcile.migration.ports import MigrationPorts
+from blixard.reconcile.pools.access import PoolAccess
 from blixard.reconcile.ports import ReconcilePorts
 from blixard.reconcile.vm.loop import ReconcileLoop
 from blixard.reconcile.volume_files import VolumeFiles
@@ -79,6 +80,7 @@ class Daemon:
             host.root / "run", host.root, boot=str(host.boots), issuer=f"c {host.name}"
         )
         permits.open()
+        pools = PoolAccess(host.name, host.layout, replica.state, replica.read_index)
         self.ports = ReconcilePorts(
             node=host.name,
             state=replica.state,
@@ -90,7 +92,8 @@ class Daemon:
             streams=no_streams(),
             user_data=lambda record: "",
             backend=cast("Backend", backend),
-            volumes=VolumeFiles(cast("Backend", backend), host.layout.volume),
+            volumes=VolumeFiles(cast("Backend", backend), pools),
+            pools=pools,
             permits=permits,
             replicas=ReplicaStore(host.layout, cast("Backend", backend), Path),
         )

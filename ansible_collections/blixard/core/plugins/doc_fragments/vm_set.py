@@ -444,7 +444,14 @@ options:
           - stop
           - restart
         version_added: 0.12.0
-      image_streaming: &id040
+      pool: &id040
+        description:
+          - Storage pool of the root disk and of the volumes that this task creates, or V(default) for
+            the node's data directory.
+          - A change moves the root disk in the background, also while the guest runs.
+        type: str
+        version_added: 0.12.0
+      image_streaming: &id041
         description:
           - Whether a new VM starts while its node is still fetching the image. Snapshots, backups, replication,
             clones and migrations of the VM wait until the image has arrived.
@@ -455,7 +462,7 @@ options:
           - enabled
           - disabled
         version_added: 0.12.0
-      disk_rate_limit: &id041
+      disk_rate_limit: &id042
         description:
           - Limit for the data that the guest reads and writes per second, on the root disk and all volumes
             together, such as V(100MiB). A number without a unit means MiB per second.
@@ -463,7 +470,7 @@ options:
             limit.
         type: str
         version_added: 0.12.0
-      disk_iops_limit: &id042
+      disk_iops_limit: &id043
         description:
           - Limit for the guest's read and write operations per second, on the root disk and all volumes
             together.
@@ -471,7 +478,7 @@ options:
             limit.
         type: int
         version_added: 0.12.0
-      network_rate_limit: &id043
+      network_rate_limit: &id044
         description:
           - Limit for the rate of each network interface, in each direction, such as V(100mbit) or V(1gbit).
             A number without a unit means Mbit per second.
@@ -481,18 +488,18 @@ options:
             limit.
         type: str
         version_added: 0.12.0
-      force: &id044
+      force: &id045
         description:
           - Power off without a graceful shutdown. Applies to O(vms[].state=stopped), O(vms[].state=restarted)
             and O(vms[].state=absent).
           - The default is V(false).
         type: bool
-      stop_timeout: &id045
+      stop_timeout: &id046
         description:
           - Seconds to wait for a graceful shutdown before the guest is powered off. The default is set
             by the node.
         type: int
-      wait_for: &id046
+      wait_for: &id047
         description:
           - Conditions to wait for in addition to O(vms[].state). V(address) means that the VM has an
             IP address. V(console) requires O(vms[].wait_for_console). V(defined) means that the node
@@ -511,11 +518,11 @@ options:
           - paused
           - agent
           - detached
-      wait_for_console: &id047
+      wait_for_console: &id048
         description:
           - Literal text to wait for on the serial console since the VM's last start.
         type: str
-      node: &id048
+      node: &id049
         description:
           - The VM's home node. A new VM is created on this node, and an existing VM is migrated to it.
             The VM returns to its home node after a drain. The image is transferred to the node if necessary.
@@ -526,7 +533,7 @@ options:
             VM is placed automatically.
           - Clusters older than 0.8.0 reject the task if the VM exists on another node.
         type: str
-      clone_of: &id049
+      clone_of: &id050
         description:
           - Name of a VM to clone. If O(vms[].name) does not exist, it is created with the settings of
             the source VM, copies of its disks and a new identity. Other options override the source's
@@ -539,7 +546,7 @@ options:
           - Clusters older than 0.9.0 can clone only a stopped VM that has neither volumes nor snapshots.
           - This option is ignored if O(vms[].name) exists.
         type: str
-      from_snapshot: &id050
+      from_snapshot: &id051
         description:
           - Clone the disks from this snapshot of O(vms[].clone_of).
         type: str
@@ -584,15 +591,16 @@ options:
       ha: *id037
       max_loss: *id038
       on_crash: *id039
-      image_streaming: *id040
-      disk_rate_limit: *id041
-      disk_iops_limit: *id042
-      network_rate_limit: *id043
-      force: *id044
-      stop_timeout: *id045
-      wait_for: *id046
-      wait_for_console: *id047
-      node: *id048
-      clone_of: *id049
-      from_snapshot: *id050
+      pool: *id040
+      image_streaming: *id041
+      disk_rate_limit: *id042
+      disk_iops_limit: *id043
+      network_rate_limit: *id044
+      force: *id045
+      stop_timeout: *id046
+      wait_for: *id047
+      wait_for_console: *id048
+      node: *id049
+      clone_of: *id050
+      from_snapshot: *id051
 """

@@ -140,6 +140,7 @@ VM = {
         ha={"type": "str", "choices": ["none", "restart"]},
         max_loss={"type": "str"},
         on_crash={"type": "str", "choices": ["stop", "restart"]},
+        pool={"type": "str"},
         image_streaming={"type": "str", "choices": ["inherit", "enabled", "disabled"]},
         disk_rate_limit={"type": "str"},
         disk_iops_limit={"type": "int"},
@@ -265,11 +266,27 @@ VM_MIGRATE = {
     )
 }
 
+POOL = {
+    "argument_spec": _with_connection(
+        name={"type": "str", "required": True},
+        state={"type": "str", "choices": ["present", "absent"], "default": "present"},
+        path={"type": "str"},
+        shared={"type": "bool"},
+        nodes={"type": "list", "elements": "str"},
+        tenant={"type": "str"},
+        plain_directory={"type": "bool"},
+        quotas={"type": "dict"},
+    )
+}
+
+POOL_INFO = {"argument_spec": _with_connection(name={"type": "str"})}
+
 VOLUME = {
     "argument_spec": _with_connection(
         name={"type": "str", "required": True},
         state={"type": "str", "choices": ["present", "absent"], "default": "present"},
         size={"type": "str"},
+        pool={"type": "str"},
         tenant={"type": "str"},
         wait={"type": "bool", "default": True},
         wait_timeout={"type": "float", "default": 300.0},

@@ -58,6 +58,7 @@ SPEC_FIELDS = {
     "ha": "ha",
     "max_loss": "max_loss_seconds",
     "on_crash": "on_crash",
+    "pool": "pool",
     "image_streaming": "image_streaming",
     "disk_rate_limit": "disk_limit_mib_per_second",
     "disk_iops_limit": "disk_limit_iops",

@@ -34,6 +34,8 @@ def ensure(client, params, check_mode):
     request = {"name": params["name"], "absent": absent, "dry_run": check_mode}
     if params["size"] is not None and not absent:
         request["size_mib"] = mib("size", params["size"])
+    if params["pool"] and not absent:
+        request["pool"] = params["pool"]
     if params["tenant"] is not None:
         request["tenant"] = params["tenant"]
     reply = client.call("VolumeService/ApplyVolume", request)
@@ -86,5 +88,5 @@ def _result(params, reply, check_mode):
 def _summarize_actions(params, reply, check_mode):
     if not reply["changed"]:
         return "is already absent" if params["state"] == "absent" else "is already up to date"
-    words = " and ".join(_PAST_PARTICIPLES.get(action, action) for action in reply["actions"])
+    words = " and ".join(_PAST_PARTICIPLES.get(action, action.replace("move to", "moved to")) for action in reply["actions"])
     return "would be " + words if check_mode else words

@@ -415,6 +415,13 @@ options:
     type: str
     choices: [stop, restart]
     version_added: "0.12.0"
+  pool:
+    description:
+      - Storage pool of the root disk and of the volumes that this task creates, or V(default) for the node's
+        data directory.
+      - A change moves the root disk in the background, also while the guest runs.
+    type: str
+    version_added: "0.12.0"
   image_streaming:
     description:
       - Whether a new VM starts while its node is still fetching the image. Snapshots, backups,

@@ -118,6 +118,10 @@ recovery:
     starts:
       description: Whether the guest is started after the failover.
       type: bool
+    from_pool:
+      description: Whether the VM keeps its disks on shared pools, and loses no data.
+      type: bool
+      version_added: "0.12.0"
     off_since:
       description: >-
         Whether the VM's node confirms that the guest has been off since the last replica update, so

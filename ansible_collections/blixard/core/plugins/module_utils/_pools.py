@@ -1,0 +1,51 @@
+# Copyright (c) Blixard contributors
+# Simplified BSD License (see LICENSES/BSD-2-Clause.txt or https://opensource.org/licenses/BSD-2-Clause)
+# SPDX-License-Identifier: BSD-2-Clause
+
+"""Manages and lists storage pools."""
+
+from __future__ import annotations
+
+from ansible_collections.blixard.core.plugins.module_utils._change import change_result
+from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
+from ansible_collections.blixard.core.plugins.module_utils._networks import ALL_TENANTS
+from ansible_collections.blixard.core.plugins.module_utils._text import format_count, mib
+
+FIELDS = ("path", "shared", "nodes", "tenant", "plain_directory")
+
+
+def ensure(client: Client, params: dict, check_mode: bool) -> dict:
+    """Create, change or remove a pool, and return the task result.
+
+    :raises ApiError: if an API call fails.
+    """
+    subject = f"pool {params['name']}"
+    if params["state"] == "absent":
+        try:
+            reply = client.call("PoolService/DeletePool", {"name": params["name"], "dry_run": check_mode})
+        except ApiError as error:
+            if error.code != "not_found":
+                raise
+            return dict(change_result(subject, None, None, check_mode), pool=None)
+    else:
+        spec = {field: params[field] for field in FIELDS if params[field] is not None}
+        if spec.get("tenant") == ALL_TENANTS:
+            spec["tenant"] = ""
+        if params["quotas"] is not None:
+            spec["quotas_mib"] = {
+                tenant: 0 if str(size) == "0" else mib("quotas", str(size)) for tenant, size in params["quotas"].items()
+            }
+        request = {"spec": dict(spec, name=params["name"]), "update_mask": ["name", *spec], "dry_run": check_mode}
+        reply = client.call("PoolService/SetPool", request)
+    result = change_result(subject, reply["before"] or None, reply["after"] or None, check_mode)
+    nodes = [] if check_mode or reply["pool"] is None else reply["pool"]["nodes"]
+    problems = [f"{subject} is not available on {node['node']}: {node['problem']}" for node in nodes if node["problem"]]
+    return dict(result, pool=reply["pool"], **({"warnings": problems} if problems else {}))
+
+
+def info(client: Client, params: dict) -> dict:
+    """Return the pools, sorted by name."""
+    pools = client.call("PoolService/ListPools", {})["pools"]
+    pools = [pool for pool in pools if params["name"] in (None, pool["spec"]["name"])]
+    return {"changed": False, "pools": pools, "msg": format_count(len(pools), "pool")}

@@ -1,0 +1,191 @@
+"""``blixard pool``: manages the storage pools."""
+
+from __future__ import annotations
+
+from typing import Annotated, Any
+
+import typer
+
+from blixard.cli.base.completion import node_names, pool_names
+from blixard.cli.base.options import command
+from blixard.cli.base.session import Session
+from blixard.cli.base.tables import pairs, table
+from blixard.cli.base.values import mapping, size_mib
+from blixard.model.errors import invalid
+from blixard.model.pool import Pool, PoolSpec
+from blixard.model.syntax.sizes import format_mib
+
+NewName = Annotated[str, typer.Argument(metavar="NAME", help="Name of the pool.")]
+Name = Annotated[
+    str, typer.Argument(metavar="NAME", help="Name of the pool.", autocompletion=pool_names)
+]
+Nodes = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--node",
+        metavar="NODE",
+        help="Only this node has the pool; '' for all nodes. Can be repeated.",
+        autocompletion=node_names,
+    ),
+]
+Tenant = Annotated[
+    str | None,
+    typer.Option(metavar="TENANT", help="Reserve the pool for this tenant; '' for all tenants."),
+]
+Quotas = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--quota",
+        metavar="TENANT=SIZE",
+        help="Limit a tenant's disks in the pool; '*' is any other tenant. Can be repeated. "
+        "Replaces all quotas of the pool; '' removes them.",
+    ),
+]
+PlainDirectory = Annotated[
+    bool | None,
+    typer.Option(
+        "--plain-directory/--no-plain-directory",
+        help="Accept a path that is not a mount point.",
+        show_default=False,
+    ),
+]
+
+
+@command("pool create")
+async def create(
+    session: Session,
+    name: NewName,
+    path: Annotated[
+        str,
+        typer.Option("--path", metavar="DIRECTORY", help="Mount point of the pool on each node."),
+    ],
+    shared: Annotated[
+        bool, typer.Option("--shared", help="All nodes see the same files, as on NFS or CephFS.")
+    ] = False,
+    node: Nodes = None,
+    tenant: Tenant = None,
+    quota: Quotas = None,
+    plain_directory: PlainDirectory = None,
+) -> None:
+    """Create a storage pool on a mounted file system.
+
+    Examples:
+        blixard pool create fast --path /mnt/nvme --node node1 --node node2
+        blixard pool create nas --path /mnt/nas --shared --quota acme=500GiB
+    """
+    given = _given(node, quota, tenant=tenant, plain_directory=plain_directory)
+    spec = PoolSpec(name=name, path=path, shared=shared, **given)
+    reply = await session.client.set_pool(spec, create_only=True)
+    session.show_result(reply.pool or {}, _result(reply.pool, f"{name} is created"))
+
+
+@command("pool update")
+async def update(
+    session: Session,
+    name: Name,
+    node: Nodes = None,
+    tenant: Tenant = None,
+    quota: Quotas = None,
+    plain_directory: PlainDirectory = None,
+) -> None:
+    """Change the nodes, the tenant or the quotas of a pool.
+
+    Examples:
+        blixard pool update nas --quota acme=1TiB --quota '*=100GiB'
+    """
+    given = _given(node, quota, tenant=tenant, plain_directory=plain_directory)
+    if not given:
+        raise invalid("", "nothing to change: give at least one option")
+    await session.client.pool(name)  # a misspelled name must not create a pool
+    reply = await session.client.set_pool(PoolSpec(name=name, **given), fields=given)
+    status = "updated" if reply.changed else "unchanged"
+    session.show_result(reply.pool or {}, _result(reply.pool, f"{name} is {status}"))
+
+
+@command("pool delete", prompt="Delete pool {name}")
+async def delete(session: Session, name: Name) -> None:
+    """Delete a storage pool that holds no disk.
+
+    Examples:
+        blixard pool delete fast --yes
+    """
+    await session.client.delete_pool(name)
+    session.show_result({}, f"{name} is deleted")
+
+
+@command("pool show")
+async def show(session: Session, name: Name) -> None:
+    """Show a storage pool and its state on each node.
+
+    Examples:
+        blixard pool show nas
+    """
+    pool = await session.client.pool(name)
+    session.show(pool, lambda: _details(pool))
+
+
+@command("pool list", watchable=True)
+async def list_(session: Session) -> None:
+    """List the storage pools.
+
+    Examples:
+        blixard pool list
+    """
+    pools = await session.client.pools()
+    headers = ("NAME", "KIND", "PATH", "AVAILABLE ON", "DISKS")
+    session.show_list(
+        pools, [pool.spec.name for pool in pools], lambda: table(headers, map(_row, pools))
+    )
+
+
+def _given(nodes: list[str] | None, quotas: list[str] | None, **values: object) -> dict[str, Any]:
+    if nodes:
+        values["nodes"] = tuple(filter(None, nodes))
+    if quotas:
+        sizes = mapping(list(filter(None, quotas)), "--quota")
+        values["quotas_mib"] = {
+            tenant: 0 if size == "0" else size_mib(size) for tenant, size in sizes.items()
+        }
+    return {field: value for field, value in values.items() if value is not None}
+
+
+def _result(pool: Pool | None, summary: str) -> str:
+    nodes = pool.nodes if pool else ()
+    problems = (f"not available on {node.node}: {node.problem}" for node in nodes if node.problem)
+    return "\n".join((summary, *problems))
+
+
+def _kind(spec: PoolSpec) -> str:
+    return "shared" if spec.shared else "local"
+
+
+def _row(pool: Pool) -> tuple[str, ...]:
+    available = f"{sum(not node.problem for node in pool.nodes)} of {len(pool.nodes)} nodes"
+    return pool.spec.name, _kind(pool.spec), pool.spec.path, available, str(pool.disks)
+
+
+def _sizes(sizes_mib: dict[str, int]) -> str:
+    return ", ".join(f"{tenant} {format_mib(size)}" for tenant, size in sizes_mib.items())
+
+
+def _details(pool: Pool) -> str:
+    spec = pool.spec
+    facts = (
+        ("name", spec.name),
+        ("kind", _kind(spec)),
+        ("path", spec.path),
+        ("tenant", spec.tenant),
+        ("disks", str(pool.disks)),
+        ("used", _sizes(pool.used_mib)),
+        ("quotas", _sizes(spec.quotas_mib)),
+    )
+    rows = (
+        (
+            node.node,
+            format_mib(node.size_mib),
+            format_mib(node.free_mib),
+            node.problem or "available",
+        )
+        for node in pool.nodes
+    )
+    return f"{pairs(facts)}\n\n{table(('NODE', 'SIZE', 'FREE', 'STATE'), rows)}"

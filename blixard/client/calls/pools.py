@@ -1,0 +1,44 @@
+"""Client methods for storage pools."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from blixard.client.calls.base import Calls, present
+from blixard.model import requests as r
+from blixard.model.pool import Pool, PoolSpec
+
+
+class PoolCalls(Calls):
+    """AsyncClient's methods for storage pools."""
+
+    async def set_pool(
+        self,
+        spec: PoolSpec,
+        *,
+        fields: Iterable[str] = (),
+        create_only: bool = False,
+        dry_run: bool = False,
+    ) -> r.PoolReply:
+        """Create or change a storage pool.
+
+        :param fields: the fields of `spec` to apply. By default, all fields apply.
+        :param create_only: fail with ALREADY_EXISTS if the pool exists.
+        """
+        request = r.SetPoolRequest(
+            spec=spec, update_mask=tuple(fields), create_only=create_only, dry_run=dry_run
+        )
+        return await self._unary(request, r.PoolReply)
+
+    async def delete_pool(self, name: str, *, dry_run: bool = False) -> r.PoolReply:
+        """Delete a storage pool that holds no disk."""
+        return await self._unary(r.DeletePoolRequest(name=name, dry_run=dry_run), r.PoolReply)
+
+    async def pool(self, name: str) -> Pool:
+        """Return a storage pool."""
+        reply = await self._unary(r.GetPoolRequest(name=name), r.PoolReply)
+        return present(reply.pool, "pool")
+
+    async def pools(self) -> tuple[Pool, ...]:
+        """List the storage pools."""
+        return (await self._unary(r.ListPoolsRequest(), r.ListPoolsReply)).pools

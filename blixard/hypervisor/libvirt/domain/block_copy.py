@@ -1,0 +1,137 @@
+"""Switches an active guest's disk to another file, with libvirt's block copy.
+
+Every function blocks and may raise libvirtError or OSError.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import Any, NamedTuple
+from xml.etree.ElementTree import Element
+
+import libvirt
+
+from blixard.hypervisor.contract.pools import DiskMove
+from blixard.hypervisor.host.files import write_private
+from blixard.hypervisor.host.layout import VmFiles, is_shared
+from blixard.hypervisor.libvirt.definitions import definition_xml
+from blixard.hypervisor.libvirt.domain import lifecycle
+from blixard.hypervisor.libvirt.domain.lookup import find_managed, require_managed
+from blixard.hypervisor.libvirt.domain.managed_save import is_saved
+from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu
+from blixard.hypervisor.libvirt.xml import root_disk
+from blixard.hypervisor.libvirt.xml.disks import disk_paths, target
+from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK, domain_directory
+from blixard.hypervisor.libvirt.xml.text import from_xml
+from blixard.model.errors import BlixardError, Code
+
+# No synchronous writes: libvirt attaches the copy's base image only at the pivot, so QEMU would
+# fill the rest of a partly written cluster with zeros.
+FLAGS = libvirt.VIR_DOMAIN_BLOCK_COPY_SHALLOW | libvirt.VIR_DOMAIN_BLOCK_COPY_TRANSIENT_JOB
+_RESUME = b"resume"
+
+
+class MoveState(NamedTuple):
+    """How far a move has come. `progress` is (bytes done, total) while a copy is running."""
+
+    is_open: bool = False
+    has_pivoted: bool = False
+    progress: tuple[int, int] | None = None
+    is_ready: bool = False
+
+
+def inspect(connect: Any, /, *, move: DiskMove, owner: str) -> MoveState:
+    """Return the state of a move. Raises UNAVAILABLE if QEMU hangs."""
+    domain = find_managed(connect, move.uuid, owner)
+    if domain is None:
+        return MoveState()
+    # For a domain that is off, this is the persistent definition, which a pivot rewrites too.
+    root = from_xml(definition_xml(domain, live=True))
+    if move.target in disk_paths(root):
+        return MoveState(has_pivoted=True)
+    if root.get("id") is None:
+        if move.may_start and is_saved(domain):
+            raise BlixardError(Code.FAILED_PRECONDITION, "the VM has saved memory: start the VM")
+        return MoveState()
+    if move.source not in disk_paths(root):
+        return MoveState(is_open=True)  # `start` explains why the disk cannot move.
+    disk = _disk(root, move)
+    if (mirror := disk.find("mirror")) is None:
+        return MoveState(is_open=True)
+    job = domain.blockJobInfo(target(disk), 0)
+    progress = job.get("cur", 0), job.get("end", 0)
+    return MoveState(is_open=True, progress=progress, is_ready=mirror.get("ready") == "yes")
+
+
+def start(connect: Any, /, *, move: DiskMove, owner: str, activate: Callable[[Any], None]) -> None:
+    """Start copying the disk into the empty image at the target."""
+    domain = require_managed(connect, move.uuid, owner)
+    disk = _disk(from_xml(definition_xml(domain, live=True)), move)
+    if domain.snapshotNum():
+        message = "the domain has snapshots that were taken outside Blixard: delete them"
+        raise BlixardError(Code.FAILED_PRECONDITION, message)
+    if is_shared(move.target) and disk.find("driver[@cache='none']") is None:
+        message = "a shared pool needs O_DIRECT, which the guest does not use: stop the VM"
+        raise BlixardError(Code.FAILED_PRECONDITION, message)
+    activate(domain)
+    give_to_qemu(connect, paths=[move.target])
+    copy = root_disk.copy_target_xml(move.target, move.overlay)
+    domain.blockCopy(target(disk), copy, None, FLAGS | libvirt.VIR_DOMAIN_BLOCK_COPY_REUSE_EXT)
+
+
+def cancel(connect: Any, /, *, move: DiskMove, owner: str) -> None:
+    """End the copy. The guest keeps using the source."""
+    domain = require_managed(connect, move.uuid, owner)
+    domain.blockJobAbort(target(_disk(from_xml(definition_xml(domain, live=True)), move)), 0)
+
+
+def pivot(connect: Any, /, *, move: DiskMove, owner: str) -> None:
+    """Pause the guest and switch it to the copy, which QEMU completes and flushes first."""
+    domain = require_managed(connect, move.uuid, owner)
+    root = from_xml(definition_xml(domain, live=True))
+    note = VmFiles(domain_directory(root)).move_note
+    if not note.exists():
+        write_private(note, b"" if domain.state()[0] == libvirt.VIR_DOMAIN_PAUSED else _RESUME)
+    lifecycle.pause(connect, uuid=move.uuid, owner=owner)
+    domain.blockJobAbort(target(_disk(root, move)), libvirt.VIR_DOMAIN_BLOCK_JOB_ABORT_PIVOT)
+
+
+def finish(connect: Any, /, *, uuid: str, owner: str, files: VmFiles) -> None:
+    """Resume a guest that `pivot` has paused."""
+    domain = find_managed(connect, uuid, owner)
+    if domain is not None and domain.isActive():
+        if files.move_note.read_bytes() == _RESUME:
+            lifecycle.resume(connect, uuid=uuid, owner=owner)
+            write_private(files.move_note, b"")  # A later pause is not this move's.
+        refresh_security_profile(domain, files)
+    files.move_note.unlink()
+
+
+def refresh_security_profile(domain: Any, files: VmFiles) -> None:
+    """Make libvirt write an active guest's AppArmor profile again.
+
+    At a pivot, libvirt writes the profile while the definition still names the old files. QEMU
+    keeps its open files, but could not reopen them, as it does during a migration. libvirt has no
+    call that rewrites a profile, but does so when a block copy is cancelled.
+    """
+
+    def cancel_copy() -> None:
+        if root_disk.block_copy(from_xml(definition_xml(domain, live=True))) is not None:
+            domain.blockJobAbort(ROOT_DISK, 0)
+
+    scratch = files.switch_scratch
+    try:
+        cancel_copy()  # left by a daemon that crashed here
+        scratch.unlink(missing_ok=True)
+        throttle = {libvirt.VIR_DOMAIN_BLOCK_COPY_BANDWIDTH: 1 << 20}
+        domain.blockCopy(ROOT_DISK, root_disk.copy_target_xml(str(scratch)), throttle, FLAGS)
+        cancel_copy()
+    finally:
+        scratch.unlink(missing_ok=True)
+
+
+def _disk(root: Element, move: DiskMove) -> Element:
+    for disk in root.iterfind("devices/disk"):
+        if any(source.get("file") == move.source for source in disk.iterfind("source")):
+            return disk
+    raise BlixardError(Code.FAILED_PRECONDITION, f"the guest does not use the disk {move.source}")

@@ -1,0 +1,52 @@
+"""Handles the ownership of disks in shared pools. Every function blocks.
+
+libvirt normally gives a disk to QEMU's user at a start, and back to root when the guest ends. A
+host whose guest ends after a migration or a failover would thereby take the disk away from the
+guest on another host. Shared disks are therefore excluded from that, and always belong to QEMU.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterable
+from pathlib import Path
+from typing import Any
+
+from blixard.hypervisor.host.files import file_errors
+from blixard.hypervisor.host.layout import is_shared
+from blixard.hypervisor.libvirt.xml.domain import parse_xml
+from blixard.model.errors import BlixardError, Code
+
+
+def process_owner(connect: Any, /) -> tuple[int, int]:
+    """Return the uid and gid under which libvirt runs guests."""
+    root = parse_xml(connect.getCapabilities())
+    for model in root.iterfind("host/secmodel"):
+        if model.findtext("model") == "dac":
+            uid, gid = model.findtext("baselabel", "+0:+0").split(":")
+            return int(uid), int(gid)
+    return 0, 0
+
+
+def give_to_qemu(connect: Any, /, *, paths: Iterable[str]) -> None:
+    """Make QEMU's user the owner of those `paths` that are shared. Only the VM's node may."""
+    if shared := list(filter(is_shared, paths)):
+        uid, gid = process_owner(connect)
+        for path in shared:
+            with file_errors("handing a disk to QEMU"):
+                if Path(path).stat().st_uid != uid:
+                    os.chown(path, uid, gid)
+
+
+def check_owner(connect: Any, /, *, paths: Iterable[str]) -> None:
+    """Check that QEMU on this host can open the shared disks of a guest that runs elsewhere."""
+    uid, _ = process_owner(connect)
+    for path in filter(is_shared, paths):
+        with file_errors("examining a shared disk"):
+            owner = Path(path).stat().st_uid
+        if uid not in {0, owner}:
+            raise BlixardError(
+                Code.FAILED_PRECONDITION,
+                f"{path} belongs to user {owner}, and QEMU runs as user {uid} on the target: use "
+                "the same user ID on all hosts, or migrate the VM offline",
+            )

@@ -1,0 +1,106 @@
+"""Implements the libvirt backend's calls that move a disk to another storage pool."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import TypeVar
+
+from blixard.hypervisor.contract.backend import ProgressCallback
+from blixard.hypervisor.contract.pools import DiskMove
+from blixard.hypervisor.disks.clone import allocated_bytes, check_free_space
+from blixard.hypervisor.disks.move import copy_idle_disk
+from blixard.hypervisor.disks.overlay import create_overlay, read_header
+from blixard.hypervisor.disks.volume_files import create_volume
+from blixard.hypervisor.host.check import check_path, check_uuid
+from blixard.hypervisor.host.files import file_errors, make_directory
+from blixard.hypervisor.host.layout import VmFiles
+from blixard.hypervisor.libvirt.checkpoints.activation import activate_disks
+from blixard.hypervisor.libvirt.checkpoints.sessions import CheckpointExports
+from blixard.hypervisor.libvirt.client import LibvirtClient
+from blixard.hypervisor.libvirt.domain import block_copy
+from blixard.model.errors import BlixardError, Code
+
+T = TypeVar("T")
+
+POLL_SECONDS = 0.1
+"""libvirt has no event for the progress of a block copy."""
+_REASON = "a disk is moving to another pool"
+
+
+@dataclass(frozen=True)
+class PoolCalls:
+    """Implements the moves of `blixard.hypervisor.contract.pools.PoolBackend`."""
+
+    client: LibvirtClient
+    exports: CheckpointExports
+
+    async def move_disk(self, move: DiskMove, on_progress: ProgressCallback) -> bool:
+        check_path("source", move.source)
+        check_path("target", move.target)
+        if not move.uuid:
+            await self.exports.before_writing(move.source)
+            return await copy_idle_disk(move, on_progress)
+        work = self._move_disk(move, on_progress)
+        with file_errors(f"moving {move.source}"):
+            return await self.client.serial.run(check_uuid(move.uuid), work, cancellable=True)
+
+    async def finish_disk_move(self, uuid: str, directory: str) -> None:
+        files = VmFiles(Path(check_path("directory", directory)))
+        if await asyncio.to_thread(files.move_note.exists):
+            finish = partial(block_copy.finish, files=files)
+            with file_errors("resuming the guest after a disk move"):
+                await self.client.call_serialized(
+                    self.client.guest_pool, f"resume domain {uuid}", uuid, finish
+                )
+
+    async def _move_disk(self, move: DiskMove, on_progress: ProgressCallback) -> bool:
+        state = await self._call(move, block_copy.inspect)
+        if move.may_start and not state.has_pivoted and state.progress is None:
+            await self.exports.before_disk_change(move.uuid, _REASON)
+            if not state.is_open:
+                await self.exports.release_files(move.uuid, _REASON)
+                return await copy_idle_disk(move, on_progress)
+            await _create_target(move)
+            await self._call(move, partial(block_copy.start, activate=activate_disks))
+            state = await self._call(move, block_copy.inspect)
+        is_cancelled = False
+        while state.progress is not None:
+            is_cancelled = is_cancelled or not await on_progress(*state.progress)
+            if is_cancelled:
+                await self._call(move, block_copy.cancel)
+            elif state.is_ready:
+                await self._call(move, block_copy.pivot)
+            else:
+                await asyncio.sleep(POLL_SECONDS)
+            state = await self._call(move, block_copy.inspect)
+        if move.may_start and not (state.has_pivoted or is_cancelled):
+            if not state.is_open:
+                raise BlixardError(Code.CONFLICT, "the guest stopped during the copy")
+            message = "the copy failed: check the free space and the health of both pools"
+            raise BlixardError(Code.FAILED_PRECONDITION, message)
+        return state.has_pivoted
+
+    async def _call(self, move: DiskMove, step: Callable[..., T]) -> T:
+        call = partial(step, move=move, owner=self.client.owner)
+        return await self.client.guest_pool.call(f"move a disk of domain {move.uuid}", call)
+
+
+async def _create_target(move: DiskMove) -> None:
+    source, target = Path(move.source), Path(move.target)
+
+    def prepare() -> int:
+        make_directory(target.parent)
+        check_free_space(target.parent, allocated_bytes(source), 0)
+        header = read_header(source)
+        assert header is not None, "`allocated_bytes` has found the file"
+        return header.size_bytes
+
+    size_bytes = await asyncio.to_thread(prepare)
+    if move.overlay is None:
+        await create_volume(target, size_bytes)
+    else:
+        await create_overlay(move.overlay, size_bytes)

@@ -1,0 +1,64 @@
+"""Defines the commands that change storage pools and move disks between them."""
+
+from __future__ import annotations
+
+from blixard.model.base import Value
+from blixard.model.pool import PoolReport, PoolSpec
+
+
+class PutPool(Value, frozen=True, tag="put_pool"):
+    """Creates a pool with `id`, or changes a pool that is at `expect_revision`."""
+
+    spec: PoolSpec
+    id: str
+    expect_revision: int = 0
+
+
+class DropPool(Value, frozen=True, tag="drop_pool"):
+    """Deletes a pool's record. Rejected while the pool holds a disk."""
+
+    name: str
+
+
+class ReportPool(Value, frozen=True, tag="report_pool"):
+    """Reports a pool's state on the proposer. `seen_tokens` are other nodes' tokens in the pool."""
+
+    name: str
+    id: str
+    report: PoolReport
+    seen_tokens: tuple[str, ...] = ()
+
+
+class DiskRef(Value, frozen=True):
+    """Identifies a volume by its name and UUID, or a VM's root disk by the VM's UUID alone."""
+
+    uuid: str
+    volume: str = ""
+
+
+class BeginDiskMove(Value, frozen=True, tag="begin_disk_move"):
+    """Begins to move a disk to `target`. Proposed by the disk's node.
+
+    `turn` is `DiskLocation.turn`. `vm` is the UUID of the VM that has the disk, or ''.
+    """
+
+    disk: DiskRef
+    turn: int
+    target: str
+    vm: str = ""
+
+
+class EndDiskMove(Value, frozen=True, tag="end_disk_move"):
+    """Ends a move. If it has `moved`, the copy becomes the disk; otherwise the copy is obsolete."""
+
+    disk: DiskRef
+    turn: int
+    moved: bool
+    error: str = ""
+
+
+class ForgetObsoleteDisk(Value, frozen=True, tag="forget_obsolete_disk"):
+    """Reports that the disk's node has deleted the obsolete copy that a move left."""
+
+    disk: DiskRef
+    turn: int

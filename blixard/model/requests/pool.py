@@ -1,0 +1,44 @@
+"""Requests and replies of PoolService."""
+
+from __future__ import annotations
+
+from blixard.model.base import Value
+from blixard.model.pool import Pool, PoolSpec
+
+
+class SetPoolRequest(Value, frozen=True):
+    """`update_mask` names the fields of `spec` to apply; if it is empty, all fields apply.
+
+    With `create_only`, the call fails if the pool exists.
+    """
+
+    spec: PoolSpec = PoolSpec()
+    update_mask: tuple[str, ...] = ()
+    create_only: bool = False
+    dry_run: bool = False
+
+
+class DeletePoolRequest(Value, frozen=True):
+    name: str = ""
+    dry_run: bool = False
+
+
+class GetPoolRequest(Value, frozen=True):
+    name: str = ""
+
+
+class PoolReply(Value, frozen=True):
+    """`pool` is None after a deletion. `before` and `after` are the definitions as YAML."""
+
+    pool: Pool | None = None
+    changed: bool = False
+    before: str = ""
+    after: str = ""
+
+
+class ListPoolsRequest(Value, frozen=True):
+    pass
+
+
+class ListPoolsReply(Value, frozen=True):
+    pools: tuple[Pool, ...] = ()

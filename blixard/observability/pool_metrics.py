@@ -1,0 +1,35 @@
+"""Defines the metrics of the storage pools of a node."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+
+from prometheus_client import CollectorRegistry, Gauge
+
+from blixard.model.pool import PoolReport
+from blixard.model.volume import MIB
+
+
+class PoolMetrics:
+    """Metrics per storage pool, as this node sees it. The sizes are 0 while it is unavailable."""
+
+    def __init__(self, registry: CollectorRegistry) -> None:
+        gauge = partial(Gauge, labelnames=("pool",), registry=registry)
+        self._available = gauge(
+            "blixard_pool_available", "1 if this node can use a storage pool, and 0 otherwise."
+        )
+        self._size = gauge("blixard_pool_size_bytes", "Size of a storage pool's file system.")
+        self._free = gauge("blixard_pool_free_bytes", "Free space in a storage pool's file system.")
+
+    def update(self, pool: str, report: PoolReport, *, is_usable: bool) -> None:
+        """Record the result of examining a pool."""
+        self._available.labels(pool).set(is_usable)
+        self._size.labels(pool).set(report.size_mib * MIB)
+        self._free.labels(pool).set(report.free_mib * MIB)
+
+    def forget(self, pool: str) -> None:
+        """Remove the series of a pool that this node no longer has."""
+        for gauge in (self._available, self._size, self._free):
+            with suppress(KeyError):
+                gauge.remove(pool)

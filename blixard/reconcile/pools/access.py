@@ -1,0 +1,139 @@
+"""Checks that a storage pool is mounted and responds, before a loop touches a file in it.
+
+A call on a hung mount cannot be interrupted. Loops share their threads and their connections to
+libvirt, so such calls would soon stall all VMs. Each step on a pool therefore begins with a probe
+in a thread of its own, and a pool never has more than one probe outstanding.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Awaitable, Callable, Iterable
+from functools import partial
+from typing import Any, TypeVar
+
+from blixard.aiokit.abandonable import run_abandonable
+from blixard.hypervisor.host import pools as pool_files
+from blixard.hypervisor.host.layout import Layout
+from blixard.model.errors import BlixardError, Code
+from blixard.model.pool import PoolRecord
+from blixard.reconcile.pools.paths import DiskPaths, root_of
+from blixard.state.cluster import ClusterState
+from blixard.state.pools import disks as pools
+from blixard.state.pools.disks import StoredDisk
+
+T = TypeVar("T")
+
+PROBE_SECONDS = 5.0
+"""A pool that takes longer to respond counts as hung."""
+POOL_CONCURRENCY = 4
+"""How many VMs and volumes of one pool are worked on at a time."""
+
+
+class PoolAccess:
+    """This node's access to its storage pools.
+
+    :param data: the node's data directory.
+    """
+
+    def __init__(
+        self,
+        node: str,
+        data: Layout,
+        state: Callable[[], ClusterState],
+        read_index: Callable[[], Awaitable[int]],
+    ) -> None:
+        self._node = node
+        self._data = data
+        self._state = state
+        self._read_index = read_index
+        self._calls: dict[tuple[str, str], tuple[float, asyncio.Task[Any]]] = {}
+        self._slots: dict[frozenset[str], asyncio.Semaphore] = defaultdict(
+            partial(asyncio.Semaphore, POOL_CONCURRENCY)
+        )
+        self.moving: set[str] = set()  # The UUIDs of the disks that this node is copying.
+
+    @property
+    def paths(self) -> DiskPaths:
+        """The paths in the current state."""
+        return DiskPaths(self._state(), self._node, self._data)
+
+    def slots(self, disks: Iterable[StoredDisk]) -> asyncio.Semaphore | None:
+        """Return the concurrency limit for work on these disks; None if none is in a pool."""
+        names = frozenset(disk.location.pool for disk in disks) - {""}
+        return self._slots[names] if names else None
+
+    async def call(self, pool: PoolRecord, key: str, work: Callable[[], T]) -> T:
+        """Run blocking `work` on a pool, or join the call with this key that is still running.
+
+        :raises BlixardError: UNAVAILABLE with the pool's problem, if the work fails or hangs.
+        """
+        loop = asyncio.get_running_loop()
+        now = loop.time()
+        if (pool.id, key) not in self._calls:
+            task = loop.create_task(run_abandonable(work, undo=lambda _: None, name="pool"))
+            self._calls[pool.id, key] = now + PROBE_SECONDS, task
+            task.add_done_callback(partial(self._forget, (pool.id, key)))
+        deadline, task = self._calls[pool.id, key]
+        await asyncio.wait({task}, timeout=max(deadline - now, 0))
+        if not task.done():
+            raise BlixardError(Code.UNAVAILABLE, f"{pool.spec.path} does not respond")
+        try:
+            result: T = task.result()
+        except OSError as error:
+            problem = pool_files.describe_error(pool.spec.path, error)
+            raise BlixardError(Code.UNAVAILABLE, problem) from error
+        return result
+
+    async def probe(self, pool: PoolRecord, token: str) -> tuple[int, int]:
+        """Return a pool's size and free space in MiB. Raises like `call`."""
+        measure = partial(pool_files.measure, root_of(pool, self._node), self._node, token)
+        return await self.call(pool, f"probe {token}", measure)
+
+    async def blocker(self, names: Iterable[str]) -> str:
+        """Return why this node cannot use all of the pools now, or ''."""
+        for name in sorted(set(names) - {""}):
+            pool = self._state().pools.get(name)
+            if pool is None or self._node not in pool.verified:
+                return pools.access_blocker(self._state(), [name], self._node)
+            try:
+                await self.probe(pool, pool.reports[self._node].token)
+            except BlixardError as error:
+                return pools.unavailable_message(name, self._node, error.message)
+        return ""
+
+    async def require(self, disks: Iterable[StoredDisk]) -> None:
+        """Raise UNAVAILABLE unless the pools of the disks are mounted and respond."""
+        if reason := await self.blocker(disk.location.pool for disk in disks):
+            raise BlixardError(Code.UNAVAILABLE, reason, retry_after=PROBE_SECONDS)
+
+    async def require_own(self, disks: Iterable[StoredDisk]) -> None:
+        """Like `require`, and confirm with a quorum that shared disks still belong to this node.
+
+        Call this before any step that can write to a disk. A node that returns from a partition or
+        a reboot may have an old state, in which it owns disks that another node now uses.
+        """
+        disks = list(disks)
+        await self.require(disks)
+        if shared := [disk for disk in disks if disk.location.is_shared]:
+            await self._read_index()
+            for disk in shared:
+                now = pools.find_disk(self._state(), disk.ref)
+                if now is None or (now.node, now.location) != (self._node, disk.location):
+                    message = f"{disk.description} has changed its node or its pool"
+                    raise BlixardError(Code.CONFLICT, message)
+
+    async def available_layouts(self, *, with_shared: bool = False) -> list[Layout]:
+        """Return the layouts of the local pools that this node can use now."""
+        paths = self.paths
+        return [
+            paths.layout(name)
+            for name, pool in sorted(paths.state.pools.items())
+            if (with_shared or not pool.spec.shared) and not await self.blocker([name])
+        ]
+
+    def _forget(self, key: tuple[str, str], task: asyncio.Task[Any]) -> None:
+        del self._calls[key]
+        if not task.cancelled():
+            task.exception()  # Retrieved here, because every caller may have given up.

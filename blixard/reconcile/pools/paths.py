@@ -1,0 +1,51 @@
+"""Finds the files of root disks and volumes, in the data directory or in a pool. Pure."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+
+from blixard.hypervisor.host.layout import Layout, VmFiles, pool_root
+from blixard.model.errors import BlixardError, Code
+from blixard.model.pool import PoolRecord
+from blixard.model.replicated.records import VmRecord
+from blixard.state.cluster import ClusterState
+from blixard.state.pools.disks import StoredDisk, disks_of, root_disk
+
+
+def root_of(pool: PoolRecord, node: str) -> Path:
+    """Return the directory in which a node keeps a pool's files."""
+    return pool_root(pool.spec.path, pool.id, node, shared=pool.spec.shared)
+
+
+@dataclass(frozen=True)
+class DiskPaths:
+    """The paths on `node` in one state. Methods raise FAILED_PRECONDITION for an unknown pool.
+
+    :param data: the node's data directory.
+    """
+
+    state: ClusterState
+    node: str
+    data: Layout
+
+    def layout(self, pool: str) -> Layout:
+        """Return the layout of a pool, or of the data directory."""
+        if not pool:
+            return self.data
+        if pool not in self.state.pools:
+            raise BlixardError(Code.FAILED_PRECONDITION, f"there is no pool {pool}")
+        return Layout(root_of(self.state.pools[pool], self.node))
+
+    def disk(self, disk: StoredDisk, pool: str | None = None) -> Path:
+        """Return the file of a disk, or the file that the disk would have in `pool`."""
+        layout = self.layout(disk.location.pool if pool is None else pool)
+        return layout.volume(disk.ref.uuid) if disk.ref.volume else layout.vm(disk.ref.uuid).disk
+
+    def files(self, vm: VmRecord) -> VmFiles:
+        """Return the paths of a VM's files, with the root disk in its pool."""
+        return VmFiles(self.data.vm(vm.uuid).directory, self.disk(root_disk(vm)))
+
+    def disks(self, vm: VmRecord) -> dict[str, Path]:
+        """Return the files of a VM's disks by volume name. The root disk's name is ''."""
+        return {disk.ref.volume: self.disk(disk) for disk in disks_of(self.state, vm)}

@@ -1,0 +1,222 @@
+"""Moves disks between storage pools. See `blixard.state.disk_moves` for the protocol.
+
+A VM's worker moves the VM's disks, and a volume's worker moves a detached volume.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Awaitable, Callable, Sequence
+
+import structlog
+from msgspec.structs import replace
+
+from blixard.aiokit.blocking import in_thread
+from blixard.hypervisor.contract.pools import DiskMove
+from blixard.hypervisor.host.files import file_errors
+from blixard.model.errors import BlixardError, Code
+from blixard.model.replicated.pools import BeginDiskMove, EndDiskMove, ForgetObsoleteDisk
+from blixard.model.replicated.records import VmRecord
+from blixard.reconcile.ports import ReconcilePorts
+from blixard.reconcile.vm.domain import build_overlay
+from blixard.reconcile.vm.pool_files import remove_copy
+from blixard.reconcile.vm.snapshots import TRANSIENT_CODES
+from blixard.reconcile.vm.takeover import FailoverFiles
+from blixard.state.disk_moves import move_blocker
+from blixard.state.pools.disks import StoredDisk, find_disk
+
+_log = structlog.get_logger(__name__)
+
+MOVES_MAX = 2
+"""How many disks a node copies at a time."""
+WAIT_SECONDS = 5.0
+"""How often a move that cannot begin is considered again."""
+RETRY_SECONDS = 600.0
+"""How long a move waits after a failure that is likely to recur, such as a full pool."""
+PROGRESS_SECONDS = 2.0
+
+
+def has_work(disk: StoredDisk) -> bool:
+    """Return whether a disk has to move, or has an obsolete copy."""
+    return disk.location.pool != disk.requested_pool or disk.location.obsolete is not None
+
+
+async def _ignore(message: str) -> None:
+    """Drop a progress message."""
+
+
+async def _cancel(done: int, total: int) -> bool:
+    return False
+
+
+class DiskMover:
+    """Moves the disks of one VM, or one detached volume.
+
+    :param on_progress: receives a status message during a long copy.
+    """
+
+    def __init__(
+        self, ports: ReconcilePorts, on_progress: Callable[[str], Awaitable[None]] = _ignore
+    ) -> None:
+        self._ports = ports
+        self._on_progress = on_progress
+        self._retry_at: dict[tuple[str, str], float] = {}
+        self.note = ""  # Why a move cannot begin, if the cluster state does not show that.
+
+    async def settle(self, disks: Sequence[StoredDisk], vm: VmRecord | None) -> bool:
+        """End a move that a crash or an error has interrupted. Return whether there was one.
+
+        Call this before any other step, because the guest may be paused on the copy.
+        """
+        for disk in disks:
+            if disk.location.target is not None:
+                await self._ports.read_index()
+                if find_disk(self._ports.state(), disk.ref) == disk:
+                    await self._copy_and_end(disk, vm, may_start=False)
+                return True
+        if vm is not None and any(disk.location.obsolete is not None for disk in disks):
+            await self._resume(vm)
+        return False
+
+    async def advance(self, disks: Sequence[StoredDisk], vm: VmRecord | None) -> float | None:
+        """Take the next step for disks whose domain is up to date.
+
+        Return the seconds until the next call, or None if nothing is left to do.
+        """
+        pending, self.note = list(filter(has_work, disks)), ""
+        for disk in pending:
+            if disk.location.obsolete is not None:
+                if await self._remove_obsolete(disk, disk.location.obsolete):
+                    return 0.0
+            elif await self._move(disk, vm):
+                return 0.0
+        return WAIT_SECONDS if pending else None
+
+    async def _remove_obsolete(self, disk: StoredDisk, pool: str) -> bool:
+        ports = self._ports
+        record = ports.state().pools.get(pool)
+        if not pool or (record is not None and record.spec.includes(ports.node)):
+            if await ports.pools.blocker([pool, disk.location.pool]):
+                return False
+            await ports.read_index()
+            if find_disk(ports.state(), disk.ref) != disk:
+                return True
+            # After a restore of an old cluster state, the "obsolete" copy can be the only one.
+            if not await in_thread(ports.pools.paths.disk(disk).exists):
+                return False
+            await remove_copy(ports, disk, pool)
+        await ports.propose(ForgetObsoleteDisk(disk=disk.ref, turn=disk.location.turn))
+        await ports.read_index()
+        return True
+
+    async def _move(self, disk: StoredDisk, vm: VmRecord | None) -> bool:
+        """Move a disk if that is possible now. Return whether the state has changed."""
+        ports, target = self._ports, disk.requested_pool
+        is_due = time.monotonic() >= self._retry_at.get((disk.ref.uuid, target), 0.0)
+        if not is_due or move_blocker(ports.state(), disk, vm):
+            return False
+        if await ports.pools.blocker([disk.location.pool, target]):
+            return False
+        path = ports.pools.paths.disk(disk, target)
+        with file_errors(f"examining {path}"):
+            is_taken = await in_thread(path.exists)
+        if is_taken:  # The state knows nothing of this file, so it may be somebody's only copy.
+            self.note = f"the move is waiting because {path} exists: move that file away"
+            _log.warning(self.note)
+            return False
+        if len(ports.pools.moving) >= MOVES_MAX:
+            return False
+        ports.pools.moving.add(disk.ref.uuid)
+        try:
+            holder = "" if vm is None else vm.uuid
+            begin = BeginDiskMove(disk=disk.ref, turn=disk.location.turn, target=target, vm=holder)
+            if (await ports.propose(begin)).code is not None:
+                return False
+            location = replace(disk.location, target=target, turn=disk.location.turn + 1)
+            await ports.read_index()
+            await self._copy_and_end(disk._replace(location=location), vm, may_start=True)
+        finally:
+            ports.pools.moving.discard(disk.ref.uuid)
+        return True
+
+    async def _copy_and_end(
+        self, disk: StoredDisk, vm: VmRecord | None, *, may_start: bool
+    ) -> None:
+        """Run or continue the copy, and commit its result.
+
+        Only the call that follows `BeginDiskMove` may start a copy. Otherwise a delayed command
+        that gives the move up could be applied after the guest has switched to the copy.
+        """
+        ports, target, error = self._ports, disk.location.target or "", ""
+        move = self._describe(disk, vm, target, may_start=may_start)
+        try:
+            if may_start and vm is not None and not disk.ref.volume:
+                await FailoverFiles(ports).save(vm, target)
+            progress = _Progress(ports, disk, vm, self._on_progress)
+            moved = await ports.backend.move_disk(move, progress.update)
+        except BlixardError as failure:
+            _log.warning("failed to move a disk", disk=disk.description, error=str(failure))
+            delay = WAIT_SECONDS if failure.code in TRANSIENT_CODES else RETRY_SECONDS
+            self._retry_at = {(disk.ref.uuid, target): time.monotonic() + delay}
+            error = failure.message
+            moved = await ports.backend.move_disk(replace(move, may_start=False), _cancel)
+        end = EndDiskMove(
+            disk=disk.ref, turn=disk.location.turn, moved=moved, error="" if moved else error
+        )
+        outcome = await ports.propose(end)
+        if outcome.code is not None:
+            raise BlixardError(Code.CONFLICT, outcome.message)
+        if vm is not None:
+            await self._resume(vm)
+        await ports.read_index()
+
+    def _describe(
+        self, disk: StoredDisk, vm: VmRecord | None, target: str, *, may_start: bool
+    ) -> DiskMove:
+        paths, overlay = self._ports.pools.paths, None
+        path = str(paths.disk(disk, target))
+        if vm is not None and not disk.ref.volume:
+            image = self._ports.images.path(vm.image_sha256)
+            overlay = replace(build_overlay(vm, paths.files(vm), image), path=path)
+        return DiskMove(
+            uuid="" if vm is None else vm.uuid,
+            source=str(paths.disk(disk)),
+            target=path,
+            overlay=overlay,
+            may_start=may_start,
+        )
+
+    async def _resume(self, vm: VmRecord) -> None:
+        directory = self._ports.files(vm.uuid).directory
+        await self._ports.backend.finish_disk_move(vm.uuid, str(directory))
+
+
+class _Progress:
+    """Reports a copy's progress, and decides whether the copy continues."""
+
+    def __init__(
+        self,
+        ports: ReconcilePorts,
+        disk: StoredDisk,
+        vm: VmRecord | None,
+        report: Callable[[str], Awaitable[None]],
+    ) -> None:
+        self._ports = ports
+        self._disk = disk
+        self._vm = vm
+        self._report = report
+        self._reported_at = time.monotonic()
+
+    async def update(self, done: int, total: int) -> bool:
+        """Return False after a cancellation or a power request. The latter restarts the move."""
+        state, location = self._ports.state(), self._disk.location
+        disk = find_disk(state, self._disk.ref)
+        if disk is None or disk.deleting or disk.location.turn != location.turn:
+            return False
+        vm = None if self._vm is None else state.vms.get(self._vm.uuid)
+        if disk.requested_pool != location.target or (vm and (vm.deleting or not vm.settled)):
+            return False
+        if time.monotonic() - self._reported_at >= PROGRESS_SECONDS:
+            await self._report(f"copied {100 * done // max(total, 1)} % of the disk")
+            self._reported_at = time.monotonic()
+        return True

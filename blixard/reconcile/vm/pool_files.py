@@ -1,0 +1,76 @@
+"""Measures and deletes the files of disks in storage pools."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from functools import partial
+
+from msgspec.structs import replace
+
+from blixard.hypervisor.contract.backend import Observation
+from blixard.hypervisor.disks.overlay import read_header
+from blixard.hypervisor.host.domain_dir import remove_storage
+from blixard.model.errors import BlixardError
+from blixard.model.replicated.records import VmRecord
+from blixard.reconcile.ports import ReconcilePorts
+from blixard.state.pools.disks import StoredDisk, disks_of, has_shared_disk, root_disk
+
+
+async def with_disk_size(
+    ports: ReconcilePorts, vm: VmRecord, observed: Observation | None
+) -> Observation | None:
+    """Add the size of a root disk in a pool, which a backend omits because the pool may hang."""
+    pool = ports.state().pools.get(vm.location.pool)
+    if observed is None or observed.disk_bytes is not None or pool is None:
+        return observed
+    with suppress(BlixardError):
+        await ports.pools.require([root_disk(vm)])
+        read = partial(read_header, ports.pools.paths.files(vm).disk)
+        if (header := await ports.pools.call(pool, f"size {vm.uuid}", read)) is not None:
+            return replace(observed, disk_bytes=header.size_bytes)
+    return observed
+
+
+async def remove_copy(ports: ReconcilePorts, disk: StoredDisk, pool: str) -> None:
+    """Delete a disk's file in a pool or in the data directory. The pool must be available."""
+    path = ports.pools.paths.disk(disk, pool)
+    if pool and not disk.ref.volume:
+        await remove_storage(str(path.parent))
+    else:
+        await ports.backend.remove_volume(str(path))
+
+
+async def remove_disk(ports: ReconcilePorts, disk: StoredDisk) -> None:
+    """Delete all files of a disk that is being deleted.
+
+    :raises BlixardError: UNAVAILABLE while the disk's pool exists but cannot be used.
+    """
+    location = disk.location
+    if not location.pool or location.pool in ports.state().pools:
+        await ports.pools.require_own([disk])
+        await remove_copy(ports, disk, location.pool)
+    for pool in (location.target, location.obsolete):
+        if pool is not None and not await ports.pools.blocker([pool]):
+            await remove_copy(ports, disk, pool)
+
+
+async def remove_vm(ports: ReconcilePorts, vm: VmRecord, observed: Observation | None) -> None:
+    """Delete the domain and the files of a VM that is being deleted."""
+    state, backend = ports.state(), ports.backend
+    pooled = [disk for disk in disks_of(state, vm) if disk.location.pool in state.pools]
+    if observed is not None and pooled:
+        await backend.destroy(vm.uuid)  # First, so that a hung pool cannot keep the guest running.
+        if vm.spec.disks and vm.kept_snapshots:
+            await ports.pools.require_own(pooled)
+            # Volumes outlive the VM, and `undefine` leaves the snapshots in shared disks alone.
+            for snapshot in await backend.snapshots(vm.uuid) if has_shared_disk(state, vm) else ():
+                await backend.snapshot_delete(vm.uuid, snapshot.name)
+    await backend.undefine(vm.uuid, str(ports.files(vm.uuid).directory))
+    if vm.root_location:
+        await remove_disk(ports, root_disk(vm))
+
+
+async def discard_root_disk(ports: ReconcilePorts, uuid: str) -> None:
+    """Delete the root disk of a VM that has left this node from the local pools."""
+    for layout in await ports.pools.available_layouts():
+        await remove_storage(str(layout.vm(uuid).directory))

@@ -1,0 +1,1 @@
+"""The handlers for storage pools."""

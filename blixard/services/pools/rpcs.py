@@ -1,0 +1,24 @@
+"""Declares the RPCs for storage pools."""
+
+from __future__ import annotations
+
+from blixard.model import requests as r
+from blixard.model.replicated.commands import POOLS_LEVEL
+from blixard.model.syntax.rule import NO_RULE
+from blixard.services.base.rpc import Rpc
+from blixard.services.pools import service
+from blixard.services.validation import pools
+from blixard.services.validation.fields import NAME
+
+RPCS = (
+    Rpc(
+        r.SetPoolRequest,
+        service.set_pool,
+        {"spec": NO_RULE._replace(required=True), "update_mask": pools.MASK},
+        check=pools.check_set_pool,
+        level=POOLS_LEVEL,
+    ),
+    Rpc(r.DeletePoolRequest, service.delete_pool, NAME, level=POOLS_LEVEL),
+    Rpc(r.GetPoolRequest, service.get_pool, NAME),
+    Rpc(r.ListPoolsRequest, service.list_pools),
+)

@@ -1,0 +1,159 @@
+"""The handlers that create, change, delete and list storage pools."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable
+from contextlib import suppress
+
+import msgspec
+from msgspec.structs import asdict, replace
+
+from blixard.model import requests as r
+from blixard.model.errors import BlixardError, Code, invalid
+from blixard.model.pool import ANY_TENANT, Pool, PoolNode, PoolRecord, PoolReport, PoolSpec
+from blixard.model.replicated.pools import DropPool, PutPool
+from blixard.services.base.context import CallContext, Decision
+from blixard.services.base.yaml_text import dump
+from blixard.services.validation.pools import FIELDS
+from blixard.state.cluster import ClusterState
+from blixard.state.liveness import unreachable_reason
+from blixard.state.pools import disks
+
+EXAMINE_SECONDS = 8.0
+"""How long SetPool waits for the nodes' first reports, so that the next call can use the pool."""
+
+
+async def set_pool(ctx: CallContext, request: r.SetPoolRequest) -> r.PoolReply:
+    """Create or change a pool. Setting the same definition again changes nothing."""
+    name = request.spec.name
+
+    def decide(state: ClusterState) -> Decision:
+        old = state.pools.get(name)
+        if old is not None and request.create_only:
+            message = f"pool {name} already exists"
+            raise BlixardError(Code.ALREADY_EXISTS, message, field="spec.name")
+        spec = _merged(request, PoolSpec(name=name) if old is None else old.spec)
+        if old is None:
+            body = PutPool(spec=spec, id=ctx.node_ctx.random(8).hex())
+        elif old.spec != spec:
+            body = PutPool(spec=spec, id=old.id, expect_revision=old.revision)
+        else:
+            return Decision(body=None)
+        return Decision(body=body, memo=_diff(old, spec))
+
+    return await _change(ctx, name, decide, dry_run=request.dry_run)
+
+
+async def delete_pool(ctx: CallContext, request: r.DeletePoolRequest) -> r.PoolReply:
+    """Delete a pool that holds no disk."""
+
+    def decide(state: ClusterState) -> Decision:
+        memo = _diff(_require(ctx, state, request.name), None)
+        return Decision(body=DropPool(name=request.name), memo=memo)
+
+    return await _change(ctx, request.name, decide, dry_run=request.dry_run)
+
+
+async def get_pool(ctx: CallContext, request: r.GetPoolRequest) -> r.PoolReply:
+    """Return a pool. Another tenant's pool is NOT_FOUND."""
+    state = ctx.node_ctx.state
+    return r.PoolReply(pool=_view(ctx, state, _require(ctx, state, request.name)))
+
+
+async def list_pools(ctx: CallContext, request: r.ListPoolsRequest) -> r.ListPoolsReply:
+    """List the pools that the caller may use, sorted by name."""
+    state = ctx.node_ctx.state
+    pools = (state.pools[name] for name in sorted(state.pools))
+    return r.ListPoolsReply(
+        pools=tuple(_view(ctx, state, pool) for pool in pools if _is_visible(ctx, pool))
+    )
+
+
+async def _change(
+    ctx: CallContext, name: str, decide: Callable[[ClusterState], Decision], *, dry_run: bool
+) -> r.PoolReply:
+    if dry_run:
+        decision = decide(ctx.node_ctx.state)
+        state, memo = ctx.dry_run(decision.body), decision.memo
+    else:
+        if (outcome := await ctx.commit(decide)) is not None:
+            await _wait_until_examined(ctx, name)
+        state, memo = ctx.node_ctx.state, b"" if outcome is None else outcome.memo
+    record = state.pools.get(name)
+    before, after = msgspec.msgpack.decode(memo or _diff(record, record.spec if record else None))
+    view = None if record is None else _view(ctx, state, record)
+    return r.PoolReply(pool=view, changed=bool(memo), before=before, after=after)
+
+
+async def _wait_until_examined(ctx: CallContext, name: str) -> None:
+    pending = {disks.NOT_EXAMINED, disks.NOT_VERIFIED}
+    with suppress(TimeoutError):
+        async with asyncio.timeout(EXAMINE_SECONDS):
+            async for _ in ctx.node_ctx.consensus.watch():
+                state = ctx.node_ctx.state
+                pool = state.pools.get(name)
+                if pool is None or pending.isdisjoint(n.problem for n in _nodes(state, pool)):
+                    return
+
+
+def _merged(request: r.SetPoolRequest, old: PoolSpec) -> PoolSpec:
+    """Return the old definition with the requested fields, in its canonical form."""
+    given = {field: getattr(request.spec, field) for field in request.update_mask or FIELDS}
+    spec = replace(old, **given)
+    if not spec.path:
+        raise invalid("spec.path", "missing: name the pool's directory, such as /mnt/fast")
+    quotas_mib = dict(sorted(spec.quotas_mib.items()))
+    return replace(spec, nodes=tuple(sorted(set(spec.nodes))), quotas_mib=quotas_mib)
+
+
+def _is_visible(ctx: CallContext, pool: PoolRecord) -> bool:
+    tenants = ctx.call.principal.tenants
+    return not tenants or any(map(pool.spec.admits, tenants))
+
+
+def _require(ctx: CallContext, state: ClusterState, name: str) -> PoolRecord:
+    pool = state.pools.get(name)
+    if pool is None or not _is_visible(ctx, pool):
+        raise BlixardError(Code.NOT_FOUND, f"there is no pool {name}", field="name")
+    return pool
+
+
+def _nodes(state: ClusterState, pool: PoolRecord) -> list[PoolNode]:
+    nodes = []
+    for node in filter(pool.spec.includes, sorted(state.nodes)):
+        report = pool.reports.get(node, PoolReport())
+        problem = unreachable_reason(state, node) or disks.problem_on(pool, node)
+        nodes.append(
+            PoolNode(node=node, problem=problem, size_mib=report.size_mib, free_mib=report.free_mib)
+        )
+    return nodes
+
+
+def _view(ctx: CallContext, state: ClusterState, pool: PoolRecord) -> Pool:
+    spec, stored = pool.spec, list(disks.disks_in(state, pool.spec.name))
+    used_mib = Counter[str]()
+    for disk in stored:
+        used_mib[disk.tenant] += disk.size_mib
+    if tenants := ctx.call.principal.tenants:
+        visible = spec.quotas_mib.keys() & {ANY_TENANT, *tenants}
+        spec = replace(spec, quotas_mib={key: spec.quotas_mib[key] for key in sorted(visible)})
+    return Pool(
+        spec=spec,
+        nodes=tuple(_nodes(state, pool)),
+        disks=len(stored),
+        used_mib=dict(sorted(used_mib.items())),
+    )
+
+
+def _diff(old: PoolRecord | None, new: PoolSpec | None) -> bytes:
+    """Return both definitions as YAML, encoded for storage with the request's result."""
+    return msgspec.msgpack.encode([_yaml(old.spec if old else None), _yaml(new)])
+
+
+def _yaml(spec: PoolSpec | None) -> str:
+    if spec is None:
+        return ""
+    values = asdict(spec) | {"nodes": list(spec.nodes)}
+    return dump({field: value for field, value in values.items() if value})

@@ -1,0 +1,73 @@
+"""Finds the nodes that can take over a VM whose root disk is on a shared pool.
+
+Such a node counts as holding a replica that is always complete and current, so the rules and plans
+of failover to a replica apply unchanged.
+"""
+
+from __future__ import annotations
+
+from msgspec import UNSET
+
+from blixard.model.ha import HaMode
+from blixard.model.replicated.records import VmRecord
+from blixard.model.standby import StandbyRecord
+from blixard.model.vm import VmState
+from blixard.state.cluster import ClusterState
+from blixard.state.pools.disks import access_blocker, disks_of
+
+_CHECKPOINT = "shared"
+
+
+def as_replica(state: ClusterState, vm: VmRecord, node: str) -> StandbyRecord | None:
+    """Return the VM's shared disks as a replica on `node`; None if the node cannot use them."""
+    shared = [disk for disk in disks_of(state, vm) if disk.location.is_shared]
+    is_created = vm.permit_epoch or (
+        vm.report.state is not VmState.CREATING and vm.clone_of is UNSET
+    )
+    if not (vm.location.is_shared and is_created) or node == vm.node:
+        return None
+    if access_blocker(state, (disk.location.pool for disk in shared), node):
+        return None
+    return StandbyRecord(
+        node=node,
+        checkpoint=_CHECKPOINT,
+        taken_at_ms=state.clock_ms,
+        epoch=vm.permit_epoch,
+        volumes=tuple(sorted(disk.ref.uuid for disk in shared if disk.ref.volume)),
+    )
+
+
+def as_replicas(state: ClusterState, vm: VmRecord) -> list[StandbyRecord]:
+    """Return `as_replica` for every node that can use the VM's shared disks."""
+    pool = state.pools.get(vm.location.pool)
+    replicas = (as_replica(state, vm, node) for node in (pool.verified if pool else ()))
+    return list(filter(None, replicas))
+
+
+def local_volume_blocker(state: ClusterState, vm: VmRecord) -> str:
+    """Return why an automatic failover would leave a volume behind, or ''."""
+    for disk in disks_of(state, vm):
+        if not disk.location.is_shared:
+            return f"{disk.description} is not on a shared pool"
+    return ""
+
+
+def arming_blocker(state: ClusterState, vm: VmRecord) -> str:
+    """Return why a VM on a shared pool cannot fail over automatically, or ''."""
+    if reason := local_volume_blocker(state, vm):
+        return reason
+    pool = state.pools.get(vm.location.pool)
+    if any(as_replica(state, vm, node) for node in (pool.verified if pool else ())):
+        return ""
+    return "no other node can use the VM's disks on shared pools yet"
+
+
+def vms_covered_by(state: ClusterState, node: str) -> list[VmRecord]:
+    """Return the highly available VMs that may fail over to `node` from a shared pool."""
+    pools = {
+        name for name, pool in state.pools.items() if pool.spec.shared and node in pool.verified
+    }
+    if not pools:
+        return []
+    vms = (vm for vm in state.vms.values() if vm.spec.ha is HaMode.RESTART and vm.node != node)
+    return sorted((vm for vm in vms if vm.location.pool in pools), key=lambda vm: vm.name)

@@ -1,0 +1,127 @@
+"""Rules for creating, changing and deleting storage pools, and for the reports of their nodes."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+
+from msgspec.structs import asdict, replace
+
+from blixard.model.errors import Code
+from blixard.model.pool import PoolRecord, PoolSpec
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.pools import DropPool, PutPool, ReportPool
+from blixard.state.cluster import ClusterState
+from blixard.state.outcome import Refused
+from blixard.state.pools.disks import StoredDisk, disks_in, problem_on
+
+RuleResult = tuple[ClusterState, str]
+POOLS_MAX = 64
+_DISKS_SHOWN = 3
+
+
+def put(state: ClusterState, command: c.Command, body: PutPool) -> RuleResult:
+    """Create or change a pool. A node that leaves the pool must be verified again if it returns."""
+    spec, old = body.spec, state.pools.get(body.spec.name)
+    if body.expect_revision != (0 if old is None else old.revision):
+        raise Refused(Code.CONFLICT, f"pool {spec.name} was changed concurrently")
+    for node in spec.nodes:
+        if node not in state.nodes and (old is None or node not in old.spec.nodes):
+            raise Refused(Code.NOT_FOUND, f"there is no node {node}", field="spec.nodes")
+    if old is None:
+        if len(state.pools) >= POOLS_MAX:
+            raise Refused(Code.RESOURCE_EXHAUSTED, f"the limit of {POOLS_MAX} pools is reached")
+        return _put(state, PoolRecord(spec=spec, id=body.id)), spec.name
+    _check_change(state, old.spec, spec)
+    changed = replace(old, spec=spec, revision=old.revision + 1)
+    return _put(state, _with_reports_of(changed, spec.includes)), spec.name
+
+
+def drop(state: ClusterState, command: c.Command, body: DropPool) -> RuleResult:
+    """Delete an empty pool.
+
+    A disk that is being deleted does not count if its node cannot reach the pool. Otherwise a pool
+    that is lost for good, and its disks, could never be deleted.
+    """
+    pool = state.pools.get(body.name)
+    if pool is None:
+        raise Refused(Code.NOT_FOUND, f"there is no pool {body.name}", field="name")
+    if disks := _describe(
+        disk
+        for disk in disks_in(state, body.name)
+        if not (disk.deleting and problem_on(pool, disk.node))
+    ):
+        message = f"pool {body.name} holds {disks}: move or delete the disks first"
+        raise Refused(Code.FAILED_PRECONDITION, message, field="name")
+    return replace(state, pools=state.pools.remove(body.name)), body.name
+
+
+def report(state: ClusterState, command: c.Command, body: ReportPool) -> RuleResult:
+    """Record a pool's state on the proposer, and verify the nodes that the report proves.
+
+    The first node with a token defines which file system a shared pool is.
+    """
+    pool, node = state.pools.get(body.name), command.proposer
+    if pool is None or pool.id != body.id or not pool.spec.includes(node):
+        raise Refused(Code.CONFLICT, f"pool {body.name} was changed concurrently")
+    if node in pool.verified and pool.reports[node].token != body.report.token:
+        raise Refused(Code.CONFLICT, f"node {node} already has a token in pool {body.name}")
+    reports, verified = pool.reports | {node: body.report}, set(pool.verified)
+    if body.report.token and not (pool.spec.shared and verified):
+        verified.add(node)
+    if node in verified:
+        seen = set(body.seen_tokens) - {""}
+        verified.update(other for other in reports if reports[other].token in seen)
+    pool = replace(pool, reports=dict(sorted(reports.items())), verified=tuple(sorted(verified)))
+    return _put(state, pool), body.name
+
+
+def without_node(state: ClusterState, node: str) -> ClusterState:
+    """Return the state without the reports of a removed node."""
+    for pool in tuple(state.pools.values()):
+        state = _put(state, _with_reports_of(pool, lambda other: other != node))
+    return state
+
+
+def put_audit_fields(before: ClusterState, command: c.Command, body: PutPool) -> tuple[str, ...]:
+    """Return the audit fields: the names of the fields that changed."""
+    old = before.pools.get(body.spec.name)
+    if old is None:
+        return ("created", f"path={body.spec.path}", *(("shared",) if body.spec.shared else ()))
+    return tuple(key for key, value in asdict(body.spec).items() if value != getattr(old.spec, key))
+
+
+def _check_change(state: ClusterState, old: PoolSpec, new: PoolSpec) -> None:
+    for field in ("path", "shared"):
+        if getattr(old, field) != getattr(new, field):
+            raise Refused(
+                Code.FAILED_PRECONDITION,
+                f"cannot change on an existing pool: create another pool, and move the disks of "
+                f"{new.name} there",
+                field=f"spec.{field}",
+            )
+    disks = list(disks_in(state, new.name))
+    for field, excluded in (
+        ("nodes", _describe(disk for disk in disks if not new.includes(disk.node))),
+        ("tenant", _describe(disk for disk in disks if not new.admits(disk.tenant))),
+    ):
+        if excluded:
+            raise Refused(
+                Code.FAILED_PRECONDITION,
+                f"this would exclude {excluded} from pool {new.name}: move the disks first",
+                field=f"spec.{field}",
+            )
+
+
+def _with_reports_of(pool: PoolRecord, is_kept: Callable[[str], bool]) -> PoolRecord:
+    reports = {node: found for node, found in pool.reports.items() if is_kept(node)}
+    return replace(pool, reports=reports, verified=tuple(filter(is_kept, pool.verified)))
+
+
+def _describe(disks: Iterable[StoredDisk]) -> str:
+    names = sorted(disk.description for disk in disks)
+    more = f" and {len(names) - _DISKS_SHOWN} more" if len(names) > _DISKS_SHOWN else ""
+    return ", ".join(names[:_DISKS_SHOWN]) + more
+
+
+def _put(state: ClusterState, pool: PoolRecord) -> ClusterState:
+    return replace(state, pools=state.pools.insert(pool.spec.name, pool))

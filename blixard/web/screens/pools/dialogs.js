@@ -1,0 +1,72 @@
+// The dialogs that create, change and delete a storage pool.
+import { useState } from "preact/hooks";
+import { ChangeDialog, Checkbox, TextField } from "../../components/index.js";
+import { html } from "../../lib/html.js";
+
+/** @typedef {Schema<"PoolSpec">} Spec */
+
+export const SET = "PoolService/SetPool";
+export const DELETE = "PoolService/DeletePool";
+
+/** @type {Spec} */
+const BLANK = { name: "", path: "", shared: false, nodes: [], tenant: "", plain_directory: false, quotas_mib: {} };
+
+/** @param {string} text */
+const words = (text) => text.split(/[\s,]+/).filter(Boolean);
+
+/** Returns the sizes in MiB, or null if an entry is malformed. @param {string} text */
+function parseQuotas(text) {
+  const entries = words(text).map((entry) => /^([^=]+)=(\d+(?:\.\d+)?)$/.exec(entry));
+  if (entries.includes(null)) return null;
+  return Object.fromEntries(entries.map((entry) => [entry?.[1], Math.ceil(Number(entry?.[2]) * 1024)]));
+}
+
+/**
+ * Returns the request that turns `old` into `spec`. Only changed fields are sent, so that a concurrent change stays.
+ * @param {Spec} spec
+ * @param {Spec} [old]
+ */
+function requestFor(spec, old) {
+  if (!old) return { spec, create_only: true };
+  const fields = /** @type {(keyof Spec)[]} */ (Object.keys(BLANK));
+  const changed = fields.filter((field) => JSON.stringify(spec[field]) !== JSON.stringify(old[field]));
+  return changed.length ? { spec, update_mask: changed } : null;
+}
+
+/** @param {{old?: Spec, onClose: () => void}} props Without `old`, the dialog creates a pool. */
+export function PoolDialog({ old, onClose }) {
+  const [values, setValues] = useState(old ?? BLANK);
+  const [nodes, setNodes] = useState(values.nodes.join(", "));
+  const sizes = Object.entries(values.quotas_mib).map(([tenant, mib]) => `${tenant}=${Number(mib) / 1024}`);
+  const [quotas, setQuotas] = useState(sizes.join(", "));
+  const quotas_mib = parseQuotas(quotas);
+  const spec = quotas_mib && { ...values, nodes: words(nodes), quotas_mib };
+
+  /** @param {keyof Spec} field */
+  const bind = (field) => ({
+    name: `spec.${field}`,
+    value: values[field],
+    onChange: (/** @type {string | boolean} */ value) => setValues((current) => ({ ...current, [field]: value })),
+  });
+  const identity = html`<${TextField} label="Name" ...${bind("name")} required />
+    <${TextField} label="Path" ...${bind("path")} required placeholder="/mnt/nas" hint="The mount point on each host." />
+    <${Checkbox} label="Shared: all hosts see the same files, as on NFS or CephFS" ...${bind("shared")} />
+    <${Checkbox} label="Accept a directory that is not a mount point" ...${bind("plain_directory")} />`;
+  return html`<${ChangeDialog} kind="pool.set" title=${old ? `Edit ${old.name}` : "Create a pool"}
+    confirm=${old ? "Save" : "Create"} dryRun method=${SET} request=${spec?.name && spec.path ? requestFor(spec, old) : null}
+    success=${`${old ? "Changed" : "Created"} the pool ${values.name}`} onClose=${onClose}>
+    ${!old && identity}
+    <div class="form-row">
+      <${TextField} label="Tenant" ...${bind("tenant")} placeholder="All tenants" />
+      <${TextField} label="Hosts" name="spec.nodes" value=${nodes} onChange=${setNodes} placeholder="All hosts" />
+    </div>
+    <${TextField} label="Quotas in GiB" name="spec.quotas_mib" value=${quotas} onChange=${setQuotas} placeholder="acme=500, *=100"
+      error=${!quotas_mib && "Write each quota as TENANT=GIB."} hint="* applies to tenants without their own quota." />
+  <//>`;
+}
+
+/** @param {{name: string, onClose: () => void}} props */
+export function DeleteDialog({ name, onClose }) {
+  return html`<${ChangeDialog} kind="pool.delete" title=${`Delete ${name}`} confirm="Delete" danger dryRun
+    method=${DELETE} request=${{ name }} success=${`Deleted the pool ${name}`} onClose=${onClose} />`;
+}
