@@ -179,6 +179,14 @@ _NETWORK = _group(
     """,
     *_commands("cluster.network", "create list show update delete"),
 )
+_SECURITY_GROUP = _group(
+    "security-group",
+    """Manage the rules that filter the traffic of VMs.
+
+    Put a VM into a group with 'blixard vm update NAME --security-group GROUP'.
+    """,
+    *_commands("vm.security_group", "create list show update delete"),
+)
 _BMC = _group(
     "bmc",
     """Manage the BMCs that confirm that a failed host is off.
@@ -317,6 +325,7 @@ ROOT = Group(
             _POOL,
             _VOLUME,
             _NETWORK,
+            _SECURITY_GROUP,
         ),
         "Cluster": (
             Command("status", "cluster.status", "Show an overview of the cluster's health."),

@@ -28,6 +28,7 @@ from blixard.client.calls.nodes import NodeCalls
 from blixard.client.calls.operations import OperationCalls
 from blixard.client.calls.pools import PoolCalls
 from blixard.client.calls.schedules import ScheduleCalls
+from blixard.client.calls.security_groups import SecurityGroupCalls
 from blixard.client.calls.sessions import SessionCalls
 from blixard.client.calls.snapshots import SnapshotCalls
 from blixard.client.calls.usage import UsageCalls
@@ -60,6 +61,7 @@ class AsyncClient(
     PoolCalls,
     VolumeCalls,
     NetworkCalls,
+    SecurityGroupCalls,
     AccessCalls,
     SessionCalls,
     ScheduleCalls,

@@ -262,3 +262,7 @@ class Client:
     delete_network = _blocking(AsyncClient.delete_network)
     network = _blocking(AsyncClient.network)
     networks = _blocking(AsyncClient.networks)
+    set_security_group = _blocking(AsyncClient.set_security_group)
+    delete_security_group = _blocking(AsyncClient.delete_security_group)
+    security_group = _blocking(AsyncClient.security_group)
+    security_groups = _blocking(AsyncClient.security_groups)

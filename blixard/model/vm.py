@@ -207,6 +207,7 @@ class VmSpec(Value, frozen=True):
     disk_limit_iops: int = 0
     network_limit_mbit_per_second: int = 0
     pool: str = ""
+    security_groups: tuple[str, ...] = ()
 
     @property
     def allowed_loss_seconds(self) -> int:

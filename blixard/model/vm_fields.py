@@ -19,7 +19,13 @@ from blixard.model.ha import MAX_LOSS_SECONDS_MAX, HaMode, OnCrash
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.image import ImageStreaming
 from blixard.model.quiesce import Quiesce
-from blixard.model.replicated.commands import POOLS_LEVEL, RATE_LIMITS_LEVEL, STREAMING_LEVEL
+from blixard.model.replicated.commands import (
+    POOLS_LEVEL,
+    RATE_LIMITS_LEVEL,
+    SECURITY_GROUPS_LEVEL,
+    STREAMING_LEVEL,
+)
+from blixard.model.security_group import GROUPS_PER_VM_MAX
 from blixard.model.standby import COPIES_MAX, PROTECT_LEVEL
 from blixard.model.vm import Autostart, Firmware, Graphics, VmSpec
 
@@ -48,6 +54,7 @@ class FieldType(StrEnum):
     NIC_LIST = "list of interfaces"
     CHOICE = "one of several words"
     DISK_LIST = "list of disks"
+    NAME_LIST = "list of names"
     PLACEMENT = "rules and wishes"
     PROTECT = "copies and their interval"
 
@@ -581,6 +588,18 @@ FIELDS: tuple[Field, ...] = (
         default_text="the node's data directory",
         maximum=63,
         changes_from_level=POOLS_LEVEL,
+    ),
+    Field(
+        name="security_groups",
+        type=FieldType.NAME_LIST,
+        help=(
+            "Security groups that filter the traffic of all of the VM's interfaces. A VM without "
+            "groups is not filtered. Not available on network 'user'."
+        ),
+        example="[web, ssh]",
+        change=Change.LIVE,
+        maximum=GROUPS_PER_VM_MAX,
+        changes_from_level=SECURITY_GROUPS_LEVEL,
     ),
 )
 

@@ -238,6 +238,14 @@ class NodeMetrics:
         self.failed_networks = gauge(
             "blixard_node_failed_networks", "Cluster networks that this node could not update."
         )
+        self.filtered_interfaces = gauge(
+            "blixard_node_filtered_interfaces",
+            "Guest interfaces on this node that security groups filter.",
+        )
+        self.security_groups_outdated = gauge(
+            "blixard_node_security_groups_outdated",
+            "1 if this node could not apply the current security groups.",
+        )
         self.streaming_vms = gauge(
             "blixard_node_streaming_vms", "VMs on this node whose image is still arriving."
         )

@@ -40,10 +40,11 @@ class ReconcilePorts:
 
     `slots` is a semaphore that a task acquires in order to create, start or remove something. The
     task must not wait for other tasks while it holds a slot. `held_back` contains the VMs that wait
-    for their place in the autostart order. `status_notes` holds other loops' status messages by VM
-    UUID. The `before_stop_hooks` are awaited with the UUID of a guest that has shut down, before
-    the stop is reported. `replica_checkpoints` has the newest checkpoint that this node has sent,
-    by VM UUID and replica node. The state can be several checkpoints behind.
+    for their place in the autostart order. `status_notes` and `security_group_notes` hold other
+    loops' status messages by VM UUID. The `before_stop_hooks` are awaited with the UUID of a guest
+    that has shut down, before the stop is reported. `replica_checkpoints` has the newest checkpoint
+    that this node has sent, by VM UUID and replica node. The state can be several checkpoints
+    behind.
     """
 
     node: str
@@ -63,6 +64,7 @@ class ReconcilePorts:
     slots: asyncio.Semaphore = field(default_factory=lambda: asyncio.Semaphore(WORKER_CONCURRENCY))
     held_back: set[str] = field(default_factory=set)
     status_notes: dict[str, str] = field(default_factory=dict)
+    security_group_notes: dict[str, str] = field(default_factory=dict)
     before_stop_hooks: list[Callable[[str], Awaitable[None]]] = field(default_factory=list)
     replica_checkpoints: dict[tuple[str, str], str] = field(default_factory=dict)
     vm_locks: VmLocks = field(default_factory=VmLocks)

@@ -61,6 +61,7 @@ class ResourceKind(StrEnum):
     IMAGE_LIST = "image_list"  # any number of images; `name` is only a filter
     OPERATION = "operation"  # the VM or node of the operation `id`
     SCHEDULE = "schedule"  # the backup schedule `name` or `spec.name`
+    SECURITY_GROUP = "security_group"  # the security group `name` or `spec.name`
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -151,6 +152,7 @@ _WATCH = _Service("WatchService", ServiceGroup.MONITORING)
 _USAGE = _Service("UsageService", ServiceGroup.MONITORING, ResourceKind.VM)
 _POOL = _Service("PoolService")
 _NETWORK = _Service("NetworkService")
+_GROUP = _Service("SecurityGroupService", resource=ResourceKind.SECURITY_GROUP)
 _CLUSTER, _NODE = _Service("ClusterService"), _Service("NodeService")
 _SESSION = _Service("SessionService")
 _TOKEN, _POLICY, _QUOTA = map(_Service, ("TokenService", "PolicyService", "QuotaService"))
@@ -373,6 +375,10 @@ METHODS: tuple[Method, ...] = (
     _row(_NETWORK, r.DeleteNetworkRequest, r.NetworkReply, "network.write", _REPLICATED),
     _row(_NETWORK, r.GetNetworkRequest, r.NetworkReply),
     _row(_NETWORK, r.ListNetworksRequest, r.ListNetworksReply),
+    _row(_GROUP, r.SetSecurityGroupRequest, r.SecurityGroupReply, "vm.write", _REPLICATED),
+    _row(_GROUP, r.DeleteSecurityGroupRequest, r.SecurityGroupReply, "vm.write", _REPLICATED),
+    _row(_GROUP, r.GetSecurityGroupRequest, r.SecurityGroupReply),
+    _row(_GROUP, r.ListSecurityGroupsRequest, r.ListSecurityGroupsReply),
 )  # fmt: skip
 
 BY_KEY: dict[str, Method] = {method.key: method for method in METHODS}

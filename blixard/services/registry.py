@@ -30,6 +30,7 @@ from blixard.services.migration import rpcs as migration
 from blixard.services.network import rpcs as network
 from blixard.services.pools import rpcs as pools
 from blixard.services.replication import rpcs as replication
+from blixard.services.security_groups import rpcs as security_groups
 from blixard.services.tenant_warnings import with_tenant_warnings
 from blixard.services.usage import rpcs as usage
 from blixard.services.usage.service import UsageService
@@ -68,6 +69,7 @@ _SUBJECTS = (
     network,
     pools,
     replication,
+    security_groups,
     usage,
     vm,
     watch,

@@ -35,6 +35,7 @@ from blixard.model.replicated.records import (
     VmRecord,
 )
 from blixard.model.schedule import RunRecord, ScheduleRecord
+from blixard.model.security_group import SecurityGroupRecord
 from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import VolumeRecord
 from blixard.state.indexes.affinity_groups import GroupIndex
@@ -87,6 +88,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     storage `pools` by name.
     `ha_disarmed` stops high availability in the whole cluster. `networks` holds the cluster
     networks by name, and `last_network_number` is the highest number that a network has ever had.
+    `security_groups` holds the security groups by name.
     """
 
     cluster_id: str = ""
@@ -137,6 +139,7 @@ class ClusterState(msgspec.Struct, frozen=True, kw_only=True):
     pools: HashTrieMap[str, PoolRecord] = HashTrieMap()
     networks: HashTrieMap[str, NetworkRecord] = HashTrieMap()
     last_network_number: int = 0
+    security_groups: HashTrieMap[str, SecurityGroupRecord] = HashTrieMap()
 
     @property
     def platform(self) -> Platform | None:

@@ -37,6 +37,7 @@ from blixard.model.replicated.records import (
 )
 from blixard.model.replicated.stored_spec import stored, stored_rules
 from blixard.model.schedule import RunRecord, ScheduleRecord
+from blixard.model.security_group import SecurityGroupRecord
 from blixard.model.vm_recovery import OldDiskRecord
 from blixard.model.volume import VolumeRecord
 from blixard.state.backup import schedules
@@ -93,6 +94,7 @@ class Snapshot(Value, frozen=True):
     pools: list[PoolRecord] | UnsetType = UNSET
     networks: list[NetworkRecord] | UnsetType = UNSET
     last_network_number: int | UnsetType = UNSET
+    security_groups: list[SecurityGroupRecord] | UnsetType = UNSET
 
 
 _encoder = msgspec.msgpack.Encoder(order="deterministic")
@@ -163,6 +165,8 @@ def encode_parts(state: ClusterState) -> Iterator[bytes]:
             pools=[state.pools[name] for name in sorted(state.pools)] or UNSET,
             networks=sorted(state.networks.values(), key=lambda record: record.number) or UNSET,
             last_network_number=state.last_network_number or UNSET,
+            security_groups=[state.security_groups[name] for name in sorted(state.security_groups)]
+            or UNSET,
         )
     )
 
@@ -255,6 +259,9 @@ def decode(data: bytes) -> ClusterState:
         pools=HashTrieMap({pool.spec.name: pool for pool in snapshot.pools or ()}),
         networks=HashTrieMap({record.spec.name: record for record in snapshot.networks or ()}),
         last_network_number=snapshot.last_network_number or 0,
+        security_groups=HashTrieMap(
+            {group.spec.name: group for group in snapshot.security_groups or ()}
+        ),
     )
     return vm_table.with_all_vms(state, snapshot.vms)
 

@@ -22,6 +22,7 @@ from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackup
 from blixard.model.replicated.boot_traces import RecordBootTrace
 from blixard.model.replicated.crashes import RestartCrashedVm
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
+from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink
 from blixard.model.standby import PROTECT_LEVEL, LoseStandby, ReportStandbys
 from blixard.state import audit_descriptions, disk_moves, failover, feature_levels, liveness
@@ -34,6 +35,7 @@ from blixard.state.images import records as images
 from blixard.state.migration import drain as drain_rules
 from blixard.state.migration import operations
 from blixard.state.network import records as networks
+from blixard.state.network import security_groups
 from blixard.state.nodes import clock_skew, enrolments, members, nodes
 from blixard.state.placement import capacity, cordons, platforms
 from blixard.state.pools import records as pools
@@ -422,6 +424,18 @@ COMMANDS: Mapping[type, CommandSpec] = {
         "network/{0.name}",
         audit_descriptions.deletion_fields,
         level=c.NETWORKS_LEVEL,
+    ),
+    PutSecurityGroup: CommandSpec(
+        security_groups.put,
+        "security-group/{0.spec.name}",
+        security_groups.put_audit_fields,
+        level=c.SECURITY_GROUPS_LEVEL,
+    ),
+    DropSecurityGroup: CommandSpec(
+        security_groups.drop,
+        "security-group/{0.name}",
+        audit_descriptions.deletion_fields,
+        level=c.SECURITY_GROUPS_LEVEL,
     ),
     ha.SetHaArmed: CommandSpec(
         arming.set_armed, "cluster/ha", arming.set_armed_audit_fields, level=c.HA_LEVEL

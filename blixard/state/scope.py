@@ -17,6 +17,7 @@ from blixard.model.network import NetworkRecord
 from blixard.model.operation import OperationRecord
 from blixard.model.replicated.records import ImageRecord, VmRecord
 from blixard.model.schedule import ScheduleRecord
+from blixard.model.security_group import SecurityGroupRecord
 from blixard.model.tenant import SHARED
 from blixard.model.volume import VolumeRecord
 from blixard.state.cluster import ClusterState
@@ -25,8 +26,8 @@ from blixard.state.cluster import ClusterState
 class ScopedState(ClusterState, frozen=True, kw_only=True):
     """The state as seen by some tenants.
 
-    `images`, `volumes`, `operations`, `old_disks`, `schedules` and `networks` hold only visible
-    records. `vms` and its indexes are complete, and the methods filter them.
+    `images`, `volumes`, `operations`, `old_disks`, `schedules`, `networks` and `security_groups`
+    hold only visible records. `vms` and its indexes are complete, and the methods filter them.
     """
 
     tenants: frozenset[str] = frozenset()
@@ -71,6 +72,7 @@ class Scope:
         self._operations: tuple[Any, Any] = (None, None)
         self._schedules: tuple[Any, HashTrieMap[str, ScheduleRecord]] = (None, HashTrieMap())
         self._networks: tuple[Any, HashTrieMap[str, NetworkRecord]] = (None, HashTrieMap())
+        self._groups: tuple[Any, HashTrieMap[str, SecurityGroupRecord]] = (None, HashTrieMap())
 
     def view(self, state: ClusterState) -> ScopedState:
         """Return the state as the tenants see it."""
@@ -90,6 +92,7 @@ class Scope:
             fields["old_disks"] = HashTrieMap(own)
         fields["schedules"] = self._visible_schedules(state.schedules)
         fields["networks"] = self._visible_networks(state.networks)
+        fields["security_groups"] = self._visible_groups(state.security_groups)
         return ScopedState(**fields, tenants=self._tenants)
 
     def _visible_images(
@@ -128,6 +131,14 @@ class Scope:
             }
             self._networks = (networks, HashTrieMap(usable))
         return self._networks[1]
+
+    def _visible_groups(
+        self, groups: HashTrieMap[str, SecurityGroupRecord]
+    ) -> HashTrieMap[str, SecurityGroupRecord]:
+        if self._groups[0] is not groups:
+            own = {name: group for name, group in groups.items() if group.tenant in self._tenants}
+            self._groups = (groups, HashTrieMap(own))
+        return self._groups[1]
 
     def _visible_operations(
         self, operations: HashTrieMap[str, OperationRecord]

@@ -148,7 +148,7 @@ WITHOUT_A_MODULE = {
         "ReplicateVmImage"
     ),
     "another method returns the same information": (
-        "FollowOperation GetPool ListVmImageCopies GetNetwork"
+        "FollowOperation GetPool ListVmImageCopies GetNetwork GetSecurityGroup"
     ),
     "the cluster role uses the CLI for it": "EnterCluster LeaveCluster CreateEnrolment",
     "called between daemons, or done automatically": (

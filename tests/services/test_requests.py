@@ -28,6 +28,7 @@ from blixard.model.replicated.members import MemberRole
 from blixard.model.replicated.records import VmRecord, VmReport
 from blixard.model.requests import policies as g
 from blixard.model.schedule import BackupScheduleSpec, PutSchedule
+from blixard.model.security_group import SecurityGroupSpec
 from blixard.model.standby import StandbyRecord
 from blixard.model.vm import DesiredState, Power, Vm, VmSpec, WaitCondition
 from blixard.schema.methods import BY_KEY, METHODS, Effect, Kind
@@ -240,6 +241,14 @@ REQUESTS: dict[str, tuple[Value, Value]] = {
         r.DeleteNetworkRequest(name="old"),
         r.DeleteNetworkRequest(name="never"),
     ),
+    "SecurityGroupService/SetSecurityGroup": (
+        r.SetSecurityGroupRequest(spec=SecurityGroupSpec(name="fresh")),
+        r.SetSecurityGroupRequest(spec=SecurityGroupSpec(name="fresh", description="other")),
+    ),
+    "SecurityGroupService/DeleteSecurityGroup": (
+        r.DeleteSecurityGroupRequest(name="old"),
+        r.DeleteSecurityGroupRequest(name="never"),
+    ),
     "NodeService/SetNodeBmc": (
         r.SetNodeBmcRequest(name="n1", settings=BMC, password="one"),
         r.SetNodeBmcRequest(name="n1", settings=BMC, password="two"),
@@ -317,6 +326,8 @@ async def prepare(node: InProcessNode) -> None:
     old_pool = PoolSpec(name="old", path="/nonexistent/old")
     await node.call("PoolService/SetPool", r.SetPoolRequest(spec=old_pool))
     await node.call("NetworkService/SetNetwork", r.SetNetworkRequest(spec=NetworkSpec(name="old")))
+    group = r.SetSecurityGroupRequest(spec=SecurityGroupSpec(name="old"))
+    await node.call("SecurityGroupService/SetSecurityGroup", group)
     await node.apply("plain", image="tiny")
     await node.upgrade_hypervisor()
     for name in ("old", "plain"):

@@ -50,7 +50,9 @@ from blixard.model.replicated.boot_traces import BootTrace, RecordBootTrace
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.records import Outcome, TokenRecord, VmRecord, VmReport
+from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.schedule import BackupScheduleSpec, BeginRun, DropSchedule, EndRun, PutSchedule
+from blixard.model.security_group import SecurityGroupSpec, SecurityRule
 from blixard.model.standby import LoseStandby, ReportStandbys, StandbyRecord
 from blixard.model.vm import DesiredState, DiskSpec, NicSpec, Power, VmSpec, VmState, WaitCondition
 from blixard.model.volume import VolumeReport
@@ -116,6 +118,7 @@ async def run_scenarios(node: InProcessNode) -> None:
     await addresses(node)
     await storage_pools(node)
     await cluster_networks(node)
+    await security_groups(node)
     await clones_and_forwards(node)
     await migrations(node)
     await full_nodes(node)
@@ -207,6 +210,36 @@ async def cluster_networks(node: InProcessNode) -> None:
         PutNetwork(spec=replace(overlay, nodes=("n1",)), expect_revision=1),
         PutNetwork(spec=replace(theirs, vlan=5), expect_revision=1),
         *(DropNetwork(name=name) for name in ("overlay", "theirs", "never")),
+    ]
+    for body in bodies:
+        await node.propose(body)
+
+
+async def security_groups(node: InProcessNode) -> None:
+    """Put a VM into a group, and propose changes that the VM or the tenants prevent."""
+    web = SecurityGroupSpec(name="web", ingress=(SecurityRule(protocol="tcp", ports="80"),))
+    await node.propose(PutSecurityGroup(spec=web, tenant="default"))
+    await node.propose(PutSecurityGroup(spec=SecurityGroupSpec(name="theirs"), tenant="other"))
+    nics = (NicSpec(network="lan"),)
+    await node.apply("filtered", image="tiny", nics=nics, security_groups=("web",))
+    await node.wait("filtered", WaitCondition.DEFINED)
+    vm = node.vm("filtered")
+    (nic,) = vm.spec.nics
+    bodies: list[c.Body] = [
+        c.ChangeVm(uuid=vm.uuid, expect_revision=vm.revision, spec=wrong)
+        for wrong in (
+            replace(vm.spec, security_groups=("theirs",)),
+            replace(vm.spec, nics=(replace(nic, network="user"),)),
+            replace(vm.spec, nics=(nic, replace(nic, mac=f"02{nic.mac[2:]}"))),
+        )
+    ]
+    bodies += [
+        PutSecurityGroup(spec=web, tenant="default"),
+        PutSecurityGroup(spec=web, tenant="other"),
+        PutSecurityGroup(spec=replace(web, ingress=()), tenant="default", expect_revision=1),
+        DropSecurityGroup(name="web", tenant="default"),
+        DropSecurityGroup(name="theirs", tenant="default"),
+        DropSecurityGroup(name="theirs", tenant="other"),
     ]
     for body in bodies:
         await node.propose(body)

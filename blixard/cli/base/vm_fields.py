@@ -47,7 +47,7 @@ OPTION_GROUPS = {
     "CPU and memory options": "--vcpus --memory --max-vcpus --max-memory --platform",
     "Storage options": "--image --image-streaming --pool --disk --volume --no-volumes --cdrom "
     "--snapshot",
-    "Network options": "--nic --no-nics --network",
+    "Network options": "--nic --no-nics --network --security-group",
     "I/O limit options": "--disk-rate-limit --disk-iops-limit --network-rate-limit",
     "First boot (cloud-init) options": "--hostname --ssh-key --password --packages --user-data "
     "--network-config",
@@ -208,6 +208,14 @@ NetworkRateLimit = Annotated[
 ]
 
 
+SecurityGroups = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--security-group",
+        metavar="GROUP",
+        help=f"{field_help('security_groups')} Repeat the option for each group; '' for none.",
+    ),
+]
 Apart = Annotated[
     list[str] | None,
     typer.Option(

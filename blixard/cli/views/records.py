@@ -77,6 +77,7 @@ def vm_details(vm: Vm, *, exists: bool = True) -> str:
             ("pool", vm.status.pool if exists else spec.pool),
             ("interfaces", ", ".join(map(format_interface, spec.nics))),
             ("forwards", ", ".join(_format_forwards(spec))),
+            ("security groups", ", ".join(spec.security_groups)),
             ("I/O limits", _format_io_limits(spec)),
             ("hostname", spec.hostname),
             ("firmware", spec.firmware.value if spec.firmware is not Firmware.BIOS else ""),

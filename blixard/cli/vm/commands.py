@@ -92,6 +92,7 @@ async def create(
     disk_rate_limit: vm_fields.DiskRateLimit = None,
     disk_iops_limit: vm_fields.DiskIopsLimit = None,
     network_rate_limit: vm_fields.NetworkRateLimit = None,
+    security_group: vm_fields.SecurityGroups = None,
     start: Start = True,
     wait: Wait = True,
     wait_timeout: Timeout = None,
@@ -166,6 +167,7 @@ async def create(
         disk_limit_mib_per_second=disk_rate_limit,
         disk_limit_iops=disk_iops_limit,
         network_limit_mbit_per_second=network_rate_limit,
+        security_groups=tuple(filter(None, security_group)) if security_group else None,
     )
     if dry_run:
         state = DesiredState.STARTED if start else DesiredState.STOPPED
@@ -232,6 +234,7 @@ async def update(
     disk_rate_limit: vm_fields.DiskRateLimit = None,
     disk_iops_limit: vm_fields.DiskIopsLimit = None,
     network_rate_limit: vm_fields.NetworkRateLimit = None,
+    security_group: vm_fields.SecurityGroups = None,
     anywhere: Annotated[
         bool, typer.Option("--anywhere", help="Remove all placement rules and preferences.")
     ] = False,
@@ -319,6 +322,7 @@ async def update(
         disk_limit_mib_per_second=disk_rate_limit,
         disk_limit_iops=disk_iops_limit,
         network_limit_mbit_per_second=network_rate_limit,
+        security_groups=tuple(filter(None, security_group)) if security_group else None,
     )
     if not mask and not tenant and platform is None and not home:
         raise typer.BadParameter(

@@ -26,6 +26,7 @@ from blixard.reconcile.host.disk_space_loop import DiskSpaceLoop, DiskSpacePorts
 from blixard.reconcile.host.nat_loop import NatLoop
 from blixard.reconcile.host.network_loop import NetworkLoop
 from blixard.reconcile.host.pool_loop import PoolLoop
+from blixard.reconcile.host.security_group_loop import SecurityGroupLoop
 from blixard.reconcile.host.start_without_quorum import NoQuorumStarter
 from blixard.reconcile.images.replicas import ImageReplicas
 from blixard.reconcile.images.streams import ImageStreams, StreamPorts
@@ -148,6 +149,14 @@ class VmLoops:
         self._networks = NetworkLoop(
             ports, on_round=node.metrics.node.failed_networks.set, on_failure=on_failure
         )
+        self._security_groups = SecurityGroupLoop(
+            ports,
+            export_path=Path(settings.node.run_dir) / "security-groups.nft",
+            wake_vm=self._vms.wake,
+            on_filtered=node.metrics.node.filtered_interfaces.set,
+            on_outdated=node.metrics.node.security_groups_outdated.set,
+            on_failure=on_failure,
+        )
         self._crash_restarts = CrashRestartLoop(
             ports, on_restart=node.metrics.node.crash_restarts.inc, on_failure=on_failure
         )
@@ -185,6 +194,7 @@ class VmLoops:
         """Start the loops."""
         self._permits.open()
         self._networks.start()
+        self._security_groups.start()
         self._streams.start()
         self._autostart.start()
         self._no_quorum_starter.start()
@@ -196,6 +206,7 @@ class VmLoops:
         self._replication_target.start()
 
     def _start_reconciling(self) -> None:
+        self._security_groups.confirm()
         self._vms.start()
         self._migrations.start()
         self._crash_restarts.start()
@@ -224,6 +235,7 @@ class VmLoops:
                 self._disk_space,
                 self._nat,
                 self._networks,
+                self._security_groups,
                 *vm_loops,
                 self._replication_target,
                 self._replication_source,

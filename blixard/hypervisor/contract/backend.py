@@ -35,6 +35,7 @@ from blixard.hypervisor.contract.streaming import StreamingBackend
 from blixard.hypervisor.contract.usage import UsageBackend
 from blixard.hypervisor.contract.volumes import VolumeBackend
 from blixard.hypervisor.networks.table import ClusterNetworks
+from blixard.hypervisor.security_groups.policy import Enforcer
 from blixard.model.host_cpu import HostOffer
 from blixard.model.image import ImageFormat
 
@@ -371,6 +372,10 @@ class Backend(
         Does nothing while the network does not exist. The network is created when the first guest
         needs it, so the caller repeats the call once a guest runs.
         """
+
+    @property
+    def security_groups(self) -> Enforcer:
+        """Filters the guests' traffic. The backend prepares the filters before a guest starts."""
 
     def use_cluster_networks(self, read: Callable[[], ClusterNetworks]) -> None:
         """Set the source of the cluster networks. The backend calls `read` from any thread."""

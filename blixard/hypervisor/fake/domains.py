@@ -34,6 +34,7 @@ from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.host.fenced_guests import FencedGuests
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
 from blixard.hypervisor.networks.table import BUILT_IN_ONLY, ClusterNetworkSource, NetworkTable
+from blixard.hypervisor.security_groups.policy import Enforcer
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
 from blixard.model.host_cpu import HostCpu, HostOffer
@@ -76,6 +77,7 @@ class FakeDomains:
         self._store = FakeStore(root)
         cluster_networks = ClusterNetworkSource()
         self.use_cluster_networks = cluster_networks.use
+        self.security_groups = Enforcer()
         self._networks = replace(networks, cluster=cluster_networks)
         self._snapshot_files = SnapshotFiles(root)
         self._facts = facts

@@ -32,6 +32,7 @@ from blixard.hypervisor.libvirt.power_calls import PowerCalls
 from blixard.hypervisor.libvirt.snapshots.calls import SnapshotCalls
 from blixard.hypervisor.libvirt.streaming_calls import StreamingCalls
 from blixard.hypervisor.networks.table import BUILT_IN_ONLY, ClusterNetworkSource, NetworkTable
+from blixard.hypervisor.security_groups.nftables import NftablesEnforcer
 
 SYSTEM_URI = "qemu:///system"
 SYSTEM_DIRECTORY = Path("/var/lib/libvirt")
@@ -67,7 +68,8 @@ class LibvirtBackend:
     ) -> None:
         cluster_networks = ClusterNetworkSource()
         self.use_cluster_networks = cluster_networks.use
-        networks = replace(networks, cluster=cluster_networks)
+        self.security_groups = NftablesEnforcer()
+        networks = replace(networks, cluster=cluster_networks, security_groups=self.security_groups)
         connection = Connection(
             uri,
             on_change=self._on_change,

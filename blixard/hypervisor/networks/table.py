@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from blixard.hypervisor.security_groups.policy import Enforcer
 from blixard.model.network import NetworkRecord
 from blixard.model.vm import BUILT_IN_NETWORKS, NAT_NETWORK, USER_NETWORK
 
@@ -72,12 +73,14 @@ class NetworkTable(msgspec.Struct, frozen=True, kw_only=True):
     :param nat_subnet: the IPv4 subnet of ``nat``, without host bits, /29 or larger. The host has
         the first address, and guests get the others by DHCP.
     :param cluster: returns the current cluster networks, which take precedence over `bridges`.
+    :param security_groups: filters the interfaces of the VMs that are in security groups.
     """
 
     bridges: dict[str, str] = {}
     nat_name: str = "blixard-nat"
     nat_subnet: str = "192.168.147.0/24"
     cluster: Callable[[], ClusterNetworks] = ClusterNetworks
+    security_groups: Enforcer = Enforcer()
 
     @property
     def names(self) -> tuple[str, ...]:

@@ -42,6 +42,7 @@ from blixard.model.replicated.records import (
     VmReport,
 )
 from blixard.model.replicated.secret import Sealed
+from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.snapshots import SnapshotRecord
 from blixard.model.replicated.stored_spec import stored, stored_rules, stored_spec
 from blixard.model.schedule import BeginRun, DropSchedule, EndRun, PutSchedule
@@ -163,6 +164,8 @@ POOLS_LEVEL = 18
 """Feature level that adds storage pools."""
 NETWORKS_LEVEL = 18
 """Feature level that adds cluster networks: bridges with VLANs, and VXLAN networks."""
+SECURITY_GROUPS_LEVEL = 18
+"""Feature level that adds security groups."""
 
 
 class Initialise(Value, frozen=True, tag="initialise"):
@@ -795,6 +798,8 @@ Body = (
     | boot_traces.RecordBootTrace
     | networks.PutNetwork
     | networks.DropNetwork
+    | PutSecurityGroup
+    | DropSecurityGroup
 )
 
 

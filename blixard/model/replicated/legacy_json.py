@@ -43,6 +43,7 @@ _EMPTY_REQUEST_SUFFIXES = (
 Newer fields are always encoded last.
 """
 _EMPTY_SPEC_SUFFIXES = (
+    b',"security_groups":[]}',
     b',"pool":""}',
     b',"streaming":false}',
     b',"disk_limit_mib_per_second":0,"disk_limit_iops":0,"network_limit_mbit_per_second":0}',

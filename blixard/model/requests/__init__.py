@@ -25,6 +25,7 @@ from blixard.model.requests.placement import *
 from blixard.model.requests.platform import *
 from blixard.model.requests.pool import *
 from blixard.model.requests.schedule import *
+from blixard.model.requests.security_group import *
 from blixard.model.requests.session import *
 from blixard.model.requests.snapshot import *
 from blixard.model.requests.token import *

@@ -315,8 +315,9 @@ def placement(value: PlacementSpec, field: str) -> None:
                 )
 
 
-def _check_groups(value: tuple[str, ...], field: str) -> None:
-    limit = BY_NAME["placement"].maximum
+def _check_groups(
+    value: tuple[str, ...], field: str, limit: int = BY_NAME["placement"].maximum
+) -> None:
     if len(value) > limit:
         raise invalid(field, f"too many groups ({len(value)}): at most {limit}")
     for index, name in enumerate(value):
@@ -473,6 +474,8 @@ def _field_rule(row: Field) -> Rule:
         return Rule(nics, {"maxItems": row.maximum})
     if row.type is FieldType.DISK_LIST:
         return Rule(disks, {"maxItems": row.maximum})
+    if row.type is FieldType.NAME_LIST:
+        return Rule(partial(_check_groups, limit=row.maximum), {"maxItems": row.maximum})
     if row.type is FieldType.PLACEMENT:
         return Rule(placement, {})
     if row.type is FieldType.PROTECT:

@@ -267,6 +267,7 @@ class VmWorker:
             notes.append(streaming_message(self._ports, record, observed))
         if not is_off(observed):
             notes.append(self._ports.status_notes.get(self._uuid, ""))
+            notes.append(self._ports.security_group_notes.get(self._uuid, ""))
         return replace(report, message="; ".join(filter(None, notes)))
 
     async def _assign_addresses(self, record: VmRecord, observed: Observation | None) -> bool:

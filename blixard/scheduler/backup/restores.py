@@ -65,6 +65,9 @@ def adapt_spec(
         hostname=hostname,
         nics=_adapt_nics(backup_spec.nics, replaced_vm, keep_identity=keep_identity),
     )
+    if replaced_vm is not None and replaced_vm.spec.security_groups:
+        # An old backup must not reopen a VM that has been put into security groups since.
+        spec = replace(spec, security_groups=replaced_vm.spec.security_groups)
     for drive in ("cdrom", "drivers"):
         if disc := getattr(backup_spec, drive):
             image = state.images.get(disc)

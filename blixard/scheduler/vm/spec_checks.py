@@ -24,6 +24,7 @@ _FIELD_LEVELS = {
     "pool": c.POOLS_LEVEL,
     "image_streaming": c.STREAMING_LEVEL,
     **dict.fromkeys(io_limits.FIELDS, c.RATE_LIMITS_LEVEL),
+    "security_groups": c.SECURITY_GROUPS_LEVEL,
 }
 """For each spec field, the lowest feature level at which nodes can read the field.
 

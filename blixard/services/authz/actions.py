@@ -21,6 +21,7 @@ from blixard.model.image import Placing
 from blixard.model.operation import MigrationWay, PlannedWay
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.security_groups import PutSecurityGroup
 from blixard.model.schedule import PutSchedule, Retention, ScheduleRecord
 from blixard.model.vm import Power, PowerAction, VmSpec
 from blixard.model.vm_backup import relabelled
@@ -263,6 +264,16 @@ def _put_schedule_actions(state: ClusterState, body: PutSchedule, called: str) -
         yield from (Action(method, resource_of(vm), implied=True) for method in methods)
 
 
+def _put_security_group_actions(
+    state: ClusterState, body: PutSecurityGroup, called: str
+) -> Iterator[Action]:
+    """Yield the change of a group, which also counts as an update of each VM in the group."""
+    yield Action(called, replace(CLUSTER, name=body.spec.name, tenant=body.tenant))
+    for vm in state.visible_vms():
+        if vm.owner == body.tenant and body.spec.name in vm.spec.security_groups:
+            yield Action("VmService/UpdateVm", resource_of(vm), implied=True)
+
+
 def _begin_migration_actions(
     state: ClusterState, body: c.BeginMigration, called: str
 ) -> Iterator[Action]:
@@ -395,4 +406,5 @@ _ACTION_BUILDERS: Mapping[type[c.Body], Callable[[ClusterState, Any, str], Itera
     c.DropImage: _drop_image_actions,
     c.PutQuota: _put_quota_actions,
     PutSchedule: _put_schedule_actions,
+    PutSecurityGroup: _put_security_group_actions,
 }

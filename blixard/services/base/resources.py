@@ -45,6 +45,8 @@ def call_resources(call: Call, state: ClusterState) -> tuple[Resource, ...]:
         return (replace(CLUSTER, node=node),)
     if call.method.resource is ResourceKind.SCHEDULE:
         return (_schedule_resource(call, state),)
+    if call.method.resource is ResourceKind.SECURITY_GROUP:
+        return (_security_group_resource(call, state),)
     find = _FINDERS.get(call.method.resource)
     if find is None:
         return _CLUSTER
@@ -130,6 +132,9 @@ def audit_resource(call: Call, state: ClusterState) -> Resource | None:
     if call.method.resource is ResourceKind.SCHEDULE:
         schedule = _schedule_resource(call, state)
         return replace(schedule, kind="schedule") if schedule.name in state.schedules else None
+    if call.method.resource is ResourceKind.SECURITY_GROUP:
+        group = replace(_security_group_resource(call, state), kind="security-group")
+        return group if group.name in state.security_groups else None
     record = named_records(call, state).get(SUBJECT_FIELD)
     return None if record is None else resource_of(record)
 
@@ -141,6 +146,16 @@ def _schedule_resource(call: Call, state: ClusterState) -> Resource:
     if (schedule := state.schedules.get(name)) is not None:
         return replace(CLUSTER, name=name, tenant=schedule.tenant)
     caller_tenant = default_tenant(call.principal) if call.principal.tenants else ""
+    return replace(CLUSTER, name=name, tenant=getattr(request, "tenant", "") or caller_tenant)
+
+
+def _security_group_resource(call: Call, state: ClusterState) -> Resource:
+    """Return a security group's policy resource: the cluster, with the group's name and tenant."""
+    request: Any = call.request
+    name = getattr(getattr(request, "spec", request), "name", "")
+    if (group := state.security_groups.get(name)) is not None:
+        return replace(CLUSTER, name=name, tenant=group.tenant)
+    caller_tenant = default_tenant(call.principal) if name else ""
     return replace(CLUSTER, name=name, tenant=getattr(request, "tenant", "") or caller_tenant)
 
 

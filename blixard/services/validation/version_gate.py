@@ -45,6 +45,7 @@ _SPEC_FIELD_LEVELS = {
     "pool": c.POOLS_LEVEL,
     "image_streaming": c.STREAMING_LEVEL,
     **dict.fromkeys(io_limits.FIELDS, c.RATE_LIMITS_LEVEL),
+    "security_groups": c.SECURITY_GROUPS_LEVEL,
 }
 _EMPTY = VmSpec()
 

@@ -183,6 +183,8 @@ def _spec_entry(name: str, value: Any) -> str:
         value = tuple(sorted(value.items()))
     elif name == "placement":
         value = _placement_pairs(value)
+    elif name == "security_groups":
+        return dump({name: list(value)}) if value else ""
     elif name == "protect":
         return _yaml_entry(name, value) if value.copies else ""
     elif (name in (*hardware.FIELDS, *quiesce.FIELDS) and value == BY_NAME[name].default) or (

@@ -21,6 +21,7 @@ from blixard.model.vm_fields import BY_NAME, Change, Field, change_of, differing
 from blixard.state.cluster import ClusterState
 from blixard.state.images import records as images
 from blixard.state.indexes import macs
+from blixard.state.network import security_groups
 from blixard.state.network import usage as networks
 from blixard.state.outcome import Refused
 from blixard.state.placement import affinity, platforms
@@ -69,6 +70,7 @@ def create(state: ClusterState, command: c.Command, body: c.CreateVm) -> RuleRes
         networks.check(state, vm, None)
     if command.level >= c.ADDRESSES_LEVEL:
         addresses.check(state, vm, ())
+    security_groups.check_vm(state, vm, None)
     state, vm = attach_volumes(state, None, vm, body.volumes)
     return vm_table.put(state, vm), vm.uuid
 
@@ -161,6 +163,7 @@ def change(state: ClusterState, command: c.Command, body: c.ChangeVm) -> RuleRes
         state, changed = tenant_transfer.transfer(state, changed, body.tenant)
     if state.last_network_number and (nics_changed or changed.owner != vm.owner):
         networks.check(state, changed, vm)
+    security_groups.check_vm(state, changed, vm)
     if body.new_name:
         changed = _with_new_name(state, changed, body.new_name)
     return vm_table.put(state, changed), vm.uuid

@@ -1,6 +1,6 @@
-// Equivalents of the calls for cluster networks.
+// Equivalents of the calls for cluster networks and security groups.
 
-import { command, isEmpty, nonEmpty, task } from "./values.js";
+import { command, isEmpty, nonEmpty, pairs, task } from "./values.js";
 
 /** @typedef {import("./values.js").Mapping} Mapping */
 
@@ -20,6 +20,32 @@ function setNetwork({ spec, update_mask, create_only }) {
   };
 }
 
+/** @type {Mapping} */
+function setSecurityGroup({ spec, update_mask, tenant, create_only }) {
+  /** @type {Record<string, any>} */
+  const options = create_only ? nonEmpty({ tenant }) : {};
+  /** @type {import("./shell.js").Flags} */
+  const flags = { ...options };
+  for (const field of ["description", "ingress", "egress"]) {
+    const value = spec[field];
+    if (create_only ? isEmpty(value) : !isEmpty(update_mask) && !update_mask.includes(field)) continue;
+    if (field === "description") {
+      options[field] = flags[field] = value ?? "";
+    } else {
+      const rules = (value ?? []).map((/** @type {any} */ rule) =>
+        nonEmpty({ ...rule, protocol: rule.protocol || "any" }),
+      );
+      options[field] = rules;
+      flags[field] = isEmpty(rules) ? [""] : rules.map((/** @type {any} */ rule) => pairs(rule).join(","));
+    }
+  }
+  const { name } = spec;
+  return {
+    task: task(`${create_only ? "Create" : "Change"} the security group`, name, "security_group", { name, ...options }),
+    commands: [command(`security-group ${create_only ? "create" : "update"}`, [name], flags)],
+  };
+}
+
 /** @type {Record<string, Mapping>} */
 export const NETWORK_MAPPINGS = {
   "NetworkService/SetNetwork": setNetwork,
@@ -27,5 +53,12 @@ export const NETWORK_MAPPINGS = {
   "NetworkService/DeleteNetwork": ({ name }) => ({
     task: task("Delete the network", name, "network", { name, state: "absent" }),
     commands: [command("network delete", [name], { yes: true })],
+  }),
+
+  "SecurityGroupService/SetSecurityGroup": setSecurityGroup,
+
+  "SecurityGroupService/DeleteSecurityGroup": ({ name }) => ({
+    task: task("Delete the security group", name, "security_group", { name, state: "absent" }),
+    commands: [command("security-group delete", [name], { yes: true })],
   }),
 };

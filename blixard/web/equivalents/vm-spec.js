@@ -125,6 +125,10 @@ const FIELDS = {
   disk_limit_mib_per_second: simple("disk_rate_limit", size),
   disk_limit_iops: simple("disk_iops_limit", integer),
   network_limit_mbit_per_second: simple("network_rate_limit", (mbit = 0) => mbit && `${mbit}mbit`),
+  security_groups: (names = []) => ({
+    options: { security_groups: names },
+    flags: { "security-group": isEmpty(names) ? [""] : names },
+  }),
 };
 
 /**

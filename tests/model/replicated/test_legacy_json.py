@@ -62,7 +62,7 @@ def test_spec_without_newer_values_has_its_older_form() -> None:
     """Fields are removed from a nested spec, but not from a string that resembles them."""
     newer = {"autostart", "autostart_order", "autostart_delay_seconds", "placement"}
     newest = {*hardware.FIELDS, "protect", *quiesce.FIELDS, *ha.FIELDS, "image_streaming", "pool"}
-    newest |= set(io_limits.FIELDS)
+    newest |= {*io_limits.FIELDS, "security_groups"}
     spec = VmSpec(name="web1", description='","autostart":"previous","autostart_order":0,')
     request = r.CreateVmRequest(spec=spec, power=Power.RUNNING)
     sent = msgspec.json.decode(older_form(msgspec.json.encode(request)))

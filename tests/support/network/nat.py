@@ -102,15 +102,19 @@ class NatNetwork:
         assert host.nat is not Nat.NONE
         return self._add_to_lan(host.site, host.public_address, host.nat)
 
-    def add_guest(self, host: Host, bridge: str, address: str, mac: str = "") -> Host:
+    def add_guest(
+        self, host: Host, bridge: str, address: str, mac: str = "", *, tap: str = ""
+    ) -> Host:
         """Add a namespace whose eth0 is connected to a bridge of `host`, as a VM would be.
 
         :param address: an address in a /24 subnet.
+        :param tap: the name of the host's device, which then has a MAC address as from libvirt.
         """
         number = len(self._namespaces)
         namespace = self._add_namespace(f"{self._name}-guest{number}", is_router=False)
         peer = f"name eth0 {f'address {mac}' if mac else ''} netns {namespace}"
-        _ip(host.namespace, f"link add guest{number} master {bridge} up type veth peer {peer}")
+        device = f"{tap} address fe{mac[2:]}" if tap else f"guest{number}"
+        _ip(host.namespace, f"link add {device} master {bridge} up type veth peer {peer}")
         _ip(namespace, f"address add {address}/24 dev eth0", "link set eth0 up")
         return Host(namespace, address, address, Nat.NONE, 0)
 

@@ -14,6 +14,7 @@ from blixard.model.network import NetworkSpec
 from blixard.model.operation import OperationState
 from blixard.model.placement import PlacementSpec
 from blixard.model.schedule import BackupScheduleSpec, Retention
+from blixard.model.security_group import SecurityGroupSpec, SecurityRule
 from blixard.model.standby import Protect
 from blixard.model.vm import DiskSpec, Graphics, NicSpec, Power, VmSpec, WaitCondition
 from tests.support.clusters.lab_cluster import wait_until
@@ -89,6 +90,8 @@ def fill(client: Client, directory: Path) -> None:
     client.set_quota(TENANT, Amounts(vms=5, vcpus=8, memory_mib=4096))
     client.set_network(NetworkSpec(name="backend", subnet="10.20.0.0/24", tenant=TENANT))
     client.set_network(NetworkSpec(name="dmz", bridge="br0", vlan=20))
+    from_web = SecurityRule(protocol="tcp", ports="5432", label="role=web")
+    client.set_security_group(SecurityGroupSpec(name="database", ingress=(from_web,)))
     client.set_policy("no-exec-in-acme", _POLICY)
     for spec, node, power, tenant in _VMS:
         client.create_vm(spec, power=power, tenant=tenant, on_node=node)

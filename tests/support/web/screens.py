@@ -23,6 +23,7 @@ ROUTES = (
     "/hosts/n1/images",
     "/pools",
     "/networks",
+    "/security-groups",
     "/ha",
     "/images",
     "/images/debian/13",

@@ -169,6 +169,7 @@ WITHOUT_ALTERNATIVE = {
     *("PoolService/SetPool", "PoolService/DeletePool"),
     *(f"BackupScheduleService/{verb}BackupSchedule" for verb in ("Set", "Delete", "Prune")),
     *("NetworkService/SetNetwork", "NetworkService/DeleteNetwork"),
+    *(f"SecurityGroupService/{verb}SecurityGroup" for verb in ("Set", "Delete")),
     "ClusterService/JoinCluster",
     *("ClusterService/RenewCertificate", "NodeService/EnterCluster", "NodeService/LeaveCluster"),
     *("NodeService/StartVmAlone", "MemberService/RenewLease"),

@@ -26,6 +26,7 @@ from blixard.model.replicated.bmc import BmcSettings
 from blixard.model.replicated.members import MemberRole
 from blixard.model.requests import policies as g
 from blixard.model.schedule import BackupScheduleSpec
+from blixard.model.security_group import SecurityGroupSpec
 from blixard.model.vm import DiskSpec, VmSpec, WaitCondition
 from blixard.schema.methods import METHODS, Kind, Method
 from blixard.security import enrolment, tokens
@@ -161,6 +162,7 @@ REQUEST_VALUES: dict[str, dict[str, Any]] = {
     "SetPoolRequest": {"spec": PoolSpec(name="fast", path="/nonexistent/fast")},
     "SetBackupScheduleRequest": {"spec": BackupScheduleSpec(name="nightly")},
     "SetNetworkRequest": {"spec": NetworkSpec(name="backend")},
+    "SetSecurityGroupRequest": {"spec": SecurityGroupSpec(name="web")},
     "SetNodeBmcRequest": {
         "settings": BmcSettings(address="127.0.0.1", username="admin", system_uri="/redfish/v1/1")
     },

@@ -9,6 +9,7 @@ from blixard.model.cluster import Role
 from blixard.model.governing import Amounts
 from blixard.model.network import NetworkSpec
 from blixard.model.pool import PoolSpec
+from blixard.model.security_group import SecurityGroupSpec, SecurityRule
 from blixard.model.standby import Protect
 from blixard.model.vm import VmSpec
 from tests.support.clusters.lab_cluster import wait_until
@@ -102,6 +103,32 @@ def networks(cluster: WebCluster, _directory: Path) -> Rounds:
         case("set", "dmz", "Create network", vlan, {"bridge": "br0", "vlan": 20}),
         case("set", "edited", ("Actions for edited", "Edit"), edit, edited),
         case("delete", "deleted", ("Actions for deleted", "Delete"), {}, None),
+    ]
+
+
+@scenario("security-group.set security-group.delete")
+def security_groups(cluster: WebCluster, _directory: Path) -> Rounds:
+    rules = (SecurityRule(protocol="tcp", ports="22"),)
+    for name in ("deleted", "edited"):
+        cluster.client.set_security_group(SecurityGroupSpec(name=name, ingress=rules, egress=rules))
+
+    def case(kind: str, name: str, steps: Any, fields: dict[str, Any], expected: Any) -> Case:
+        changes = {f"security-group/{name}": expected}
+        return Case(f"security-group.{kind}", "/security-groups", steps, fields, changes)
+
+    new = {"spec.name": "db", "tenant": "acme", "spec.ingress[0].ports": "5432"}
+    new |= {"spec.ingress[0].label": "role=web"}
+    rule = {"protocol": "tcp", "ports": "5432", "address": "", "label": "role=web"}
+    created = {"tenant": "acme", "ingress": [rule]}
+    edit = {"spec.description": "SSH", "spec.ingress[0].address": "10.0.0.0/8"}
+    rule = {"protocol": "tcp", "ports": "22", "address": "10.0.0.0/8", "label": ""}
+    edited = {"description": "SSH", "ingress": [rule], "egress": []}
+    yield [
+        case("set", "db", ["Create security group", "Add ingress rule"], new, created),
+        case(
+            "set", "edited", [("Actions for edited", "Edit"), "Remove egress rule 1"], edit, edited
+        ),
+        case("delete", "deleted", [("Actions for deleted", "Delete")], {}, None),
     ]
 
 

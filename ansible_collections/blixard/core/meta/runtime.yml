@@ -33,6 +33,8 @@ action_groups:
     - blixard_pool_info
     - blixard_quota
     - blixard_quota_info
+    - blixard_security_group
+    - blixard_security_group_info
     - blixard_token
     - blixard_token_info
     - blixard_vm
@@ -112,6 +114,10 @@ plugin_routing:
       redirect: blixard.core.blixard_quota
     quota_info:
       redirect: blixard.core.blixard_quota_info
+    security_group:
+      redirect: blixard.core.blixard_security_group
+    security_group_info:
+      redirect: blixard.core.blixard_security_group_info
     token:
       redirect: blixard.core.blixard_token
     token_info:
@@ -203,6 +209,10 @@ plugin_routing:
       redirect: blixard.core.blixard_quota
     quota_info:
       redirect: blixard.core.blixard_quota_info
+    security_group:
+      redirect: blixard.core.blixard_security_group
+    security_group_info:
+      redirect: blixard.core.blixard_security_group_info
     token:
       redirect: blixard.core.blixard_token
     token_info:

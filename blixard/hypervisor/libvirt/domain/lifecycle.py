@@ -34,7 +34,7 @@ from blixard.hypervisor.libvirt.domain.observe import disk_size
 from blixard.hypervisor.libvirt.domain.shared_disks import give_to_qemu
 from blixard.hypervisor.libvirt.domain.states import domain_state
 from blixard.hypervisor.libvirt.networks.dhcp import update_reservations
-from blixard.hypervisor.libvirt.networks.host import prepare
+from blixard.hypervisor.libvirt.networks.host import check_security_groups, prepare
 from blixard.hypervisor.libvirt.pci_addresses import with_current_addresses
 from blixard.hypervisor.libvirt.xml.disks import disk_paths
 from blixard.hypervisor.libvirt.xml.domain import ROOT_DISK
@@ -94,6 +94,7 @@ def start(connect: Any, /, *, uuid: str, owner: str, networks: NetworkTable) -> 
         _resume_if_paused(domain)
     elif state is not DomainState.RUNNING:
         definition = read_persistent_definition(domain)
+        check_security_groups(uuid, definition.nics, networks)
         prepare(connect, definition.nics, networks, owner, definition.addresses)
         check_volumes(domain)
         give_to_qemu(connect, paths=_disk_paths(domain))

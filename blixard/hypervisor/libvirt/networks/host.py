@@ -22,7 +22,7 @@ from blixard.hypervisor.libvirt.connection.errors import (
 from blixard.hypervisor.libvirt.networks import cluster
 from blixard.hypervisor.libvirt.networks.dhcp import create_hosts_file, update_reservations
 from blixard.hypervisor.libvirt.xml.network import CLUSTER_NETWORK_PREFIX, nat_xml, read_network
-from blixard.hypervisor.libvirt.xml.nics import BRIDGE, NETWORK, NicDefinition
+from blixard.hypervisor.libvirt.xml.nics import BRIDGE, NETWORK, USER, NicDefinition
 from blixard.hypervisor.networks.table import NetworkTable, colliding_route
 from blixard.model.errors import BlixardError, Code
 
@@ -38,8 +38,11 @@ def prepare(
 ) -> None:
     """Ensure that each NIC's network exists and that DHCP reserves `addresses`, by MAC.
 
-    Raises FAILED_PRECONDITION if a bridge is missing or a network cannot be created.
+    Raises FAILED_PRECONDITION if a bridge is missing, a network cannot be created, or the NICs'
+    security groups cannot be enforced.
     """
+    nics = tuple(nics)
+    table.security_groups.prepare({nic.mac for nic in nics})
     for index, nic in enumerate(nics):
         if nic.kind == BRIDGE:
             _check_bridge(index, nic.source, table)
@@ -48,6 +51,11 @@ def prepare(
         elif nic.kind == NETWORK and nic.source.startswith(CLUSTER_NETWORK_PREFIX):
             cluster.ensure(connect, nic.source, table, owner)
     update_reservations(connect, table.nat_name, owner, addresses)
+
+
+def check_security_groups(uuid: str, nics: Iterable[NicDefinition], table: NetworkTable) -> None:
+    """Raise FAILED_PRECONDITION if the VM's security groups would miss one of these NICs."""
+    table.security_groups.check_nics(uuid, {nic.mac: nic.kind != USER for nic in nics})
 
 
 def list_leases(connect: Any, /, *, name: str) -> dict[str, tuple[str, ...]]:

@@ -30,7 +30,7 @@ from blixard.hypervisor.libvirt.connection.errors import (
 from blixard.hypervisor.libvirt.domain.lifecycle import destroy
 from blixard.hypervisor.libvirt.domain.lookup import read_persistent_definition, require_managed
 from blixard.hypervisor.libvirt.domain.managed_save import is_saved
-from blixard.hypervisor.libvirt.networks.host import prepare
+from blixard.hypervisor.libvirt.networks.host import check_security_groups, prepare
 from blixard.hypervisor.libvirt.snapshots import boot_state, uefi
 from blixard.hypervisor.libvirt.xml.domain import REVERT_PREFIX, read_definition, revert_xml
 from blixard.hypervisor.libvirt.xml.machine import pin_added_vcpus
@@ -166,7 +166,10 @@ def revert(
             Code.NOT_FOUND, f"domain {uuid} has no snapshot {name!r}", field="snapshot"
         )
     reservations = read_persistent_definition(domain).addresses
-    prepare(connect, saved_nics(snapshot.getXMLDesc()), networks, owner, reservations)
+    nics = saved_nics(snapshot.getXMLDesc())
+    if run or _power_state(from_xml(snapshot.getXMLDesc())) is not Power.STOPPED:
+        check_security_groups(uuid, nics, networks)
+    prepare(connect, nics, networks, owner, reservations)
     _pin_vcpus(domain, snapshot)
     root = from_xml(snapshot.getXMLDesc(libvirt.VIR_DOMAIN_SNAPSHOT_XML_SECURE))
     power, definition = _power_state(root), root.find("domain")

@@ -78,7 +78,7 @@ export function ParsedField({ initial, parse, invalid = "", onChange, ...props }
  * @param {(items: Item[]) => void} props.onChange
  * @param {(item: Item, index: number, change: (item: Item) => void) => Children} props.children
  */
-function Rows({ noun, items, blank, keepOne, onChange, children }) {
+export function Rows({ noun, items, blank, keepOne, onChange, children }) {
   const keys = useRef(items.map((_, index) => index));
   const add = () => {
     keys.current = [...keys.current, Math.max(-1, ...keys.current) + 1];

@@ -115,6 +115,14 @@ export function ResourcesSection(props) {
           networks=${[...BUILT_IN_NETWORKS, ...networks]}
           onChange=${(/** @type {Schema<"NicSpec">[]} */ nics) => set({ nics })}
         />
+        <${ParsedField}
+          label="Security groups"
+          name="spec.security_groups"
+          hint="Separate the names with commas. A VM without groups is not filtered. Not available on “user”."
+          initial=${draft.security_groups?.join(", ") ?? ""}
+          parse=${parseList}
+          onChange=${(/** @type {string[]} */ security_groups) => set({ security_groups })}
+        />
       </div>
     <//>
   `;

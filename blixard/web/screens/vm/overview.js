@@ -108,6 +108,7 @@ function Hardware({ vm: { spec, status, image } }) {
     disks.length > 0 && ["Volumes", list(volumes)],
     (spec.cdrom || spec.drivers) && ["CD-ROM", list([spec.cdrom, spec.drivers].filter(Boolean))],
     ["Network", list(nics.map(describeNic))],
+    !!spec.security_groups?.length && ["Security groups", spec.security_groups.join(", ")],
     ioLimits && ["I/O limits", ioLimits],
     ["Firmware", [choice("firmware"), ...features].filter(Boolean).join(", ")],
     ["Display", choice("graphics")],

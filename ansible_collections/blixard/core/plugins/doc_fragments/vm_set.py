@@ -488,18 +488,27 @@ options:
             limit.
         type: str
         version_added: 0.12.0
-      force: &id045
+      security_groups: &id045
+        description:
+          - The security groups that filter all of the VM's interfaces; see M(blixard.core.blixard_security_group).
+            An empty list, the default for a new VM, means that the VM is not filtered.
+          - The task fails if an interface in O(vms[].nics) is on the network C(user) or on a VLAN trunk.
+          - A change applies to a running guest immediately.
+        type: list
+        elements: str
+        version_added: 0.12.0
+      force: &id046
         description:
           - Power off without a graceful shutdown. Applies to O(vms[].state=stopped), O(vms[].state=restarted)
             and O(vms[].state=absent).
           - The default is V(false).
         type: bool
-      stop_timeout: &id046
+      stop_timeout: &id047
         description:
           - Seconds to wait for a graceful shutdown before the guest is powered off. The default is set
             by the node.
         type: int
-      wait_for: &id047
+      wait_for: &id048
         description:
           - Conditions to wait for in addition to O(vms[].state). V(address) means that the VM has an
             IP address. V(console) requires O(vms[].wait_for_console). V(defined) means that the node
@@ -518,11 +527,11 @@ options:
           - paused
           - agent
           - detached
-      wait_for_console: &id048
+      wait_for_console: &id049
         description:
           - Literal text to wait for on the serial console since the VM's last start.
         type: str
-      node: &id049
+      node: &id050
         description:
           - The VM's home node. A new VM is created on this node, and an existing VM is migrated to it.
             The VM returns to its home node after a drain. The image is transferred to the node if necessary.
@@ -533,7 +542,7 @@ options:
             VM is placed automatically.
           - Clusters older than 0.8.0 reject the task if the VM exists on another node.
         type: str
-      clone_of: &id050
+      clone_of: &id051
         description:
           - Name of a VM to clone. If O(vms[].name) does not exist, it is created with the settings of
             the source VM, copies of its disks and a new identity. Other options override the source's
@@ -546,7 +555,7 @@ options:
           - Clusters older than 0.9.0 can clone only a stopped VM that has neither volumes nor snapshots.
           - This option is ignored if O(vms[].name) exists.
         type: str
-      from_snapshot: &id051
+      from_snapshot: &id052
         description:
           - Clone the disks from this snapshot of O(vms[].clone_of).
         type: str
@@ -596,11 +605,12 @@ options:
       disk_rate_limit: *id042
       disk_iops_limit: *id043
       network_rate_limit: *id044
-      force: *id045
-      stop_timeout: *id046
-      wait_for: *id047
-      wait_for_console: *id048
-      node: *id049
-      clone_of: *id050
-      from_snapshot: *id051
+      security_groups: *id045
+      force: *id046
+      stop_timeout: *id047
+      wait_for: *id048
+      wait_for_console: *id049
+      node: *id050
+      clone_of: *id051
+      from_snapshot: *id052
 """

@@ -145,6 +145,7 @@ VM = {
         disk_rate_limit={"type": "str"},
         disk_iops_limit={"type": "int"},
         network_rate_limit={"type": "str"},
+        security_groups={"type": "list", "elements": "str"},
         force={"type": "bool", "default": False},
         stop_timeout={"type": "int"},
         wait={"type": "bool", "default": True},
@@ -585,6 +586,30 @@ NETWORK = {
         trunk={"type": "str"},
     )
 }
+
+_SECURITY_RULES = {
+    "type": "list",
+    "elements": "dict",
+    "options": {
+        "protocol": {"type": "str", "choices": ["any", "tcp", "udp", "icmp"], "default": "any"},
+        "ports": {"type": "str"},
+        "address": {"type": "str"},
+        "label": {"type": "str"},
+    },
+}
+
+SECURITY_GROUP = {
+    "argument_spec": _with_connection(
+        name={"type": "str", "required": True},
+        state={"type": "str", "choices": ["present", "absent"], "default": "present"},
+        tenant={"type": "str"},
+        description={"type": "str"},
+        ingress=_SECURITY_RULES,
+        egress=_SECURITY_RULES,
+    )
+}
+
+SECURITY_GROUP_INFO = {"argument_spec": _with_connection(name={"type": "str"}, tenant={"type": "str"})}
 
 NETWORK_INFO = {"argument_spec": _with_connection(name={"type": "str"}, node={"type": "str"})}
 

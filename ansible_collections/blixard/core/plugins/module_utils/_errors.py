@@ -15,9 +15,10 @@ from contextlib import contextmanager
 from ansible_collections.blixard.core.plugins.module_utils._options import option_of, with_options
 
 _CREATABLE_FIELDS = re.compile(
-    r"name|pool|(from_)?snapshot|clone_of|spec\.(name|image|cdrom|pool|disks\[[0-9]+\]\.volume|nics\[[0-9]+\]\.network)"
+    r"name|pool|(from_)?snapshot|clone_of"
+    r"|spec\.(name|image|cdrom|pool|security_groups|disks\[[0-9]+\]\.volume|nics\[[0-9]+\]\.network)"
 )
-"""Fields that name resources a task can create: VMs, snapshots, images, volumes, pools and networks."""
+"""Fields that name resources a task can create: VMs, snapshots, images, volumes, pools, networks and security groups."""
 
 
 class ApiError(Exception):

@@ -63,6 +63,7 @@ SPEC_FIELDS = {
     "disk_rate_limit": "disk_limit_mib_per_second",
     "disk_iops_limit": "disk_limit_iops",
     "network_rate_limit": "network_limit_mbit_per_second",
+    "security_groups": "security_groups",
 }
 """Option of the module -> field of VmSpec."""
 

@@ -452,6 +452,15 @@ options:
       - A change applies to a running guest immediately. V(0), the default for a new VM, means no limit.
     type: str
     version_added: "0.12.0"
+  security_groups:
+    description:
+      - The security groups that filter all of the VM's interfaces; see M(blixard.core.blixard_security_group).
+        An empty list, the default for a new VM, means that the VM is not filtered.
+      - The task fails if an interface in O(nics) is on the network C(user) or on a VLAN trunk.
+      - A change applies to a running guest immediately.
+    type: list
+    elements: str
+    version_added: "0.12.0"
   force:
     description:
       - Power off without a graceful shutdown. Applies to O(state=stopped), O(state=restarted) and
@@ -737,6 +746,7 @@ vm:
       disk_limit_mib_per_second: 100
       disk_limit_iops: 0
       network_limit_mbit_per_second: 0
+      security_groups: []
     status:
       state: running
       message: ""

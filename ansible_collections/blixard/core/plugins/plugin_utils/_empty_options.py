@@ -14,6 +14,8 @@ _EMPTY_IS_A_VALUE = (
 )
 _SELECTORS = ("name", "version", "tenants", "prefix")
 """Empty values are kept for these options. Dropping them would make a task act on other or more resources."""
+_RULE_LISTS = ("ingress", "egress")
+"""The suboptions of these options stay as given. Dropping an empty value would make a rule allow more."""
 
 
 def without_empty(spec: Mapping, args: Mapping) -> dict:
@@ -23,9 +25,8 @@ def without_empty(spec: Mapping, args: Mapping) -> dict:
         option = spec.get(name)
         is_kept = option is None or option.get("required") or name in _EMPTY_IS_A_VALUE + _SELECTORS
         if value != "" or is_kept:
-            result[name] = (
-                _without_empty_suboptions(option["options"], value) if option and "options" in option else value
-            )
+            has_suboptions = option and "options" in option and name not in _RULE_LISTS
+            result[name] = _without_empty_suboptions(option["options"], value) if has_suboptions else value
     return result
 
 

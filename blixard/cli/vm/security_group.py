@@ -1,0 +1,167 @@
+"""``blixard security-group``: manages security groups."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Annotated, Any
+
+import typer
+
+from blixard.cli.base.options import command
+from blixard.cli.base.session import Session
+from blixard.cli.base.tables import pairs, table
+from blixard.model.errors import invalid
+from blixard.model.security_group import SecurityGroup, SecurityGroupSpec, SecurityRule
+from blixard.model.syntax import parse
+
+_NOTATION = "protocol=tcp|udp|icmp|any,ports=PORT[-PORT],address=SUBNET,label=KEY=VALUE"
+
+Name = Annotated[str, typer.Argument(metavar="NAME", help="Name of the security group.")]
+Description = Annotated[
+    str | None, typer.Option("--description", metavar="TEXT", help="Describe the group.")
+]
+Ingress = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--ingress",
+        metavar="RULE",
+        help="Allow incoming connections. A rule has one or more of protocol=, ports=, address= "
+        "and label=, separated by commas. Repeat the option for each rule; '' for no rules.",
+    ),
+]
+Egress = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--egress",
+        metavar="RULE",
+        help="Allow only these outgoing connections. Repeat the option for each rule; '' for no "
+        "rules, which restricts nothing.",
+    ),
+]
+
+
+@command("security-group create")
+async def create(
+    session: Session,
+    name: Name,
+    ingress: Ingress = None,
+    egress: Egress = None,
+    description: Description = None,
+    tenant: Annotated[
+        str, typer.Option("--tenant", metavar="TENANT", help="Create the group for this tenant.")
+    ] = "",
+) -> None:
+    """Create a security group.
+
+    Examples:
+        blixard security-group create web --ingress protocol=tcp,ports=443
+        blixard security-group create db --ingress protocol=tcp,ports=5432,label=role=web
+    """
+    spec = SecurityGroupSpec(name=name, **_given(ingress, egress, description))
+    reply = await session.client.set_security_group(spec, tenant=tenant, create_only=True)
+    session.show_result(reply.group or {}, f"{name} is created")
+
+
+@command("security-group update")
+async def update(
+    session: Session,
+    name: Name,
+    ingress: Ingress = None,
+    egress: Egress = None,
+    description: Description = None,
+) -> None:
+    """Change a security group.
+
+    The given rules replace all rules of their direction. A removed rule's connections end.
+
+    Examples:
+        blixard security-group update web --ingress protocol=tcp,ports=22,address=10.0.0.0/8
+    """
+    given = _given(ingress, egress, description)
+    if not given:
+        raise invalid("", "nothing to change: give at least one option")
+    await session.client.security_group(name)  # a misspelled name must not create a group
+    spec = SecurityGroupSpec(name=name, **given)
+    reply = await session.client.set_security_group(spec, fields=given)
+    status = "updated" if reply.changed else "unchanged"
+    session.show_result(reply.group or {}, f"{name} is {status}")
+
+
+@command("security-group delete", prompt="Delete security group {name}")
+async def delete(session: Session, name: Name) -> None:
+    """Delete a security group that has no VMs.
+
+    Examples:
+        blixard security-group delete web --yes
+    """
+    await session.client.delete_security_group(name)
+    session.show_result({}, f"{name} is deleted")
+
+
+@command("security-group show")
+async def show(session: Session, name: Name) -> None:
+    """Show the rules of a security group.
+
+    Examples:
+        blixard security-group show web
+    """
+    group = await session.client.security_group(name)
+    session.show(group, lambda: _details(group))
+
+
+@command("security-group list", watchable=True)
+async def list_(
+    session: Session,
+    tenant: Annotated[
+        str, typer.Option("--tenant", metavar="TENANT", help="List only this tenant's groups.")
+    ] = "",
+) -> None:
+    """List security groups.
+
+    Examples:
+        blixard security-group list
+    """
+    groups = await session.client.security_groups(tenant=tenant)
+    session.show_list(groups, [group.spec.name for group in groups], lambda: _table(groups))
+
+
+def _given(
+    ingress: list[str] | None, egress: list[str] | None, description: str | None
+) -> dict[str, Any]:
+    given: dict[str, Any] = {} if description is None else {"description": description}
+    for field, texts in (("ingress", ingress), ("egress", egress)):
+        if texts:
+            given[field] = tuple(_parse_rule(text, f"--{field}") for text in texts if text)
+    return given
+
+
+def _parse_rule(text: str, option: str) -> SecurityRule:
+    try:
+        fields = parse.pairs(text)
+    except parse.SpellingError as error:
+        raise typer.BadParameter(f"{error}: use {_NOTATION}", param_hint=option) from error
+    # An empty value, as from an unset shell variable, would silently match everything.
+    if not (fields and all(fields.values())) or fields.keys() - set(SecurityRule.__struct_fields__):
+        raise typer.BadParameter(f"{text!r}: use one or more of {_NOTATION}", param_hint=option)
+    return SecurityRule(**fields)
+
+
+def _table(groups: Iterable[SecurityGroup]) -> str:
+    rows = (
+        (
+            group.spec.name,
+            group.tenant,
+            *map(str, (len(group.spec.ingress), len(group.spec.egress), group.vms)),
+            group.spec.description,
+        )
+        for group in groups
+    )
+    return table(("NAME", "TENANT", "INGRESS", "EGRESS", "VMS", "DESCRIPTION"), rows)
+
+
+def _details(group: SecurityGroup) -> str:
+    spec = group.spec
+    rows = [("name", spec.name), ("tenant", group.tenant), ("description", spec.description)]
+    rows += [("ingress", rule.text) for rule in spec.ingress] or [("ingress", "no rules")]
+    rows += [("egress", rule.text) for rule in spec.egress] or [("egress", "not restricted")]
+    return pairs([(label, value) for label, value in (*rows, ("VMs", str(group.vms))) if value])

@@ -1,0 +1,176 @@
+"""Loads a policy into the host's nftables ruleset.
+
+While a host has a filtered VM, every tap device of libvirt is blocked until this module has
+classified the device. A guest therefore cannot run unfiltered, however its device was created.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import re
+import socket
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager, suppress
+
+import structlog
+
+from blixard.hypervisor.host.files import write_private
+from blixard.hypervisor.networks.firewall import watch_ruleset
+from blixard.hypervisor.networks.tools import run
+from blixard.hypervisor.security_groups.policy import Enforcer, FilteredNic, Policy
+from blixard.hypervisor.security_groups.ruleset import TABLE, Ports, Ruleset, guard_script
+from blixard.hypervisor.security_groups.session import NftSession
+from blixard.hypervisor.security_groups.taps import Tap, disconnect_only, list_taps
+from blixard.model.errors import BlixardError
+
+_log = structlog.get_logger(__name__)
+
+RESUME_SECONDS = 300
+"""For how long a guest can continue TCP connections of which its host has no record."""
+_OBJECT = re.compile(r"^\t(chain|set|map) (\S+) \{", re.MULTILINE)
+_LINK_EVENTS = 1  # RTMGRP_LINK
+
+
+class NftablesEnforcer(Enforcer):
+    """Enforces security groups in the calling thread's network namespace."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._lock = threading.Lock()
+        self._may_have_table = True  # from an earlier process
+        self._filtered: Mapping[int, FilteredNic] = {}
+        self._owners: Mapping[int, str] = {}
+        self._resume_until: Mapping[int, float] = {}
+        self._guard: NftSession | None = None
+        self._guard_script = ""
+
+    def sync(self) -> int:
+        with self._lock:
+            policy = self.policy()
+            if not (policy.local_vms or (self._may_have_table and self._is_confirmed)):
+                return 0
+            try:
+                taps = list_taps()
+            except BlixardError:
+                if policy.local_vms:
+                    raise
+                taps = {}  # only security groups and cluster networks require iproute2
+            policy = self.policy()  # a device that has just appeared may belong to a newer VM
+            filtered, unfiltered = self._classify(policy, taps)
+            try:
+                if policy.local_vms or filtered:
+                    self._load(policy, filtered, unfiltered)
+                else:
+                    self._unload()
+            except BlixardError:
+                disconnect_only(taps, filtered.keys() - self._filtered.keys())
+                raise
+            if self._is_confirmed:
+                disconnect_only(taps, ())
+            return len(filtered)
+
+    def close(self) -> None:
+        """Remove the guard table, as the end of the process does. The filters stay in force."""
+        if self._guard is not None:
+            self._guard.close()
+        self._guard, self._guard_script = None, ""
+
+    @contextmanager
+    def watch(self, on_change: Callable[[], None]) -> Iterator[None]:
+        def drain() -> None:
+            with suppress(OSError):  # no more events, or so many that the kernel dropped some
+                while events.recv(1):
+                    pass
+            on_change()
+
+        kind, loop = socket.SOCK_RAW | socket.SOCK_NONBLOCK, asyncio.get_running_loop()
+        with socket.socket(socket.AF_NETLINK, kind, socket.NETLINK_ROUTE) as events:
+            events.bind((0, _LINK_EVENTS))
+            loop.add_reader(events, drain)
+            try:
+                with watch_ruleset(on_change):
+                    yield
+            finally:
+                loop.remove_reader(events)
+
+    def _classify(
+        self, policy: Policy, taps: Mapping[int, Tap]
+    ) -> tuple[dict[int, FilteredNic], list[int]]:
+        """Return the filtered and the unfiltered devices. All other devices are blocked."""
+        by_suffix = {mac[2:]: nic for mac, nic in policy.nics.items()}
+        filtered, unfiltered, owners = {}, [], {}
+        for index, tap in sorted(taps.items()):
+            if nic := by_suffix.get(tap.mac[2:]):
+                filtered[index], owners[index] = nic, nic.uuid
+            elif self._owners.get(index) in policy.filtered_vms:
+                owners[index] = self._owners[index]  # the guest still holds a removed interface
+            else:
+                unfiltered.append(index)
+        self._owners = owners
+        return filtered, unfiltered
+
+    def _load(
+        self, policy: Policy, filtered: dict[int, FilteredNic], unfiltered: list[int]
+    ) -> None:
+        self._may_have_table = True
+        previous, self._filtered = self._filtered, {}
+        listing = run("nft", "--terse", "list", "table", "bridge", TABLE, check=False)
+        if listing and not (self._is_confirmed or self._guard):
+            return  # see `confirm`
+        self._filtered = previous if listing else {}
+        now = time.monotonic()
+        deadlines = self._resume_deadlines(filtered, now, has_records=bool(listing))
+        ruleset = Ruleset(policy, Ports(filtered, unfiltered))
+        if ruleset.version not in listing or deadlines != self._resume_until:
+            resuming = {
+                index: 0 if deadline == math.inf else math.ceil(deadline - now)
+                for index, deadline in deadlines.items()
+                if deadline > now
+            }
+            run("nft", "--file", "-", stdin=ruleset.script(_OBJECT.findall(listing), resuming))
+            self._export(ruleset.script((), dict.fromkeys(filtered, RESUME_SECONDS)))
+        self._filtered, self._resume_until = filtered, deadlines
+        if (script := guard_script(unfiltered)) != self._guard_script:
+            # libnftables ends the process if netlink is unavailable, so nft has to succeed first.
+            self._guard = self._guard or NftSession()
+            self._guard.run(script)
+            self._guard_script = script
+
+    def _resume_deadlines(
+        self, filtered: Mapping[int, FilteredNic], now: float, *, has_records: bool
+    ) -> dict[int, float]:
+        """Return until when each device may continue TCP connections that have no record."""
+        deadlines = {}
+        for index, nic in filtered.items():
+            deadline = self._resume_until.get(index, 0.0)
+            if nic.is_migrating:
+                deadlines[index] = math.inf
+            elif deadline == math.inf or not has_records:
+                deadlines[index] = now + RESUME_SECONDS
+            elif deadline:
+                deadlines[index] = deadline
+        return deadlines
+
+    def _unload(self) -> None:
+        self._export("")
+        self.close()
+        with suppress(BlixardError):  # a host without nft has no table
+            run("nft", "delete", "table", "bridge", TABLE, check=False)
+        self._may_have_table, self._filtered = False, {}
+
+    def _export(self, script: str) -> None:
+        """Write the file that restores the table when the host's firewall is reloaded."""
+        if (path := self._export_path) is None:
+            return
+        try:
+            if script:
+                write_private(path, script.encode())
+            else:
+                path.unlink(missing_ok=True)
+        except OSError as error:
+            _log.warning("failed to export the security groups", path=str(path), error=str(error))
+            with suppress(OSError):
+                path.unlink()  # a reload must not bring back old rules

@@ -1,0 +1,96 @@
+"""Defines what a host needs to know to enforce security groups, and the interface of enforcers."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping
+from contextlib import AbstractContextManager, nullcontext
+from pathlib import Path
+from typing import NamedTuple
+
+import msgspec
+
+from blixard.model.errors import BlixardError, Code
+from blixard.model.security_group import SecurityGroupRecord
+
+
+class FilteredNic(NamedTuple):
+    """An interface of a VM that is in security groups.
+
+    :param address: the only IPv4 address that the guest may use; '' if the cluster assigns none.
+    :param groups: the sorted names of the VM's groups.
+    """
+
+    uuid: str
+    mac: str
+    address: str
+    groups: tuple[str, ...]
+    is_migrating: bool = False
+
+
+class Policy(msgspec.Struct, frozen=True, kw_only=True):
+    """The security groups as one node sees them.
+
+    :param nics: the filtered interfaces on all nodes, by MAC address. A guest can still run on a
+        host after its VM has failed over to another node.
+    :param labelled: for each tenant and label that a rule names, the MAC addresses of the VMs.
+    :param filtered_vms: the UUIDs of the VMs that are in groups.
+    :param local_vms: the part of `filtered_vms` that is on this node, or migrates to this node.
+    """
+
+    nics: Mapping[str, FilteredNic] = {}
+    groups: Mapping[str, SecurityGroupRecord] = {}
+    labelled: Mapping[tuple[str, str], tuple[str, ...]] = {}
+    filtered_vms: frozenset[str] = frozenset()
+    local_vms: frozenset[str] = frozenset()
+
+
+class Enforcer:
+    """Enforces nothing, which suits a backend whose guests have no network devices."""
+
+    def __init__(self) -> None:
+        self.policy: Callable[[], Policy] = Policy
+        self._export_path: Path | None = None
+        self._is_confirmed = False
+
+    def use(self, read: Callable[[], Policy], export_path: Path | None = None) -> None:
+        """Read the policy from `read` from now on. `read` is called from any thread.
+
+        :param export_path: receives a copy of the filters, for the host's firewall to include.
+        """
+        self.policy, self._export_path = read, export_path
+
+    def confirm(self) -> None:
+        """Note that a quorum has confirmed the state behind the policy.
+
+        A daemon can start with an old or empty state. Until this call, the filters that an earlier
+        process has left are therefore not replaced.
+        """
+        self._is_confirmed = True
+
+    def sync(self) -> int:
+        """Bring the host's filters up to date, and count the filtered tap devices. Blocks.
+
+        :raises BlixardError: if the filters cannot be loaded.
+        """
+        return 0
+
+    def watch(self, on_change: Callable[[], None]) -> AbstractContextManager[object]:
+        """Call `on_change` on the running event loop after the host's devices or rules change."""
+        return nullcontext()
+
+    def prepare(self, macs: Collection[str]) -> None:
+        """Ensure that interfaces with these MAC addresses cannot start unfiltered. Blocks."""
+        if self.policy().nics.keys() & macs:
+            self.sync()
+
+    def check_nics(self, uuid: str, has_tap_by_mac: Mapping[str, bool]) -> None:
+        """Refuse to run an older definition of a VM whose groups would miss an interface."""
+        policy = self.policy()
+        for mac, has_tap in has_tap_by_mac.items() if uuid in policy.filtered_vms else ():
+            if not (has_tap and mac in policy.nics and policy.nics[mac].uuid == uuid):
+                raise BlixardError(
+                    Code.FAILED_PRECONDITION,
+                    f"the guest would run with its former interface {mac}, which the VM's security "
+                    "groups cannot filter: remove the groups from the VM, and add the groups again "
+                    "once the guest runs",
+                )

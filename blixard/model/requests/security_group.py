@@ -1,0 +1,45 @@
+"""Requests and replies of SecurityGroupService."""
+
+from __future__ import annotations
+
+from blixard.model.base import Value
+from blixard.model.security_group import SecurityGroup, SecurityGroupSpec
+
+
+class SetSecurityGroupRequest(Value, frozen=True):
+    """`update_mask` names the fields of `spec` to apply; if it is empty, all fields apply.
+
+    With `create_only`, the call fails if the group exists.
+    """
+
+    spec: SecurityGroupSpec = SecurityGroupSpec()
+    update_mask: tuple[str, ...] = ()
+    tenant: str = ""
+    create_only: bool = False
+    dry_run: bool = False
+
+
+class DeleteSecurityGroupRequest(Value, frozen=True):
+    name: str = ""
+    dry_run: bool = False
+
+
+class GetSecurityGroupRequest(Value, frozen=True):
+    name: str = ""
+
+
+class SecurityGroupReply(Value, frozen=True):
+    """`group` is None after a deletion. `before` and `after` are the definitions as YAML."""
+
+    group: SecurityGroup | None = None
+    changed: bool = False
+    before: str = ""
+    after: str = ""
+
+
+class ListSecurityGroupsRequest(Value, frozen=True):
+    tenant: str = ""
+
+
+class ListSecurityGroupsReply(Value, frozen=True):
+    groups: tuple[SecurityGroup, ...] = ()

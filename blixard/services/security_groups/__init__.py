@@ -1,0 +1,1 @@
+"""Implements SecurityGroupService, which manages security groups."""

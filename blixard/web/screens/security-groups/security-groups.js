@@ -1,0 +1,68 @@
+// Security groups: the rules that filter the traffic of VMs.
+import { useCall } from "../../api/hooks.js";
+import { Button, Card, Empty, Loaded, Menu, openDialog, Page, Table } from "../../components/index.js";
+import { html } from "../../lib/html.js";
+import { useChanges } from "../../store/cluster.js";
+import { DELETE, DeleteDialog, SET, SecurityGroupDialog } from "./dialogs.js";
+
+/** @typedef {Schema<"SecurityGroup">} Group */
+
+/**
+ * @param {Schema<"SecurityRule">[]} rules
+ * @param {string} preposition
+ * @param {string} withoutRules
+ */
+function describe(rules, preposition, withoutRules) {
+  const texts = rules.map(({ protocol, ports, address, label }) =>
+    [protocol, ports, (address || label) && `${preposition} ${address || label}`].filter(Boolean).join(" "),
+  );
+  return texts.join(", ") || html`<span class="muted">${withoutRules}</span>`;
+}
+
+/** @type {Column<Group>[]} */
+const COLUMNS = [
+  {
+    id: "name",
+    label: "Group",
+    sort: ({ spec }) => spec.name,
+    cell: ({ spec }) => html`<strong>${spec.name}</strong>`,
+  },
+  { id: "ingress", label: "Ingress", cell: ({ spec }) => describe(spec.ingress, "from", "Nothing allowed") },
+  { id: "egress", label: "Egress", wide: true, cell: ({ spec }) => describe(spec.egress, "to", "Not restricted") },
+  { id: "tenant", label: "Tenant", wide: true, sort: ({ tenant }) => tenant, cell: ({ tenant }) => tenant },
+  { id: "vms", label: "VMs", wide: true, sort: ({ vms }) => vms, cell: ({ vms }) => String(vms) },
+  {
+    id: "actions",
+    label: "Actions",
+    hideLabel: true,
+    align: "end",
+    cell: ({ spec }) =>
+      html`<${Menu} iconOnly label=${`Actions for ${spec.name}`} items=${[
+        { label: "Edit", icon: "edit", needs: SET, onSelect: () => openDialog(SecurityGroupDialog, { old: spec }) },
+        {
+          label: "Delete",
+          icon: "delete",
+          needs: DELETE,
+          danger: true,
+          onSelect: () => openDialog(DeleteDialog, { name: spec.name }),
+        },
+      ]} />`,
+  },
+];
+
+export default function SecurityGroups() {
+  const refresh = useChanges("security_groups");
+  const result = useCall("SecurityGroupService/ListSecurityGroups", {}, { every: 30_000, refresh });
+  const create = html`<${Button} kind="primary" icon="plus" needs=${SET} onClick=${() => openDialog(SecurityGroupDialog, {})}>
+    Create security group
+  <//>`;
+  const empty = html`<${Empty} icon="lock" title="No security groups">A security group filters the traffic of its VMs by port, address and label.<//>`;
+  return html`<${Page} title="Security groups" actions=${create} subtitle="Edit a VM to put the VM into a group.">
+    <${Card} flush>
+      <${Loaded} result=${result}>
+        ${() => html`<${Table} label="Security groups" columns=${COLUMNS} rows=${result.data?.groups ?? []} initialSort="name"
+          empty=${empty} rowKey=${(/** @type {Group} */ group) => group.spec.name} />`}
+      <//>
+    <//>
+  <//>`;
+}

@@ -1,0 +1,74 @@
+"""VLANs and security groups with Debian's kernel, and with the daemon in its systemd sandbox."""
+
+from __future__ import annotations
+
+import pytest
+
+from blixard.client import Client
+from blixard.model.network import NetworkSpec
+from blixard.model.security_group import SecurityGroupSpec, SecurityRule
+from blixard.model.vm import NicSpec, VmSpec
+from tests.support.clusters.real_host import TIMEOUT_SECONDS, RealHost, denials, in_guest
+from tests.system.lab.moves.cluster import until
+
+pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_SECONDS)]
+
+SECONDS = 900
+SWITCH = """set -e
+ip link add br0 up type bridge
+ip netns add switch
+ip link add uplink master br0 up type veth peer name port netns switch
+ip -n switch -batch - <<END
+link set port up
+link add link port name vlan20 up type vlan id 20
+link add link port name vlan21 up type vlan id 21
+address add 10.30.0.20/32 dev vlan20
+address add 10.30.0.21/32 dev vlan21
+route add 10.30.0.0/24 dev vlan20
+END
+echo 1 | ip netns exec switch tee /proc/sys/net/ipv4/conf/all/arp_ignore
+"""
+
+
+def test_a_vm_runs_on_a_vlan_and_in_a_security_group(
+    host: RealHost, client: Client, vm: str
+) -> None:
+    def guest_succeeds(command: str) -> bool:
+        return in_guest(client, vm, f"({command}) >/dev/null 2>&1 && echo yes; true") == "yes"
+
+    def switch_reaches_guest() -> bool:
+        ping = "ip netns exec switch ping -c 1 -W 2 10.30.0.5"
+        return host.run(f"{ping} >/dev/null && echo yes; true") == "yes"
+
+    def update(**fields: tuple[object, ...]) -> None:
+        client.update_vm(VmSpec(name=vm, **fields), update_mask=tuple(fields))
+
+    nics = client.vm(vm).spec.nics
+    host.run(SWITCH)
+    client.set_network(NetworkSpec(name="dmz", bridge="br0", vlan=20))
+    client.set_security_group(SecurityGroupSpec(name="closed"))
+    try:
+        update(nics=(*nics, NicSpec(network="dmz")))
+        until(lambda: guest_succeeds("ip link set eth1 up"), "the guest has eth1", SECONDS)
+        in_guest(client, vm, "ip address add 10.30.0.5/24 dev eth1")
+        until(switch_reaches_guest, "VLAN 20 reaches the guest", SECONDS)
+        assert not guest_succeeds("ping -c 1 -W 3 10.30.0.21")
+
+        update(security_groups=("closed",))
+        until(lambda: not switch_reaches_guest(), "the group applies", SECONDS)
+        assert guest_succeeds("ping -c 1 -W 10 10.30.0.20")
+        assert guest_succeeds("udhcpc -i eth0 -n -q -f -s /bin/true")
+        assert "blixard_groups_guard" in host.run("nft flush ruleset && nft list tables")
+        assert not switch_reaches_guest()
+        until(lambda: guest_succeeds("ping -c 1 10.30.0.20"), "the table is back", SECONDS)
+        assert not switch_reaches_guest()
+
+        ping = SecurityRule(protocol="icmp", address="10.30.0.20")
+        client.set_security_group(SecurityGroupSpec(name="closed", ingress=(ping,)))
+        until(switch_reaches_guest, "the new rule applies", SECONDS)
+        assert denials(host) == []
+    finally:
+        update(nics=nics, security_groups=())
+        client.delete_security_group("closed")
+        client.delete_network("dmz")
+        host.run("ip netns delete switch; ip link delete br0")
