@@ -67,6 +67,7 @@ from blixard.replication.store import ReplicaStore
 from blixard.scheduler.migration.plan import MigrationRequest, plan_migration
 from blixard.state.cluster import ClusterState
 from blixard.state.machine import StateMachine
+from blixard.state.pools.disks import new_location
 
 SHA = "ab" * 32
 IMAGE = ImageRecord(
@@ -107,6 +108,9 @@ class FakeImages:
 
     def __init__(self, path: Path) -> None:
         self._path = path
+
+    def path(self, sha256: str) -> Path:
+        return self._path
 
     @asynccontextmanager
     async def hold(self, sha256: str, **_: Any) -> AsyncIterator[Path]:
@@ -394,6 +398,7 @@ class Hosts:
             disk_bytes=spec.get("disk_mib", 0) << 20 or 512,
             power=Power.RUNNING if on else Power.STOPPED,
             power_generation=int(on),
+            root_location=new_location(self.state, spec.get("pool", "")),
         )
         self.commit(c.CreateVm(vm=record))
         wanted = VmState.RUNNING if on else VmState.STOPPED

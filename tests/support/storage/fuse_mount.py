@@ -30,6 +30,11 @@ class FuseMount:
         """Make the server hang in its next "read" or "write", until `resume`."""
         (self._faults / f"hang-at-{operation}").touch()
 
+    def hang(self) -> None:
+        """Make the server hang now, until `resume`. Blocks until the server has stopped."""
+        self._server.send_signal(signal.SIGSTOP)
+        os.waitid(os.P_PID, self._server.pid, os.WSTOPPED)
+
     def wait_until(self, event: str) -> None:
         """Block until the server is "mounted" or "hung"."""
         assert self._server.stdout is not None

@@ -15,6 +15,7 @@ from typing import Any
 import mfusepy
 
 _STAT = ("st_mode", "st_size", "st_nlink", "st_uid", "st_gid")
+_STATFS = ("f_bsize", "f_frsize", "f_blocks", "f_bfree", "f_bavail", "f_namemax")
 
 
 class Passthrough:
@@ -31,6 +32,13 @@ class Passthrough:
     def getattr(self, path: str, fh: int | None = None) -> dict[str, Any]:
         facts = self._backing_path(path).lstat()
         return {name: getattr(facts, name) for name in _STAT} | {"st_mtime": facts.st_mtime_ns}
+
+    def statfs(self, path: str) -> dict[str, int]:
+        facts = os.statvfs(self._backing)
+        return {name: getattr(facts, name) for name in _STATFS}
+
+    def chmod(self, path: str, mode: int) -> None:
+        self._backing_path(path).chmod(mode)
 
     def readdir(self, path: str, fh: int) -> list[str]:
         return [".", "..", *(entry.name for entry in self._backing_path(path).iterdir())]

@@ -1,0 +1,255 @@
+"""Storage pools on several in-process hosts: verification, migration, failover and moves."""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from collections.abc import AsyncIterator
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from blixard.hypervisor.contract.backend import DomainState
+from blixard.model.errors import BlixardError, Code
+from blixard.model.operation import OperationState
+from blixard.model.pool import PoolReport, PoolSpec
+from blixard.model.replicated import commands as c
+from blixard.model.replicated.pools import DropPool, PutPool, ReportPool
+from blixard.model.replicated.records import VmRecord
+from blixard.model.vm import Power, VmState
+from blixard.model.vm_recovery import RecoverVm
+from blixard.reconcile.pools.paths import DiskPaths
+from blixard.state.nodes import removal
+from blixard.state.pools import disks
+from tests.support.clusters.in_process_hosts import Hosts
+
+DATA = b"written by the guest"
+IDS = {"nas": "a" * 16, "fast": "b" * 16}
+
+
+@pytest.fixture
+async def hosts(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Hosts]:
+    """Three hosts with the shared pool `nas` and the local pool `fast`."""
+    monkeypatch.setattr("blixard.reconcile.host.pool_loop.INTERVAL_SECONDS", 0.05)
+    monkeypatch.setattr("blixard.reconcile.vm.disk_moves.WAIT_SECONDS", 0.05)
+    monkeypatch.setattr("blixard.hypervisor.host.pools.supports_direct_io", lambda path: True)
+    hosts = Hosts(tmp_path)
+    await hosts.start()
+    for name, pool_id in IDS.items():
+        (tmp_path / name).mkdir()
+        path = str(tmp_path / name)
+        spec = PoolSpec(name=name, path=path, shared=name == "nas", plain_directory=True)
+        hosts.commit(PutPool(spec=spec, id=pool_id))
+    await hosts.until(lambda: all(len(pool.verified) == 3 for pool in hosts.state.pools.values()))
+    yield hosts
+    await hosts.stop()
+
+
+def root_file(hosts: Hosts, uuid: str) -> Path:
+    vm = hosts.state.vms[uuid]
+    return DiskPaths(hosts.state, vm.node, hosts[vm.node].layout).files(vm).disk
+
+
+def disk_files(root: Path) -> list[Path]:
+    return sorted(root.rglob("root.qcow2"))
+
+
+async def vm_with_data(hosts: Hosts, pool: str, *, on: bool = True) -> VmRecord:
+    vm = await hosts.vm(pool=pool, on=on)
+    with root_file(hosts, vm.uuid).open("ab") as file:
+        file.write(DATA)
+    return vm
+
+
+def request_pool(hosts: Hosts, uuid: str, pool: str) -> None:
+    vm = hosts.state.vms[uuid]
+    spec = replace(vm.spec, pool=pool)
+    hosts.commit(c.ChangeVm(uuid=uuid, expect_revision=vm.revision, spec=spec))
+
+
+async def wait_moved(hosts: Hosts, uuid: str, pool: str) -> None:
+    def is_done() -> bool:
+        vm = hosts.state.vms[uuid]
+        return (vm.location.pool, vm.location.obsolete, vm.settled) == (pool, None, True)
+
+    await hosts.until(is_done)
+
+
+async def fail_over(hosts: Hosts, uuid: str, node: str) -> None:
+    """Fail a VM over from its stopped host, and wait until the guest runs."""
+    vm = hosts.state.vms[uuid]
+    hosts.commit(c.NoteSilence(node=vm.node, silent=True), node)
+    hosts.commit(RecoverVm(uuid=uuid, expect_revision=vm.revision, node=node, host_is_off=True))
+    await hosts.until(lambda: hosts.state.vms[uuid].report.state is VmState.RUNNING)
+
+
+async def test_a_node_with_another_file_system_is_not_verified(hosts: Hosts) -> None:
+    await hosts["n3"].stop()
+    spec = hosts.state.pools["nas"].spec
+    for revision, nodes in enumerate((("n1", "n2"), ()), 1):
+        hosts.commit(
+            PutPool(spec=replace(spec, nodes=nodes), id=IDS["nas"], expect_revision=revision)
+        )
+    report = PoolReport(token="written-elsewhere")
+    hosts.commit(ReportPool(name="nas", id=IDS["nas"], report=report), "n3")
+    vm = await hosts.vm(pool="nas")
+    with pytest.raises(BlixardError, match="mount the same export"):
+        hosts.migrate(vm.name, "n3")
+
+    await hosts["n3"].start()  # The node misses its token, and writes a new one.
+    await hosts.until(lambda: "n3" in hosts.state.pools["nas"].verified)
+
+
+@pytest.mark.parametrize("live", [True, False])
+@pytest.mark.parametrize("pool", IDS)
+async def test_a_migration_leaves_one_disk(
+    hosts: Hosts, tmp_path: Path, pool: str, live: bool
+) -> None:
+    vm = await vm_with_data(hosts, pool, on=live)
+    before = root_file(hosts, vm.uuid)
+    inode = before.stat().st_ino
+    operation = await hosts.wait_finished(hosts.migrate(vm.name, "n2"))
+    assert operation.state is OperationState.COMPLETED, operation.message
+    after = root_file(hosts, vm.uuid)
+    assert disk_files(tmp_path) == [after]
+    assert after.read_bytes().endswith(DATA)
+    if pool == "nas":
+        assert (after, after.stat().st_ino) == (before, inode), "the disk was not copied"
+
+
+async def test_a_failed_migration_keeps_the_shared_disk(hosts: Hosts) -> None:
+    vm = await vm_with_data(hosts, "nas")
+    failure = BlixardError(Code.FAILED_PRECONDITION, "injected")
+    hosts["n1"].faults.failure = lambda call, _: failure if call.startswith("send") else None
+    operation = await hosts.wait_finished(hosts.migrate(vm.name, "n2"))
+    assert operation.state is OperationState.FAILED
+    assert await hosts.domain_states(vm.uuid) == {"n1": DomainState.RUNNING}
+    assert root_file(hosts, vm.uuid).read_bytes().endswith(DATA)
+
+
+async def test_the_old_node_never_deletes_the_disk_after_a_failover(hosts: Hosts) -> None:
+    vm = await vm_with_data(hosts, "nas")
+    await hosts["n1"].stop()
+    await fail_over(hosts, vm.uuid, "n2")
+    await hosts["n1"].start()
+    hosts.commit(c.NoteSilence(node="n1", silent=False), "n2")
+    await hosts.until(lambda: not hosts.state.old_disks)
+    assert await hosts.domain_states(vm.uuid) == {"n2": DomainState.RUNNING}
+    assert root_file(hosts, vm.uuid).read_bytes().endswith(DATA)
+
+
+async def test_a_failover_needs_a_fenced_host(hosts: Hosts) -> None:
+    vm = await hosts.vm(pool="nas")
+    command = RecoverVm(uuid=vm.uuid, expect_revision=vm.revision, node="n2")
+    outcome = hosts.log.propose(command, "n1")
+    assert outcome.code is Code.FAILED_PRECONDITION
+    assert "could still write" in outcome.message
+
+
+async def test_a_shared_vm_survives_the_removal_of_its_node(hosts: Hosts) -> None:
+    shared, local = await hosts.vm("shared", pool="nas"), await hosts.vm("local", pool="fast")
+    state = removal.without_node(hosts.state, "n1")
+    assert local.uuid not in state.vms
+    survivor = state.vms[shared.uuid]
+    assert survivor.node != "n1"
+    assert survivor.power is Power.STOPPED, "the removed host may still run the guest"
+    assert state.pools["nas"].verified == ("n2", "n3")
+
+
+@pytest.mark.parametrize("on", [True, False])
+async def test_a_disk_moves_through_all_kinds_of_pool(
+    hosts: Hosts, tmp_path: Path, on: bool
+) -> None:
+    vm = await vm_with_data(hosts, "", on=on)
+    for pool in ("fast", "nas", ""):
+        request_pool(hosts, vm.uuid, pool)
+        await wait_moved(hosts, vm.uuid, pool)
+        assert disk_files(tmp_path) == [root_file(hosts, vm.uuid)]
+        assert root_file(hosts, vm.uuid).read_bytes().endswith(DATA)
+        assert await hosts.running(vm.uuid) == (["n1"] if on else [])
+
+
+async def crash_at(hosts: Hosts, uuid: str, pool: str, point: str) -> None:
+    """Request a move, and stop the daemon of n1 once the move has reached a backend call."""
+    reached = asyncio.Event()
+
+    def fail_from_point_on(call: str, _: str) -> BlixardError | None:
+        if call == point:
+            reached.set()
+        return BlixardError(Code.UNAVAILABLE, "injected") if reached.is_set() else None
+
+    host = hosts["n1"]
+    working, host.faults.failure = host.faults.failure, fail_from_point_on
+    request_pool(hosts, uuid, pool)
+    await asyncio.wait_for(reached.wait(), 30)
+    await host.stop()
+    host.faults.failure = working
+
+
+CRASH_POINTS = ["move_disk", "move_disk:pivoted", "finish_disk_move"]
+
+
+@pytest.mark.parametrize("point", CRASH_POINTS)
+async def test_a_move_completes_after_a_crash(hosts: Hosts, tmp_path: Path, point: str) -> None:
+    vm = await vm_with_data(hosts, "fast")
+    await crash_at(hosts, vm.uuid, "nas", point)
+    await hosts["n1"].start()
+    await wait_moved(hosts, vm.uuid, "nas")
+    assert await hosts.running(vm.uuid) == ["n1"]
+    assert disk_files(tmp_path) == [root_file(hosts, vm.uuid)]
+    assert root_file(hosts, vm.uuid).read_bytes().endswith(DATA)
+
+
+@pytest.mark.parametrize("point", CRASH_POINTS[:2])
+async def test_a_failover_during_a_move_uses_the_recorded_pool(hosts: Hosts, point: str) -> None:
+    vm = await vm_with_data(hosts, "nas")
+    await crash_at(hosts, vm.uuid, "fast", point)
+    await fail_over(hosts, vm.uuid, "n2")
+    await wait_moved(hosts, vm.uuid, "fast")
+    assert root_file(hosts, vm.uuid).read_bytes().endswith(DATA)
+    await hosts["n1"].start()
+
+
+async def test_a_move_does_not_overwrite_an_unknown_file(hosts: Hosts) -> None:
+    vm = await vm_with_data(hosts, "")
+    paths = DiskPaths(hosts.state, "n1", hosts["n1"].layout)
+    unknown = paths.disk(disks.root_disk(vm), "nas")
+    unknown.parent.mkdir()
+    unknown.write_bytes(b"the only copy of something")
+    request_pool(hosts, vm.uuid, "nas")
+    await hosts.until(lambda: "move that file away" in hosts.state.vms[vm.uuid].report.message)
+    assert unknown.read_bytes() == b"the only copy of something"
+    unknown.unlink()
+    await wait_moved(hosts, vm.uuid, "nas")
+
+
+async def test_nothing_is_written_below_a_missing_mount(hosts: Hosts, tmp_path: Path) -> None:
+    vm = await vm_with_data(hosts, "nas", on=False)
+    mount_point, unmounted = tmp_path / "nas", tmp_path / "unmounted"
+    mount_point.rename(unmounted)
+    mount_point.mkdir()
+    start = c.ChangeVm(uuid=vm.uuid, expect_revision=vm.revision, spec=vm.spec, power=Power.RUNNING)
+    hosts.commit(start)
+    await hosts.until(lambda: "mount the file system" in hosts.state.vms[vm.uuid].report.message)
+    await hosts.until(lambda: all(r.problem for r in hosts.state.pools["nas"].reports.values()))
+    await hosts.vm("unaffected")
+    assert list(mount_point.iterdir()) == []
+
+    unmounted.replace(mount_point)
+    await hosts.until(lambda: hosts.state.vms[vm.uuid].report.state is VmState.RUNNING)
+    assert root_file(hosts, vm.uuid).read_bytes().endswith(DATA)
+
+
+async def test_a_lost_pool_and_its_vm_can_be_deleted(hosts: Hosts, tmp_path: Path) -> None:
+    vm = await hosts.vm(pool="fast")
+    assert hosts.log.propose(DropPool(name="fast"), "n1").code is Code.FAILED_PRECONDITION
+    shutil.rmtree(tmp_path / "fast")
+    await hosts.until(lambda: bool(hosts.state.pools["fast"].reports["n1"].problem))
+    revision = hosts.state.vms[vm.uuid].revision
+    hosts.commit(
+        c.DeleteVm(uuid=vm.uuid, expect_revision=revision, stop_force=True, stop_timeout_seconds=0)
+    )
+    hosts.commit(DropPool(name="fast"))
+    await hosts.until(lambda: vm.uuid not in hosts.state.vms)
+    assert await hosts.domain_states(vm.uuid) == {}
