@@ -38,7 +38,12 @@ class Host:
             self.files, processes or QemuProcesses(), self.watchdog, lambda: self.now
         )
 
-    def instruct(self, *guarded: StandInGuest, lost: tuple[StandInGuest, ...] = ()) -> None:
+    def instruct(
+        self,
+        *guarded: StandInGuest,
+        lost: tuple[StandInGuest, ...] = (),
+        shared: tuple[StandInGuest, ...] = (),
+    ) -> None:
         """Give the guard a lease of 30 s."""
         self.files.write_instructions(
             Instructions(
@@ -47,6 +52,7 @@ class Host:
                 watchdog=WATCHDOG,
                 guarded=frozenset(guest.uuid for guest in guarded),
                 lost=frozenset(guest.uuid for guest in lost),
+                shared=frozenset(guest.uuid for guest in shared),
             )
         )
         self.guard.check()
@@ -154,6 +160,30 @@ def test_lost_guest_is_killed(host: Host, start_guest: StartGuest, was_frozen: b
     assert not kept.is_stopped
     assert host.guard.status.alive == set()
     assert host.guard.status.found_running == (set() if was_frozen else {lost.uuid})
+
+
+def test_guest_on_a_shared_pool_is_killed_at_the_deadline(
+    host: Host, start_guest: StartGuest
+) -> None:
+    local, shared = start_guest(), start_guest()
+    host.instruct(local, shared, shared=(shared,))
+    assert shared.process.poll() is None
+    host.expire()
+    assert shared.process.wait() == -signal.SIGKILL
+    assert local.is_stopped
+
+
+def test_watchdog_is_not_fed_while_a_frozen_guest_on_a_shared_pool_exists(
+    host: Host, start_guest: StartGuest
+) -> None:
+    """A process that survives SIGKILL is waiting for a write, which may still reach the disk."""
+    guest = start_guest()
+    host.instruct(guest, shared=(guest,))
+    guest.process.send_signal(signal.SIGSTOP)
+    wait_until(lambda: guest.is_stopped)
+    host.now += 30
+    host.restart_guard(DeafProcesses())
+    assert not any(host.check_feeds() for _ in range(3))
 
 
 def test_damaged_instructions_release_no_guest(
