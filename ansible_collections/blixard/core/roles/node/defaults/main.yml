@@ -27,10 +27,12 @@ blixard_udp_ports: [7002]
 blixard_packages:
   - ca-certificates
   - dnsmasq-base
+  - iproute2
   - libvirt-clients
   - libvirt-daemon-driver-qemu
   - libvirt-daemon-system
   - logrotate
+  - nftables
   - ovmf
   - swtpm
   - swtpm-tools

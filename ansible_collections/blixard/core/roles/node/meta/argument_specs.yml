@@ -172,7 +172,7 @@ argument_specs:
             file that the role replaces is kept next to the new file. A witness gets no key.
         type: dict
         default: {}
-        version_added: 0.12.0
+        version_added: 0.13.0
       blixard_firewall:
         description:
           - The firewall in which to open the ports.
@@ -209,10 +209,12 @@ argument_specs:
         default:
           - ca-certificates
           - dnsmasq-base
+          - iproute2
           - libvirt-clients
           - libvirt-daemon-driver-qemu
           - libvirt-daemon-system
           - logrotate
+          - nftables
           - ovmf
           - swtpm
           - swtpm-tools
