@@ -115,22 +115,19 @@ releases:
       bugfixes:
       - blixard_vm, blixard_vms - an empty ``drivers`` ejects the image, as documented.
       minor_changes:
+      - blixard_cluster - add the option ``images.streaming``.
       - blixard_cluster - add the option ``moves``.
       - blixard_node - add the option ``all_vms``.
-      - blixard_cluster - add the option ``images.streaming``.
-      - blixard_vm_migrate - return ``operation.replica``, which says whether only the blocks that
-        the target's replica lacks are sent.
-      - node role - set up libvirt for live migration over QEMU's native TLS, which restarts
-        libvirtd once, and open the TCP ports of ``migration.native_ports`` (7005 to 7020). The
-        setting ``migration.data_path = "tunnel"`` prevents both.
-      - blixard_vm_migrate - return ``operation.data_path``, which says whether the migration uses
-        native TLS or the tunnel, and why.
       - blixard_node_info - add the option ``include_witness``.
       - blixard_token - add the option ``session``, which ends a browser session.
-      - blixard_vm, blixard_vms - add the options ``ha``, ``max_loss`` and ``on_crash``.
       - blixard_vm, blixard_vms - add the option ``image_streaming``, and return ``status.streaming``.
+      - blixard_vm, blixard_vms - add the options ``ha``, ``max_loss`` and ``on_crash``.
       - blixard_vm_info - return ``status.ha`` and ``status.crash_restarts``.
       - blixard_vm_info, blixard_node_info - add the option ``usage``.
+      - blixard_vm_migrate - return ``operation.data_path``, which says whether the
+        migration uses native TLS or the tunnel, and why.
+      - blixard_vm_migrate - return ``operation.replica``, which says whether only
+        the blocks that the target's replica lacks are sent.
       - bootstrap playbook - set up a relay on each host of the optional inventory
         group ``blixard_relay``, and connect the nodes to it.
       - cluster and rolling_migration roles - join, remove, upgrade and reboot a witness.
@@ -143,6 +140,9 @@ releases:
         ``blixard_oidc_*`` for signing in to the web UI.
       - node role - add ``blixard_witness`` for a host that only votes, and ``blixard_fence_agents``
         for clusters with BMCs.
+      - node role - set up libvirt for live migration over QEMU's native TLS, which
+        restarts libvirtd once, and open the TCP ports of ``migration.native_ports``
+        (7005 to 7020). The setting ``migration.data_path = "tunnel"`` prevents both.
       - relay role - new role that runs a relay for nodes behind NAT, and copies its
         CA certificate and a token to the nodes.
       release_summary: High availability, witnesses, BMCs, and nodes behind NAT.
@@ -174,6 +174,61 @@ releases:
         name: relay
         namespace: null
     release_date: '2026-12-27'
+  0.13.0:
+    changes:
+      minor_changes:
+      - blixard_backup - add ``state=file_restored``, which copies a file or a directory
+        from a backup.
+      - blixard_backup_info - list the files in a backup with ``include=files``.
+      - blixard_backup_info - return ``encrypted`` and ``key_id`` for each store.
+      - blixard_network_info - also list cluster networks, with their definition in
+        ``spec``.
+      - blixard_vm, blixard_vms - add the option ``security_groups``.
+      - blixard_vm, blixard_vms - add the options ``disk_rate_limit``, ``disk_iops_limit``
+        and ``network_rate_limit``.
+      - blixard_vm, blixard_vms - check mode assumes that an earlier task creates
+        a missing network.
+      - blixard_vm, blixard_vms, blixard_volume - add the option ``pool``, which chooses
+        a disk's storage pool and moves the disk.
+      - blixard_vm_migrate - a VM with snapshots can be live-migrated (feature level
+        18).
+      - blixard_vm_recover - fail over a VM on a shared pool, which needs no replica.
+      - blixard_vm_snapshot - VMs with UEFI firmware or a TPM can have snapshots (feature
+        level 18).
+      - node role - add ``blixard_backup_keys``, which installs the keys of encrypted
+        backup stores.
+      - node role - install ``iproute2`` and ``nftables``, which cluster networks,
+        security groups and rate limits need.
+      - node role - with nftables, a reload of the host's firewall keeps the security
+        groups, also while the daemon is stopped.
+      - node role - with nftables, let guests on VXLAN networks reach DHCP and DNS.
+      release_summary: Storage pools, cluster networks, security groups, I/O limits
+        and encrypted backups.
+    fragments:
+    - 0.13.0.yml
+    - backup-encryption.yml
+    - io-limits.yml
+    - networks.yml
+    - pools.yml
+    - security-groups.yml
+    - snapshots-migrate.yml
+    modules:
+    - description: Manage a VXLAN or VLAN network in a Blixard cluster
+      name: blixard_network
+      namespace: ''
+    - description: Manage a storage pool in a Blixard cluster
+      name: blixard_pool
+      namespace: ''
+    - description: List the storage pools of a Blixard cluster
+      name: blixard_pool_info
+      namespace: ''
+    - description: Manage a security group in a Blixard cluster
+      name: blixard_security_group
+      namespace: ''
+    - description: List the security groups of a Blixard cluster
+      name: blixard_security_group_info
+      namespace: ''
+    release_date: '2026-12-28'
   0.2.0:
     changes:
       minor_changes:

@@ -450,7 +450,7 @@ options:
             the node's data directory.
           - A change moves the root disk in the background, also while the guest runs.
         type: str
-        version_added: 0.12.0
+        version_added: 0.13.0
       image_streaming: &id041
         description:
           - Whether a new VM starts while its node is still fetching the image. Snapshots, backups, replication,
@@ -469,7 +469,7 @@ options:
           - A change applies to a running guest immediately. V(0), the default for a new VM, means no
             limit.
         type: str
-        version_added: 0.12.0
+        version_added: 0.13.0
       disk_iops_limit: &id043
         description:
           - Limit for the guest's read and write operations per second, on the root disk and all volumes
@@ -477,7 +477,7 @@ options:
           - A change applies to a running guest immediately. V(0), the default for a new VM, means no
             limit.
         type: int
-        version_added: 0.12.0
+        version_added: 0.13.0
       network_rate_limit: &id044
         description:
           - Limit for the rate of each network interface, in each direction, such as V(100mbit) or V(1gbit).
@@ -487,7 +487,7 @@ options:
           - A change applies to a running guest immediately. V(0), the default for a new VM, means no
             limit.
         type: str
-        version_added: 0.12.0
+        version_added: 0.13.0
       security_groups: &id045
         description:
           - The security groups that filter all of the VM's interfaces; see M(blixard.core.blixard_security_group).
@@ -496,7 +496,7 @@ options:
           - A change applies to a running guest immediately.
         type: list
         elements: str
-        version_added: 0.12.0
+        version_added: 0.13.0
       force: &id046
         description:
           - Power off without a graceful shutdown. Applies to O(vms[].state=stopped), O(vms[].state=restarted)

@@ -105,19 +105,19 @@ options:
   partition:
     description: Number of the partition that has O(path). The default is the largest partition.
     type: int
-    version_added: "0.12.0"
+    version_added: "0.13.0"
   path:
     description: >-
       Absolute path of the file or directory that O(state=file_restored) restores, within a partition
       that has an ext2, ext3, ext4, NTFS or FAT file system.
     type: str
-    version_added: "0.12.0"
+    version_added: "0.13.0"
   dest:
     description: >-
       The file that O(state=file_restored) writes with mode 0600, on the host that calls the API. A
       directory is written as a tar archive.
     type: path
-    version_added: "0.12.0"
+    version_added: "0.13.0"
   new_labels:
     description: Labels to set on the restored VM, in addition to those of the backup.
     type: dict

@@ -30,19 +30,19 @@ options:
   backup:
     description: ID of the backup whose files are listed. The default is the newest backup of O(name).
     type: str
-    version_added: "0.12.0"
+    version_added: "0.13.0"
   disk:
     description: The volume in the backup that has O(path). The default is the root disk.
     type: str
-    version_added: "0.12.0"
+    version_added: "0.13.0"
   partition:
     description: Number of the partition that has O(path). The default is the largest partition.
     type: int
-    version_added: "0.12.0"
+    version_added: "0.13.0"
   path:
     description: Absolute path of the directory whose files are listed. The default is the root directory.
     type: str
-    version_added: "0.12.0"
+    version_added: "0.13.0"
 attributes:
   check_mode:
     support: full

@@ -9,7 +9,7 @@ from __future__ import annotations
 DOCUMENTATION = r"""
 module: blixard_network
 short_description: Manage a VXLAN or VLAN network in a Blixard cluster
-version_added: "0.12.0"
+version_added: "0.13.0"
 description:
   - Creates, changes or removes a cluster network. A network with O(bridge) uses that bridge of each
     host. A network without O(bridge) is a VXLAN network between the nodes. VXLAN traffic is not

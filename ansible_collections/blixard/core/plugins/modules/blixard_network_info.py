@@ -63,7 +63,7 @@ networks:
     spec:
       description: The definition of a cluster network. Null for any other network.
       type: dict
-      version_added: "0.12.0"
+      version_added: "0.13.0"
     nodes:
       description: Nodes that have the network.
       type: list

@@ -9,7 +9,7 @@ from __future__ import annotations
 DOCUMENTATION = r"""
 module: blixard_pool
 short_description: Manage a storage pool in a Blixard cluster
-version_added: "0.12.0"
+version_added: "0.13.0"
 description:
   - Creates, changes or removes a storage pool, which is a mounted file system that holds root disks and
     volumes. Mount the file system on the hosts first. The task warns about each node that cannot use the pool.

@@ -9,7 +9,7 @@ from __future__ import annotations
 DOCUMENTATION = r"""
 module: blixard_pool_info
 short_description: List the storage pools of a Blixard cluster
-version_added: "0.12.0"
+version_added: "0.13.0"
 description:
   - Lists the storage pools, with their state and free space on each node.
 options:

@@ -9,7 +9,7 @@ from __future__ import annotations
 DOCUMENTATION = r"""
 module: blixard_security_group
 short_description: Manage a security group in a Blixard cluster
-version_added: "0.12.0"
+version_added: "0.13.0"
 description:
   - Creates, changes or removes a security group, which is a set of stateful firewall rules for VMs. Put a VM into
     a group with O(blixard.core.blixard_vm#module:security_groups).

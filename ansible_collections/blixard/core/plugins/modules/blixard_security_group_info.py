@@ -9,7 +9,7 @@ from __future__ import annotations
 DOCUMENTATION = r"""
 module: blixard_security_group_info
 short_description: List the security groups of a Blixard cluster
-version_added: "0.12.0"
+version_added: "0.13.0"
 description:
   - Lists the security groups that the caller can see, with their rules.
 options:

@@ -421,7 +421,7 @@ options:
         data directory.
       - A change moves the root disk in the background, also while the guest runs.
     type: str
-    version_added: "0.12.0"
+    version_added: "0.13.0"
   image_streaming:
     description:
       - Whether a new VM starts while its node is still fetching the image. Snapshots, backups,
@@ -437,13 +437,13 @@ options:
         together, such as V(100MiB). A number without a unit means MiB per second.
       - A change applies to a running guest immediately. V(0), the default for a new VM, means no limit.
     type: str
-    version_added: "0.12.0"
+    version_added: "0.13.0"
   disk_iops_limit:
     description:
       - Limit for the guest's read and write operations per second, on the root disk and all volumes together.
       - A change applies to a running guest immediately. V(0), the default for a new VM, means no limit.
     type: int
-    version_added: "0.12.0"
+    version_added: "0.13.0"
   network_rate_limit:
     description:
       - Limit for the rate of each network interface, in each direction, such as V(100mbit) or V(1gbit).
@@ -451,7 +451,7 @@ options:
       - The task fails if an interface in O(nics) is on the network C(user), where no limit can be enforced.
       - A change applies to a running guest immediately. V(0), the default for a new VM, means no limit.
     type: str
-    version_added: "0.12.0"
+    version_added: "0.13.0"
   security_groups:
     description:
       - The security groups that filter all of the VM's interfaces; see M(blixard.core.blixard_security_group).
@@ -460,7 +460,7 @@ options:
       - A change applies to a running guest immediately.
     type: list
     elements: str
-    version_added: "0.12.0"
+    version_added: "0.13.0"
   force:
     description:
       - Power off without a graceful shutdown. Applies to O(state=stopped), O(state=restarted) and

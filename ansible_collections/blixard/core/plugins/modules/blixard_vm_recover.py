@@ -121,7 +121,7 @@ recovery:
     from_pool:
       description: Whether the VM keeps its disks on shared pools, and loses no data.
       type: bool
-      version_added: "0.12.0"
+      version_added: "0.13.0"
     off_since:
       description: >-
         Whether the VM's node confirms that the guest has been off since the last replica update, so

@@ -39,7 +39,7 @@ options:
       - Storage pool of the volume, or V(default) for the node's data directory.
       - A change moves the volume in the background, also while a guest uses it.
     type: str
-    version_added: "0.12.0"
+    version_added: "0.13.0"
   tenant:
     description:
       - Tenant that owns the volume. The default for a new volume is the token's tenant, or
