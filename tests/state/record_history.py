@@ -166,7 +166,7 @@ async def storage_pools(node: InProcessNode) -> None:
     await node.apply("pooled", image="tiny")
     await node.wait("pooled", WaitCondition.DEFINED)
     await node.apply("pooled", pool="nas")
-    async for _ in node.consensus.watch():
+    async for _ in node.node.consensus.watch():
         if (location := node.vm("pooled").location).pool and location.obsolete is None:
             break
     pool_id, disk = node.state.pools["nas"].id, pools.DiskRef(uuid=node.vm("pooled").uuid)
