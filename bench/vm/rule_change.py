@@ -96,6 +96,7 @@ def _start_loop(node: InProcessNode, enforcer: NftablesEnforcer) -> SecurityGrou
             "streams",
             "user_data",
             "volumes",
+            "pools",
             "permits",
             "replicas",
         )
