@@ -17,8 +17,8 @@ from ipaddress import ip_address
 from bench.report import CannotMeasure, Progress, Report, Target
 from bench.vm import rule_change
 from blixard.hypervisor.networks import firewall, links, tools
+from blixard.hypervisor.networks.security_policy import FilteredNic, Policy
 from blixard.hypervisor.security_groups.nftables import NftablesEnforcer
-from blixard.hypervisor.security_groups.policy import FilteredNic, Policy
 from blixard.model.network import VXLAN_PORT, NetworkRecord, NetworkSpec
 from blixard.model.security_group import SecurityGroupRecord, SecurityGroupSpec, SecurityRule
 from tests.support.network.nat import Host, NatNetwork, missing_prerequisite, nat_network

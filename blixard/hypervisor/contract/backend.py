@@ -34,8 +34,8 @@ from blixard.hypervisor.contract.snapshots import SnapshotBackend
 from blixard.hypervisor.contract.streaming import StreamingBackend
 from blixard.hypervisor.contract.usage import UsageBackend
 from blixard.hypervisor.contract.volumes import VolumeBackend
+from blixard.hypervisor.networks.security_policy import Enforcer
 from blixard.hypervisor.networks.table import ClusterNetworks
-from blixard.hypervisor.security_groups.policy import Enforcer
 from blixard.model.host_cpu import HostOffer
 from blixard.model.image import ImageFormat
 

@@ -33,8 +33,8 @@ from blixard.hypervisor.fake.usage import FakeUsage
 from blixard.hypervisor.host.check import check_uuid
 from blixard.hypervisor.host.fenced_guests import FencedGuests
 from blixard.hypervisor.host.keyed_queue import KeyedQueue
+from blixard.hypervisor.networks.security_policy import Enforcer
 from blixard.hypervisor.networks.table import BUILT_IN_ONLY, ClusterNetworkSource, NetworkTable
-from blixard.hypervisor.security_groups.policy import Enforcer
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
 from blixard.model.host_cpu import HostCpu, HostOffer

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from blixard.hypervisor.security_groups.policy import Enforcer
+from blixard.hypervisor.networks.security_policy import Enforcer
 from blixard.model.network import NetworkRecord
 from blixard.model.vm import BUILT_IN_NETWORKS, NAT_NETWORK, USER_NETWORK
 

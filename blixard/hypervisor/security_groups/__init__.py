@@ -1,5 +1,6 @@
-"""Enforces security groups on a host, with nftables.
+"""Enforces security groups on a host, with nftables. See decision 102.
 
-`policy` defines what a host must enforce, `ruleset` translates a policy into nftables commands, and
-`nftables` loads the commands for the guests' tap devices, which `taps` finds. See decision 102.
+`blixard.hypervisor.networks.security_policy` defines what a host must enforce. `ruleset` translates
+a policy into nftables commands, and `nftables` loads the commands for the guests' tap devices,
+which `taps` finds.
 """

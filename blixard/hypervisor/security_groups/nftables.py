@@ -19,8 +19,8 @@ import structlog
 
 from blixard.hypervisor.host.files import write_private
 from blixard.hypervisor.networks.firewall import watch_ruleset
+from blixard.hypervisor.networks.security_policy import Enforcer, FilteredNic, Policy
 from blixard.hypervisor.networks.tools import run
-from blixard.hypervisor.security_groups.policy import Enforcer, FilteredNic, Policy
 from blixard.hypervisor.security_groups.ruleset import TABLE, Ports, Ruleset, guard_script
 from blixard.hypervisor.security_groups.session import NftSession
 from blixard.hypervisor.security_groups.taps import Tap, disconnect_only, list_taps

@@ -17,7 +17,7 @@ import hashlib
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from blixard.hypervisor.security_groups.policy import FilteredNic, Policy
+from blixard.hypervisor.networks.security_policy import FilteredNic, Policy
 from blixard.hypervisor.security_groups.taps import TAP_PREFIX
 from blixard.model.security_group import SecurityRule
 

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable
 from typing import NamedTuple
 
-from blixard.hypervisor.security_groups.policy import FilteredNic, Policy
+from blixard.hypervisor.networks.security_policy import FilteredNic, Policy
 from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 

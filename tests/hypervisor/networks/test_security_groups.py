@@ -13,10 +13,10 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.hypervisor.networks import tools
+from blixard.hypervisor.networks.security_policy import FilteredNic, Policy
 from blixard.hypervisor.networks.tools import run
 from blixard.hypervisor.security_groups import nftables, ruleset
 from blixard.hypervisor.security_groups.nftables import NftablesEnforcer
-from blixard.hypervisor.security_groups.policy import FilteredNic, Policy
 from blixard.model.errors import BlixardError
 from blixard.model.security_group import SecurityGroupRecord, SecurityGroupSpec, SecurityRule
 from tests.hypervisor.networks.test_links import (
