@@ -33,6 +33,7 @@ def planned_vm(request: dict, fields: Iterable[str]) -> dict:
             "ha": None,
             "crash_restarts": 0,
             "streaming": False,
+            "pool": "",
         },
         "node": home,
         "power": "running" if request["state"] in ("started", "restarted") else "stopped",
