@@ -55,7 +55,7 @@ async def create(
 
     Examples:
         blixard security-group create web --ingress protocol=tcp,ports=443
-        blixard security-group create db --ingress protocol=tcp,ports=5432,label=role=web
+        blixard security-group create db --ingress label=role=web
     """
     spec = SecurityGroupSpec(name=name, **_given(ingress, egress, description))
     reply = await session.client.set_security_group(spec, tenant=tenant, create_only=True)
@@ -75,7 +75,7 @@ async def update(
     The given rules replace all rules of their direction. A removed rule's connections end.
 
     Examples:
-        blixard security-group update web --ingress protocol=tcp,ports=22,address=10.0.0.0/8
+        blixard security-group update web --ingress address=10.0.0.0/8
     """
     given = _given(ingress, egress, description)
     if not given:
