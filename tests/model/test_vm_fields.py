@@ -23,6 +23,7 @@ TYPES = {
     int: FieldType.INTEGER,
     dict[str, str]: FieldType.STRING_MAP,
     tuple[NicSpec, ...]: FieldType.NIC_LIST,
+    tuple[str, ...]: FieldType.NAME_LIST,
     Firmware: FieldType.CHOICE,
     Graphics: FieldType.CHOICE,
     Autostart: FieldType.CHOICE,
@@ -54,6 +55,8 @@ def example(row: Field) -> object:
         return msgspec.convert(value, PlacementSpec)
     if row.type is FieldType.PROTECT:
         return msgspec.convert(value, Protect)
+    if row.type is FieldType.NAME_LIST:
+        return tuple(value)
     if row.type is FieldType.DISK_LIST:
         return tuple(DiskSpec(**disk) for disk in value)
     return tuple(NicSpec(**nic) for nic in value) if row.type is FieldType.NIC_LIST else value

@@ -28,6 +28,7 @@ from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
 from blixard.model.pool import PoolNode
 from blixard.model.schedule import Retention, ScheduledVm
+from blixard.model.security_group import SecurityRule
 from blixard.model.standby import Standby
 from blixard.schema import convert
 from blixard.schema.descriptors import descriptor, file_set, message_class
@@ -47,7 +48,7 @@ VALUES = sorted(
         and item is not Value
         and not item.__name__.endswith("Record")
     }
-    | {PoolNode, Retention, ScheduledVm, Standby},  # their modules also contain commands
+    | {PoolNode, Retention, ScheduledVm, SecurityRule, Standby},  # from modules with records
     key=lambda cls: cls.__name__,
 )
 

@@ -36,6 +36,8 @@ def _sample_value(hint: Any, name: str, seed: int) -> Any:
     origin = typing.get_origin(hint)
     if origin is tuple:
         return tuple(_sample_value(hint.__args__[0], name, seed + at) for at in range(2))
+    if hint == dict[str, int]:
+        return {f"key-{seed}": seed, "": 0}
     if origin is dict:
         return {f"key-{seed}": f'ü "quoted" \n {seed}', "": "empty key"}
     if issubclass(hint, Value):

@@ -39,6 +39,8 @@ NEWER_FIELDS_BY_REQUEST = {
     r.CreateSignInLinkRequest: set[str](),
     r.ApplyVolumeRequest: {"tenant", "pool"},
     r.CreateVolumeRequest: {"tenant", "pool"},
+    r.ListSecurityGroupsRequest: set[str](),
+    r.SetSecurityGroupRequest: set[str](),
     r.ListUsageRequest: set[str](),
     r.ListLocalUsageRequest: set[str](),
     r.ListAuditEventsRequest: {"until_ms", "principal", "tenant", "method", "result", "from_index"}

@@ -188,6 +188,7 @@ def test_apply_is_idempotent_and_matches_its_dry_run(
             "max_loss_seconds",
             "on_crash",
             "pool",
+            "security_groups",
             "image_streaming",
             *io_limits.FIELDS,
         )

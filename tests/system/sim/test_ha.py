@@ -53,4 +53,9 @@ def test_invariants_hold_for_any_event(has_watchdog: bool) -> None:
     ids=lambda defect: defect.name,
 )
 def test_planted_bug_violates_safety(defect: HaDefect) -> None:
-    assert find_defect(defect).detail.startswith(("the guest runs on n1 and", "the VM fails over"))
+    violations = (
+        "the guest runs on n1 and",
+        "the VM fails over",
+        "a process on n1 can still write",
+    )
+    assert find_defect(defect).detail.startswith(violations)
