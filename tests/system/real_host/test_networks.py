@@ -1,4 +1,4 @@
-"""VLANs and security groups with Debian's kernel, and with the daemon in its systemd sandbox."""
+"""VLANs, security groups and rate limits with Debian's kernel, and the daemon in its sandbox."""
 
 from __future__ import annotations
 
@@ -27,6 +27,14 @@ address add 10.30.0.21/32 dev vlan21
 route add 10.30.0.0/24 dev vlan20
 END
 echo 1 | ip netns exec switch tee /proc/sys/net/ipv4/conf/all/arp_ignore
+"""
+SENT_BYTES = 2_000_000
+SINK = f"""import os, pathlib, socket, time
+server = socket.create_server(("", 9000))
+socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM).sendto(b"READY=1", os.getenv("NOTIFY_SOCKET"))
+connection, start = server.accept()[0], time.monotonic()
+connection.recv({SENT_BYTES}, socket.MSG_WAITALL)
+pathlib.Path("/run/sink.seconds").write_text(str(time.monotonic() - start))
 """
 
 
@@ -72,3 +80,32 @@ def test_a_vm_runs_on_a_vlan_and_in_a_security_group(
         client.delete_security_group("closed")
         client.delete_network("dmz")
         host.run("ip netns delete switch; ip link delete br0")
+
+
+def test_the_network_limit_slows_the_traffic_from_a_guest(
+    host: RealHost, client: Client, vm: str
+) -> None:
+    """The lab's kernel may lack act_police, which enforces the limit in this direction."""
+    gateway = in_guest(client, vm, "ip route | awk '$1 == \"default\" { print $3 }'")
+
+    def mbit_per_second() -> float:
+        host.run(f"systemd-run --unit sink --collect -p Type=notify python3 -c '{SINK}'")
+        in_guest(client, vm, f"head -c {SENT_BYTES} /dev/zero | nc {gateway} 9000")
+        return SENT_BYTES * 8 / 1e6 / float(host.run("cat /run/sink.seconds"))
+
+    def set_limit(mbit: int) -> None:
+        spec = VmSpec(name=vm, network_limit_mbit_per_second=mbit)
+        client.update_vm(spec, update_mask=("network_limit_mbit_per_second",))
+        filters = (
+            "for tap in $(ls /sys/class/net | grep vnet); do tc filter show dev $tap ingress; done"
+        )
+        until(lambda: ("police" in host.run(filters)) == bool(mbit), "the limit applies", SECONDS)
+
+    set_limit(1)
+    try:
+        limited = mbit_per_second()
+    finally:
+        set_limit(0)
+    unlimited = mbit_per_second()
+    print(f"{limited:.2f} Mbit/s with a limit of 1 Mbit/s, and {unlimited:.0f} without")
+    assert 0.5 < limited < 1.3 < unlimited / 2
