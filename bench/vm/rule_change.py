@@ -14,7 +14,7 @@ from contextlib import closing, suppress
 from msgspec.structs import replace
 
 from bench.common.many_vms import change_state, vm_record
-from bench.report import Progress
+from bench.report import CannotMeasure, Progress
 from blixard.hypervisor.networks import tools
 from blixard.hypervisor.security_groups.nftables import NftablesEnforcer
 from blixard.model import requests as r
@@ -30,6 +30,8 @@ from tests.support.programs.daemon import scratch_directory
 
 GROUP, HOST = "bench", "host-0"
 FIRST_PORT, PROBE_SECONDS, TIMEOUT_SECONDS = 5000, 0.005, 60
+CLOSED_SECONDS = 0.5
+"""For how long a probe must stay away before a change, to show that the filter is in force."""
 
 
 def measure(count: int, rounds: int, progress: Progress) -> list[float]:
@@ -74,11 +76,12 @@ async def _measure(
         await node.start()
         loop = _start_loop(node, enforcer)
         try:
+            await asyncio.to_thread(enforcer.sync)  # without the table, every probe would pass
             times = []
             for number in range(rounds + 1):
                 times.append(await _change(node, source, target, FIRST_PORT + number))
                 progress(f"rule change: {times[-1]:.3f} s")
-            return times[1:]  # the first change competes with the first load of the table
+            return times[1:]  # the first change includes one-time work, such as imports
         finally:
             await loop.close()
             await node.stop()
@@ -131,12 +134,19 @@ async def _change(node: InProcessNode, source: Host, target: Host, port: int) ->
         receiver = socket.socket(type=socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
     with sender, receiver:
         receiver.bind(("", port))
+
+        async def passes(seconds: float) -> bool:
+            sender.sendto(b"probe", (target.address, port))
+            await asyncio.sleep(seconds)
+            with suppress(BlockingIOError):
+                return bool(receiver.recv(10))
+            return False
+
+        if await passes(CLOSED_SECONDS):
+            raise CannotMeasure(f"port {port} is open before its rule exists")
         start = time.monotonic()
         await node.call("SecurityGroupService/SetSecurityGroup", request)
         async with asyncio.timeout(TIMEOUT_SECONDS):
-            while True:
-                sender.sendto(b"probe", (target.address, port))
-                with suppress(BlockingIOError):
-                    receiver.recv(10)
-                    return time.monotonic() - start
-                await asyncio.sleep(PROBE_SECONDS)
+            while not await passes(PROBE_SECONDS):
+                pass
+        return time.monotonic() - start
