@@ -144,7 +144,10 @@ def _field_schema(hint: Any, proto_field: FieldDescriptor, shared: frozenset[str
     if origin is tuple:
         return {"type": "array", "items": _field_schema(hint.__args__[0], proto_field, shared)}
     if origin is dict:
-        return {"type": "object", "additionalProperties": {"type": "string"}}
+        assert proto_field.message_type is not None, "protobuf stores a map as messages"
+        value_field = proto_field.message_type.fields_by_name["value"]
+        values = _field_schema(hint.__args__[1], value_field, shared)
+        return {"type": "object", "additionalProperties": values}
     if issubclass(hint, Value):
         return reference(input_name(hint, shared))
     if issubclass(hint, Enum):
