@@ -8,6 +8,7 @@ from a newer daemon may contain additional fields.
 from __future__ import annotations
 
 import inspect
+import re
 import types
 import typing
 from collections.abc import Collection, Iterable, Mapping
@@ -37,6 +38,7 @@ _SCALARS: dict[type, Json] = {
     float: {"type": "number", "format": "double"},
     bytes: {"type": "string", "format": "byte", "contentEncoding": "base64"},
 }
+_PARAMETER = re.compile(r"^:param (\w+): (.*(?:\n .*)*)", re.MULTILINE)
 
 
 Rules = Mapping[tuple[str, str], Rule]
@@ -112,7 +114,8 @@ def _reply_schema(cls: type[Value], never_none: Collection[tuple[str, str]]) -> 
         name: _field_schema(hint, proto_fields[name], frozenset()) for name, hint in hints.items()
     }
     required = [name for name, hint in hints.items() if UnsetType not in typing.get_args(hint)]
-    return {**_description(cls), "type": "object", "required": required, "properties": fields}
+    properties = _with_descriptions(cls, fields)
+    return {**_description(cls), "type": "object", "required": required, "properties": properties}
 
 
 def _request_schema(cls: type[Value], shared: frozenset[str], rules: Rules) -> Json:
@@ -127,7 +130,7 @@ def _request_schema(cls: type[Value], shared: frozenset[str], rules: Rules) -> J
         )
         if rule.required:
             required.append(name)
-    schema = {**_description(cls), "type": "object", "properties": fields}
+    schema = {**_description(cls), "type": "object", "properties": _with_descriptions(cls, fields)}
     if required:
         schema["required"] = required
     return {**schema, "additionalProperties": False}
@@ -164,6 +167,19 @@ def _without_none(hint: Any) -> Any:
     return arm
 
 
+def _docstring(cls: type) -> str:
+    return inspect.cleandoc(cls.__dict__.get("__doc__") or "")
+
+
 def _description(cls: type) -> Json:
-    description = inspect.cleandoc(cls.__dict__.get("__doc__") or "")
+    description = _PARAMETER.sub("", _docstring(cls)).strip()
     return {"description": description} if description else {}
+
+
+def _with_descriptions(cls: type, fields: Mapping[str, Json]) -> dict[str, Json]:
+    """Describe each field that has a ``:param`` entry in the class's docstring."""
+    described = dict(fields)
+    for name, text in _PARAMETER.findall(_docstring(cls)):
+        sentence = " ".join(text.split())
+        described[name] = {"description": sentence[0].upper() + sentence[1:], **fields[name]}
+    return described

@@ -116,6 +116,12 @@ def test_enums_and_fields_are_described() -> None:
     assert SCHEMAS["VmSpecInput"]["required"] == ["name"]
 
 
+def test_docstring_parameters_describe_their_fields() -> None:
+    shared = SCHEMAS["PoolSpec"]["properties"]["shared"]
+    assert shared["description"] == "Whether all nodes see the same files there."
+    assert ":param" not in str(SCHEMAS)
+
+
 def test_rules_name_fields_that_exist() -> None:
     classes = {m.request.__name__: m.request for m in METHODS}
     for cls, field in RULES:
