@@ -202,7 +202,8 @@ class Session:
             self._unblock_streams()
 
     def _on_ping_ack(self, event: events.PingAckReceived) -> None:
-        self.goaway_acked = event.ping_data == _GOAWAY_PING
+        if event.ping_data == _GOAWAY_PING:  # Keepalive pings are acknowledged too.
+            self.goaway_acked = True
 
     def _unblock_streams(self) -> None:
         self._ready |= self._blocked

@@ -7,6 +7,7 @@ from h2 import events
 from h2.config import H2Configuration
 from h2.connection import H2Connection
 from h2.settings import SettingCodes
+from hyperframe.frame import GoAwayFrame
 
 from blixard.model.errors import BlixardError
 from blixard.transport.grpc.frame_quota import FRAMES_EXCLUSIVE, FRAMES_SHARED, FrameQuota
@@ -152,3 +153,14 @@ def test_client_gets_a_larger_frame_quota_while_no_other_client_is_busy() -> Non
     assert quota.frames_for(second, 2.0) == FRAMES_SHARED
     assert quota.frames_for(first, 2.0) == FRAMES_SHARED
     assert quota.frames_for(first, 3.0) == FRAMES_EXCLUSIVE
+
+
+def test_keepalive_does_not_revoke_the_acknowledgement_of_goaway() -> None:
+    pair = Pair(MIB)
+    pair.server.drain()
+    pair.server.ping()
+    # The client of h2 closes on GOAWAY, so it gets only the two pings that follow that frame.
+    output = pair.server.output(MIB)
+    pair.client.receive_data(output[len(GoAwayFrame().serialize()) :])
+    pair.server.receive(pair.client.data_to_send())
+    assert pair.server.goaway_acked
