@@ -139,10 +139,11 @@ def _spare_capacity_warnings(after: ClusterState, node: str) -> Iterator[str]:
         return  # With at most one node left, the lack of spare capacity is obvious.
     loads = {name: node_capacity(after, name) for name in others}
     free = {name: max(0, usage.most_memory_mib - usage.memory_mib) for name, usage in loads.items()}
-    fullest = max(others, key=lambda name: (loads[name].memory_mib + free[name], name))
-    taken_mib, left_mib = loads[fullest].memory_mib, sum(free.values()) - free[fullest]
+    # The guests fit elsewhere if used + free memory of their node is at most all free memory.
+    largest = max(others, key=lambda name: (loads[name].memory_mib + free[name], name))
+    taken_mib, left_mib = loads[largest].memory_mib, sum(free.values()) - free[largest]
     if taken_mib > left_mib:
         yield (
-            f"while node {node} is drained, the guests of node {fullest} would not fit on other "
+            f"while node {node} is drained, the guests of node {largest} would not fit on other "
             f"nodes: the guests need {taken_mib} MiB, and the other nodes have {left_mib} MiB free"
         )
