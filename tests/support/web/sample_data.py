@@ -13,6 +13,7 @@ from blixard.model.ha import HaMode, HaState
 from blixard.model.network import NetworkSpec
 from blixard.model.operation import OperationState
 from blixard.model.placement import PlacementSpec
+from blixard.model.pool import PoolSpec
 from blixard.model.schedule import BackupScheduleSpec, Retention
 from blixard.model.security_group import SecurityGroupSpec, SecurityRule
 from blixard.model.standby import Protect
@@ -84,10 +85,14 @@ VM_NAMES = tuple(sorted(spec.name for spec, *_ in _VMS))
 def fill(client: Client, directory: Path) -> None:
     """Create the resources, and wait until they have settled.
 
-    :param directory: where to write the image files for the upload.
+    :param directory: where to put the image files for the upload, and the storage pools.
     """
     _upload_images(client, directory)
     client.set_quota(TENANT, Amounts(vms=5, vcpus=8, memory_mib=4096))
+    (directory / "nas").mkdir()
+    nas = PoolSpec(name="nas", path=str(directory / "nas"), shared=True, plain_directory=True)
+    client.set_pool(replace(nas, quotas_mib={TENANT: 102_400}))
+    client.set_pool(PoolSpec(name="nvme", path=str(directory / "not-mounted"), nodes=("n1",)))
     client.set_network(NetworkSpec(name="backend", subnet="10.20.0.0/24", tenant=TENANT))
     client.set_network(NetworkSpec(name="dmz", bridge="br0", vlan=20))
     from_web = SecurityRule(protocol="tcp", ports="5432", label="role=web")

@@ -1,6 +1,6 @@
 // Storage pools: directories on a second disk or on a shared mount.
 import { useCall } from "../../api/hooks.js";
-import { Button, Card, Empty, Loaded, Menu, openDialog, Page, Table } from "../../components/index.js";
+import { Badge, Button, Card, Empty, Loaded, Menu, openDialog, Page, Table } from "../../components/index.js";
 import { mib } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useChanges } from "../../store/cluster.js";
@@ -10,7 +10,9 @@ import { DELETE, DeleteDialog, PoolDialog, SET } from "./dialogs.js";
 
 /** @param {Schema<"PoolNode">} host */
 const describeHost = ({ node, problem, size_mib, free_mib }) =>
-  html`<div class="small">${node}: ${problem || `${mib(free_mib)} of ${mib(size_mib)} free`}</div>`;
+  problem
+    ? html`<div class="small">${node}: <${Badge} tone="danger">Unavailable<//> ${problem}</div>`
+    : html`<div class="small">${node}: ${mib(free_mib)} of ${mib(size_mib)} free</div>`;
 
 /** @type {Column<Pool>[]} */
 const COLUMNS = [
