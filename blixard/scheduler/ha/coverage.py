@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
 from blixard.model.ha import HaMode, LeaseState
+from blixard.model.replicated.records import VmRecord
 from blixard.scheduler.placement.replica_warnings import format_vm_names, has_replica_on
 from blixard.state.cluster import ClusterState
 from blixard.state.liveness import unreachable_since
+from blixard.state.pools.failover import as_replicas
 
 
 def keeps_quorum(state: ClusterState, *lost_nodes: str) -> bool:
@@ -39,6 +41,11 @@ def drain_warnings(state: ClusterState, node: str) -> Iterator[str]:
             f"high availability does not cover {format_vm_names(uncovered)} while node {node} is "
             "cordoned, because no other node has a usable replica"
         )
+    if uncovered := [vm.name for vm in vms if _loses_pool_cover(state, vm, node, out_of_service)]:
+        yield (
+            f"high availability does not cover {format_vm_names(uncovered)} while node {node} is "
+            "cordoned, because fewer than two other nodes can use the shared pool"
+        )
     others = [member.name for member in state.voters() if member.name not in out_of_service]
     if not keeps_quorum(state, *out_of_service):
         yield (
@@ -51,3 +58,16 @@ def drain_warnings(state: ClusterState, node: str) -> Iterator[str]:
             f"while the host of node {node} is off, the loss of one more voter costs the quorum: "
             "no VM could fail over, and guests with high availability would be frozen"
         )
+
+
+def _loses_pool_cover(
+    state: ClusterState, vm: VmRecord, node: str, out_of_service: Collection[str]
+) -> bool:
+    """Return whether a VM on a shared pool needs `node` to have both a host and a spare host."""
+    if not vm.location.is_shared:
+        return False
+    hosts = {vm.node, *(replica.node for replica in as_replicas(state, vm))}
+    left = [
+        name for name in hosts if not (name in out_of_service or unreachable_since(state, name))
+    ]
+    return node in hosts and len(left) < 2

@@ -45,10 +45,7 @@ def draft_record(state: ClusterState, desired: DesiredVm) -> VmRecord:
         # A backup or an archive must be usable in a cluster that lacks the pool.
         spec = replace(spec, pool="", ha=spec.ha if spec.protect.copies else HaMode.NONE)
     spec_checks.check_feature_level(state, spec)
-    pool = state.pools.get(spec.pool)
-    if spec.pool and (pool is None or (desired.tenant and not pool.spec.admits(desired.tenant))):
-        message = f"there is no pool {spec.pool}: see 'blixard pool list'"
-        raise BlixardError(Code.NOT_FOUND, message, field="spec.pool")
+    spec_checks.check_pool(state, spec, desired.tenant)
     spec_checks.check_limits(spec, desired.given)
     spec_checks.check_network_limit(spec)
     hardware.check_devices(spec)

@@ -51,6 +51,14 @@ def check_feature_level(state: ClusterState, spec: VmSpec) -> None:
             raise BlixardError(Code.FAILED_PRECONDITION, reason, field=f"spec.{name}")
 
 
+def check_pool(state: ClusterState, spec: VmSpec, tenant: str) -> None:
+    """Check that the spec's pool exists. Another tenant's pool counts as missing."""
+    pool = state.pools.get(spec.pool)
+    if spec.pool and (pool is None or (tenant and not pool.spec.admits(tenant))):
+        message = f"there is no pool {spec.pool}: see 'blixard pool list'"
+        raise BlixardError(Code.NOT_FOUND, message, field="spec.pool")
+
+
 def check_limits(spec: VmSpec, given: frozenset[str]) -> None:
     """Check vCPUs and memory against their maximums; the error names the field that was given."""
     for name, limit_name in (("vcpus", "max_vcpus"), ("memory_mib", "max_memory_mib")):

@@ -219,6 +219,8 @@ def plan_update(state: ClusterState, record: VmRecord, desired: DesiredVm) -> Vm
         raise BlixardError(Code.FAILED_PRECONDITION, reason, field="spec.disks")
     if changed:
         spec_checks.check_feature_level(state, spec)
+        if spec.pool != record.spec.pool:
+            spec_checks.check_pool(state, spec, new_owner or owner)
         spec_checks.check_limits(spec, desired.given)
         spec_checks.check_network_limit(spec)
         hardware.check_devices(spec)

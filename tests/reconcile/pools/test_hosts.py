@@ -12,14 +12,18 @@ from msgspec.structs import replace
 
 from blixard.hypervisor.contract.backend import DomainState
 from blixard.model.errors import BlixardError, Code
+from blixard.model.ha import HaMode
 from blixard.model.operation import OperationState
 from blixard.model.pool import PoolReport, PoolSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.pools import DropPool, PutPool, ReportPool
 from blixard.model.replicated.records import VmRecord
-from blixard.model.vm import Power, VmState
+from blixard.model.vm import DesiredState, Power, VmSpec, VmState
 from blixard.model.vm_recovery import RecoverVm
 from blixard.reconcile.pools.paths import DiskPaths
+from blixard.scheduler.ha.coverage import drain_warnings
+from blixard.scheduler.plan import plan_vm
+from blixard.scheduler.vm.update import DesiredVm
 from blixard.state.nodes import removal
 from blixard.state.pools import disks
 from tests.support.clusters.in_process_hosts import Hosts
@@ -253,3 +257,24 @@ async def test_a_lost_pool_and_its_vm_can_be_deleted(hosts: Hosts, tmp_path: Pat
     hosts.commit(DropPool(name="fast"))
     await hosts.until(lambda: vm.uuid not in hosts.state.vms)
     assert await hosts.domain_states(vm.uuid) == {}
+
+
+async def test_a_drain_warns_if_a_shared_vm_loses_its_spare_node(hosts: Hosts) -> None:
+    vm = await hosts.vm(pool="nas", ha=HaMode.RESTART)
+    second, third = sorted(set(hosts.state.nodes) - {vm.node})
+
+    def is_uncovered(node: str) -> bool:
+        return any("shared pool" in warning for warning in drain_warnings(hosts.state, node))
+
+    assert not is_uncovered(second)
+    hosts.commit(c.CordonNode(node=third))
+    assert is_uncovered(second)
+    assert is_uncovered(vm.node)
+
+
+async def test_an_update_names_a_missing_pool_as_the_cause(hosts: Hosts) -> None:
+    vm = await hosts.vm(pool="nas", ha=HaMode.RESTART)
+    spec = VmSpec(name=vm.name, pool="typo")
+    desired = DesiredVm(spec=spec, given=frozenset({"name", "pool"}), state=DesiredState.PRESENT)
+    with pytest.raises(BlixardError, match="there is no pool typo"):
+        plan_vm(hosts.state, desired)
