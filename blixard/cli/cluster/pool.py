@@ -12,8 +12,8 @@ from blixard.cli.base.session import Session
 from blixard.cli.base.tables import pairs, table
 from blixard.cli.base.values import mapping, size_mib
 from blixard.model.errors import invalid
-from blixard.model.pool import Pool, PoolSpec
-from blixard.model.syntax.sizes import format_mib
+from blixard.model.pool import Pool, PoolNode, PoolSpec
+from blixard.model.syntax.sizes import format_bytes, format_mib
 
 NewName = Annotated[str, typer.Argument(metavar="NAME", help="Name of the pool.")]
 Name = Annotated[
@@ -74,7 +74,8 @@ async def create(
         blixard pool create nas --path /mnt/nas --shared --quota acme=500GiB
     """
     given = _given(node, quota, tenant=tenant, plain_directory=plain_directory)
-    spec = PoolSpec(name=name, path=path, shared=shared, **given)
+    # The shell's completion appends a slash to a directory.
+    spec = PoolSpec(name=name, path=path.rstrip("/") or path, shared=shared, **given)
     reply = await session.client.set_pool(spec, create_only=True)
     session.show_result(reply.pool or {}, _result(reply.pool, f"{name} is created"))
 
@@ -168,6 +169,12 @@ def _sizes(sizes_mib: dict[str, int]) -> str:
     return ", ".join(f"{tenant} {format_mib(size)}" for tenant, size in sizes_mib.items())
 
 
+def _node_row(node: PoolNode) -> tuple[str, ...]:
+    sizes = (node.size_mib, node.free_mib)
+    size, free = (format_bytes(mib << 20) if node.size_mib else "" for mib in sizes)
+    return node.node, size, free, node.problem or "available"
+
+
 def _details(pool: Pool) -> str:
     spec = pool.spec
     facts = (
@@ -179,13 +186,5 @@ def _details(pool: Pool) -> str:
         ("used", _sizes(pool.used_mib)),
         ("quotas", _sizes(spec.quotas_mib)),
     )
-    rows = (
-        (
-            node.node,
-            format_mib(node.size_mib),
-            format_mib(node.free_mib),
-            node.problem or "available",
-        )
-        for node in pool.nodes
-    )
+    rows = map(_node_row, pool.nodes)
     return f"{pairs(facts)}\n\n{table(('NODE', 'SIZE', 'FREE', 'STATE'), rows)}"

@@ -174,12 +174,13 @@ def _format_status(volume: Volume) -> str:
 
 
 def _table(volumes: tuple[Volume, ...]) -> str:
-    headers = ("NAME", "STATE", "NODE", "SIZE", "VM")
-    return tenant_table(
-        headers,
-        ((v.name, v.state.value, v.node, format_mib(v.size_mib), v.attached_to) for v in volumes),
-        (v.tenant for v in volumes),
-    )
+    headers = ["NAME", "STATE", "NODE", "SIZE", "VM"]
+    rows = [[v.name, v.state.value, v.node, format_mib(v.size_mib), v.attached_to] for v in volumes]
+    if any(volume.current_pool for volume in volumes):
+        headers.append("POOL")
+        for row, volume in zip(rows, volumes, strict=True):
+            row.append(volume.current_pool)
+    return tenant_table(headers, rows, (volume.tenant for volume in volumes))
 
 
 def _details(volume: Volume) -> str:

@@ -78,8 +78,9 @@ async def _change(
         decision = decide(ctx.node_ctx.state)
         state, memo = ctx.dry_run(decision.body), decision.memo
     else:
+        old = ctx.node_ctx.state.pools.get(name)
         if (outcome := await ctx.commit(decide)) is not None:
-            await _wait_until_examined(ctx, name)
+            await _wait_until_examined(ctx, name, old)
         state, memo = ctx.node_ctx.state, b"" if outcome is None else outcome.memo
     record = state.pools.get(name)
     before, after = msgspec.msgpack.decode(memo or _diff(record, record.spec if record else None))
@@ -87,8 +88,11 @@ async def _change(
     return r.PoolReply(pool=view, changed=bool(memo), before=before, after=after)
 
 
-async def _wait_until_examined(ctx: CallContext, name: str) -> None:
-    pending = {disks.NOT_EXAMINED, disks.NOT_VERIFIED}
+async def _wait_until_examined(ctx: CallContext, name: str, old: PoolRecord | None) -> None:
+    pending, new = {disks.NOT_EXAMINED, disks.NOT_VERIFIED}, ctx.node_ctx.state.pools.get(name)
+    if old and new and new.spec.plain_directory and not old.spec.plain_directory:
+        # The recorded problems date from the time when the pool needed a mount.
+        pending.update(report.problem for report in old.reports.values() if report.problem)
     with suppress(TimeoutError):
         async with asyncio.timeout(EXAMINE_SECONDS):
             async for _ in ctx.node_ctx.consensus.watch():
