@@ -5,10 +5,23 @@ from __future__ import annotations
 import asyncio
 import os
 from collections.abc import AsyncIterator, Callable
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from typing import TypeVar
 
 T = TypeVar("T")
+
+THREADS = 32
+"""The size of the default executor, whose threads are created on demand.
+
+Python's default is six threads on two cores. Calls that are under way when a mount hangs keep their
+threads, so two storage pools on one failed server could otherwise stall the whole node.
+"""
+
+
+def install_executor(loop: asyncio.AbstractEventLoop) -> None:
+    """Give a loop a default executor whose size does not depend on the number of cores."""
+    loop.set_default_executor(ThreadPoolExecutor(THREADS, thread_name_prefix="asyncio"))
 
 
 async def in_thread(call: Callable[[], T], *, undo: Callable[[T], object] | None = None) -> T:

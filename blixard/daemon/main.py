@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from blixard import __version__
-from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.blocking import in_thread, install_executor
 from blixard.config.loader import DEFAULT_PATH, LoadedSettings, load
 from blixard.daemon.host.systemd import READY, notify
 from blixard.model.errors import BlixardError, invalid
@@ -59,6 +59,7 @@ def main() -> None:
     with asyncio.Runner(
         loop_factory=_event_loop_factory(loaded.settings.node.event_loop)
     ) as runner:
+        install_executor(runner.get_loop())
         code = runner.run(_run(loaded))
     if code == RESTART:
         # Restart with exec, which keeps the process ID, so that the service manager sees no exit.

@@ -5,7 +5,8 @@ import threading
 
 import pytest
 
-from blixard.aiokit.blocking import in_thread
+from blixard.aiokit.blocking import in_thread, install_executor
+from blixard.reconcile.pools.access import POOL_CONCURRENCY
 
 
 async def test_results_and_errors_arrive() -> None:
@@ -59,3 +60,15 @@ async def test_a_cancelled_call_that_fails_is_chained_and_not_undone() -> None:
         release.set()
     assert isinstance(task.result(), OSError)
     assert undone == []
+
+
+async def test_hung_calls_of_several_pools_leave_threads_for_other_work() -> None:
+    install_executor(asyncio.get_running_loop())
+    recovered = threading.Event()
+    hung = asyncio.gather(*(in_thread(recovered.wait) for _ in range(4 * POOL_CONCURRENCY)))
+    try:
+        await asyncio.sleep(0)  # the hung calls are submitted first
+        assert await asyncio.wait_for(asyncio.to_thread(lambda: "done"), 30) == "done"
+    finally:
+        recovered.set()
+        await hung
