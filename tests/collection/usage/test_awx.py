@@ -247,10 +247,10 @@ async def test_a_drain_outlives_its_job_and_the_next_job_attaches(
     moving, attached = asyncio.Event(), asyncio.Event()
     send, unary = FakeMigration._send_live, Pipeline.unary
 
-    async def held_send(*arguments: Any) -> bool:
+    async def held_send(*arguments: Any, **options: Any) -> bool:
         moving.set()
         await asyncio.wait_for(attached.wait(), TIMEOUT_S)
-        return await send(*arguments)
+        return await send(*arguments, **options)
 
     async def watched_unary(pipeline: Pipeline, call: Call) -> object:
         if (call.caller, call.method.name) == ("AWX job 2", "GetOperation"):

@@ -30,8 +30,7 @@ NEW_CONFIG = (
 # Commands that count events in a daemon's log.
 SNAPSHOTS_INSTALLED = "journalctl -q -u blixardd | grep -c snapshot_installed || true"
 REFUSALS = (
-    "journalctl -q -u blixardd | grep -c '{name} (.*) is no longer a member of this cluster' "
-    "|| true"
+    "journalctl -q -u blixardd | grep -c '{name} (.*) is not a member of this cluster' || true"
 )
 # The small disk is a tmpfs, so the host must not lose power while it is in use.
 ON_A_SMALL_DISK = (
