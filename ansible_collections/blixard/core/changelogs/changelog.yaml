@@ -176,6 +176,8 @@ releases:
     release_date: '2026-12-27'
   0.13.0:
     changes:
+      bugfixes:
+      - blixard_image_replica - ``state=absent`` succeeds if the image does not exist.
       minor_changes:
       - blixard_backup - add ``state=file_restored``, which copies a file or a directory
         from a backup.

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from ansible_collections.blixard.core.plugins.module_utils._change import change_result
 from ansible_collections.blixard.core.plugins.module_utils._client import Client
+from ansible_collections.blixard.core.plugins.module_utils._errors import ApiError
 
 _ENDED_PHASES = ("done", "failed", "cancelled")
 
@@ -22,11 +23,16 @@ def ensure(client: Client, params: dict, check_mode: bool) -> dict:
 
 
 def _remove(client: Client, request: dict, check_mode: bool) -> dict:
-    if check_mode:
-        image = client.call("VmImageService/GetVmImage", {"name": request["name"], "version": request["version"]})
-        changed = request["node"] in image["image"]["holders"]
-    else:
-        changed = client.call("VmImageService/DropVmImageCopy", request)["changed"]
+    try:
+        if check_mode:
+            image = client.call("VmImageService/GetVmImage", {"name": request["name"], "version": request["version"]})
+            changed = request["node"] in image["image"]["holders"]
+        else:
+            changed = client.call("VmImageService/DropVmImageCopy", request)["changed"]
+    except ApiError as error:
+        if (error.code, error.field) != ("not_found", "name"):
+            raise
+        changed = False  # A deleted image has no replicas.
     subject = "replica of {name}:{version} on {node}".format(**request)
     return change_result(subject, request if changed else None, None, check_mode)
 
