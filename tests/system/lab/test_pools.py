@@ -7,16 +7,22 @@ printed number therefore acknowledges the write before it.
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from itertools import pairwise
 
 import pytest
+from msgspec.structs import replace
 
 from blixard.model.ha import HaMode
-from blixard.model.operation import OperationState
+from blixard.model.operation import ENDED, OperationState
 from blixard.model.pool import PoolSpec
-from blixard.model.vm import DiskSpec, SnapshotState, VmSpec, VmState, WaitCondition
+from blixard.model.vm import DiskSpec, Power, SnapshotState, VmSpec, VmState, WaitCondition
+from tests.hypervisor.agent_guests import IMAGE
+from tests.system.lab import uefi_guest
 from tests.system.lab.ha.cluster import STORE, Guest, HaCluster, ha_cluster, wait_for
 from tests.system.lab.ha.cluster import TIMEOUT_SECONDS as TIMEOUT
+from tests.system.lab.moves.breakpoints import HeldMigration
+from tests.system.lab.moves.matrix import Phase
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(3600)]
 
@@ -145,11 +151,16 @@ def revert(cluster: HaCluster, guest: Guest, name: str) -> None:
     assert (vm.status.state, vm.snapshots[0].message) == (VmState.RUNNING, "")
 
 
+def start_ha_guest(cluster: HaCluster, node: str) -> Guest:
+    """Start a guest on the shared pool that has high availability, and no replica."""
+    (guest,) = cluster.start_guests([node], ha=False, pool="nas")
+    cluster.client.update_vm(VmSpec(name=guest.name, ha=HaMode.RESTART), update_mask=["ha"])
+    return Guest(guest.name, guest.uuid, node, has_ha=True)
+
+
 def test_power_loss_loses_no_acknowledged_write(cluster: HaCluster) -> None:
     *_, victim = cluster.hosts
-    (guest,) = cluster.start_guests([victim], ha=False, pool="nas")
-    cluster.client.update_vm(VmSpec(name=guest.name, ha=HaMode.RESTART), update_mask=["ha"])
-    guest = Guest(guest.name, guest.uuid, victim, has_ha=True)
+    guest = start_ha_guest(cluster, victim)
     take_snapshot(cluster, guest, "early")
     cluster.wait_protected([guest])
     wait_for(lambda: cluster.lines(guest)[-1].counter > 10, "the guest has written", 60)
@@ -166,3 +177,74 @@ def test_power_loss_loses_no_acknowledged_write(cluster: HaCluster) -> None:
     assert_no_write_is_lost(cluster, guest)
     cluster.check_record()
     revert(cluster, guest, "early")
+
+
+@pytest.mark.parametrize(
+    ("victim", "phase"),
+    [
+        ("source", Phase.TRANSFERRING),
+        ("source", Phase.SWITCHING),
+        ("source", Phase.ANSWER),
+        ("target", Phase.SWITCHING),
+        ("target", Phase.COMPLETING),
+    ],
+)
+def test_a_guest_survives_a_power_loss_during_its_migration(
+    cluster: HaCluster, victim: str, phase: Phase
+) -> None:
+    source, target, cluster.observer = cluster.hosts
+    cluster.make_leader(cluster.observer)
+    guest = start_ha_guest(cluster, source)
+    cluster.wait_protected([guest])
+    hosts = cluster.hosts
+    held = HeldMigration(cluster.env, cluster.client.vm(guest.name), hosts[source], hosts[target])
+    try:
+        held.begin(phase)
+        cluster.lab("kill", source if victim == "source" else target)
+    finally:
+        held.release()
+
+    if phase is Phase.COMPLETING:
+        # The target has the run permit, but has not armed the VM, so no lease proves it stopped.
+        recover = partial(cluster.client.recover_vm, guest.name, host_is_off=True)
+        wait_for(recover, "an operator can confirm that the target is off", 150)
+    wait_for(
+        lambda: cluster.client.operation(held.operation).state in ENDED, "the migration ends", 150
+    )
+    cluster.wait_counting([guest])
+    assert_no_write_is_lost(cluster, guest)
+
+    cluster.repair()
+    wait_for(lambda: not cluster.client.old_disks(), "the old node has cleaned up")
+    cluster.wait_protected([guest])
+    power_cycle(cluster, guest)
+    assert_no_write_is_lost(cluster, guest)
+    cluster.check_record()
+
+
+def test_uefi_variables_and_tpm_state_survive_a_power_loss(cluster: HaCluster) -> None:
+    *_, victim = cluster.hosts
+    client, guest, name = (
+        cluster.client,
+        uefi_guest.UefiGuest(cluster.env, cluster.observer),
+        uefi_guest.NAME,
+    )
+    client.upload_image(IMAGE, "tiny", "1")
+    spec = replace(uefi_guest.SPEC, pool="nas", ha=HaMode.RESTART)
+    vm = client.create_vm(spec, power=Power.RUNNING, on_node=victim)
+    guest.store("original")
+    guest.snapshot("early")
+    guest.store("modified")
+    copies = cluster.hosts[victim].path("/mnt/shared")
+    wait_for(
+        lambda: any(b"modified" in copy.read_bytes() for copy in copies.rglob("boot-*.state")),
+        "the TPM state is in the pool",
+        60,
+    )
+    cluster.wait_protected([Guest(name, vm.uuid, victim, has_ha=True)])
+
+    cluster.lab("kill", victim)
+    wait_for(lambda: client.vm(name).node != victim, "the VM has failed over")
+    guest.check("modified", memory=False)
+    guest.revert("early")
+    guest.check("original")

@@ -6,18 +6,16 @@ from collections.abc import Iterator
 
 import pytest
 
-from blixard.model.operation import DataPath, MigrationWay
-from blixard.model.vm import DiskSpec, Firmware, Power, VmSpec, WaitCondition
-from tests.hypervisor.agent_guests import BOOT_SECONDS, IMAGE
+from blixard.model.operation import DataPath
+from blixard.model.vm import Power, WaitCondition
+from tests.hypervisor.agent_guests import IMAGE
 from tests.support.clusters.lab import TIMEOUT_S
-from tests.support.vm import tpm
-from tests.system.lab.moves.cluster import LabEnvironment, lab_environment, until
-from tests.system.lab.moves.invariants import placement_problems
+from tests.system.lab.moves.cluster import LabEnvironment, lab_environment
+from tests.system.lab.uefi_guest import NAME, SPEC, UefiGuest
 
 pytestmark = [pytest.mark.long, pytest.mark.slow, pytest.mark.timeout(2 * TIMEOUT_S)]
 
 NEW, OLD, OTHER_NEW = "node1", "node2", "node3"
-NAME = "secure"
 
 
 @pytest.fixture(scope="module")
@@ -27,60 +25,9 @@ def env() -> Iterator[LabEnvironment]:
         yield created
 
 
-class Guest:
-    """Stores a word in the guest's memory, volume and TPM."""
-
-    def __init__(self, env: LabEnvironment) -> None:
-        self._env, self._client = env, env.client()
-
-    def shell(self, line: str) -> bytes:
-        self._client.wait_vm(NAME, [WaitCondition.AGENT], timeout_seconds=BOOT_SECONDS)
-        return b"".join(reply.stdout for reply in self._client.exec_vm(NAME, ["sh", "-c", line]))
-
-    def store(self, word: str) -> None:
-        self.shell(f"printf {word} | tee /run/word >/dev/vdc; sync")
-        self.shell(tpm.store_shell_line(word.encode()))
-
-    def check(self, word: str, *, memory: bool = True) -> None:
-        on_volume = self.shell("echo 3 >/proc/sys/vm/drop_caches; head -c 8 /dev/vdc")
-        assert on_volume == word.encode()
-        assert word.encode() in self.shell(tpm.READ_SHELL_LINE)
-        assert self.shell("cat /run/word") == (word.encode() if memory else b"")
-
-    def variables(self) -> bytes:
-        vm = self._client.vm(NAME)
-        return (
-            self._env.hosts[vm.node].path(f"/var/lib/blixard/vms/{vm.uuid}/nvram.fd").read_bytes()
-        )
-
-    def snapshot(self, name: str) -> bytes:
-        """Take a snapshot, and return the UEFI variables at that time."""
-        self._client.create_snapshot(NAME, name)
-        self._client.wait_snapshot(NAME, name)
-        return self.variables()
-
-    def revert(self, name: str) -> None:
-        self._client.revert_vm(NAME, name)
-        self._client.wait_snapshot(NAME, name)
-
-    def migrate(self, target: str, path: DataPath) -> None:
-        operation = self._client.operation(self._env.migrate(self._client.vm(NAME), target))
-        assert operation.data_path is not None
-        assert (operation.way, operation.data_path.path) == (MigrationWay.LIVE, path)
-        until(lambda: not any(placement_problems(self._env, NAME)), f"only {target} has the VM")
-
-
 def test_uefi_guest_with_a_tpm_is_snapshotted_migrated_and_reverted(env: LabEnvironment) -> None:
-    client, guest = env.client(), Guest(env)
-    spec = VmSpec(
-        name=NAME,
-        image="tiny:1",
-        memory_mib=256,
-        firmware=Firmware.UEFI,
-        tpm=True,
-        disks=(DiskSpec(volume="data", size_mib=16),),
-    )
-    client.create_vm(spec, power=Power.RUNNING, on_node=NEW)
+    client, guest = env.client(), UefiGuest(env)
+    client.create_vm(SPEC, power=Power.RUNNING, on_node=NEW)
     guest.store("original")
     running_variables = guest.snapshot("running")
     guest.store("shutdown")
