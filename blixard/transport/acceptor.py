@@ -7,6 +7,7 @@ import socket
 import ssl
 from collections import deque
 from collections.abc import Callable
+from weakref import WeakValueDictionary
 
 import structlog
 
@@ -21,12 +22,14 @@ PENDING_MAX = 4096
 
 _BACKLOG = 1024
 _RETRY_SECONDS = 1.0
-_LOOP_ITERATIONS = 3
+_LOOP_ITERATIONS = 4
+"""A released handshake has answered its ClientHello after this many iterations."""
 _PAUSE_SECONDS_MAX = 0.01
 _SECONDS_PER_HANDSHAKE = 0.02
 _BATCH_MAX = 32
 
 _log = structlog.get_logger(__name__)
+_turns: WeakValueDictionary[asyncio.AbstractEventLoop, asyncio.Lock] = WeakValueDictionary()
 
 
 class Acceptor:
@@ -131,25 +134,35 @@ class Acceptor:
     async def _release_handshakes(self) -> None:
         """Release the queued handshakes in rounds.
 
-        The longer the previous round took, the more handshakes the next round releases. The number
-        is the previous round's duration divided by `_SECONDS_PER_HANDSHAKE`, from 1 to
-        `_BATCH_MAX`.
+        The slower the event loop is between two rounds, the more handshakes the next round
+        releases. The handshakes' own time must not count, or expensive handshakes would make each
+        round larger than the previous round. The acceptors of a loop therefore take turns.
         """
         loop, batch_size = asyncio.get_running_loop(), 1
+        turn = _turns.setdefault(loop, asyncio.Lock())
         while True:
             if not self._queue:
                 batch_size = 1
                 self._queue_not_empty.clear()
                 await self._queue_not_empty.wait()
-            for _ in range(min(batch_size, len(self._queue))):
-                self._queue.popleft().set()
-            started_at = loop.time()
-            for _ in range(_LOOP_ITERATIONS):  # let the released handshakes run
-                await asyncio.sleep(0)
-            await asyncio.sleep(min(loop.time() - started_at, _PAUSE_SECONDS_MAX))
+            async with turn:
+                for _ in range(min(batch_size, len(self._queue))):
+                    self._queue.popleft().set()
+                with_handshakes = await _time_iterations()
+                without_handshakes = await _time_iterations()
+                await asyncio.sleep(min(with_handshakes - without_handshakes, _PAUSE_SECONDS_MAX))
             batch_size = min(
-                max(1, int((loop.time() - started_at) / _SECONDS_PER_HANDSHAKE)), _BATCH_MAX
+                max(1, int(2 * without_handshakes / _SECONDS_PER_HANDSHAKE)), _BATCH_MAX
             )
+
+
+async def _time_iterations() -> float:
+    """Let the event loop run `_LOOP_ITERATIONS` times, and return the elapsed seconds."""
+    loop = asyncio.get_running_loop()
+    started_at = loop.time()
+    for _ in range(_LOOP_ITERATIONS):
+        await asyncio.sleep(0)
+    return loop.time() - started_at
 
 
 def _on_setup_failure(error: BaseException) -> None:

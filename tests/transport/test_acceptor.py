@@ -88,7 +88,35 @@ async def test_burst_of_handshakes_does_not_starve_the_event_loop(
 
 async def test_busy_event_loop_does_not_starve_handshakes() -> None:
     begun = await handshakes_per_iteration(0.02)
-    assert max(begun) < 2 * CLIENTS, "serial handshakes would take five iterations each"
+    assert max(begun) < 2 * CLIENTS, "serial handshakes would take nine iterations each"
+
+
+async def test_expensive_handshakes_on_two_listeners_are_not_batched(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A client or the host's TLS policy can choose a key exchange that takes many milliseconds."""
+    loop, begun = asyncio.get_running_loop(), Counter[int]()
+    iteration, seconds = 0, loop.time()
+    monkeypatch.setattr(loop, "time", lambda: seconds)  # independent of load
+
+    def on_sni(*_: Any) -> None:
+        nonlocal seconds
+        seconds += 0.1
+        begun[iteration] += 1
+
+    context = certificates().server_context()
+    context.sni_callback = on_sni
+    async with listening(context) as first, listening(context) as second:
+        opened = [await asyncio.open_connection("127.0.0.1", port) for port in (first, second) * 20]
+        hello = client_hello()
+        for _, writer in opened:
+            writer.write(hello)
+        while begun.total() < len(opened):
+            iteration, seconds = iteration + 1, seconds + 0.001
+            await asyncio.sleep(0)
+        for _, writer in opened:
+            writer.close()
+    assert max(begun.values()) == 1, begun
 
 
 async def test_silent_client_times_out_without_blocking_others() -> None:
