@@ -18,13 +18,9 @@ pytestmark = pytest.mark.long
 
 # Migrations of fake guests stay in progress until they are cancelled.
 HOLD_MIGRATIONS = """
-import asyncio
 from blixard.hypervisor.fake.migration import FakeMigration
-async def hold(backend, record, *_):
-    while record.domain.uuid not in backend._aborted_migrations:
-        await asyncio.sleep(0.05)
-    return False
-FakeMigration._switch_over = hold
+from tests.web.equivalents.faults import send_until_aborted
+FakeMigration._send_live = send_until_aborted
 """
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ from blixard.model.standby import Protect
 from blixard.model.vm import VmSpec
 from tests.support.clusters.lab_cluster import wait_until
 from tests.support.web.cluster import WebCluster
+from tests.support.web.dialogs import press
 from tests.web.equivalents.case import AWKWARD, Case, Rounds, scenario
 from tests.web.equivalents.faults import ORPHANED_VM, SLOW_VM
 from tests.web.equivalents.vm_scenarios import create_vms, on_vm
@@ -63,10 +65,11 @@ def access(cluster: WebCluster, _directory: Path) -> Rounds:
 @scenario("pool.set pool.delete volume.move")
 def pools(cluster: WebCluster, directory: Path) -> Rounds:
     client = cluster.client
-    absent = str(directory / "absent")
+    common = directory.parent  # The paths must be equal in all clusters.
+    absent = str(common / "absent")
     client.set_pool(PoolSpec(name="deleted", path=absent))
     client.set_pool(PoolSpec(name="edited", path=absent, tenant="acme", nodes=("n1",)))
-    client.set_pool(PoolSpec(name="fast", path=str(directory), plain_directory=True))
+    client.set_pool(PoolSpec(name="fast", path=str(common), plain_directory=True))
     client.create_volume("data", 8)
 
     def case(kind: str, name: str, step: Any, fields: dict[str, Any], expected: Any) -> Case:
@@ -123,11 +126,11 @@ def security_groups(cluster: WebCluster, _directory: Path) -> Rounds:
     edit = {"spec.description": "SSH", "spec.ingress[0].address": "10.0.0.0/8"}
     rule = {"protocol": "tcp", "ports": "22", "address": "10.0.0.0/8", "label": ""}
     edited = {"description": "SSH", "ingress": [rule], "egress": []}
+    add_rule = partial(press, name="Add ingress rule")
+    remove_rule = partial(press, name="Remove egress rule 1")
     yield [
-        case("set", "db", ["Create security group", "Add ingress rule"], new, created),
-        case(
-            "set", "edited", [("Actions for edited", "Edit"), "Remove egress rule 1"], edit, edited
-        ),
+        case("set", "db", ["Create security group", add_rule], new, created),
+        case("set", "edited", [("Actions for edited", "Edit"), remove_rule], edit, edited),
         case("delete", "deleted", [("Actions for deleted", "Delete")], {}, None),
     ]
 

@@ -25,10 +25,18 @@ SLOW_IMAGE = b"an image whose transfer never begins".ljust(4096, b"\0")
 _POWER_CALLS = ("start", "shutdown", "destroy", "pause", "resume", "reset")
 
 
+async def send_until_aborted(source: FakeMigration, uuid: str, *_: Any, **__: Any) -> bool:
+    """Replaces `FakeMigration._send_live`, so that a migration ends only if it is cancelled."""
+    while uuid not in source._aborted_migrations:
+        await asyncio.sleep(0.05)
+    del source._migration_limits[uuid]
+    return False
+
+
 def install(calls: str) -> None:
     """Patch the daemons' classes. Each guest's power calls go to a file in `calls`, by UUID."""
     begin_call, switch_over = FakeDomains._begin_call, FakeMigration._switch_over
-    submit = MoverClient._submit
+    send_live, submit = FakeMigration._send_live, MoverClient._submit
 
     def record_call(backend: FakeDomains, operation: str, uuid: str = "") -> None:
         begin_call(backend, operation, uuid)
@@ -37,19 +45,20 @@ def install(calls: str) -> None:
                 # Starting a paused guest resumes it, so the two calls are the same change.
                 print("start" if operation == "resume" else operation, file=file)
 
-    async def hold_migration(
+    async def hold_migration(source: FakeMigration, uuid: str, *rest: Any, **options: Any) -> bool:
+        is_slow = source._require_record(uuid).domain.name == SLOW_VM
+        return await (send_until_aborted if is_slow else send_live)(source, uuid, *rest, **options)
+
+    async def lose_answer(
         source: FakeMigration, record: Any, target: FakeMigration, expected: Any, report: Any
-    ) -> bool:
-        name, uuid = record.domain.name, record.domain.uuid
-        if name not in (SLOW_VM, ORPHANED_VM):
+    ) -> None:
+        if record.domain.name != ORPHANED_VM:
             return await switch_over(source, record, target, expected, report)
-        if name == ORPHANED_VM:
-            await target._serial.run(uuid, target._accept_live(record, expected))
+        uuid = record.domain.uuid
+        await target._serial.run(uuid, target._accept_live(record, expected))
         while uuid not in source._aborted_migrations:
             await asyncio.sleep(0.1)
-        if name == ORPHANED_VM:
-            raise BlixardError(Code.UNAVAILABLE, "the connection to the target was lost")
-        return False
+        raise BlixardError(Code.UNAVAILABLE, "the connection to the target was lost")
 
     async def hold_transfer(mover: MoverClient, tracked: Any) -> None:
         if tracked.order.sha256 != hashlib.sha256(SLOW_IMAGE).hexdigest():
@@ -57,7 +66,8 @@ def install(calls: str) -> None:
 
     for owner, name, replacement in (
         (FakeDomains, "_begin_call", record_call),
-        (FakeMigration, "_switch_over", hold_migration),
+        (FakeMigration, "_send_live", hold_migration),
+        (FakeMigration, "_switch_over", lose_answer),
         (MoverClient, "_submit", hold_transfer),
     ):
         setattr(owner, name, replacement)

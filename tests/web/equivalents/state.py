@@ -93,10 +93,10 @@ def read_state(client: Client, calls: Path) -> State:
     }
     state |= {f"pool/{pool.spec.name}": _plain(pool.spec) for pool in client.pools()}
     state |= {f"network/{network.spec.name}": _plain(network.spec) for network in client.networks()}
-    state |= {
-        f"security-group/{group.spec.name}": _plain(group.spec) | {"tenant": group.tenant}
-        for group in client.security_groups()
-    }
+    for group in client.security_groups():
+        # Not `_plain`, which takes a rule's address for a generated value.
+        spec = msgspec.json.decode(msgspec.json.encode(group.spec))
+        state[f"security-group/{group.spec.name}"] = spec | {"tenant": group.tenant}
     state["sessions"] = {"roles": sorted(session.role.value for session in client.sessions())}
     state |= {f"policy/{policy.name}": {"text": policy.text} for policy in client.policies()}
     state["image_rules"] = _plain(client.image_rules())
