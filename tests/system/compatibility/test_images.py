@@ -21,6 +21,7 @@ from tests.system.compatibility.version import COMMIT
 pytestmark = pytest.mark.long
 
 MIB = 2**20
+FETCH_EVENTS = {"fetching image", "fetches an image"}  # the latter is the text of version 0.5.0
 
 
 async def upgrade(cluster: Cluster, name: str) -> None:
@@ -57,7 +58,7 @@ async def spread(
         confirmed += [
             event.get("confirmed")
             for event in daemon.events
-            if (event["event"], event.get("sha256")) == ("fetching image", sha256)
+            if event["event"] in FETCH_EVENTS and event.get("sha256") == sha256
         ][-1:]
     return kinds, confirmed
 
