@@ -9,9 +9,12 @@ import subprocess
 import sys
 import tomllib
 import zipfile
+from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 import pytest
+import yaml
 
 from tests.support.programs.daemon import ROOT, DaemonProcess
 
@@ -259,3 +262,25 @@ def test_guests_get_dhcp_and_dns_and_shut_down_in_parallel(tmp_path: Path) -> No
     for file, expected in ((untouched, "1000"), (customized, "4")):
         read = ["sh", "-c", f'. {file} && printf %s "$PARALLEL_SHUTDOWN"']
         assert subprocess.run(read, capture_output=True, text=True, check=True).stdout == expected
+
+
+def defined_variables(tasks: list[dict[str, Any]]) -> Iterator[str]:
+    for task in tasks:
+        yield from task.get("vars", {})
+        yield from task.get("ansible.builtin.set_fact", {})
+        yield from filter(
+            None, [task.get("register"), task.get("loop_control", {}).get("loop_var")]
+        )
+        for section in ("block", "rescue", "always"):
+            yield from defined_variables(task.get(section, []))
+
+
+def test_variables_of_tasks_cannot_collide_with_those_of_a_playbook() -> None:
+    """A playbook's registered results, facts and extra variables override a task's variables."""
+    names = {
+        name
+        for file in ROLES.glob("*/tasks/*.yml")
+        for name in defined_variables(yaml.safe_load(file.read_text()))
+    }
+    assert "blixard_startup_files" in names
+    assert [name for name in names if not name.startswith(("blixard_", "ansible_"))] == []

@@ -178,6 +178,7 @@ releases:
     changes:
       bugfixes:
       - blixard_image_replica - ``state=absent`` succeeds if the image does not exist.
+      - roles - a playbook's variables no longer override internal variables.
       minor_changes:
       - blixard_backup - add ``state=file_restored``, which copies a file or a directory
         from a backup.

@@ -3,9 +3,9 @@
 # out of temporary files.
 - name: Create an enrolment token
   ansible.builtin.command:
-    argv: "{{ ['blixard', 'cluster', 'token', 'create', '--quiet', '--ttl', '15m'] + role }}"
+    argv: "{{ ['blixard', 'cluster', 'token', 'create', '--quiet', '--ttl', '15m'] + blixard_role_option }}"
   vars:
-    role: "{{ ['--role', blixard_member_role] if blixard_member_role else [] }}"
+    blixard_role_option: "{{ ['--role', blixard_member_role] if blixard_member_role else [] }}"
     ansible_pipelining: true
   delegate_to: "{{ blixard_seed }}"
   register: blixard_token
@@ -15,15 +15,15 @@
 
 - name: Join the cluster with the token
   ansible.builtin.command:
-    argv: "{{ ['blixard', 'cluster', 'join', '--quiet', '--token-file', '-'] + addresses }}"
+    argv: "{{ ['blixard', 'cluster', 'join', '--quiet', '--token-file', '-'] + blixard_join_addresses }}"
     stdin: "{{ blixard_token.stdout }}"
   vars:
     # Behind NAT, each unreachable address would delay the join through the relay by several seconds.
-    members: >-
+    blixard_join_members: >-
       {{ blixard_seed_status.members | selectattr('leads') if blixard_relay_urls | default([])
          else blixard_seed_status.members }}
-    addresses: >-
-      {{ members | map(attribute='address')
+    blixard_join_addresses: >-
+      {{ blixard_join_members | map(attribute='address')
          | map('regex_replace', '[0-9]+$', blixard_api_port | string) }}
     ansible_pipelining: true
   register: blixard_joined

@@ -1,9 +1,10 @@
 ---
 - name: Migrate all running and stopped VMs off the node
   ansible.builtin.command:
-    argv: "{{ ['blixard', 'node', 'drain', blixard_remove, '--all', '--reason', 'being removed'] + dry_run }}"
+    argv: >-
+      {{ ['blixard', 'node', 'drain', blixard_remove, '--all', '--reason', 'being removed'] + blixard_dry_run_option }}
   vars:
-    dry_run: "{{ ['--dry-run'] if ansible_check_mode else [] }}"
+    blixard_dry_run_option: "{{ ['--dry-run'] if ansible_check_mode else [] }}"
   register: blixard_evacuated
   changed_when: true
   check_mode: false

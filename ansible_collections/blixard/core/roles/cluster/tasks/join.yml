@@ -42,10 +42,10 @@
   check_mode: false
   until: >-
     blixard_members.rc == 0
-    and members | selectattr('state', 'in', ['joining', 'catching_up']) | length == 0
-    and members | selectattr('role', 'eq', 'voter') | rejectattr('votes') | length == 0
+    and blixard_member_list | selectattr('state', 'in', ['joining', 'catching_up']) | length == 0
+    and blixard_member_list | selectattr('role', 'eq', 'voter') | rejectattr('votes') | length == 0
   vars:
-    members: "{{ (blixard_members.stdout | from_json).members }}"
+    blixard_member_list: "{{ (blixard_members.stdout | from_json).members }}"
   retries: 300
   delay: 1
   delegate_to: "{{ blixard_seed }}"
@@ -53,7 +53,9 @@
 
 - name: Show the members
   ansible.builtin.debug:
-    msg: "{{ members | map(attribute='role') | zip(members | map(attribute='name')) | map('join', ' ') | join(', ') }}"
+    msg: >-
+      {{ blixard_member_list | map(attribute='role') | zip(blixard_member_list | map(attribute='name'))
+         | map('join', ' ') | join(', ') }}
   vars:
-    members: "{{ (blixard_members.stdout | from_json).members }}"
+    blixard_member_list: "{{ (blixard_members.stdout | from_json).members }}"
   run_once: true

@@ -1,9 +1,9 @@
 ---
 - name: Change the Raft role
   ansible.builtin.command:
-    argv: "{{ ['blixard', 'cluster'] + parts[blixard_member_role] + [blixard_member] }}"
+    argv: "{{ ['blixard', 'cluster'] + blixard_role_commands[blixard_member_role] + [blixard_member] }}"
   vars:
-    parts:
+    blixard_role_commands:
       voter: [promote]
       learner: [demote]
       agent: [demote, --agent]

@@ -38,9 +38,9 @@
 
     - name: Remove the node from the cluster
       ansible.builtin.command:
-        argv: "{{ ['blixard', 'cluster', 'remove', '--yes', blixard_remove] + data_lost }}"
+        argv: "{{ ['blixard', 'cluster', 'remove', '--yes', blixard_remove] + blixard_data_lost_option }}"
       vars:
-        data_lost: "{{ ['--data-lost'] if blixard_data_lost | bool else [] }}"
+        blixard_data_lost_option: "{{ ['--data-lost'] if blixard_data_lost | bool else [] }}"
       changed_when: true
 
     - name: Report the removal

@@ -10,9 +10,9 @@
   block:
     - name: Create a certificate signing request
       ansible.builtin.command:
-        argv: "{{ [blixard_etcd_tool, 'request', blixard_etcd_kind] + subject[blixard_etcd_kind] }}"
+        argv: "{{ [blixard_etcd_tool, 'request', blixard_etcd_kind] + blixard_etcd_subjects[blixard_etcd_kind] }}"
       vars:
-        subject: {client: ["node {{ blixard_etcd_name }}"], member: []}
+        blixard_etcd_subjects: {client: ["node {{ blixard_etcd_name }}"], member: []}
       register: blixard_etcd_request
       changed_when: true
 

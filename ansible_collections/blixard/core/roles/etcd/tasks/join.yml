@@ -3,13 +3,13 @@
 - name: Start the daemon with a token
   vars:
     ansible_pipelining: true
-    directory: /run/systemd/system/blixardd.service.d
+    blixard_drop_in_directory: /run/systemd/system/blixardd.service.d
   block:
     - name: Create an enrolment token
       ansible.builtin.command:
-        argv: "{{ ['blixard', 'cluster', 'token', 'create', '--quiet', '--ttl', '15m'] + role }}"
+        argv: "{{ ['blixard', 'cluster', 'token', 'create', '--quiet', '--ttl', '15m'] + blixard_role_option }}"
       vars:
-        role: "{{ ['--role', blixard_member_role] if blixard_member_role else [] }}"
+        blixard_role_option: "{{ ['--role', blixard_member_role] if blixard_member_role else [] }}"
       delegate_to: "{{ blixard_etcd_seed }}"
       register: blixard_etcd_token
       changed_when: true
@@ -23,7 +23,7 @@
 
     - name: Pass the token to the daemon
       ansible.builtin.command:
-        argv: [sh, -c, 'mkdir -p "$0" && umask 077 && cat >"$0/join.token"', "{{ directory }}"]
+        argv: [sh, -c, 'mkdir -p "$0" && umask 077 && cat >"$0/join.token"', "{{ blixard_drop_in_directory }}"]
         stdin: "{{ blixard_etcd_token.stdout }}"
       changed_when: true
       no_log: true
@@ -32,12 +32,12 @@
       ansible.builtin.copy:
         content: |
           [Service]
-          Environment=BLIXARD_CLUSTER_JOIN={{ addresses | join(',') }}
-          Environment=BLIXARD_CLUSTER_JOIN_TOKEN_FILE={{ directory }}/join.token
-        dest: "{{ directory }}/join.conf"
+          Environment=BLIXARD_CLUSTER_JOIN={{ blixard_join_addresses | join(',') }}
+          Environment=BLIXARD_CLUSTER_JOIN_TOKEN_FILE={{ blixard_drop_in_directory }}/join.token
+        dest: "{{ blixard_drop_in_directory }}/join.conf"
         mode: "0644"
       vars:
-        addresses: >-
+        blixard_join_addresses: >-
           {{ (blixard_etcd_cluster.stdout | from_json).members | map(attribute='address')
              | map('regex_replace', '[0-9]+$', blixard_api_port | string) }}
 
@@ -55,6 +55,6 @@
   always:
     - name: Remove the token
       ansible.builtin.file:
-        path: "{{ directory }}/{{ item }}"
+        path: "{{ blixard_drop_in_directory }}/{{ item }}"
         state: absent
       loop: [join.conf, join.token]

@@ -11,9 +11,9 @@
     src: "{{ item | basename }}.j2"
     dest: /etc/systemd/system/{{ item }}
     mode: "0644"
-    validate: "{{ check_calendar if item.endswith('.timer') else omit }}"
+    validate: "{{ blixard_etcd_check_calendar if item.endswith('.timer') else omit }}"
   vars:
-    check_calendar: sh -c 'systemd-analyze calendar "$(sed -n s/^OnCalendar=//p "$0")"' %s
+    blixard_etcd_check_calendar: sh -c 'systemd-analyze calendar "$(sed -n s/^OnCalendar=//p "$0")"' %s
   loop: [etcd.service.d/blixard.conf, blixard-etcd-backup.service, blixard-etcd-backup.timer]
   register: blixard_etcd_units
 

@@ -82,15 +82,17 @@
 # restart that an interrupted run missed.
 - name: Find files that changed since the daemon started
   ansible.builtin.command:
-    argv: "{{ ['find'] + files + relay_files + ['-maxdepth', '0', '-newercm', blixard_socket] }}"
+    argv: >-
+      {{ ['find'] + blixard_startup_files + blixard_startup_relay_files
+         + ['-maxdepth', '0', '-newercm', blixard_socket] }}
   vars:
-    files:
+    blixard_startup_files:
       - /opt/blixard/current
       - /opt/blixard/current/installed.whl
       - /etc/blixard/blixard.toml
       - /etc/systemd/system/blixardd.service
     # In check mode, these files may not exist yet.
-    relay_files: >-
+    blixard_startup_relay_files: >-
       {{ [] if ansible_check_mode or not blixard_relay_urls
          else ['relay_token_file', 'relay_ca_file'] | map('extract', blixard_all_settings.transport.iroh)
               | select | list }}

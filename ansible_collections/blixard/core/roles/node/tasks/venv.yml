@@ -14,17 +14,18 @@
 
 - name: Install Blixard into the virtual environment
   vars:
-    pip: ["{{ blixard_home }}/bin/pip", --disable-pip-version-check, --no-input, --quiet, install, --force-reinstall]
-    source: >-
+    blixard_pip_install:
+      ["{{ blixard_home }}/bin/pip", --disable-pip-version-check, --no-input, --quiet, install, --force-reinstall]
+    blixard_pip_source: >-
       {{ ['--no-index', '--find-links', blixard_home ~ '/wheels'] if blixard_wheelhouse else [] }}
-    wheel: "{{ blixard_home | dirname }}/{{ blixard_wheel | basename }}"
+    blixard_copied_wheel: "{{ blixard_home | dirname }}/{{ blixard_wheel | basename }}"
   # The URL may contain a password, and command lines are visible to all users of the host and in
   # the output.
   environment: "{{ {'PIP_INDEX_URL': blixard_index_url} if blixard_index_url else {} }}"
   block:
     - name: Install Blixard itself
       ansible.builtin.command:
-        argv: "{{ pip + ['--no-deps', wheel] }}"
+        argv: "{{ blixard_pip_install + ['--no-deps', blixard_copied_wheel] }}"
       changed_when: true
 
     # Older wheels contain no constraints, and there may be none for this Python version yet.
@@ -41,18 +42,20 @@
 
     - name: Install the dependencies
       vars:
-        tested: >-
+        blixard_pip_constraints: >-
           {{ [] if blixard_wheelhouse else blixard_tested.stdout_lines | map('regex_replace', '^', '--constraint=') }}
       block:
         - name: Install the tested versions
           ansible.builtin.command:
-            argv: "{{ pip + source + tested + [wheel ~ '[ssh]'] }}"
+            argv: >-
+              {{ blixard_pip_install + blixard_pip_source + blixard_pip_constraints
+                 + [blixard_copied_wheel ~ '[ssh]'] }}
           changed_when: true
       rescue:
         # The index may no longer have the tested versions.
         - name: Install the newest compatible versions instead
           ansible.builtin.command:
-            argv: "{{ pip + source + [wheel ~ '[ssh]'] }}"
+            argv: "{{ blixard_pip_install + blixard_pip_source + [blixard_copied_wheel ~ '[ssh]'] }}"
           changed_when: true
 
 - name: Remove the unpacked wheels

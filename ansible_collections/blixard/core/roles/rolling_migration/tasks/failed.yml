@@ -1,9 +1,10 @@
 ---
 - name: Record the failure
   ansible.builtin.set_fact:
-    blixard_failure: "{{ ansible_failed_task.name }}: {{ details | select | join(': ') }}"
+    blixard_failure: "{{ ansible_failed_task.name }}: {{ blixard_failure_details | select | join(': ') }}"
   vars:
-    details: "{{ [ansible_failed_result.msg | default(''), ansible_failed_result.stderr | default('')] }}"
+    blixard_failure_details: >-
+      {{ [ansible_failed_result.msg | default(''), ansible_failed_result.stderr | default('')] }}
 
 - name: Activate the node again, because its maintenance has not started
   blixard.core.blixard_node:
