@@ -21,8 +21,8 @@ from msgspec import UNSET, Meta, UnsetType
 from blixard.backups.cipher import Cipher
 from blixard.backups.packs import CHUNK_BYTES, CorruptDataError
 from blixard.model.base import Value
-from blixard.model.boot_state import STATE_MAX
 from blixard.model.errors import BlixardError
+from blixard.model.formats.boot_state import STATE_MAX
 from blixard.model.image import ImageFormat
 from blixard.model.replicated.secret import Sealed
 from blixard.model.syntax import validate

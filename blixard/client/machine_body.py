@@ -20,8 +20,8 @@ from blixard.client.upload import CHUNK_BYTES, FileBody, Progress
 from blixard.foreign_vms import detect, tar_headers, upload
 from blixard.foreign_vms.machine import Machine, MachineFile, base_name, sanitize
 from blixard.foreign_vms.manifest import Digests, Manifest
-from blixard.model import vm_archive
 from blixard.model.errors import invalid
+from blixard.model.formats import vm_archive
 
 _DISK_SUFFIXES = frozenset({".vmdk", ".vdi", ".vhd", ".vhdx", ".qcow2", ".raw", ".img"})
 

@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from blixard.foreign_vms.machine import ForeignNic, Machine, MachineFile, sanitize
 from blixard.foreign_vms.vlans import creation_hint
 from blixard.model import hardware
-from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, invalid
+from blixard.model.formats.boot_state import BootState
 from blixard.model.hardware import DiskBus, NicModel
 from blixard.model.syntax import validate
 from blixard.model.vm import Autostart, DiskSpec, Firmware, Graphics, NicSpec, VmSpec

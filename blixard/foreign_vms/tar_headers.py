@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from blixard.foreign_vms.machine import base_name, sanitize
 from blixard.model.errors import BlixardError
-from blixard.model.vm_archive import BLOCK_BYTES, padding, refused
+from blixard.model.formats.vm_archive import BLOCK_BYTES, padding, refused
 
 MEMBERS_MAX = 4096
 _EXTENSION_BYTES_MAX = 1 << 20

@@ -15,7 +15,7 @@ from __future__ import annotations
 import struct
 from typing import NamedTuple
 
-from blixard.model.vm_archive import refused
+from blixard.model.formats.vm_archive import refused
 
 DESCRIPTION, MANIFEST = "machine.conf", "machine.mf"
 SAMPLE_SUFFIX = ".sample"

@@ -2,8 +2,8 @@
 
 The package performs no I/O. Start with `blixard.model.vm` (a VM's spec and status),
 `blixard.model.errors` (the error type) and `blixard.model.requests` (the API's messages).
-`replicated` holds the commands and records of the replicated state, and `syntax` the parsers and
-validators of user input.
+`replicated` holds the commands and records of the replicated state, `syntax` the parsers and
+validators of user input, and `formats` the VM archive and similar data formats.
 
 The types appear in this order when a client creates a VM:
 

@@ -12,8 +12,10 @@ from types import ModuleType
 
 PACKAGE = "blixard.model"
 NEW_PATHS = {
+    "boot_state": "formats.boot_state",
     "checksums": "syntax.checksums",
     "command": "replicated.commands",
+    "disk_damage": "replicated.disk_damage",
     "durations": "syntax.durations",
     "governing_requests": "requests.policies",
     "member": "replicated.members",
@@ -28,8 +30,11 @@ NEW_PATHS = {
     "spelling": "syntax.parse",
     "stored_spec": "replicated.stored_spec",
     "subnet": "syntax.subnet",
+    "taken": "replicated.resource_usage",
     "times_of_day": "syntax.times_of_day",
+    "tunnel": "formats.tunnel_offer",
     "validate": "syntax.validate",
+    "vm_archive": "formats.vm_archive",
     "vm_backup_commands": "replicated.backup_commands",
 }
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 from blake3 import blake3
 
-from blixard.model.boot_state import BootState
+from blixard.model.formats.boot_state import BootState
 from blixard.replication.index import ReplicaCheckpoint, ReplicaDamagedError
 
 

@@ -14,13 +14,13 @@ from typing import Any, NamedTuple
 
 from blixard.model import schedule as s
 from blixard.model import vm_recovery as recovery
-from blixard.model.disk_damage import ReportDiskDamage
 from blixard.model.replicated import bmc, ha
 from blixard.model.replicated import commands as c
 from blixard.model.replicated import pools as pool_commands
 from blixard.model.replicated.backup_commands import BACKUPS_LEVEL, NoteVmBackups, VmRestored
 from blixard.model.replicated.boot_traces import RecordBootTrace
 from blixard.model.replicated.crashes import RestartCrashedVm
+from blixard.model.replicated.disk_damage import ReportDiskDamage
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.security_groups import DropSecurityGroup, PutSecurityGroup
 from blixard.model.replicated.sessions import CreateSession, EndSession, RedeemSignInLink

@@ -15,9 +15,9 @@ from blixard.hypervisor.fake import content
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.layout import Layout
 from blixard.model import requests as r
-from blixard.model.boot_state import BootState
 from blixard.model.cluster import Role
 from blixard.model.errors import BlixardError, Code, Reason
+from blixard.model.formats.boot_state import BootState
 from blixard.model.governing import Amounts
 from blixard.model.replicated.secret import user_data_of
 from blixard.model.requests import policies as g

@@ -7,8 +7,8 @@ import pytest
 from blixard.foreign_vms import conversion
 from blixard.foreign_vms.detect import read
 from blixard.foreign_vms.machine import DIFFERENCES_MAX, Machine
-from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError
+from blixard.model.formats.boot_state import BootState
 from blixard.model.hardware import GuestClock
 from blixard.model.vm import Autostart, NicSpec, VmSpec
 from tests.support.vm.ovf import disk_item, item, ovf_text

@@ -9,8 +9,8 @@ import pytest
 from blixard.foreign_vms import conversion
 from blixard.foreign_vms.detect import read
 from blixard.foreign_vms.machine import ForeignNic, Machine, MachineFile
-from blixard.model.boot_state import BootState, tpm_in, variables_in
 from blixard.model.errors import BlixardError, Code
+from blixard.model.formats.boot_state import BootState, tpm_in, variables_in
 from blixard.model.hardware import DiskBus, GuestClock, GuestOs, NicModel
 from blixard.model.vm import DiskSpec, Firmware, Graphics, NicSpec, VmSpec
 from tests.support.vm.foreign_vms import DOMAIN, OVF, PROXMOX, TPM_STATE, VARIABLES

@@ -23,8 +23,8 @@ from hypothesis import strategies as st
 from blixard.cloud_init import network, public_keys, user_data
 from blixard.foreign_vms import conversion, detect, tar_headers, text
 from blixard.foreign_vms.manifest import Manifest
-from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError
+from blixard.model.formats.boot_state import BootState
 from blixard.model.syntax import checksums
 from tests.support.vm.archives import pack_tar
 from tests.support.vm.ovf import disk_item, item, ovf_text

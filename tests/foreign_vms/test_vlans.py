@@ -6,7 +6,7 @@ import pytest
 
 from blixard.foreign_vms import conversion, detect
 from blixard.foreign_vms.vlans import keep_vlans
-from blixard.model.boot_state import BootState
+from blixard.model.formats.boot_state import BootState
 from blixard.model.network import NetworkSpec
 
 NETWORKS = (

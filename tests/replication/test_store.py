@@ -13,8 +13,8 @@ from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent
 from blixard.hypervisor.fake import FakeBackend
 from blixard.hypervisor.fake.content import DiskContent
 from blixard.hypervisor.host.layout import Layout
-from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, Code
+from blixard.model.formats.boot_state import BootState
 from blixard.model.image import ImageFormat
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmSpec

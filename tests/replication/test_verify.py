@@ -15,8 +15,8 @@ from blixard.hypervisor.contract.checkpoints import BLOCK_BYTES, Extent
 from blixard.hypervisor.host.layout import Layout
 from blixard.hypervisor.libvirt.checkpoints import qemu_nbd, stored_disk
 from blixard.hypervisor.libvirt.checkpoints.calls import CheckpointCalls
-from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError
+from blixard.model.formats.boot_state import BootState
 from blixard.reconcile.replication.scrub import next_scrub_at
 from blixard.replication import boot, health, index, pieces
 from blixard.replication.health import ReplicaHealth

@@ -23,7 +23,6 @@ from msgspec.structs import replace
 
 from blixard.model import requests as r
 from blixard.model.cluster import Role
-from blixard.model.disk_damage import DiskDamageRecord, ReportDiskDamage
 from blixard.model.errors import BlixardError, Code
 from blixard.model.forward import Forward
 from blixard.model.governing import Amounts, BackupAmounts, QuotaRecord
@@ -47,6 +46,7 @@ from blixard.model.pool import PoolReport, PoolSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated import pools
 from blixard.model.replicated.boot_traces import BootTrace, RecordBootTrace
+from blixard.model.replicated.disk_damage import DiskDamageRecord, ReportDiskDamage
 from blixard.model.replicated.members import EnrolmentRecord, MemberRecord, MemberRole
 from blixard.model.replicated.networks import DropNetwork, PutNetwork
 from blixard.model.replicated.records import Outcome, TokenRecord, VmRecord, VmReport

@@ -34,7 +34,7 @@ from blixard.hypervisor.contract.native_tls import (
 from blixard.hypervisor.contract.tunnels import Tunnel
 from blixard.hypervisor.host import tcp_sockets
 from blixard.hypervisor.host.migration_tls import CertificateDirectory
-from blixard.model.tunnel import TunnelOffer
+from blixard.model.formats.tunnel_offer import TunnelOffer
 from blixard.security import certificates, migration_certificates
 
 ADMIT_WAIT_SECONDS = 3.0

@@ -32,8 +32,8 @@ from blixard.dataplane.tunnel.client import (
 from blixard.hypervisor.contract.migration import MigrationSockets
 from blixard.hypervisor.libvirt.connection.daemon_socket import socket_path
 from blixard.model.errors import BlixardError, Code
+from blixard.model.formats.tunnel_offer import TunnelOffer
 from blixard.model.replicated.members import MemberRecord
-from blixard.model.tunnel import TunnelOffer
 from blixard.security.node_identity import NodeIdentity
 from blixard.security.pki import NodeCredentials
 

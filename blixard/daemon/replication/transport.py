@@ -17,7 +17,7 @@ import msgspec
 from blixard.daemon.migration.tunnels import MigrationTunnels
 from blixard.dataplane.tunnel.subjects import REPLICATION_PREFIX
 from blixard.model.errors import BlixardError, Code, Reason, invalid
-from blixard.model.tunnel import TunnelOffer
+from blixard.model.formats.tunnel_offer import TunnelOffer
 from blixard.reconcile.replication.ports import AdmitCallback
 from blixard.scheduler.placement.tcp_paths import path_blocker
 from blixard.state.cluster import ClusterState

@@ -24,7 +24,7 @@ from blixard.dataplane.sidecar.supervisor import Supervisor
 from blixard.dataplane.tunnel import messages as m
 from blixard.dataplane.tunnel import subjects
 from blixard.model.errors import BlixardError, Code
-from blixard.model.tunnel import TunnelOffer
+from blixard.model.formats.tunnel_offer import TunnelOffer
 
 TUNNEL_SIDECAR = SidecarKind("blixard.dataplane.tunnel", "the tunnel process", m.daemon_decoder)
 TunnelProcess = Sidecar[m.ToDaemon]

@@ -17,8 +17,8 @@ from collections.abc import Mapping
 from typing import NamedTuple, Protocol
 
 from blixard.hypervisor.contract.domain import Domain
-from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, Code
+from blixard.model.formats.boot_state import BootState
 
 
 class DiskChanges(NamedTuple):

@@ -16,7 +16,7 @@ from contextlib import AbstractAsyncContextManager
 from typing import NamedTuple, Protocol
 
 from blixard.hypervisor.contract.domain import Overlay
-from blixard.model.boot_state import BootState
+from blixard.model.formats.boot_state import BootState
 
 BLOCK_BYTES = 64 << 10
 """Granularity of change tracking. The last block of a disk may be shorter."""

@@ -17,7 +17,7 @@ import msgspec
 from blixard.hypervisor.contract.migration import MigrationSockets, NativeEndpoint
 from blixard.hypervisor.contract.tunnels import Tunnel
 from blixard.model.errors import BlixardError, Code
-from blixard.model.tunnel import TunnelOffer
+from blixard.model.formats.tunnel_offer import TunnelOffer
 
 NATIVE_FIELD = "native_tls"
 """The `field` of the errors that rule out native TLS, but not the tunnel."""

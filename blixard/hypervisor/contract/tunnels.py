@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Protocol
 
 from blixard.hypervisor.contract.migration import MigrationSockets
-from blixard.model.tunnel import TunnelOffer
+from blixard.model.formats.tunnel_offer import TunnelOffer
 
 
 class Tunnel(Protocol):

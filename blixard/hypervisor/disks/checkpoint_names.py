@@ -14,8 +14,8 @@ from collections.abc import Mapping
 import msgspec
 
 from blixard.hypervisor.contract.checkpoints import READ_BYTES_MAX, DiskReader
-from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, Code
+from blixard.model.formats.boot_state import BootState
 
 _CHAIN = re.compile(r"[a-z0-9-]{1,40}")
 _CHECKPOINT = re.compile(r"([a-z0-9-]{1,40})\.[0-9a-f]{24}")

@@ -35,7 +35,7 @@ from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.check import check_path, check_size, check_uuid
 from blixard.hypervisor.host.files import make_directory
 from blixard.hypervisor.host.layout import VmFiles
-from blixard.model.boot_state import BootState
+from blixard.model.formats.boot_state import BootState
 
 
 class _Reader:

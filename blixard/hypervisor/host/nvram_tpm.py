@@ -10,8 +10,8 @@ from blixard.fileio.sync import sync_directory
 from blixard.hypervisor.contract.backend import Domain
 from blixard.hypervisor.host.files import file_errors, make_directory, write_private
 from blixard.hypervisor.host.layout import VmFiles
-from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, Code
+from blixard.model.formats.boot_state import BootState
 
 _READ_MAX = 4 << 20
 

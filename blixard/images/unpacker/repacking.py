@@ -15,8 +15,8 @@ from blixard.fileio.sparse import data_runs, write_all
 from blixard.foreign_vms.tar_headers import first_member_name
 from blixard.images.formats.containers import SourceFormat
 from blixard.images.unpacker.decompressing import PIECE_BYTES, damaged_error, decompress_file
-from blixard.model import vm_archive
 from blixard.model.errors import invalid
+from blixard.model.formats import vm_archive
 
 _UNPACK_HINT = "unpack it, and import the .ova or .ovf file that it contains"
 

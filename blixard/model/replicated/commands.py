@@ -18,7 +18,6 @@ from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from blixard.model.base import Value
-from blixard.model.disk_damage import ReportDiskDamage
 from blixard.model.governing import PolicyRecord, QuotaRecord
 from blixard.model.image import ImageRules, Placing
 from blixard.model.operation import (
@@ -33,6 +32,7 @@ from blixard.model.placement import PlacementRules, RoomRecord
 from blixard.model.platform import Platform
 from blixard.model.replicated import bmc, boot_traces, crashes, ha, networks, pools, sessions
 from blixard.model.replicated.backup_commands import NoteVmBackups, VmRestored
+from blixard.model.replicated.disk_damage import ReportDiskDamage
 from blixard.model.replicated.members import EnrolmentRecord, MemberPaths, MemberRecord, MemberRole
 from blixard.model.replicated.records import (
     ImageRecord,

@@ -13,13 +13,13 @@ from msgspec import UNSET, UnsetType
 
 from blixard.model.base import Value
 from blixard.model.cluster import Role
-from blixard.model.disk_damage import DiskDamageRecord
 from blixard.model.errors import Code
 from blixard.model.ha import HaMode, OnCrash
 from blixard.model.host_cpu import HostCpu, HostOffer
 from blixard.model.image import ImageFormat, Placing, SourceFile
 from blixard.model.pool import IN_DATA_DIRECTORY, DiskLocation
 from blixard.model.replicated.crashes import CrashRecord
+from blixard.model.replicated.disk_damage import DiskDamageRecord
 from blixard.model.replicated.secret import Sealed
 from blixard.model.replicated.snapshots import RevertOrder, SnapshotRecord
 from blixard.model.standby import StandbyRecord

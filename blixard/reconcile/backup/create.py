@@ -34,8 +34,8 @@ from blixard.backups.verifying import DamageAssessor
 from blixard.hypervisor.contract.checkpoints import CheckpointExport, DiskReader
 from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.verify import ProgressListener
-from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, Code
+from blixard.model.formats.boot_state import BootState
 from blixard.model.quiesce import Quiesce
 from blixard.model.replicated.records import VmRecord
 from blixard.model.replicated.secret import user_data_of

@@ -14,8 +14,8 @@ from blixard.hypervisor.contract.native_tls import NativeOffer, NativeTls, unava
 from blixard.hypervisor.contract.tunnels import Tunnels
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
+from blixard.model.formats.tunnel_offer import TunnelOffer
 from blixard.model.operation import DataPath, OperationRecord
-from blixard.model.tunnel import TunnelOffer
 from blixard.reconcile.ports import ReconcilePorts
 
 MessageT = TypeVar("MessageT", bound=msgspec.Struct)

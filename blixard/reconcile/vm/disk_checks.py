@@ -14,9 +14,9 @@ from pathlib import Path
 import structlog
 
 from blixard.hypervisor.contract.checkpoints import CheckpointBackend
-from blixard.model.disk_damage import DiskDamageRecord, ReportDiskDamage
 from blixard.model.errors import BlixardError, Code
 from blixard.model.replicated.commands import INTEGRITY_LEVEL
+from blixard.model.replicated.disk_damage import DiskDamageRecord, ReportDiskDamage
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import VmState
 from blixard.reconcile.local_vms import LocalVms

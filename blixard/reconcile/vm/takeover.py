@@ -18,8 +18,8 @@ from blixard.aiokit.blocking import in_thread
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.files import file_errors, make_directory, write_private
 from blixard.hypervisor.host.layout import VmFiles
-from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, Code
+from blixard.model.formats.boot_state import BootState
 from blixard.model.replicated.records import VmRecord
 from blixard.model.vm import Firmware, VmState
 from blixard.reconcile.ports import ReconcilePorts

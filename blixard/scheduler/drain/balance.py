@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from blixard.model.operation import MigrationWay, PlannedWay, StepRecord
 from blixard.model.placement import PlacementSpec, Strategy
 from blixard.model.replicated.records import VmRecord
-from blixard.model.taken import taken_of_host
+from blixard.model.replicated.resource_usage import taken_of_host
 from blixard.model.vm import Power
 from blixard.scheduler.migration.plan import choose_target, migration_objections
 from blixard.scheduler.placement.filters import placement_violation

@@ -25,8 +25,8 @@ from blixard.model.operation import (
 )
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.resource_usage import taken
 from blixard.model.syntax.sizes import format_bytes, format_mib
-from blixard.model.taken import taken
 from blixard.model.volume import MIB
 from blixard.scheduler.migration.plan import MigrationRequest, choose_target, plan_migration
 from blixard.scheduler.placement.filters import FORBIDDEN_BY_POLICY

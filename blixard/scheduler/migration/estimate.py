@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from blixard.model.operation import MigrationWay, OperationRecord, OperationState
 from blixard.model.replicated.records import ImageRecord
+from blixard.model.replicated.resource_usage import taken
 from blixard.model.syntax.sizes import format_bytes
-from blixard.model.taken import taken
 from blixard.model.volume import MIB
 from blixard.state.cluster import ClusterState
 from blixard.state.images.sources import source_nodes_of

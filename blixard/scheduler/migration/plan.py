@@ -11,7 +11,7 @@ from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.operation import MigrationWay, OperationKind, OperationRecord
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
-from blixard.model.taken import taken
+from blixard.model.replicated.resource_usage import taken
 from blixard.model.vm import Power
 from blixard.scheduler.migration.emulated import lost_writes_warning
 from blixard.scheduler.migration.networks import (

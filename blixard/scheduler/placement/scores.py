@@ -15,8 +15,8 @@ from msgspec import UNSET
 
 from blixard.model.placement import PlacementSpec, Strategy
 from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.resource_usage import taken_of_host
 from blixard.model.syntax.sizes import format_bytes, format_mib
-from blixard.model.taken import taken_of_host
 from blixard.scheduler.placement.onto_replica import uses_replica
 from blixard.scheduler.placement.replica_warnings import drops_replica
 from blixard.scheduler.placement.tcp_paths import can_connect

@@ -29,8 +29,8 @@ from blixard.hypervisor.host.files import file_errors
 from blixard.images.blobs.errors import free_bytes
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.blobs.verify import ProgressListener
-from blixard.model.boot_state import BootState, tpm_in
 from blixard.model.errors import BlixardError, Code
+from blixard.model.formats.boot_state import BootState, tpm_in
 from blixard.model.syntax.sizes import format_mib
 from blixard.model.vm import VmSpec
 from blixard.model.volume import MIB

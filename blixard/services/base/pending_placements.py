@@ -16,7 +16,7 @@ from blixard.model.errors import BlixardError
 from blixard.model.placement import PlacementSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
-from blixard.model.taken import taken_of_host
+from blixard.model.replicated.resource_usage import taken_of_host
 from blixard.model.vm import Power
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes import affinity_groups

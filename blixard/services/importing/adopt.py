@@ -23,9 +23,9 @@ from blixard.hypervisor.host import nvram_tpm
 from blixard.images.blobs.stored import StoredImage
 from blixard.images.blobs.verify import ProgressListener
 from blixard.model import requests as r
-from blixard.model.boot_state import BootState, tpm_in, variables_in
 from blixard.model.errors import BlixardError, Code
 from blixard.model.foreign import ForeignDomain
+from blixard.model.formats.boot_state import BootState, tpm_in, variables_in
 from blixard.model.image import ImageFormat
 from blixard.model.vm import Vm, VmSpec
 from blixard.scheduler.vm.update import given_fields

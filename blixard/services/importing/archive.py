@@ -1,7 +1,7 @@
 """Implements ImportVm, which creates a VM from an archive.
 
-The archive comes either from ExportVm (`blixard.model.vm_archive`) or from another hypervisor
-(`blixard.services.importing.foreign`).
+The archive comes either from ExportVm (`blixard.model.formats.vm_archive`) or from another
+hypervisor (`blixard.services.importing.foreign`).
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from blixard.images.blobs.stored import StoredImage
 from blixard.images.importing.prepare import CONCURRENCY
 from blixard.model import requests as r
 from blixard.model.errors import invalid
+from blixard.model.formats.vm_archive import DISKS
 from blixard.model.image import ImageFormat
 from blixard.model.vm import VmSpec
-from blixard.model.vm_archive import DISKS
 from blixard.scheduler.vm import nics
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext

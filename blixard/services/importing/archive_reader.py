@@ -7,8 +7,7 @@ from collections.abc import AsyncIterator
 
 from blixard.foreign_vms.machine import sanitize
 from blixard.foreign_vms.tar_headers import HeaderParser, Kind
-from blixard.model.syntax.validate import shown
-from blixard.model.vm_archive import (
+from blixard.model.formats.vm_archive import (
     BLOCK_BYTES,
     DISKS,
     END,
@@ -23,6 +22,7 @@ from blixard.model.vm_archive import (
     read_sums,
     refused,
 )
+from blixard.model.syntax.validate import shown
 
 RECORD_BYTES = 20 * BLOCK_BYTES
 """The size of a tar(1) record. tar pads the last record of an archive with zeros."""

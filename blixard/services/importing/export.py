@@ -1,4 +1,7 @@
-"""Implements ExportVm, which streams a stopped VM as an archive (`blixard.model.vm_archive`)."""
+"""Implements ExportVm, which streams a stopped VM as an archive.
+
+`blixard.model.formats.vm_archive` defines the format.
+"""
 
 from __future__ import annotations
 
@@ -21,9 +24,9 @@ from blixard.images.blobs.errors import storage_errors
 from blixard.images.blobs.read import ExtentReader
 from blixard.images.blobs.verify import FileHasher, ProgressListener
 from blixard.model import requests as r
-from blixard.model import vm_archive as archive
-from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, Code
+from blixard.model.formats import vm_archive as archive
+from blixard.model.formats.boot_state import BootState
 from blixard.model.image import ImageFormat
 from blixard.model.replicated.commands import HARDWARE_LEVEL
 from blixard.model.replicated.records import VmRecord

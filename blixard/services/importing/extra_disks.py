@@ -21,8 +21,8 @@ from blixard.hypervisor.disks.volume_files import remove_volume
 from blixard.hypervisor.host import nvram_tpm
 from blixard.hypervisor.host.files import remove_directory
 from blixard.images.blobs.errors import storage_errors
-from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, Code
+from blixard.model.formats.boot_state import BootState
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import Outcome
 from blixard.model.vm import VmSpec

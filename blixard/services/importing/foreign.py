@@ -24,12 +24,12 @@ from blixard.images.blobs.stored import StoredImage
 from blixard.images.formats.containers import FLATTEN_HINT
 from blixard.images.formats.detect import HEADER_BYTES
 from blixard.model import requests as r
-from blixard.model.boot_state import tpm_in, variables_in
 from blixard.model.errors import BlixardError, invalid
+from blixard.model.formats.boot_state import tpm_in, variables_in
+from blixard.model.formats.vm_archive import refused
 from blixard.model.image import ImageFormat
 from blixard.model.syntax.sizes import format_bytes
 from blixard.model.vm import VmSpec
-from blixard.model.vm_archive import refused
 from blixard.model.volume import MIB
 from blixard.services.base.context import CallContext
 from blixard.services.base.node_context import NodeContext

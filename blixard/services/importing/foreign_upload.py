@@ -21,9 +21,9 @@ from blixard.foreign_vms.machine import sanitize
 from blixard.images.formats import containers
 from blixard.images.formats.containers import SourceFormat
 from blixard.images.importing.prepare import unpack_to_tar
-from blixard.model import vm_archive
 from blixard.model.errors import BlixardError
-from blixard.model.vm_archive import refused
+from blixard.model.formats import vm_archive
+from blixard.model.formats.vm_archive import refused
 from blixard.services.base.node_context import NodeContext
 from blixard.services.importing.archive_reader import ArchiveReader
 from blixard.services.importing.spool import Spool, open_spool

@@ -19,7 +19,7 @@ from blixard.model.governing import QUOTAS_MAX, Amounts, BackupAmounts, QuotaRec
 from blixard.model.pool import ANY_TENANT
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
-from blixard.model.taken import Taken, taken
+from blixard.model.replicated.resource_usage import Taken, taken
 from blixard.model.tenant import DEFAULT, SHARED, stored
 from blixard.model.vm import DiskSpec
 from blixard.model.volume import MIB, VolumeRecord

@@ -11,7 +11,7 @@ from collections.abc import Iterable, Iterator
 
 from blixard.model.ha import HaMode
 from blixard.model.replicated.records import VmRecord
-from blixard.model.taken import Taken, taken_of_host
+from blixard.model.replicated.resource_usage import Taken, taken_of_host
 from blixard.state.cluster import ClusterState
 from blixard.state.indexes import node_load
 

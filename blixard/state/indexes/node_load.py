@@ -16,7 +16,7 @@ from rpds import HashTrieMap, HashTrieSet
 
 from blixard.model.operation import MigrationWay, OperationRecord
 from blixard.model.replicated.records import VmRecord
-from blixard.model.taken import taken_of_host
+from blixard.model.replicated.resource_usage import taken_of_host
 from blixard.model.vm import Power, VmState
 
 Operations: TypeAlias = "HashTrieMap[str, OperationRecord]"

@@ -18,7 +18,7 @@ from blixard.model.errors import Code, Reason
 from blixard.model.placement import NodeLoad, PlacementRules
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import NodeRecord, VmRecord
-from blixard.model.taken import Taken, taken_of_host
+from blixard.model.replicated.resource_usage import Taken, taken_of_host
 from blixard.model.volume import MIB
 from blixard.state.cluster import ClusterState
 from blixard.state.ha import reservation

@@ -10,9 +10,9 @@ from collections.abc import Iterable
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from blixard.model.disk_damage import DiskDamageRecord, ReportDiskDamage
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
+from blixard.model.replicated.disk_damage import DiskDamageRecord, ReportDiskDamage
 from blixard.model.replicated.records import VmRecord
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused

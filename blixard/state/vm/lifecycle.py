@@ -14,8 +14,8 @@ from msgspec.structs import replace
 from blixard.model.errors import Code, Reason
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.resource_usage import taken
 from blixard.model.replicated.secret import Sealed
-from blixard.model.taken import taken
 from blixard.model.vm import Power, PowerAction, VmSpec, may_follow
 from blixard.model.vm_fields import BY_NAME, Change, Field, change_of, differing, redefines
 from blixard.state.cluster import ClusterState

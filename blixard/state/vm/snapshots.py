@@ -8,8 +8,8 @@ from msgspec.structs import replace
 from blixard.model.errors import Code
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import VmRecord
+from blixard.model.replicated.resource_usage import taken
 from blixard.model.replicated.snapshots import SNAPSHOTS_MAX, RevertOrder, SnapshotRecord
-from blixard.model.taken import taken
 from blixard.model.vm import PowerAction, SnapshotState, VmSpec
 from blixard.state.cluster import ClusterState
 from blixard.state.outcome import Refused

@@ -12,8 +12,8 @@ from blixard.model.ha import HaMode, HaState
 from blixard.model.placement import PlacementRules, PlacementSpec
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.members import MemberRole
+from blixard.model.replicated.resource_usage import taken_of_host
 from blixard.model.standby import Protect
-from blixard.model.taken import taken_of_host
 from blixard.model.vm import DesiredState, VmSpec, VmState
 from blixard.observability.metrics import Metrics
 from blixard.scheduler.ha.coverage import drain_warnings

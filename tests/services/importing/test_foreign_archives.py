@@ -22,7 +22,7 @@ from blixard.client.machine_body import body_of
 from blixard.foreign_vms.tar_headers import MEMBERS_MAX
 from blixard.model import requests as r
 from blixard.model.errors import Code
-from blixard.model.vm_archive import BLOCK_BYTES
+from blixard.model.formats.vm_archive import BLOCK_BYTES
 from tests.services.importing.test_archive import imported, special
 from tests.services.importing.test_foreign import import_path, refusal, stored_files, volume
 from tests.support.clusters.in_process_node import InProcessNode

@@ -21,7 +21,7 @@ from blixard.model.operation import (
 from blixard.model.placement import NodeLoad, PlacementRules, RoomRecord
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import ImageRecord, NodeRecord, Outcome, VmRecord, VmReport
-from blixard.model.taken import QEMU_MIB
+from blixard.model.replicated.resource_usage import QEMU_MIB
 from blixard.model.vm import Power, PowerAction, SnapshotState, VmSpec, VmState
 from blixard.state.apply import apply
 from blixard.state.cluster import ClusterState

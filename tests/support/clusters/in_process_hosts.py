@@ -33,6 +33,7 @@ from blixard.hypervisor.host.permit_files import PermitFiles
 from blixard.model import requests as r
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
+from blixard.model.formats.tunnel_offer import TunnelOffer
 from blixard.model.image import ImageFormat
 from blixard.model.operation import (
     MigrationWay,
@@ -44,7 +45,6 @@ from blixard.model.operation import (
 )
 from blixard.model.replicated import commands as c
 from blixard.model.replicated.records import ImageRecord, NodeRecord, Outcome, VmRecord
-from blixard.model.tunnel import TunnelOffer
 from blixard.model.vm import Power, VmSpec, VmState
 from blixard.observability.pool_metrics import PoolMetrics
 from blixard.reconcile.drain.deadline_loop import DeadlineLoop

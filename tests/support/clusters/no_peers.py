@@ -11,8 +11,8 @@ from blixard.hypervisor.contract.tunnels import Tunnels
 from blixard.images.ports import FetchOrder, ImageMover, ImageStream, StreamOrder
 from blixard.model.base import Value
 from blixard.model.errors import BlixardError, Code
+from blixard.model.formats.tunnel_offer import TunnelOffer
 from blixard.model.transfer import Transfer
-from blixard.model.tunnel import TunnelOffer
 from blixard.reconcile.replication.ports import ReplicationTransport
 from blixard.services.base.node_context import PeerCaller
 

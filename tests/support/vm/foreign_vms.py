@@ -7,7 +7,7 @@ import struct
 import subprocess
 from pathlib import Path
 
-from blixard.model.boot_state import VARIABLES_BYTES
+from blixard.model.formats.boot_state import VARIABLES_BYTES
 from tests.support.vm.archives import pack_tar
 
 PROXMOX = """\

@@ -101,6 +101,7 @@ def look(client: Client) -> None:
 
 async def write_replica(directory: Path) -> None:
     """Runs with version 0.10.0 only, whose internals it uses. The second write is left unmerged."""
+    from blixard.model.boot_state import BootState
     from blixard.standby import boot, pieces
     from blixard.standby.copy import Copy
     from blixard.standby.disks import Disks
@@ -108,8 +109,6 @@ async def write_replica(directory: Path) -> None:
     from blixard.vm.backend import Accelerator
     from blixard.vm.checkpoints import Extent
     from blixard.vm.libvirt.backend import LibvirtBackend
-
-    from blixard.model.boot_state import BootState
 
     image = directory / "image"
     image.write_bytes(REPLICA_IMAGE)

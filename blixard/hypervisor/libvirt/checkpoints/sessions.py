@@ -40,8 +40,8 @@ from blixard.hypervisor.libvirt.checkpoints.jobs import BackupJobs
 from blixard.hypervisor.libvirt.checkpoints.nbd import NbdClient
 from blixard.hypervisor.libvirt.checkpoints.scratch import make_scratch_files, wait_until_full
 from blixard.hypervisor.libvirt.connection.dedicated import DedicatedPool
-from blixard.model.boot_state import BootState
 from blixard.model.errors import BlixardError, Code
+from blixard.model.formats.boot_state import BootState
 
 _log = structlog.get_logger(__name__)
 

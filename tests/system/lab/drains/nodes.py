@@ -10,7 +10,7 @@ from contextlib import contextmanager, suppress
 from blixard.model.errors import BlixardError
 from blixard.model.operation import OperationKind, OperationState
 from blixard.model.placement import NodeState, PlacementRules
-from blixard.model.taken import QEMU_MIB
+from blixard.model.replicated.resource_usage import QEMU_MIB
 from tests.system.lab.moves.cluster import MEMORY_MIB, NAMES, LabEnvironment, until
 from tests.system.lab.moves.host import Host
 

@@ -23,8 +23,8 @@ import tarfile
 import msgspec
 
 from blixard.model.base import Value
-from blixard.model.boot_state import BootState, tpm_in
 from blixard.model.errors import BlixardError, invalid
+from blixard.model.formats.boot_state import BootState, tpm_in
 from blixard.model.image import ImageFormat
 from blixard.model.syntax.validate import shown
 from blixard.model.vm import VmSpec

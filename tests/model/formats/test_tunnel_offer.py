@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from blixard.model.errors import BlixardError, Code
-from blixard.model.tunnel import TunnelOffer
+from blixard.model.formats.tunnel_offer import TunnelOffer
 
 OFFER = TunnelOffer(node="n2", operation="move-1", host="", port=7004, ticket=bytes(32))
 
