@@ -2,6 +2,7 @@
 
     python -m bench --list
     python -m bench NAME [--quick] [--json] [--case CASE]...
+    python -m bench --all DIRECTORY [--quick]
 
 Progress goes to standard error. With ``--json`` the last line of standard output is one JSON
 object. Exit codes: 0 measured, whether or not the targets were met; 1 could not measure; 2 usage
@@ -16,8 +17,10 @@ import signal
 import sys
 from collections.abc import Mapping, Sequence
 from importlib import import_module
+from pathlib import Path
 from typing import Protocol
 
+from bench.full_run import run_all
 from bench.report import CannotMeasure, Progress, Report
 
 BENCHMARKS: Mapping[str, str] = {
@@ -84,8 +87,23 @@ def main(arguments: Sequence[str] | None = None) -> int:
         for name in BENCHMARKS:
             print(f"{name:<16}{_summary(name)}")
         return 0
+    try:
+        return _run_all(parser, options) if options.all else _run_one(parser, options)
+    except KeyboardInterrupt:
+        _print_progress("interrupted")
+        return 130
+
+
+def _run_all(parser: argparse.ArgumentParser, options: argparse.Namespace) -> int:
+    if options.name or options.case or options.json:
+        parser.error("--all cannot be combined with a name, --case or --json")
+    complete = run_all(BENCHMARKS, options.all, quick=options.quick, progress=_print_progress)
+    return 0 if complete else 1
+
+
+def _run_one(parser: argparse.ArgumentParser, options: argparse.Namespace) -> int:
     if options.name is None:
-        parser.error("name a benchmark, or use --list")
+        parser.error("name a benchmark, or use --all or --list")
     benchmark = load(options.name)
     cases = {"cases": options.case} if options.case else {}
     if unknown := set(options.case) - set(getattr(benchmark, "CASES", ())):
@@ -95,9 +113,6 @@ def main(arguments: Sequence[str] | None = None) -> int:
     except CannotMeasure as error:
         _print_progress(f"cannot measure: {error}")
         return 1
-    except KeyboardInterrupt:
-        _print_progress("interrupted")
-        return 130
     print(json.dumps(report.as_dict()) if options.json else format_report(report))
     return 0
 
@@ -129,6 +144,12 @@ def _parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog="python -m bench", description="Measure Blixard.")
     parser.add_argument("name", nargs="?", choices=sorted(BENCHMARKS), metavar="NAME")
     parser.add_argument("--list", action="store_true", help="name the benchmarks and exit")
+    parser.add_argument(
+        "--all",
+        type=Path,
+        metavar="DIRECTORY",
+        help="run each benchmark that has no report in DIRECTORY yet, and store its report there",
+    )
     parser.add_argument("--quick", action="store_true", help="fewer runs and smaller loads")
     parser.add_argument(
         "--case", action="append", default=[], help="only this part of a benchmark that has some"

@@ -6,6 +6,7 @@ import json
 import shutil
 import subprocess
 import sys
+from importlib.util import find_spec
 from math import isfinite
 from types import SimpleNamespace
 from typing import Any
@@ -64,7 +65,7 @@ def test_a_benchmark_that_cannot_run_reports_the_reason(
     assert (out, err) == ("", "cannot measure: there is no qemu-img: install qemu-utils\n")
 
 
-@pytest.mark.parametrize("arguments", [[], ["no-such-benchmark"]])
+@pytest.mark.parametrize("arguments", [[], ["no-such-benchmark"], ["api", "--all", "reports"]])
 def test_invalid_arguments_are_rejected(arguments: list[str]) -> None:
     with pytest.raises(SystemExit) as end:
         command.main(arguments)
@@ -75,8 +76,9 @@ def run(*arguments: str) -> str:
     """Run the command in a subprocess, and return its standard output."""
     done = subprocess.run(
         [sys.executable, "-m", "bench", *arguments],
-        cwd=ROOT, capture_output=True, text=True, check=True,
+        cwd=ROOT, capture_output=True, text=True, check=False,
     )  # fmt: skip
+    assert done.returncode == 0, done.stderr
     return done.stdout
 
 
@@ -90,13 +92,28 @@ def test_every_benchmark_is_listed_with_a_description() -> None:
 # The other benchmarks take many minutes in total, so they are marked long.
 IN_EVERY_RUN = {"raft_log"}
 # These run only once: they measure bytes, which hardly vary, or they take minutes.
-ONCE = {"ansible_200", "delta", "fanout", "memory", "regions", "ui"}
+ONCE = {
+    "ansible_200",
+    "delta",
+    "failover",
+    "fanout",
+    "memory",
+    "regions",
+    "rolling",
+    "start",
+    "stress",
+    "ui",
+}
 WITH_ETCD = [pytest.mark.skipif(shutil.which("etcdctl") is None, reason="etcd is not installed")]
 NEEDS = {
     "ansible_200": [pytest.mark.libvirt],
     "delta": [
         pytest.mark.skipif(shutil.which(program) is None, reason=f"{program} is not installed")
         for program in ("casync", "zsync", "rsync", "debootstrap")
+    ],
+    "start": [
+        pytest.mark.libvirt,
+        pytest.mark.skipif(find_spec("libtorrent") is None, reason="libtorrent is not installed"),
     ],
     "ui": [pytest.mark.libvirt],
     "vm_lifecycle": [pytest.mark.libvirt],
@@ -110,9 +127,11 @@ def benchmark(name: str) -> Any:
     return pytest.param(name, marks=[when, *NEEDS.get(name, [])])
 
 
+@pytest.mark.timeout(3600)  # the benchmarks with a lab or a Debian image build it first
 @pytest.mark.parametrize("name", [benchmark(name) for name in sorted(command.BENCHMARKS)])
 def test_each_benchmark_reports_results(name: str) -> None:
     report = json.loads(run(name, "--quick", "--json").splitlines()[-1])
+    print(json.dumps(report))  # shown after a failure, and by pytest -rP
     assert report["name"] == name
     assert report["runs"] >= (1 if name in ONCE else 3)
     figures = {key: value for key, value in report["results"].items() if isinstance(value, float)}
