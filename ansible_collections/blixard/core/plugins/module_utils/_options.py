@@ -18,6 +18,7 @@ _OPTIONS = {
     "console_text": "wait_for_console",
     "every_seconds": "every",
     "live_migration": "live",
+    "max_loss_seconds": "max_loss",
     "max_memory_mib": "max_memory",
     "memory_mib": "memory",
     "mib_per_second": "limit",
