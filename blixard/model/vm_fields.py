@@ -1,8 +1,7 @@
-"""Defines the VM field table, which drives validation, diffs, the CLI and the Ansible module docs.
+"""Defines the VM field table, which drives validation, diffs, the CLI and the OpenAPI document.
 
 Each row describes one field of VmSpec: its constraints, its default, and when a change takes
-effect. A test checks the table against VmSpec, including the order, and against the collection's
-documentation.
+effect. Tests check the table against VmSpec, including the order, and against the VM guide.
 """
 
 from __future__ import annotations
