@@ -30,7 +30,7 @@ from blixard.backups.cipher import AGE_HEADER, PLAIN, Cipher, KeyedCipher
 from blixard.backups.manifest import BackupLabel, Manifest, ManifestHead
 from blixard.backups.packs import CorruptDataError, PackEntry
 from blixard.backups.store_io.path import StoreFile, StorePath
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 
 T = TypeVar("T")
 
@@ -74,8 +74,12 @@ class StoreDirectory:
                 f"has a damaged {MARKER}: remove that file, then run 'blixard vm backup init "
                 f"{name}' to recreate it"
             ) from error
-        if problem := _marker_problem(marker, cipher):
-            raise self._unusable_error(problem)
+        if marker.format not in {Cipher.store_format, KeyedCipher.store_format}:
+            raise self._unusable_error(
+                f"has format {marker.format}, but this version supports only formats 1 and 2"
+            )
+        if problem := _key_problem(marker, cipher):
+            raise self._unusable_error(problem, Reason.STORE_KEY_MISMATCH)
         self.id = marker.id
 
     def free_bytes(self) -> int | None:
@@ -169,9 +173,9 @@ class StoreDirectory:
 
         return self.retry_on_eio(read)
 
-    def _unusable_error(self, problem: str) -> BlixardError:
+    def _unusable_error(self, problem: str, reason: str = "") -> BlixardError:
         message = f"backup store {self.name} ({self.path}) {problem}"
-        return BlixardError(Code.FAILED_PRECONDITION, message, field="store")
+        return BlixardError(Code.FAILED_PRECONDITION, message, field="store", reason=reason)
 
 
 def initialise(path: StorePath, cipher: Cipher) -> bool:
@@ -201,14 +205,12 @@ def ensure_directory(directory: StorePath) -> None:
         directory.parent.sync()
 
 
-def _marker_problem(marker: _Marker, cipher: Cipher) -> str:
+def _key_problem(marker: _Marker, cipher: Cipher) -> str:
     """Return why a store cannot be used with a cipher, or ''.
 
     The node's settings, and not the marker, decide whether data is encrypted. Otherwise anyone who
     can write to the store could turn the encryption off.
     """
-    if marker.format not in {Cipher.store_format, KeyedCipher.store_format}:
-        return f"has format {marker.format}, but this version supports only formats 1 and 2"
     if (marker.format, marker.key_id) == (cipher.store_format, cipher.key_id):
         return ""
     if marker.format == Cipher.store_format:
@@ -239,6 +241,7 @@ def _check_existing_backups(path: StorePath, cipher: Cipher) -> None:
             f"{path} contains backups that do not match this node's setting backup.keys: give the "
             "store the key with which they were written, or no key if they are not encrypted",
             field="store",
+            reason=Reason.STORE_KEY_MISMATCH,
         )
 
 

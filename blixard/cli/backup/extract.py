@@ -13,7 +13,7 @@ from blixard.cli.base.failures import CommandError
 from blixard.cli.base.options import command
 from blixard.cli.base.progress import transfer_bar
 from blixard.cli.base.session import Session
-from blixard.model.errors import BlixardError, Code
+from blixard.model.errors import BlixardError, Code, Reason
 from blixard.model.vm_backup import VmBackup
 
 if TYPE_CHECKING:
@@ -66,8 +66,10 @@ async def extract(
                 stores, "", lambda label: name in {"", label.name} and backup in {"", label.id}
             )
         except BlixardError as error:
+            if error.reason != Reason.STORE_KEY_MISMATCH:
+                raise
             hint = "this command takes the key from --key, and not from a setting"
-            raise CommandError(error, hint if "backup.keys" in error.message else "") from error
+            raise CommandError(error, hint) from error
         if target is None:
             for label, problem in listing.unreadable.items():
                 session.print_note(f"backup {label.id} of {label.name} is damaged: {problem}")
